@@ -102,6 +102,7 @@ class Agent:
             lambda name: self._session.managers_for(name),
             Path(data_dir) / IMAGES,
         )
+        self._logs = LogFeed(engine, clock)
         self._worker = Worker(
             node_id=identity.node_id,
             engine=engine,
@@ -113,10 +114,10 @@ class Agent:
             metrics=self._metrics,
             reports=self._reports,
             files=TaskFiles(folders or TmpfsFolders(Path(run_dir) / FOLDER), self._tasks),
+            logs=self._logs,
             describe=lambda: self.description,
             swarm_socket=swarm_socket,
         )
-        self._logs = LogFeed(engine, clock)
         self._links = ManagerLinks(engine, lambda: self._identity)
         self._queries = QueryFeed(engine, clock, overlay, self._links, self._images)
         self._health = EngineHealth(

@@ -8,6 +8,7 @@ from pyswarm.agent.binds import BindSources
 from pyswarm.agent.engine import Engine
 from pyswarm.agent.files import TaskFiles
 from pyswarm.agent.images import SwarmImages
+from pyswarm.agent.logs import LogFeed
 from pyswarm.agent.metrics import AgentMetrics
 from pyswarm.agent.networks import NetworkKeeper
 from pyswarm.agent.taskdb import TaskJournal
@@ -22,6 +23,7 @@ class NodeContext(msgspec.Struct, frozen=True, kw_only=True):
     images: SwarmImages
     networks: NetworkKeeper
     files: TaskFiles
+    logs: LogFeed
     binds: BindSources
     journal: TaskJournal
     clock: Clock

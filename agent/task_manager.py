@@ -193,6 +193,7 @@ class TaskManager(Driven):
             case StepKind.STOP:
                 await self._stop()
             case StepKind.REMOVE:
+                await self._context.logs.until_read(self.task.id)
                 await self._context.engine.remove(self.task.container_name)
                 self._removed = True
 

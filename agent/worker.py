@@ -12,6 +12,7 @@ from pyswarm.agent.dataplane import DataPlane
 from pyswarm.agent.engine import Attachment, ContainerInfo, Engine, EngineEvent
 from pyswarm.agent.files import TaskFiles
 from pyswarm.agent.images import SwarmImages
+from pyswarm.agent.logs import LogFeed
 from pyswarm.agent.metrics import AgentMetrics
 from pyswarm.agent.networks import NetworkKeeper
 from pyswarm.agent.reports import Report, StatusReports
@@ -65,6 +66,7 @@ class Worker:
         metrics: AgentMetrics,
         reports: StatusReports,
         files: TaskFiles,
+        logs: LogFeed,
         describe: Callable[[], NodeDescription],
         swarm_socket: str,
     ) -> None:
@@ -89,6 +91,7 @@ class Worker:
             images=images,
             networks=self._networks,
             files=files,
+            logs=logs,
             binds=BindSources(),
             journal=journal,
             clock=clock,

@@ -12,13 +12,16 @@ from pyswarm.agent.logs.subscription import Subscription
 from pyswarm.common.clock import Clock
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.log import get_logger
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.tasks import TaskGroupOwner, wait_at_most
 from pyswarm.common.tls import TLSIdentity
 from pyswarm.proto.errors import error_from_rpc
 from pyswarm.proto.v1 import logs_pb2 as pb
 from pyswarm.proto.v1 import logs_pb2_grpc
 
 log = get_logger("agent")
+
+#: How long a container that has ended is kept for those who follow its log. A client may not read at all.
+LAST_LINES_S = 5.0
 
 
 class LogFeed:
@@ -37,6 +40,14 @@ class LogFeed:
     def engine_up(self) -> None:
         """Notes that the engine answers, perhaps again."""
         self._news.anything()
+
+    async def until_read(self, task_id: str) -> None:
+        """Waits until those who follow the log of a task that has ended have its last lines.
+
+        An engine may end a followed log before these, and they are gone with the container.
+        """
+        if (all_left := self._news.all_left(task_id)) is not None:
+            await wait_at_most(all_left, self._clock, LAST_LINES_S)
 
     async def serve(self, identity: TLSIdentity, addr: str) -> None:
         """Carries out the orders of the leader at ``addr`` until cancelled."""

@@ -3,15 +3,18 @@
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from pathlib import Path
 from typing import Any
 
 import grpc.aio
 import pytest
 from support.agents import a_task, until
-from support.fake_engine import FakeEngine
+from support.fake_engine import BlockedEngine, FakeEngine
 from support.managers import TestCluster, running_cluster
+from support.worker_bench import bench, wanted
 
 from pyswarm.agent.logs import LogFeed
+from pyswarm.agent.logs.feed import LAST_LINES_S
 from pyswarm.common.clock import SystemClock
 from pyswarm.common.errors import InvalidArgument, NotFound, PermissionDenied, Unavailable
 from pyswarm.common.logframes import lines
@@ -102,8 +105,8 @@ class Client:
     """The lines that a client of the API reads."""
 
     def __init__(self, cluster: TestCluster, manager: int = 0, **options: Any) -> None:
-        wanted = {"stdout": True, "stderr": True, "tail": -1, **options}
-        request = pb.ReadLogsRequest(service_id=SERVICE, options=pb.LogOptions(**wanted))
+        asked = {"stdout": True, "stderr": True, "tail": -1, **options}
+        request = pb.ReadLogsRequest(service_id=SERVICE, options=pb.LogOptions(**asked))
         control = cluster.client(manager)
 
         async def connect() -> Any:
@@ -205,6 +208,37 @@ async def test_removing_the_service_ends_the_stream() -> None:
         await cluster.store.update(remove)
         await asyncio.wait_for(client.reading, 10)
         assert (client.texts, client.rest) == (["1", "last"], b"")
+
+
+@pytest.mark.parametrize("answers", [True, False], ids=["read", "stuck"])
+async def test_a_container_is_kept_for_a_while_until_its_last_lines_are_read(
+    tmp_path: Path, answers: bool
+) -> None:
+    engine = BlockedEngine()
+    async with running(1) as (cluster, (host,)), bench(tmp_path, engine) as b:
+        host.engine, host.feed = engine, b.logs
+        host.connect(cluster.managers[0].addr)
+        task = await host.add(cluster, 1)
+        await b.worker.complete([task])
+        await b.reaches(task, TaskState.RUNNING)
+        client = Client(cluster, follow=True)
+        await until(lambda: any(call.endswith("follow=True") for call in engine.calls), "the log is followed")
+
+        engine.blocked.add("logs")
+        await b.worker.incremental([wanted(task, TaskState.REMOVE)])
+        await b.reaches(task, TaskState.SHUTDOWN, passing=False)
+        await until(engine.waiting.is_set, "the rest of the log is asked for")
+        engine.say(task.container_name, "bye")  # the engine has ended the followed log before this line
+        await b.clock.advance(LAST_LINES_S / 2)
+        assert task.container_name in engine.found
+
+        if answers:
+            engine.release()
+            await client.until("bye")
+        else:
+            await b.clock.advance(LAST_LINES_S / 2)
+        await until(lambda: task.container_name not in engine.found, "the container is removed")
+        client.stop()
 
 
 async def test_logs_that_cannot_be_read_are_named() -> None:

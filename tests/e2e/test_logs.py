@@ -91,8 +91,9 @@ def followers(cluster: Cluster, folder: Path, *argv: str) -> Iterator[list[Follo
 
 
 def last_words(follower: Follower, task: str) -> str:
-    """Returns the last line of a slot's only task."""
-    return next(said for name, said in follower.lines.items() if name.startswith(f"{task}."))[-1]
+    """Returns the last line on stdout of a slot's only task. An earlier one on stderr may arrive after it."""
+    (said,) = (said for name, said in follower.lines.items() if name.startswith(f"{task}."))
+    return [text for text in said if not text.startswith("odd ")][-1]
 
 
 def wait_lines(following: list[Follower], task: str, more: int) -> None:
@@ -158,7 +159,7 @@ def test_followed_log_lines_come_once_while_services_scale_and_leaders_die(
         cluster.wait_running("web", 3)
         wait_lines(following, "web.3", 20)
         for follower in following:
-            wait_until(lambda f=follower: "bye" in last_words(f, "web.4"), 20, "web.4 says bye")  # type: ignore[misc]
+            wait_until(lambda f=follower: last_words(f, "web.4") == "bye", 20, "web.4 says bye")  # type: ignore[misc]
         assert following[0].interrupt() == 130
         assert following[1].interrupt() != 0
         for follower in following:
@@ -232,13 +233,12 @@ def test_following_a_log_ends_when_the_service_is_removed(cluster: Cluster, tmp_
     create(cluster, 2)
     with followers(cluster, tmp_path) as following:
         wait_lines(following, "web.1", 5)
+        wait_lines(following, "web.2", 5)
         cluster.lab.sh("h1", "pyswarm", "service", "rm", "web")
         for follower in following:
             assert follower.process.wait(40) == 0
             assert_each_line_once(follower)
-            # Of two lines on two streams either may come first; "bye" is the last one on its own.
-            last = [[text for text in said if not text.startswith("odd ")][-1] for said in follower.lines.values()]
-            assert last == ["bye", "bye"]
+            assert [last_words(follower, task) for task in ("web.1", "web.2")] == ["bye", "bye"]
 
 
 def test_the_log_of_a_terminal_is_raw(cluster: Cluster) -> None:

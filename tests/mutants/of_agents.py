@@ -14,6 +14,14 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{_RESTART}::test_a_container_is_not_started_before_that_is_stored",
     ),
     safeguard(
+        "last-lines-removed",
+        "whoever follows a log gets the last lines of a container that is removed",
+        "agent/task_manager.py",
+        "                await self._context.logs.until_read(self.task.id)\n",
+        "",
+        "component/test_logs_service.py::test_a_container_is_kept_for_a_while_until_its_last_lines_are_read",
+    ),
+    safeguard(
         "orphans-answer",
         "a container of an ended task does not answer for an address that others may have",
         "agent/worker.py",

@@ -13,6 +13,7 @@ from pyswarm.agent.agent import DATABASE
 from pyswarm.agent.files import TaskFiles
 from pyswarm.agent.health import EngineHealth
 from pyswarm.agent.images import SwarmImages
+from pyswarm.agent.logs import LogFeed
 from pyswarm.agent.metrics import AgentMetrics
 from pyswarm.agent.reports import StatusReports
 from pyswarm.agent.taskdb import TaskDB, TaskJournal
@@ -53,6 +54,7 @@ class WorkerBench:
         self._writing = TaskGroupOwner("test")
         self._journal = TaskJournal(TaskDB(folder / DATABASE), self.clock, self._writing)
         metrics = AgentMetrics(self.collectors)
+        self.logs = LogFeed(engine, self.clock)
         self.worker = Worker(
             node_id=NODE,
             engine=engine,
@@ -64,6 +66,7 @@ class WorkerBench:
             metrics=metrics,
             reports=self.reports,
             files=TaskFiles(folders, self._tasks),
+            logs=self.logs,
             describe=lambda: msgspec.structs.replace(self.health.description, routes=self.routes),
             swarm_socket=SWARM_SOCKET,
         )
