@@ -92,6 +92,7 @@ class Forwarding:
     ) -> None:
         self._clock = clock
         self._thread = thread
+        self._forgetting = asyncio.Lock()
         self._reconciler = reconciler
         self._mesh = mesh
         self._desired = desired
@@ -240,7 +241,9 @@ class Forwarding:
                 forget_flows(search)
 
         try:
-            await self._thread.run(forget)
+            # One at a time, or a pass that withdraws a task would wait behind the searches of all that stop.
+            async with self._forgetting:
+                await self._thread.run(forget)
         except OverlayError as exc:
             log.warning("a new connection may be lost when a container ends", reason=str(exc))
 

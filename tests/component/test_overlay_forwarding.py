@@ -1,5 +1,7 @@
 """What the passes over networks and published ports bring to the kernel."""
 
+import asyncio
+
 import pytest
 from msgspec.structs import replace
 from support.virtual_clock import VirtualClock
@@ -222,3 +224,13 @@ async def test_a_state_is_not_in_force_while_published_ports_cannot_be_put_in_or
     following.keeper.failure = None
     await clock.advance(RETRY_S)
     assert following.told == [(1, 2)]
+
+
+async def test_a_pass_does_not_wait_behind_the_searches_of_all_containers_that_stop(host, monkeypatch):
+    searched = []
+    monkeypatch.setattr("pyswarm.overlay.forwarding.service.forget_flows", searched.append)
+    stops = [asyncio.ensure_future(host.forwarding.forget_ended([f"10.0.0.{n}"])) for n in range(2, 52)]
+    await asyncio.sleep(0)  # all have begun
+    assert await host.thread.run(lambda: len(searched)) == 1
+    await asyncio.gather(*stops)
+    assert len(searched) == 50
