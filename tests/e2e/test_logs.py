@@ -20,7 +20,8 @@ COUNTER = (
     "trap 'echo bye; exit 0' TERM; i=0; while :; do i=$((i+1)); echo line $i; "
     "[ $((i % 5)) = 0 ] && echo odd $i >&2; sleep 0.05 & wait $!; done"
 )
-QUIET = "trap 'exit 0' TERM; echo one; echo two; sleep 0.2; echo three >&2; while :; do sleep 60 & wait $!; done"
+#: Only the pause orders the two streams: the engine gives a line its time when it gets round to reading it.
+QUIET = "trap 'exit 0' TERM; echo one; echo two; sleep 1; echo three >&2; while :; do sleep 60 & wait $!; done"
 LINE = re.compile(r"(?P<task>web\.\d+\.\w+)@(?P<node>h\d) +\| (?P<text>.*)")
 
 
@@ -71,8 +72,8 @@ class Follower:
         self.out.close()
 
 
-def numbers(said: list[str]) -> list[int]:
-    return [int(text.removeprefix("line ")) for text in said if text.startswith("line ")]
+def numbers(said: list[str], word: str = "line ") -> list[int]:
+    return [int(text.removeprefix(word)) for text in said if text.startswith(word)]
 
 
 @contextmanager
@@ -103,17 +104,13 @@ def wait_lines(following: list[Follower], task: str, more: int) -> None:
         wait_until(lambda f=follower, t=target: f.count(task) >= t, 40, f"lines of {task} arrive")  # type: ignore[misc]
 
 
-def assert_each_line_once(follower: Follower, from_start: bool = True) -> None:
+def assert_each_line_once(follower: Follower) -> None:
     for task, said in follower.lines.items():
         found = numbers(said)
-        first = 1 if from_start else found[0]
-        assert found == list(range(first, first + len(found))), f"{task}: a line is missing or there twice"
-        # Which of two lines on two streams was first is not sure: none is expected for the first, and the last may
-        # have overtaken its line on stdout or be still to come.
-        odd = [
-            n for n in (int(text.removeprefix("odd ")) for text in said if text.startswith("odd ")) if n > first
-        ]
-        expected = [n for n in range(first + 1, found[-1] + 2) if n % 5 == 0]
+        assert found == list(range(1, len(found) + 1)), f"{task}: a line is missing or there twice"
+        # The last line on stderr may have overtaken its line on stdout, or be still to come.
+        odd = numbers(said, "odd ")
+        expected = list(range(5, found[-1] + 2, 5))
         assert odd in (expected, expected[:-1], expected[:-2]), f"{task}: a line on stderr"
 
 
@@ -171,8 +168,7 @@ def test_followed_log_lines_come_once_while_engines_daemons_and_links_fail(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     create(cluster, 4)
-    slots = {t.node: t.name for t in cluster.running("web")}
-    victim = slots["h4"]
+    victim = next(t.name for t in cluster.running("web") if t.node == "h4")
     with followers(cluster, tmp_path, "--tail", "2") as following:
         wait_lines(following, victim, 10)
         for what in ("engine", "daemon"):
@@ -183,9 +179,19 @@ def test_followed_log_lines_come_once_while_engines_daemons_and_links_fail(
         cluster.lab.cut("h4")
         cluster.lab.heal("h4")
         wait_lines(following, victim, 40)
-        for follower in following:
-            assert_each_line_once(follower, from_start=False)
-            assert {len(said) > 2 for said in follower.lines.values()} == {True}
+        arrived = [follower.lines for follower in following]
+    # A line that the engine had read but not stored when it was killed is lost, so the engine's log is the truth.
+    stored = {
+        f"{t.name}.{t.id[:12]}": cluster.lab.docker(t.node, "logs", t.container)
+        for t in cluster.tasks("web")
+        if t.container
+    }
+    for lines in arrived:
+        assert len(lines) >= 4
+        for task, said in lines.items():
+            for word, text in (("line ", stored[task].stdout), ("odd ", stored[task].stderr)):
+                found, there = numbers(said, word), numbers(text.splitlines(), word)
+                assert found == [n for n in there if found[0] <= n <= found[-1]], f"{task}: missing or twice"
 
 
 def test_logs_name_a_node_that_is_cut_off_and_do_not_wait_for_it(cluster: Cluster) -> None:

@@ -54,7 +54,7 @@ def test_a_service_spreads_and_is_reached_across_hosts_inside_vxlan(cluster: Clu
     tasks = cluster.wait_running("web", 6)
     assert {t.node for t in tasks} == {"h1", "h2", "h3", "h4"}
     assert len({t.addr for t in tasks}) == 6
-    limits = {c["HostConfig"]["Memory"] for h in cluster.hosts for c in cluster.containers(h).values()}
+    limits = {cluster.containers(t.node)[t.container]["HostConfig"]["Memory"] for t in tasks}
     assert limits == {64 * 1024 * 1024}
 
     here = next(t for t in tasks if t.node == "h1")

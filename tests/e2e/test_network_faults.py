@@ -12,6 +12,7 @@ from functools import partial
 import pytest
 from support.cluster import Cluster, RunningTask
 from support.env import require_binary, wait_until
+from support.health import ONCE_IT_LISTENS
 from support.outside import Outside
 from support.requester import Requester
 
@@ -44,6 +45,7 @@ def outside(cluster: Cluster) -> Outside:
 @pytest.fixture
 def web(cluster: Cluster, network: str, outside: Outside) -> list[RunningTask]:
     """A published service with a task on each host. None of its tasks ends in this file."""
+    wait_until(lambda: not cluster.get("/tasks"), 60, "tasks of earlier tests have ended, and have no entries")
     options = ("--mode", "global", "--network", network, "-p", f"{PORT}:80", "--restart-delay", "0s")
     cluster.lab.sh("h1", "pyswarm", "service", "create", "-d", "--name", "web", *options, *SERVER)
     tasks = cluster.wait_running("web", len(cluster.hosts))
@@ -203,7 +205,7 @@ def test_services_stay_reachable_while_etcd_stops_restarts_or_loses_its_data(
     cluster.wait_etcd()
     client = next(task for task in web if task.node == "h2")
     near = ("--constraint", "node.role==manager")
-    options = ("-d", *near, "--network", network, "-p", "8091:80", "--endpoint-mode", "vip")
+    options = ("-d", *near, "--network", network, "-p", "8091:80", "--endpoint-mode", "vip", *ONCE_IT_LISTENS)
     cluster.lab.sh("h1", "pyswarm", "service", "create", "--name", "api", "--replicas", "1", *options, *SERVER)
     cluster.wait_running("api", 1)
     wait_led(cluster, outside, 8091)
@@ -272,7 +274,7 @@ def test_a_returning_host_does_not_answer_for_addresses_that_other_tasks_have_no
     lab.sh("h1", "pyswarm", "network", "create", *tight)
 
     def create(name: str, replicas: int, constraint: str, *server: str) -> list[RunningTask]:
-        options = ("--endpoint-mode", "dnsrr", "--network", "tight", "--stop-grace-period", "15s")
+        options = ("--endpoint-mode", "dnsrr", "--network", "tight", "--stop-grace-period", "120s")
         where = ("--constraint", constraint, "--replicas", str(replicas))
         lab.sh("h1", "pyswarm", "service", "create", "-d", "--name", name, *options, *where, *server)
         return cluster.wait_running(name, replicas)
@@ -306,6 +308,7 @@ def test_a_returning_host_does_not_answer_for_addresses_that_other_tasks_have_no
     )
     assert len(cluster.started_at("h4")) == 2, "they still have their grace period"
     assert answers()
+    lab.docker("h4", "kill", old.container, asker.container)
 
 
 def overlay_addrs(cluster: Cluster, task: RunningTask) -> set[str]:

@@ -10,6 +10,7 @@ from functools import partial
 import pytest
 from support.cluster import Cluster, RunningTask
 from support.env import require_binary, wait_until
+from support.health import ONCE_IT_LISTENS
 from support.outside import Outside, traces
 from support.patience import pace
 
@@ -358,7 +359,7 @@ def test_a_rolling_update_that_starts_first_loses_no_request(cluster: Cluster, o
 def test_requests_fail_only_until_a_lost_node_is_noticed_and_not_when_it_returns(
     cluster: Cluster, outside: Outside
 ) -> None:
-    web = create(cluster, "web", 4, "-p", "8080:80")
+    web = create(cluster, "web", 4, "-p", "8080:80", *ONCE_IT_LISTENS)
     wait_published(cluster, outside, web)
     assert "h4" in {t.node for t in web}
     others = [cluster.lab.ip(h) for h in cluster.hosts if h != "h4"]

@@ -199,7 +199,8 @@ def test_a_secret_changes_under_services_which_go_back_if_no_task_survives_it(sw
     lab = swarm.lab
     piped(swarm, "docker", "secret", "tok", "one")
     picky = f"grep -q bad /run/secrets/tok && exit 3; {IDLE[-1]}"
-    options = ("--update-monitor=2s", "--restart-delay=1s", *IDLE[:-1], picky)
+    # On a busy machine it may take seconds until a task that ends at once is known to have failed.
+    options = ("--update-monitor=5s", "--restart-delay=1s", *IDLE[:-1], picky)
     lab.sh("h1", "pyswarm", "service", "create", "-d", "--name=web", "--replicas=3", "--secret=tok", *options)
     pinned = ("--no-resolve-image", "--name=pinned", "--secret=source=tok@1,target=tok", *options)
     lab.sh("h1", "docker", "service", "create", "-d", *pinned)

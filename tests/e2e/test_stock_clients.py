@@ -3,6 +3,7 @@
 import re
 import signal
 import subprocess
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -13,6 +14,8 @@ from docker import types
 from support.cluster import Cluster
 from support.env import wait_until
 from support.image_registry import ADDRESS, PASSWORD, client_folder, image_registries
+
+from pyswarm.agent.networks import GRACE_S
 
 #: It ends on SIGTERM at once.
 RUNS = ("sh", "-c", "trap 'exit 0' TERM; sleep 3600 & wait")
@@ -138,13 +141,16 @@ def test_docker_network_prune_keeps_the_bridges_of_cluster_networks(cluster: Clu
     side_by_side(
         cluster, ("create", "--name", "web", "--network", "idle", "--mode", "global", *SOON, IMAGE, *RUNS)
     )
+    cluster.lab.sh("h1", "docker", "network", "create", "mine")
+    assert on_host() >= {"idle", "docker_gwbridge", "mine"}
+    began_s = time.monotonic()
     side_by_side(cluster, ("update", "--constraint-add", "node.hostname==nowhere", "-d", "web"))
     wait_until(lambda: not cluster.started_at("h1"), PATIENCE_S, "no task runs")
-    cluster.lab.sh("h1", "docker", "network", "create", "mine")
-    before = on_host()
-    assert before >= {"idle", "docker_gwbridge", "mine"}
     assert cluster.lab.sh("h1", "docker", "network", "prune", "-f").stdout.split()[2:] == ["mine"]
-    assert on_host() == before - {"mine"}
+    left = on_host()
+    assert left & {"docker_gwbridge", "mine"} == {"docker_gwbridge"}
+    # On a very busy machine the agent itself may have removed it by now.
+    assert "idle" in left or time.monotonic() - began_s > GRACE_S
     side_by_side(cluster, ("rm", "web"))
     cluster.lab.sh("h1", "docker", "network", "rm", "idle")
 

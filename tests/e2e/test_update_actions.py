@@ -12,6 +12,8 @@ RUNS = ["sh", "-c", "trap 'exit 0' TERM; sleep 3600 & wait"]
 FAILS = ["sh", "-c", "exit 3"]
 SECOND_NS = 10**9
 CONFIG = {"Parallelism": 1, "Monitor": SECOND_NS, "FailureAction": "pause", "Order": "stop-first"}
+#: On a busy machine it may take seconds until a task that ends at once is known to have failed.
+SEEN_TO_FAIL = {"Monitor": 5 * SECOND_NS, "Delay": 4 * SECOND_NS}
 #: An update of a few tasks, on a machine that does other things as well.
 PATIENCE_S = 90.0
 
@@ -76,8 +78,9 @@ def test_the_failure_action_decides_whether_a_failed_update_pauses_goes_on_or_ro
     for name in ("pause", "continue", "rollback"):
         cluster.wait_running(name, 4)
     before = {name: cluster.starts_of(name) for name in ("pause", "rollback")}
-    for name in ("pause", "continue", "rollback"):
-        update(cluster, name, FAILS, "A=1", FailureAction=name)
+    for name in ("pause", "rollback"):
+        update(cluster, name, FAILS, "A=1", FailureAction=name, **SEEN_TO_FAIL)
+    update(cluster, "continue", FAILS, "A=1", FailureAction="continue")
 
     message = wait_state(cluster, "pause", "paused")
     assert message.startswith("update paused due to failure or early termination of task ")

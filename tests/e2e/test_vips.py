@@ -96,7 +96,8 @@ def test_a_name_reaches_every_task_by_tcp_udp_and_ping(cluster: Cluster, network
     vip = virtual_ip(cluster, "web")
     for name in ("web", "www", vip):
         wait_until(lambda name=name: answers(cluster, client, name) == hosts, 20, f"{name} reaches every task")  # type: ignore[misc]
-    assert answers(cluster, web[0], "web") == hosts, "itself among them"
+    # Tasks are chosen at random, so 30 requests may miss one.
+    wait_until(lambda: answers(cluster, web[0], "web") == hosts, 20, "a task reaches all, itself among them")
     assert "2 packets received" in run(cluster, client, "ping", "-c", "2", "-W", "3", "web")
 
     nsenter = ("nsenter", f"--net={netns(cluster, client)}", sys.executable, "-c")
@@ -187,7 +188,8 @@ def test_a_container_reaches_virtual_ips_from_its_first_instruction_on(cluster: 
 
 
 def test_virtual_ips_work_while_the_daemon_is_stopped(cluster: Cluster, network: str) -> None:
-    create(cluster, "web", network, 3, *SERVER)
+    # Not on the client's host, or a new server would start while that is down.
+    create(cluster, "web", network, 3, *SERVER, option="--constraint=node.hostname!=h4")
     client = create(cluster, "client", network, 1, *SLEEPER, option="--constraint=node.hostname==h4")[0]
     vip = virtual_ip(cluster, "web")
     wait_until(lambda: "failed" not in answers(cluster, client, "web", 5), 10, "web answers")

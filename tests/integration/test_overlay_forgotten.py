@@ -103,12 +103,13 @@ def test_a_connection_from_the_port_of_a_forgotten_one_is_kept(
 def test_a_stopped_container_leaves_no_ended_connection_for_the_engine_to_forget(world: World) -> None:
     """The engine has the kernel forget those to a container that ends, and names them by what clients send."""
 
-    def remembered() -> dict[str, int]:
+    def remembered(*, forget: bool = False) -> dict[str, int]:
         with entered(f"/run/netns/{world.one.name}"), Flows() as flows:
-            found = flows.forget(lambda _flow: False, protocol=socket.IPPROTO_TCP)
+            found = flows.forget(lambda _flow: forget, protocol=socket.IPPROTO_TCP)
         count = Counter(flow.routed_to for flow in found)
         return {addr: count[addr] for addr in (A, WAY_IN, B)}
 
+    remembered(forget=True)  # those of earlier tests may be open, or expire meanwhile
     for addr in HOSTS:
         ask_often(world.net.switch, addr, 8080, 16)
     ask_often(world.a, HOSTS[0], 8080, 16)

@@ -25,6 +25,7 @@ from pyswarm.common.types import HostRoute, NodeDescription, Task, TaskState
 from support.agents import RememberingOverlay
 from support.fake_engine import FakeEngine
 from support.fake_folders import FakeFolders
+from support.patience import Patience
 from support.virtual_clock import VirtualClock
 
 S = TaskState
@@ -99,18 +100,19 @@ class WorkerBench:
         return self.worker.statuses[task.id].err
 
     async def reaches(self, task: Task, state: S | None, *, passing: bool = True) -> None:
-        """Waits until a task is in a state. With ``passing``, time passes meanwhile."""
+        """Waits until a task is in a state. With ``passing``, up to 20 s pass meanwhile on the worker's clock.
 
-        def there() -> bool:
-            return self.state(task) is state
-
-        for _ in range(200):
-            if there():
-                return
-            if passing:
+        Real time has a limit of its own, as the worker waits for a real disk.
+        """
+        patience = Patience(10)
+        steps_left = 200 if passing else 0
+        while self.state(task) is not state:
+            if steps_left:
+                steps_left -= 1
                 await self.clock.advance(0.1)
+            elif patience.is_over:
+                pytest.fail(f"{task.name} is {self.state(task)}, not {state}")
             await asyncio.sleep(0.005)
-        pytest.fail(f"{task.name} is {self.state(task)}, not {state}")
 
 
 @asynccontextmanager
