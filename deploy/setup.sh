@@ -47,7 +47,10 @@ fi
 stamp=.venv/.installed
 if [[ ! -e $stamp ]] || ! sha256sum --status -c "$stamp" 2>/dev/null; then
   echo "installing the Python packages into .venv" >&2
-  python3 -m venv --clear .venv
+  # The system's Python is what hosts run pyswarm with. It is also a quarter faster than one that pyenv has built.
+  python=/usr/bin/python3
+  "$python" -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || python=python3
+  "$python" -m venv --clear .venv
   .venv/bin/python -m pip install -q --disable-pip-version-check -e '.[dev]'
   sha256sum pyproject.toml setup.py >"$stamp"
 fi
