@@ -3,6 +3,8 @@
 import sys
 import time
 from collections.abc import Iterator
+from itertools import groupby
+from operator import itemgetter
 from typing import Any
 from urllib.parse import quote, unquote_plus
 
@@ -84,9 +86,8 @@ def logs(
     )
     lines = _Lines(None if raw else names, timestamps=timestamps, details=details)
     for data in _received(client, reply):
-        out, err = lines.of(data)
-        _write(sys.stdout, out)
-        _write(sys.stderr, err)
+        for stream, text in lines.of(data):
+            _write(sys.stderr if stream == STDERR else sys.stdout, text)
 
 
 def _width(kind: str, found: Any) -> int:
@@ -166,26 +167,29 @@ class _Lines:
         self._rest = b""
         self._heads: dict[bytes, bytes] = {}
 
-    def of(self, data: bytes) -> tuple[bytes, bytes]:
-        """The output and error output for the received data. Raises CliError with the daemon's error in it."""
+    def of(self, data: bytes) -> Iterator[tuple[int, bytes]]:
+        """The output for the received data in its order, each piece with its stream. Raises CliError with the
+        daemon's error in it."""
+        for stream, frames in groupby(self._frames(data), key=itemgetter(0)):
+            texts = [text for _, text in frames]
+            if stream == SYSTEM:
+                yield STDERR, b"".join(map(_notice, texts))
+            else:
+                yield stream, b"".join(texts if self._names is None else map(self._formatted, texts))
+
+    def _frames(self, data: bytes) -> list[tuple[int, bytes]]:
+        """The stream and text of each frame that is complete now."""
         data = self._rest + data if self._rest else data
-        out: list[bytes] = []
-        err: list[bytes] = []
+        frames = []
         position, size = 0, len(data)
         while (start := position + HEADER_BYTES) <= size:
             end = start + int.from_bytes(data[position + 4 : start], "big")
             if end > size:
                 break
-            stream, text = data[position], data[start:end]
+            frames.append((data[position], data[start:end]))
             position = end
-            if stream == SYSTEM:
-                _write(sys.stdout, b"".join(out))
-                _write(sys.stderr, b"".join(err))
-                out, err = [_take_message(text.decode(errors="replace").strip())], []
-                continue
-            (err if stream == STDERR else out).append(text if self._names is None else self._formatted(text))
         self._rest = data[position:]
-        return b"".join(out), b"".join(err)
+        return frames
 
     def _formatted(self, text: bytes) -> bytes:
         time_text = b""
@@ -208,10 +212,9 @@ class _Lines:
         return f"{name}    | {details}".encode()
 
 
-def _take_message(text: str) -> bytes:
-    """Handles the daemon's message at the end of a stream: a notice is shown, an error ends the command."""
-    text = text.removeprefix(_SAID)
+def _notice(said: bytes) -> bytes:
+    """The line for the daemon's message at the end of a stream. Raises CliError if that is an error."""
+    text = said.decode(errors="replace").strip().removeprefix(_SAID)
     if not text.startswith(_NOTICE):
         raise CliError(f"from the daemon: {text}")
-    print(escaped(text), file=sys.stderr)
-    return b""
+    return f"{escaped(text)}\n".encode()

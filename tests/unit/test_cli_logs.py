@@ -50,16 +50,17 @@ def test_invalid_times_are_refused(text: str) -> None:
 
 
 @given(st.lists(st.integers(0, 1000), max_size=8))
-def test_log_frames_are_printed_however_their_bytes_are_split(cuts: list[int]) -> None:
+def test_log_frames_are_printed_in_order_however_their_bytes_are_split(cuts: list[int]) -> None:
     data = frame(STDOUT, b"one\n") + frame(STDERR, b"two\n") + frame(STDOUT, b"") + frame(STDOUT, b"three\n")
     edges = [0, *sorted(c % (len(data) + 1) for c in cuts), len(data)]
     lines = _Lines(None, timestamps=False, details=False)
-    parts = [lines.of(data[a:b]) for a, b in itertools.pairwise(edges)]
-    assert b"".join(out for out, _ in parts) == b"one\nthree\n"
-    assert b"".join(err for _, err in parts) == b"two\n"
+    pieces = [piece for a, b in itertools.pairwise(edges) for piece in lines.of(data[a:b]) if piece[1]]
+    assert pieces == [(STDOUT, b"one\n"), (STDERR, b"two\n"), (STDOUT, b"three\n")]
 
 
 def test_an_error_within_the_log_stream_ends_the_command() -> None:
     lines = _Lines(None, timestamps=False, details=False)
+    pieces = lines.of(frame(STDOUT, b"one\n") + frame(SYSTEM, b"Error grabbing logs: the node was removed\n"))
+    assert next(pieces) == (STDOUT, b"one\n")
     with pytest.raises(CliError, match="from the daemon: the node was removed"):
-        lines.of(frame(SYSTEM, b"Error grabbing logs: the node was removed\n"))
+        next(pieces)
