@@ -16,6 +16,7 @@ sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy"), str(ROOT / "benchmark
 
 from netbench.found import bench_found  # noqa: E402 - the folders above are not packages
 from netbench.paths import bench_paths  # noqa: E402
+from netbench.plain import bench_plain  # noqa: E402
 from netbench.programming import bench_programming, bench_published  # noqa: E402
 from netbench.queries import bench_queries  # noqa: E402
 from netbench.rates import bench_rates  # noqa: E402
@@ -33,6 +34,8 @@ ON_RIG: dict[str, Callable[[TwoHosts, int], Figures]] = {
     "published": bench_published,
 }
 ON_LABS: dict[str, Callable[[Systems, int], Figures]] = {
+    # First: once a host has had routing rules, its kernel takes the slower way to every route.
+    "plain": bench_plain,
     "paths": bench_paths,
     "work": bench_work,
     "names": bench_found,

@@ -4,7 +4,7 @@ from collections import defaultdict, deque
 
 from servicebench.systems import Systems
 from storebench.figures import log
-from traffic import latency_us, throughput_gbps
+from traffic import Way, latency_us, throughput_gbps
 
 from netbench.report import Comparison
 from netbench.ways import Samples, compared, open_ways
@@ -19,22 +19,27 @@ THROUGHPUT_AIMS = {1: 0.6, 4: 0.8}
 
 def bench_paths(systems: Systems, repeat: int) -> list[Comparison]:
     """Measures a service with its task on h2, from a container on h1 and, by published ports, from outside."""
+    with open_ways(systems) as ways:
+        return measure_paths(ways, repeat)
+
+
+def measure_paths(ways: dict[str, Way], repeat: int) -> list[Comparison]:
+    """Measures these ways in turn."""
     throughput: dict[tuple[int, str], Samples] = {
         (streams, cores): defaultdict(list) for cores in CORES for streams in STREAMS
     }
     latency: dict[str, Samples] = {cores: defaultdict(list) for cores in CORES}
-    with open_ways(systems) as ways:
-        for number in range(repeat):
-            order = deque(ways.items())
-            order.rotate(number)
-            for (streams, cores), samples in throughput.items():
-                for name, way in order:
-                    samples[name].append(throughput_gbps(way, streams, CORES[cores], SECONDS))
-                    log(f"throughput {number}, {streams} streams, {cores}, {name}: {samples[name][-1]:.2f} Gbit/s")
-            for cores, samples in latency.items():
-                for name, way in order:
-                    samples[name].append(latency_us(way, CORES[cores]))
-                    log(f"latency {number}, {cores}, {name}: {samples[name][-1]:.1f} us")
+    for number in range(repeat):
+        order = deque(ways.items())
+        order.rotate(number)
+        for (streams, cores), samples in throughput.items():
+            for name, way in order:
+                samples[name].append(throughput_gbps(way, streams, CORES[cores], SECONDS))
+                log(f"throughput {number}, {streams} streams, {cores}, {name}: {samples[name][-1]:.2f} Gbit/s")
+        for cores, samples in latency.items():
+            for name, way in order:
+                samples[name].append(latency_us(way, CORES[cores]))
+                log(f"latency {number}, {cores}, {name}: {samples[name][-1]:.1f} us")
     figures = [
         compared(f"throughput, {streams} streams, {cores}", "Gbit/s", samples, _aim(streams, cores))
         for (streams, cores), samples in throughput.items()

@@ -26,10 +26,18 @@ Samples = defaultdict[str, list[float]]
 def open_ways(systems: Systems) -> Iterator[dict[str, Way]]:
     """Makes a service with its task on h2, and yields the ways there: from a container on h1 and, by published
     ports, from outside."""
-    found = {**_ours(systems.pyswarm), **_swarms(systems.swarm)}
-    yield {name: found[name] for name in ORDER}
-    for cluster in (systems.pyswarm, systems.swarm):
-        tasks.remove(cluster, "client", "server")
+    swarms = {"swarm's host": _between_hosts(systems.swarm), "swarm": _between_tasks(systems.swarm)}
+    found = {**_ours(systems.pyswarm), **swarms}
+    yield _opened({name: found[name] for name in ORDER})
+    _remove_services(systems)
+
+
+@contextmanager
+def open_plain_ways(systems: Systems) -> Iterator[dict[str, Way]]:
+    """Yields the way between two containers in each system, while neither publishes a port. That is all that Swarm
+    can do on a kernel without IPVS."""
+    yield _opened({"swarm": _between_tasks(systems.swarm), "overlay": _between_tasks(systems.pyswarm)})
+    _remove_services(systems)
 
 
 def compared(what: str, unit: str, samples: Samples, aim: float | None = None) -> Comparison:
@@ -51,16 +59,13 @@ def _ours(cluster: Cluster) -> dict[str, Way]:
     vip = _vip(service, cluster.get(f"/networks/{NETWORK}")["Id"])
     at, frm = tasks.netns(cluster, server), tasks.netns(cluster, client)
     outside = host_namespace(cluster, f"h{len(cluster.hosts) + 1}")
-    ways = {
-        "host": Way(host_namespace(cluster, "h2"), host_namespace(cluster, "h1"), lab.ip("h2"), HOSTS_PORT),
+    return {
+        "host": _between_hosts(cluster),
         "overlay": Way(at, frm, server.addr),
         "vip": Way(at, frm, vip),
         "mesh local": Way(at, outside, lab.ip("h2")),
         "mesh remote": Way(at, outside, lab.ip("h3")),
     }
-    for name, way in ways.items():
-        _wait_open(name, way)
-    return ways
 
 
 def _vip(service: dict[str, dict[str, list[dict[str, str]]]], network_id: str) -> str:
@@ -68,14 +73,22 @@ def _vip(service: dict[str, dict[str, list[dict[str, str]]]], network_id: str) -
     return vips[network_id].partition("/")[0]
 
 
-def _swarms(cluster: Cluster) -> dict[str, Way]:
-    """Returns Swarm's ways. On a kernel without IPVS it has neither virtual IPs nor published ports."""
+def _between_hosts(cluster: Cluster) -> Way:
+    return Way(host_namespace(cluster, "h2"), host_namespace(cluster, "h1"), cluster.lab.ip("h2"), HOSTS_PORT)
+
+
+def _between_tasks(cluster: Cluster) -> Way:
     server = tasks.run_on(cluster, "h2", "server")
     client = tasks.run_on(cluster, "h1", "client")
-    ways = {
-        "swarm's host": Way(host_namespace(cluster, "h2"), host_namespace(cluster, "h1"), cluster.lab.ip("h2")),
-        "swarm": Way(tasks.netns(cluster, server), tasks.netns(cluster, client), server.addr),
-    }
+    return Way(tasks.netns(cluster, server), tasks.netns(cluster, client), server.addr)
+
+
+def _remove_services(systems: Systems) -> None:
+    for cluster in (systems.pyswarm, systems.swarm):
+        tasks.remove(cluster, "client", "server")
+
+
+def _opened(ways: dict[str, Way]) -> dict[str, Way]:
     for name, way in ways.items():
         _wait_open(name, way)
     return ways

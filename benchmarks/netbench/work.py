@@ -32,15 +32,20 @@ _AT_ONCE = struct.pack("ii", 1, 0)
 
 def bench_work(systems: Systems, repeat: int) -> list[Comparison]:
     """Measures each way to a service with its task on another host."""
-    work: defaultdict[str, Samples] = defaultdict(lambda: defaultdict(list))
     with open_ways(systems) as ways:
-        for number in range(repeat * TURNS):
-            order = deque(ways.items())
-            order.rotate(number)
-            for name, way in order:
-                for what, took in _work_us(way).items():
-                    work[what][name].append(took)
-                    log(f"work {number}, {what}, {name}: {took:.1f} us")
+        return measure_work(ways, repeat)
+
+
+def measure_work(ways: dict[str, Way], repeat: int) -> list[Comparison]:
+    """Measures these ways in turn."""
+    work: defaultdict[str, Samples] = defaultdict(lambda: defaultdict(list))
+    for number in range(repeat * TURNS):
+        order = deque(ways.items())
+        order.rotate(number)
+        for name, way in order:
+            for what, took in _work_us(way).items():
+                work[what][name].append(took)
+                log(f"work {number}, {what}, {name}: {took:.1f} us")
     return [compared(f"work for {what}", "us", samples) for what, samples in work.items()]
 
 
