@@ -73,9 +73,11 @@ bench-network: setup
 bench-scheduler: setup
 	@$(PY) benchmarks/scheduler.py
 
-# make bench-services [ONLY=create,lost] [REPEAT=3]: beside Docker Swarm on engines of its own, in the same run.
+# make bench-services [ONLY=create,lost] [REPEAT=3] [REPLICAS="100 300"]: beside Docker Swarm on engines of its own, in
+# the same run.
 bench-services: setup
-	@$(PY) benchmarks/services.py $(if $(ONLY),--only $(ONLY)) $(if $(REPEAT),--repeat $(REPEAT))
+	@$(PY) benchmarks/services.py $(if $(ONLY),--only $(ONLY)) $(if $(REPEAT),--repeat $(REPEAT)) \
+		$(if $(REPLICAS),--replicas $(REPLICAS))
 
 # What further tasks cost a host's daemons as their number grows, beside Docker Swarm's.
 bench-growth: setup

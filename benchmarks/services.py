@@ -18,7 +18,7 @@ ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy"), str(ROOT / "benchmarks")]
 
 from servicebench import agents, certificates, heartbeats  # noqa: E402 - the folders above are not packages
-from servicebench.create_remove import MOST, CreateRemove  # noqa: E402
+from servicebench.create_remove import REPLICAS, CreateRemove  # noqa: E402
 from servicebench.engines import bench_engines  # noqa: E402
 from servicebench.growth import bench_growth  # noqa: E402
 from servicebench.idle import bench_idle  # noqa: E402
@@ -46,6 +46,9 @@ def main() -> None:
     parser.add_argument("--only", type=some_of(parts), default=PARTS, help=f"some of {','.join(parts)}")
     parser.add_argument("--engine", default="own,26,28", help="for 'engines': as 'lab up' takes them [own,26,28]")
     parser.add_argument("--agents", type=int, default=1_000, help="how many send heartbeats [1000]")
+    parser.add_argument(
+        "--replicas", type=int, nargs="+", default=REPLICAS, help="of 'create' and 'remove' [30 100]"
+    )
     args = parser.parse_args()
     results: dict[str, Any] = {}
     try:
@@ -56,7 +59,7 @@ def main() -> None:
             log("measuring: growth")
             results["growth"] = bench_growth()
         if set(args.only) - {*OF_AGENTS, ENGINES, GROWTH}:
-            _beside_swarm(args.only, args.repeat, results)
+            _beside_swarm(args.only, args.repeat, args.replicas, results)
         if "heartbeats" in args.only:
             log("measuring: heartbeats")
             results["heartbeats"] = asyncio.run(heartbeats.bench_heartbeats(args.agents))
@@ -70,19 +73,19 @@ def main() -> None:
         print(json.dumps(results, indent=2))
 
 
-def _beside_swarm(parts: Container[str], repeat: int, results: dict[str, Any]) -> None:
+def _beside_swarm(parts: Container[str], repeat: int, replicas: Sequence[int], results: dict[str, Any]) -> None:
     """Measures the parts that need both systems."""
     with both_systems(HOSTS) as systems:
         log("measuring: idle")
         results["idle"] = bench_idle(systems)
         if "create" in parts or "remove" in parts:
             log("measuring: create and remove")
-            both = CreateRemove()
+            both = CreateRemove(replicas)
             both.measure(systems, repeat, most_only="create" not in parts)
-            results[f"processor_s_of_create_{MOST}"] = both.accounts
+            results[f"processor_s_of_create_{both.most}"] = both.accounts
             _show(results, both.create_figures() if "create" in parts else [])
             _show(results, both.remove_figures() if "remove" in parts else [])
-            log(f"\ncreate {MOST}:\n{account_table(both.accounts)}\n")
+            log(f"\ncreate {both.most}:\n{account_table(both.accounts)}\n")
         if "update" in parts:
             log("measuring: update")
             _show(results, bench_update(systems, repeat))

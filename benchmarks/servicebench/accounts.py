@@ -5,6 +5,7 @@ the ended processes that it started: for shims these are runc and the engine's h
 and the like.
 """
 
+import re
 import time
 from collections import defaultdict
 from dataclasses import dataclass
@@ -54,24 +55,25 @@ def _kind(pid: int) -> str:
 class Accounts:
     """The processor time between the moment when it is made and the one when it is read."""
 
-    def __init__(self, *prefixes: str) -> None:
-        """Takes the prefixes of the labs to measure."""
-        self._labs = [lab_of(prefix) for prefix in prefixes]
+    def __init__(self, prefix: str, host: str = "") -> None:
+        """Measures the lab with this prefix, or only one of its hosts."""
+        lab = lab_of(prefix)
+        self._owned = re.compile(re.escape(f"{prefix}-{host}")) if host else lab.owned
+        self._namespaces = [path for path in network.namespaces(lab) if self._owned.fullmatch(path.name)]
         self._before = self._now()
         self._machine_s = _machine_busy_s()
         self._client_s = time.process_time()
 
     def _now(self) -> dict[tuple[int, str], Spent]:
         found = {}
-        for lab in self._labs:
-            for pid in processes.lab_processes(lab.owned, network.namespaces(lab)):
-                try:
-                    fields = _stat(pid)
-                    own, children = int(fields[11]) + int(fields[12]), int(fields[13]) + int(fields[14])
-                    spent = Spent(_kind(pid), own / TICKS_PER_S, children / TICKS_PER_S)
-                except (OSError, ValueError, IndexError):
-                    continue
-                found[pid, fields[19]] = spent
+        for pid in processes.lab_processes(self._owned, self._namespaces):
+            try:
+                fields = _stat(pid)
+                own, children = int(fields[11]) + int(fields[12]), int(fields[13]) + int(fields[14])
+                spent = Spent(_kind(pid), own / TICKS_PER_S, children / TICKS_PER_S)
+            except (OSError, ValueError, IndexError):
+                continue
+            found[pid, fields[19]] = spent
         return found
 
     def read(self) -> dict[str, float]:

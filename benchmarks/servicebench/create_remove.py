@@ -4,6 +4,7 @@ The first ends when all tasks run, the second when no container is left.
 """
 
 from collections import defaultdict
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from storebench.figures import log
@@ -15,14 +16,13 @@ from servicebench.systems import Systems
 from servicebench.table import Figure
 
 REPLICAS = (30, 100)
-MOST = max(REPLICAS)
 CREATE_AIM = ("pyswarm/engines", 1.3)
 
 Samples = dict[str, list[float]]
 
 
 def _samples() -> dict[int, Samples]:
-    return {count: defaultdict(list) for count in REPLICAS}
+    return defaultdict(lambda: defaultdict(list))
 
 
 @dataclass
@@ -33,12 +33,18 @@ class CreateRemove:
     overlay network.
     """
 
+    replicas: Sequence[int] = REPLICAS
     created: dict[int, Samples] = field(default_factory=_samples)
     two_networks: dict[int, Samples] = field(default_factory=_samples)
     stopped: dict[int, Samples] = field(default_factory=_samples)
     removed: dict[int, Samples] = field(default_factory=_samples)
     #: Processor seconds of the last creation with the most replicas.
     accounts: dict[str, dict[str, float]] = field(default_factory=dict)
+
+    @property
+    def most(self) -> int:
+        """The greatest number of replicas."""
+        return max(self.replicas)
 
     def measure(self, systems: Systems, repeat: int, *, most_only: bool) -> None:
         """Measures in rounds.
@@ -47,7 +53,7 @@ class CreateRemove:
         """
         prepare(systems)
         for number in range(repeat):
-            for count in (MOST,) if most_only else REPLICAS:
+            for count in (self.most,) if most_only else self.replicas:
                 self._round(systems, number, count)
 
     def _round(self, systems: Systems, number: int, count: int) -> None:
@@ -78,7 +84,7 @@ class CreateRemove:
         """Returns the times over each of the floors."""
         return [
             figure
-            for count in REPLICAS
+            for count in self.replicas
             for figure in (
                 Figure(f"create {count}", self.created[count], CREATE_AIM),
                 Figure(f"create {count}, floor with two networks", self.two_networks[count]),
@@ -89,8 +95,8 @@ class CreateRemove:
     def remove_figures(self) -> list[Figure]:
         """Returns the times with the most replicas."""
         return [
-            Figure(f"rm {MOST}, containers stopped", self.stopped[MOST]),
-            Figure(f"rm {MOST}, containers removed", self.removed[MOST]),
+            Figure(f"rm {self.most}, containers stopped", self.stopped[self.most]),
+            Figure(f"rm {self.most}, containers removed", self.removed[self.most]),
         ]
 
 
