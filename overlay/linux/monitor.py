@@ -75,7 +75,8 @@ class Monitor(KernelReports):
             return False
         family, index, name = wire.link(data, start, end)
         if is_vxlan_device(name) or is_overlay_bridge(name) or name == DEVICE:
-            return True
+            # Recent kernels report a bridge's features for each container that joins or leaves it.
+            return not wire.is_about_features(data, start, end)
         if kind == wire.RTM_DELLINK and family == wire.AF_BRIDGE:
             self._port_left(index)
         elif kind == wire.RTM_DELLINK:

@@ -28,6 +28,7 @@ NTF_SELF, NTF_MASTER = 0x02, 0x04
 NUD_INCOMPLETE, NUD_REACHABLE, NUD_NOARP, NUD_PERMANENT = 0x01, 0x02, 0x40, 0x80
 RTMGRP_LINK, RTMGRP_NEIGH = 0x1, 0x4
 IFLA_ADDRESS, IFLA_IFNAME, IFLA_LINKINFO, IFLA_INFO_KIND = 1, 3, 18, 1
+_IFLA_EVENT, _FEATURES_CHANGED = 44, struct.pack("=I", 2)
 _IFLA_LINK, _IFLA_MASTER, _IFLA_EXT_MASK, _IFLA_LINK_NETNSID, _IFLA_TARGET_NETNSID = 5, 10, 29, 37, 46
 #: Statistics are half of what the kernel returns for a device.
 _WITHOUT_STATISTICS = struct.pack("=I", 8)
@@ -102,6 +103,11 @@ def link(data: bytes, start: int, end: int) -> tuple[int, int, str]:
     """Returns (family, ifindex, name) of a link message."""
     family, _, index, _, _ = _IFINFO.unpack_from(data, start)
     return family, index, text(_first_attr(data, start + _IFINFO.size, end, IFLA_IFNAME) or b"")
+
+
+def is_about_features(data: bytes, start: int, end: int) -> bool:
+    """Whether a link message only reports which work the device can take over from the processor."""
+    return _first_attr(data, start + _IFINFO.size, end, _IFLA_EVENT) == _FEATURES_CHANGED
 
 
 def _kind(attrs: Attrs) -> str:

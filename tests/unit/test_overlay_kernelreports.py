@@ -3,9 +3,14 @@
 import asyncio
 import errno
 import socket
+import struct
 from typing import Any
 
+import pytest
+
+from pyswarm.overlay.linux import wire
 from pyswarm.overlay.linux.kernelreports import KernelReports
+from pyswarm.overlay.linux.monitor import Monitor
 from pyswarm.overlay.linux.nftmonitor import NftMonitor
 
 
@@ -120,3 +125,16 @@ async def test_a_listener_can_be_stopped_during_a_pass() -> None:
     with judge.held():
         judge.stop()
     judge.kernel.close()
+
+
+@pytest.mark.parametrize(("event", "compares"), [(None, True), (2, False), (4, True)])
+def test_new_features_of_a_bridge_are_no_reason_to_compare_everything(event: int | None, compares: bool) -> None:
+    """Linux 7.3 reports them (IFLA_EVENT_FEATURES, 2) for each container that starts."""
+
+    class Told(Monitor):
+        def matters(self, data: bytes) -> bool:
+            return self._matters(data)
+
+    body = struct.pack("=BxHiII", 0, 1, 5, 0, 0) + wire.attr(wire.IFLA_IFNAME, b"pswb4097\0")
+    body += b"" if event is None else wire.attr(44, struct.pack("=I", event))
+    assert Told(lambda: None).matters(wire.message(wire.RTM_NEWLINK, 0, 0, body)) is compares
