@@ -8,7 +8,7 @@ to clean up. That is waited for once for a whole batch, when its changes are alr
 
 Every task that starts or ends changes the table of every container. While tasks are added one after the other to a
 service that is reached already, tables follow less often the more containers there are, as nobody has to wait for
-that. All other changes follow at once.
+that. All other changes follow at once. A pass looks only at the containers that a change concerns.
 """
 
 import asyncio
@@ -77,6 +77,11 @@ class _Client(msgspec.Struct):
         """Whether there is a namespace that can have a table."""
         return self.pid > 0 or self.namespace is not None
 
+    @property
+    def is_settled(self) -> bool:
+        """Whether its table need not be read, and no flows are left to forget."""
+        return self.known and self.stale == _NO_FLOWS
+
 
 class _PerPair(Generic[T]):
     """Caches what a function finds for two tables, as many containers have the same ones. Tables are compared by
@@ -139,6 +144,10 @@ class VipService:
             debounce_s=0.0, busy_factor=_BUSY_FACTOR, credit_s=_PAUSE_CREDIT_S, max_pause_s=_MAX_PAUSE_S
         )
         self._clients: dict[str, _Client] = {}
+        #: The containers that the next pass looks at. One stays here until its table is in order.
+        self._due: set[str] = set()
+        #: The sets of networks whose containers' tables lack further tasks, and nothing else.
+        self._behind: set[frozenset[str]] = set()
         #: How often all tables had to be read again. A pass that is running then may have read them before.
         self._doubts = 0
         self._flows_complaint = ""
@@ -178,6 +187,7 @@ class VipService:
         await self._passes.stop()
         self._thread.stop()
         self._clients.clear()
+        self._due.clear()
 
     def set_client(self, client_id: str, addrs: Iterable[str], network_ids: Iterable[str], pid: int) -> None:
         """Registers a container of this host on these networks; ``pid`` is one of its processes, 0 before it
@@ -189,10 +199,12 @@ class VipService:
                 return
             if not known.pid and known.namespace is not None and known.namespace.has_process(pid):
                 known.pid = pid  # its table was loaded before it ran
+                self._due.add(client_id)
                 self._passes.wake()
                 return
         self.forget_client(client_id)
         self._clients[client_id] = wanted
+        self._due.add(client_id)
         if not pid:
             self._expect()  # a pass may be running, and the container may start before the next
         self._passes.wake()
@@ -200,6 +212,7 @@ class VipService:
     def forget_client(self, client_id: str) -> None:
         """The container has ended, and its table with it."""
         self._clients.pop(client_id, None)
+        self._due.discard(client_id)
 
     async def apply(self, state: OverlayState) -> None:
         """Brings all tables to this state, and returns once every virtual IP leads to tasks that are ready in it.
@@ -241,6 +254,7 @@ class VipService:
 
     def _doubt(self) -> None:
         self._doubts += 1
+        self._due |= self._clients.keys()
         for client in self._clients.values():
             client.known = False
 
@@ -253,19 +267,10 @@ class VipService:
             state = self._state
             if state is None or not self._thread.started:
                 return
-            want = self._want(state)
+            self._follow(state)
             self._expect()
-            running = {client_id: client for client_id, client in self._clients.items() if client.exists}
-            is_same = _PerPair(operator.eq)
-            jobs = [
-                _Job(client_id, client, want[client.networks], self._doubts)
-                for client_id, client in running.items()
-                if not (client.known and is_same(client.have or _EMPTY, want[client.networks]))
-                or client.stale != _NO_FLOWS
-            ]
-            # Containers without a table come first, as their names wait for it.
-            jobs.sort(key=lambda job: job.client.have is not None)
-            jobs = self._without_additions(jobs)
+            self._add_in_time()
+            jobs = self._jobs()
             # The addresses of all tasks that run or are ending.
             there = frozenset(endpoint.addr for endpoint in state.endpoints.values()) if jobs else frozenset()
             with self._seconds.time():
@@ -274,40 +279,58 @@ class VipService:
                     await self._in_thread(batch, there)
                     for job in batch:
                         self._take(job)
-                        if not job.error:
-                            self._say_loaded(job.client_id, job.client)
-            for client_id in running.keys() - {job.client_id for job in jobs}:
-                self._say_loaded(client_id, running[client_id])
             self._count()
 
-    def _without_additions(self, jobs: list[_Job]) -> list[_Job]:
-        """Returns the jobs that cannot wait, or all of them if no pause is due."""
-        may_wait = _PerPair(can_wait)
-        urgent = [
-            job
-            for job in jobs
-            if not job.client.known
-            or job.client.stale != _NO_FLOWS
-            or not may_wait(job.client.have or _EMPTY, job.want)
-        ]
-        if additions := len(jobs) - len(urgent):
-            now_s = self._clock.monotonic()
-            if self._pace.pause_s(now_s):
-                self._additions.wake()
-                return urgent
-            self._pace.worked(now_s, now_s + additions * _ADDITION_S)
-        return jobs
+    def _follow(self, state: OverlayState) -> None:
+        """Computes the desired tables, and notes whose table has to follow now and whose can wait."""
+        if self._wanted_by is state and all(self._clients[each].networks in self._wanted for each in self._due):
+            return
+        before, self._wanted_by = self._wanted, state
+        self._wanted = tables(state, (client.networks for client in self._clients.values()), self._ready)
+        for networks, want in self._wanted.items():
+            if networks in before and want == before[networks]:
+                self._wanted[networks] = before[networks]  # what is found for two tables is cached by identity
+            elif networks in before and can_wait(before[networks], want):
+                self._behind.add(networks)
+            else:
+                self._behind.discard(networks)
+                self._due |= self._clients_on({networks})
+
+    def _add_in_time(self) -> None:
+        """Has the tables that lack further tasks follow now, or after the pause that is due."""
+        if not self._behind:
+            return
+        now_s = self._clock.monotonic()
+        if self._pace.pause_s(now_s):
+            self._additions.wake()
+            return
+        behind, self._behind = self._clients_on(self._behind), set()
+        self._pace.worked(now_s, now_s + len(behind) * _ADDITION_S)
+        self._due |= behind
 
     async def _add_later(self) -> None:
         await self._clock.sleep(self._pace.pause_s(self._clock.monotonic()))
         self._passes.wake()
 
-    def _want(self, state: OverlayState) -> dict[frozenset[str], VipTable]:
-        """Returns the desired tables, by their containers' networks."""
-        networks = {client.networks for client in self._clients.values()}
-        if self._wanted_by is not state or not networks <= self._wanted.keys():
-            self._wanted, self._wanted_by = tables(state, networks, self._ready), state
-        return self._wanted
+    def _clients_on(self, network_sets: set[frozenset[str]]) -> set[str]:
+        return {client_id for client_id, client in self._clients.items() if client.networks in network_sets}
+
+    def _jobs(self) -> list[_Job]:
+        """Returns the work for the containers that are due. Those that need none are no longer due."""
+        jobs: list[_Job] = []
+        is_same = _PerPair(operator.eq)
+        for client_id in sorted(self._due):
+            client = self._clients[client_id]
+            want = self._wanted[client.networks]
+            if not client.exists:
+                self._due.remove(client_id)
+            elif client.is_settled and is_same(client.have or _EMPTY, want):
+                self._due.remove(client_id)
+                self._on_loaded(client_id)
+            else:
+                jobs.append(_Job(client_id, client, want, self._doubts))
+        # Containers without a table come first, as their names wait for it.
+        return sorted(jobs, key=lambda job: job.client.have is not None)
 
     def _expect(self) -> None:
         """Has tables loaded when the expected containers start, if their content is known already."""
@@ -328,16 +351,13 @@ class VipService:
         client = self._clients.get(client_id)
         if client is not None and not client.exists:
             client.namespace, client.have, client.known = namespace, have, True
+            self._due.add(client_id)
             self._passes.wake()
 
     async def _in_thread(self, batch: Sequence[_Job], there: frozenset[str]) -> None:
         """Carries out a batch. Returns once it is in force, while the thread still closes the sockets."""
         closing = ExitStack()
         await self._thread.run(lambda: _carry_out(batch, there, closing, self._starts.settle), closing.close)
-
-    def _say_loaded(self, client_id: str, client: _Client) -> None:
-        if self._clients.get(client_id) is client:
-            self._on_loaded(client_id)
 
     def _take(self, job: _Job) -> None:
         client = job.client
@@ -351,6 +371,10 @@ class VipService:
             client.stale = _NO_FLOWS
         if self._clients.get(job.client_id) is not client:
             return  # the container was removed meanwhile
+        if client.is_settled:
+            self._due.discard(job.client_id)
+        if not job.error:
+            self._on_loaded(job.client_id)
         if job.repaired:
             self._repairs.inc()
             self._on_repaired(vip_findings(before or {}, job.seen, self._name(job.client_id)))
