@@ -186,7 +186,9 @@ def _has_held(planning: Planning, slots: Sequence[Slot], config: UpdateConfig) -
             continue
         if slot.created is not None and slot.created.reason not in _MORE:
             return False
-        if slot.settled or slot.gave_up or not any(_made_by_update(planning, t) for t in slot.tasks):
+        # A slot that was removed and filled again is a new one, whether or not its old records are deleted yet.
+        kept = (task for task in slot.tasks if task.desired_state is not TaskState.REMOVE)
+        if slot.settled or slot.gave_up or not any(_made_by_update(planning, task) for task in kept):
             continue
         running = [t for t in slot.wanted if planning.is_clean(t) and t.is_serving]
         if not running:

@@ -2,7 +2,7 @@
 
 import itertools
 
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 from support.plans import NOW_S, mode_of, node_of, nodes_of, service_of
@@ -193,6 +193,12 @@ EVENTS = ["progress", "progress", "progress", "time", "fail", "scale", "update",
     order=st.sampled_from(["stop-first", "start-first"]),
     parallelism=st.integers(0, 3),
     events=st.lists(st.tuples(st.sampled_from(EVENTS), st.integers(0, 1000)), max_size=60),
+)
+@example(  # a slot that the update has touched is removed, and filled again
+    replicas=2,
+    order="stop-first",
+    parallelism=0,
+    events=[("progress", 0), ("update", 1), ("progress", 0), ("scale", 1), ("progress", 1), ("scale", 2)],
 )
 def test_a_service_always_converges_and_never_runs_too_many_tasks(
     replicas: int, order: str, parallelism: int, events: list[tuple[str, int]]
