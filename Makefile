@@ -23,7 +23,7 @@ test: setup
 # Those that need neither root nor any program but Python.
 test-quick:
 	@deploy/setup.sh python
-	@$(PY) -m pytest tests/unit tests/component -n auto --dist loadgroup
+	@$(PY) -m pytest tests/unit tests/component -n $(WORKERS) --dist loadgroup
 
 # The Vagrant lab's provisioning on hosts with systemd: 2 minutes. Debian's packages stay in /var/tmp.
 test-systemd:

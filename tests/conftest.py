@@ -3,6 +3,7 @@
 With ``-n`` the tests run side by side in several workers, which ``support/sharing.py`` gives their files.
 """
 
+import gc
 import os
 import signal
 import sys
@@ -76,6 +77,13 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             for test in tests:
                 test.add_marker(pytest.mark.xdist_group(f"{thing}:{path.name}"))
     config.pluginmanager.register(Enough(used))
+
+
+def pytest_collection_finish() -> None:
+    """Has the garbage collector leave the collected tests alone, and run as seldom as in a manager. It would take
+    a tenth of the processor time of the unit and component tests."""
+    gc.freeze()
+    gc.set_threshold(50_000, 50, 100)
 
 
 @pytest.hookimpl(optionalhook=True)
