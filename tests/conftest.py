@@ -33,7 +33,9 @@ if TYPE_CHECKING:
 SHARED = {"formed": "cluster", "managers": "managers", "host": "engine", "mesh_hosts": "hosts"}
 
 # How long an example takes depends on the machine more than on the code.
-settings.register_profile("explore", deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=False)
+settings.register_profile(
+    "explore", deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=False
+)
 # The same examples in each run, so that a test fails because of a change, and not by chance.
 settings.register_profile("seeded", parent=settings.get_profile("explore"), derandomize=True, database=None)
 settings.load_profile("seeded")

@@ -1,6 +1,8 @@
-"""Measures commits over RPC, for pyswarm and etcd in turn, and failover after the leader's process is killed."""
+"""Measures commits over RPC, for pyswarm and etcd in turn, and failover after the leader's end."""
 
 import asyncio
+import os
+import signal
 import statistics
 import tempfile
 import time
@@ -61,28 +63,34 @@ async def _compare(managers: Managers, etcd: Etcd, client: BenchProcess, repeat:
 
 
 async def bench_failover(disk: Path, repeat: int) -> dict[str, Any]:
-    """(b) Measures the time from kill -9 of the leader to the next acknowledged write at one of the others."""
+    """(b) Measures the time from the leader's end to the next acknowledged write at one of the others.
+
+    The address of a killed process refuses connections. A frozen one is silent, like a host without power.
+    """
     with tempfile.TemporaryDirectory(dir=disk) as made:
         managers = Managers(Path(made), Identities())
-        gaps_s = []
+        found: dict[str, Any] = {"rounds": repeat, "aim_s": 1.0}
         try:
             await managers.start()
-            for number in range(repeat):
-                leader = await managers.leader()
-                others = [m for m in managers.members if m is not leader]
-                asked = [asyncio.ensure_future(m.ask("write")) for m in others]
-                began = time.time()
-                await leader.kill()
-                times = [float(a["at"]) for a in await asyncio.gather(*asked) if a]
-                gaps_s.append(min(times) - began)
-                log(f"failover {number}: {gaps_s[-1]:.3f} s")
-                await leader.start()
-                await asyncio.sleep(SETTLE_S)
+            for how, end in (("killed", signal.SIGKILL), ("silent", signal.SIGSTOP)):
+                gaps_s = [await _failover_s(managers, end) for _ in range(repeat)]
+                log(f"{how}: {' '.join(f'{gap_s:.2f}' for gap_s in gaps_s)} s")
+                found[how] = {"median_s": round(statistics.median(gaps_s), 3), "max_s": round(max(gaps_s), 3)}
         finally:
             await managers.stop()
-    return {
-        "median_s": round(statistics.median(gaps_s), 3),
-        "max_s": round(max(gaps_s), 3),
-        "rounds": repeat,
-        "aim_s": 1.0,
-    }
+    return found
+
+
+async def _failover_s(managers: Managers, end: signal.Signals) -> float:
+    """Ends the leader and starts it again. Returns for how long nobody could write."""
+    await managers.leader()
+    # Two members elect a leader before the third is connected, and one member alone cannot replace it.
+    await asyncio.sleep(SETTLE_S)
+    leader = await managers.leader()
+    asked = [asyncio.ensure_future(member.ask("write")) for member in managers.members if member is not leader]
+    began = time.time()
+    os.kill(leader.pid, end)
+    written_at = min(float(answer["at"]) for answer in await asyncio.gather(*asked) if answer)
+    await leader.kill()
+    await leader.start()
+    return written_at - began
