@@ -8,7 +8,7 @@ to clean up. That is waited for once for a whole batch, when its changes are alr
 
 Every task that starts or ends changes the table of every container. While tasks are added one after the other to a
 service that is reached already, tables follow less often the more containers there are, as nobody has to wait for
-that. All other changes follow at once. A pass looks only at the containers that a change concerns.
+that. All other changes follow at once. A pass compares only the tables that a change concerns.
 """
 
 import asyncio
@@ -20,6 +20,7 @@ from typing import Generic, TypeVar
 import msgspec
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
+from pyswarm.common.backoff import Backoff
 from pyswarm.common.clock import Clock, SystemClock
 from pyswarm.common.log import get_logger
 from pyswarm.common.pace import Pace
@@ -48,6 +49,8 @@ _ADDITION_S = 0.0004
 _BUSY_FACTOR = 100.0
 _PAUSE_CREDIT_S = 1.0
 _MAX_PAUSE_S = 5.0
+
+_RETRY_FIRST_S, _RETRY_LONGEST_S = 0.5, 10.0
 
 #: Each container holds up to three descriptors until its batch is closed, and libnftables works only with low
 #: ones.
@@ -140,6 +143,8 @@ class VipService:
         self._passes = PassLoop("vips", self._pass, on_failure)
         self._damages = PassLoop("vips-damages", self._look_again, on_failure)
         self._additions = PassLoop("vips-additions", self._add_later, on_failure)
+        self._retries = PassLoop("vips-retries", self._retry_later, on_failure)
+        self._backoff = Backoff(_RETRY_FIRST_S, _RETRY_LONGEST_S)
         self._pace = Pace(
             debounce_s=0.0, busy_factor=_BUSY_FACTOR, credit_s=_PAUSE_CREDIT_S, max_pause_s=_MAX_PAUSE_S
         )
@@ -178,12 +183,14 @@ class VipService:
         self._passes.start()
         self._damages.start()
         self._additions.start()
+        self._retries.start()
 
     async def stop(self) -> None:
         """Stops loading; the tables stay and keep working."""
         self._starts.stop()
         await self._damages.stop()
         await self._additions.stop()
+        await self._retries.stop()
         await self._passes.stop()
         self._thread.stop()
         self._clients.clear()
@@ -279,7 +286,16 @@ class VipService:
                     await self._in_thread(batch, there)
                     for job in batch:
                         self._take(job)
+            if any(job.error or job.flows_error for job in jobs):
+                self._retries.wake()
+            elif not self._due:
+                self._backoff.reset()
+                self._flows_complaint = ""
             self._count()
+
+    async def _retry_later(self) -> None:
+        await self._clock.sleep(self._backoff.next_s())
+        self._passes.wake()
 
     def _follow(self, state: OverlayState) -> None:
         """Computes the desired tables, and notes whose table has to follow now and whose can wait."""
@@ -384,7 +400,6 @@ class VipService:
         if job.flows_error and job.flows_error != self._flows_complaint:
             self._flows_complaint = job.flows_error
             log.warning("clients may stay with tasks that are gone", reason=job.flows_error)
-            self._damages.wake()  # tries again soon
         client.complaint = job.error
 
     def _count(self) -> None:

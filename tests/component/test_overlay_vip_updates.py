@@ -8,6 +8,7 @@ from support.managers import eventually
 from support.vips import VIP, state
 from support.virtual_clock import VirtualClock
 
+from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.vips import service as vips
 from pyswarm.overlay.vips.plan import VipTable
 from pyswarm.overlay.vips.service import VipService
@@ -23,6 +24,8 @@ class Table:
 
     def __init__(self) -> None:
         self.held: VipTable | None = None
+        self.searches = 0
+        self.refuses_changes = self.refuses_searches = False
 
     def of_process(self, _pid: int, _addrs: Collection[str]) -> Self:
         return self
@@ -34,10 +37,15 @@ class Table:
         return self.held
 
     def bring(self, want: VipTable, *_: object) -> bool:
+        if self.refuses_changes:
+            raise OverlayError("netlink failed")
         self.held = want
         return False
 
     def forget_stale(self, *_: object) -> int:
+        self.searches += 1
+        if self.refuses_searches:
+            raise OverlayError("netlink failed")
         return 0
 
 
@@ -84,3 +92,54 @@ async def test_a_damaged_table_is_repaired_at_the_regular_comparison(service: Vi
     table.held = None
     service.resync()
     await eventually(lambda: table.held == {VIP: TASKS[:1]}, "it is repaired")
+
+
+async def test_a_withdrawn_task_leaves_the_table_at_once_during_a_pause(service: VipService, table: Table) -> None:
+    for count in range(1, len(TASKS) + 1):
+        await service.apply(state(*TASKS[:count], ending=()))
+    await service.apply(state(*TASKS[1:], ending=()))
+    assert table.held == {VIP: TASKS[1:]}
+
+
+async def test_a_table_that_could_not_be_changed_is_tried_again(
+    service: VipService, table: Table, clock: VirtualClock
+) -> None:
+    await service.apply(state(*TASKS[:2], ending=()))
+    table.refuses_changes = True
+    await service.apply(state(TASKS[0], ending=()))
+    await service.apply(state(TASKS[0], ending=()))  # also waits for a pass that was woken before
+    assert table.held == {VIP: TASKS[:2]}
+    table.refuses_changes = False
+    await clock.advance(1)
+    await eventually(lambda: table.held == {VIP: TASKS[:1]}, "the withdrawn task is gone")
+
+
+async def test_flows_that_could_not_be_forgotten_are_tried_again_each_time(
+    service: VipService, table: Table, clock: VirtualClock
+) -> None:
+    await service.apply(state(*TASKS[:3], ending=()))
+    for count in (2, 1):
+        table.refuses_searches = True
+        await service.apply(state(*TASKS[:count], ending=()))
+        table.refuses_searches, table.searches = False, 0
+        await clock.advance(1)
+        await eventually(lambda: table.searches == 1, "they are searched again")
+
+
+async def test_a_container_that_starts_or_ends_does_not_have_the_others_looked_at(
+    table: Table, clock: VirtualClock
+) -> None:
+    loaded: list[str] = []
+    service = VipService(None, loaded.append, clock=clock)
+    service.start()
+    try:
+        same = state(*TASKS, ending=())
+        service.set_client("first", [CLIENT], ["app"], pid=1)
+        await service.apply(same)
+        service.set_client("short-lived", [TASKS[0]], ["app"], pid=2)
+        service.forget_client("short-lived")
+        service.set_client("on two networks", [TASKS[1]], ["app", "other"], pid=3)
+        await service.apply(same)
+        assert loaded == ["first", "on two networks"]
+    finally:
+        await service.stop()
