@@ -186,9 +186,7 @@ def _has_held(planning: Planning, slots: Sequence[Slot], config: UpdateConfig) -
             continue
         if slot.created is not None and slot.created.reason not in _MORE:
             return False
-        # A slot that was removed and filled again is a new one, whether or not its old records are deleted yet.
-        kept = (task for task in slot.tasks if task.desired_state is not TaskState.REMOVE)
-        if slot.settled or slot.gave_up or not any(_made_by_update(planning, task) for task in kept):
+        if slot.settled or slot.gave_up or not any(_made_by_update(planning, t) for t in slot.tasks):
             continue
         running = [t for t in slot.wanted if planning.is_clean(t) and t.is_serving]
         if not running:
@@ -261,7 +259,12 @@ def _made_and_wanted(planning: Planning, slot: Slot) -> Iterator[Task]:
 
 
 def _made_by_update(planning: Planning, task: Task) -> bool:
-    """Whether the task was made from the present spec to replace another one."""
+    """Whether the task was made from the present spec to replace another one.
+
+    Tasks of a slot that was removed do not count, or an update's course would depend on when they are deleted.
+    """
+    if task.desired_state is TaskState.REMOVE:
+        return False
     return (
         task.reason not in _MORE and task.spec_version == planning.service.spec_version and planning.is_clean(task)
     )

@@ -484,4 +484,12 @@ MUTANTS: tuple[Mutant, ...] = (
         "        if slot.created is not None:\n",
         f"{GLOBAL}::test_an_update_does_not_wait_for_the_first_task_of_another_node",
     ),
+    safeguard(
+        "removed-slots-count-in-an-update",
+        "an update does not depend on when the records of a removed slot are deleted",
+        "manager/orchestrator/plan_update.py",
+        "    if task.desired_state is TaskState.REMOVE:\n        return False\n",
+        "",
+        "unit/test_orchestrator_update.py::test_a_slot_that_is_filled_again_does_not_count_as_failing",
+    ),
 )

@@ -122,6 +122,17 @@ def test_the_failure_action_decides_about_a_failed_task(service: Service, said: 
         assert statuses(plan(service, [new(1, state), old(2)])) == said
 
 
+def test_a_failed_task_of_a_slot_that_was_scaled_away_does_not_pause_the_update() -> None:
+    removed = new(3, "failed", desired_state=TaskState.REMOVE, stop_reason="ended")
+    assert statuses(plan(updating(max_failure_ratio=0.25), [new(1), old(2), removed])) == []
+
+
+def test_a_slot_that_is_filled_again_does_not_count_as_failing() -> None:
+    removed = new(2, "failed", desired_state=TaskState.REMOVE, stop_reason="ended")
+    tasks = [new(1), removed, new(2, "preparing", id="again2", reason="scale")]
+    assert statuses(plan(updating(failure_action="continue"), tasks)) == ["completed: update completed"]
+
+
 def test_a_rollback_drops_all_other_steps() -> None:
     result = plan(updating(3, failure_action="rollback"), [new(1, "failed"), old(2)])
     assert [type(a) for step in result.steps for a in step.actions] == [RollBack]
