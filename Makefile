@@ -4,7 +4,7 @@ PY := .venv/bin/python
 # modules anew: half of what a start takes.
 unexport PYTHONDONTWRITEBYTECODE
 COMPONENTS := cli gateway manager agent overlay daemon proto common
-.PHONY: demo demo-down test test-quick test-systemd test-vm test-upgrade fuzz sim mutants chaos check bench bench-growth bench-network bench-scheduler bench-services bench-store proto setup format
+.PHONY: demo demo-down test test-quick test-explore test-systemd test-vm test-upgrade fuzz sim mutants chaos check bench bench-growth bench-network bench-scheduler bench-services bench-store proto setup format
 
 setup:
 	@deploy/setup.sh
@@ -20,10 +20,15 @@ WORKERS ?= 4
 test: setup
 	@$(PY) -m pytest tests -n $(WORKERS) --dist loadgroup
 
-# Those that need neither root nor any program but Python.
+# Those that need neither root nor a server.
 test-quick:
 	@deploy/setup.sh python
 	@$(PY) -m pytest tests/unit tests/component -n $(WORKERS) --dist loadgroup
+
+# The property tests with new examples; all other runs have the same ones each time.
+test-explore:
+	@deploy/setup.sh python
+	@$(PY) -m pytest tests/unit tests/component -m hypothesis --hypothesis-profile explore -n auto --dist loadgroup
 
 # The Vagrant lab's provisioning on hosts with systemd: 2 minutes. Debian's packages stay in /var/tmp.
 test-systemd:

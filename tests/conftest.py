@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 
 from pyswarm.common.clock import Clock
 from pyswarm.manager.state import Store
@@ -57,9 +58,16 @@ def _every_store_is_valid(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
         store.validate()
 
 
+def pytest_sessionstart() -> None:
+    if settings().derandomize:
+        # Examples would include constants of all loaded modules, and so depend on the tests that ran before.
+        providers._get_local_constants = lambda: providers._local_constants
+
+
 def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(tiers.Times())
-    if not hasattr(config, "workerinput"):  # workers inherit it
+    only_unit_tests = all("tests/unit" in argument for argument in config.args)
+    if not hasattr(config, "workerinput") and not only_unit_tests:  # workers inherit it
         stock_client.provide()
     if config.getoption("numprocesses", None):  # never in a worker
         os.environ[NOTES] = tempfile.mkstemp(prefix="names-")[1]

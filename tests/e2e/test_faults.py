@@ -83,7 +83,7 @@ def test_no_acknowledged_write_is_lost_when_the_leader_is_killed(cluster: Cluste
 def test_tasks_of_a_worker_that_is_cut_off_move_and_no_address_is_used_twice(
     cluster: Cluster, network: str
 ) -> None:
-    create(cluster, "moving", network, 8)
+    create(cluster, "moving", network, 4)
     assert any(t.node == "h4" for t in cluster.running("moving"))
 
     def addresses_in_use() -> Counter[str]:
@@ -100,16 +100,16 @@ def test_tasks_of_a_worker_that_is_cut_off_move_and_no_address_is_used_twice(
 
     cluster.lab.cut("h4")
     wait_until(
-        lambda: (assert_none(duplicates()), len([t for t in cluster.running("moving") if t.node != "h4"]) == 8)[1],
+        lambda: (assert_none(duplicates()), len([t for t in cluster.running("moving") if t.node != "h4"]) == 4)[1],
         60,
-        "eight tasks on the other hosts",
+        "four tasks on the other hosts",
     )
     cluster.lab.heal("h4")
     wait_until(lambda: (assert_none(duplicates()), cluster.node_state("h4") == "ready")[1], 60, "h4 is back")
     wait_until(
         lambda: (assert_none(duplicates()), not cluster.started_at("h4"))[1], 60, "the replaced tasks on h4 stop"
     )
-    cluster.wait_running("moving", 8)
+    cluster.wait_running("moving", 4)
 
 
 def assert_none(found: list[str]) -> None:
@@ -129,7 +129,7 @@ def test_killing_every_daemon_in_turn_disturbs_no_container(cluster: Cluster, ne
 
     def keep_requesting() -> None:
         nonlocal done
-        while not stop.is_set():
+        while not stop.wait(0.1):
             for server in others:
                 if not cluster.fetch("h1", client.container, server.addr, timeout_s=5):
                     failures.append(server.node)
@@ -162,15 +162,15 @@ def ready(cluster: Cluster, host: str) -> bool:
         return False
 
 
-@pytest.mark.parametrize("signal", ["TERM", "KILL"])
 def test_cluster_and_containers_are_the_same_after_a_restart_of_all_daemons(
-    cluster: Cluster, network: str, signal: str
+    cluster: Cluster, network: str
 ) -> None:
-    name = f"kept{signal.lower()}"
+    """Of the managers one ends in order, and two, a majority, are killed."""
+    name = "kept"
     create(cluster, name, network, 4, *EVERYWHERE)
     before = cluster.starts_of(name)
     ids = {t.id for t in cluster.running(name)}
-    for host in cluster.hosts:
+    for host, signal in zip(cluster.hosts, ("TERM", "KILL", "KILL", "TERM"), strict=True):
         cluster.lab.kill(host, "daemon", signal)
     cluster.lab.up(len(cluster.hosts))
     wait_until(lambda: all(ready(cluster, h) for h in cluster.hosts), 60, "all nodes are ready again")

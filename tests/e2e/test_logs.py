@@ -191,7 +191,9 @@ def test_followed_log_lines_come_once_while_engines_daemons_and_links_fail(
         for task, said in lines.items():
             for word, text in (("line ", stored[task].stdout), ("odd ", stored[task].stderr)):
                 found, there = numbers(said, word), numbers(text.splitlines(), word)
-                assert found == [n for n in there if found[0] <= n <= found[-1]], f"{task}: missing or twice"
+                # A task that replaced another may have started so late that only one of its streams has lines.
+                between = [n for n in there if found and found[0] <= n <= found[-1]]
+                assert found == between, f"{task}: missing or twice"
 
 
 def test_logs_name_a_node_that_is_cut_off_and_do_not_wait_for_it(cluster: Cluster) -> None:

@@ -141,7 +141,7 @@ def test_firewall_rules_and_entries_that_others_remove_are_restored_and_counted(
     for host in cluster.hosts:
         cluster.lab.sh(host, "iptables", "-P", "FORWARD", "DROP")
     # A repair may take 5 s, and TCP repeats a lost packet after 1, 3 and 7 s.
-    with Requester(inside(cluster, client), virtual_ip(cluster, "web"), workers=1, timeout_s=8) as requester:
+    with Requester(inside(cluster, client), virtual_ip(cluster, "web"), timeout_s=8) as requester:
         for _ in range(5):
             for addr in addrs:
                 assert "It works" in outside.get(addr, PORT), "a strict policy lets services through"
@@ -198,7 +198,7 @@ def scale(cluster: Cluster, name: str, replicas: int) -> None:
     cluster.lab.sh("h1", "pyswarm", "service", "scale", "-d", f"{name}={replicas}")
 
 
-def test_services_stay_reachable_while_etcd_stops_restarts_or_loses_its_data(
+def test_services_stay_reachable_while_etcd_stops_or_restarts(
     cluster: Cluster, network: str, web: list[RunningTask], outside: Outside
 ) -> None:
     """Networks work without etcd, and changes take effect once it is back."""
@@ -209,7 +209,7 @@ def test_services_stay_reachable_while_etcd_stops_restarts_or_loses_its_data(
     cluster.lab.sh("h1", "pyswarm", "service", "create", "--name", "api", "--replicas", "1", *options, *SERVER)
     cluster.wait_running("api", 1)
     wait_led(cluster, outside, 8091)
-    with Requester(inside(cluster, client), virtual_ip(cluster, "api"), workers=1) as requester:
+    with Requester(inside(cluster, client), virtual_ip(cluster, "api")) as requester:
         # Stopped: changes are made, and wait.
         for pid in etcd_pids(cluster).values():
             os.kill(pid, signal.SIGSTOP)

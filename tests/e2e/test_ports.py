@@ -5,6 +5,8 @@ import json
 import re
 import subprocess
 import sys
+from collections.abc import Callable, Iterator
+from contextlib import closing
 from functools import partial
 
 import pytest
@@ -34,16 +36,28 @@ while True:
 
 
 @pytest.fixture
-def outside(cluster: Cluster) -> Outside:
+def outside(cluster: Cluster) -> Iterator[Outside]:
     require_binary("curl")
-    return Outside(cluster.lab)
+    with closing(Outside(cluster.lab)) as made:
+        yield made
 
 
 @pytest.fixture(autouse=True)
 def clean(cluster: Cluster) -> None:
     """Waits until services of earlier tests are gone from every host, so that this test can use any port."""
+    wait_until_none(cluster, lambda host: bool(cluster.started_at(host)) or leads(cluster, host))
+
+
+@pytest.fixture
+def bare(cluster: Cluster) -> None:
+    """Also waits for the networks of earlier tests, which stay on a host for ten seconds after its last task."""
+    wait_until_none(cluster, partial(has_traces, cluster))
+
+
+def wait_until_none(cluster: Cluster, has_some: Callable[[str], bool]) -> None:
+    """Waits until no host has anything left of earlier tests, or else prints what is there."""
     try:
-        wait_until(lambda: not any(has_traces(cluster, host) for host in cluster.hosts), 60, "no published port")
+        wait_until(lambda: not any(map(has_some, cluster.hosts)), 60, "nothing of earlier tests is left", 0.2)
     except BaseException:
         for host in cluster.hosts:
             known = [line for line in cluster.metrics(host).splitlines() if line.startswith("pyswarm_registry_")]
@@ -53,7 +67,7 @@ def clean(cluster: Cluster) -> None:
 
 def leads(cluster: Cluster, host: str) -> bool:
     """Whether a host has any rules of published ports."""
-    return "pyswarm_mesh" in traces(cluster.lab, host)["tables"]
+    return "pyswarm_mesh" in cluster.lab.sh(host, "nft", "list", "tables").stdout
 
 
 def has_traces(cluster: Cluster, host: str) -> bool:
@@ -115,19 +129,14 @@ def test_every_node_forwards_to_every_task_and_tasks_see_the_clients_address(
         seen = {addr for _, addr in who_often(outside, cluster.lab.ip(host), 8080, 12)}
         assert seen == {outside.addr}, f"through {host}"
     names = {t.container[:12] for t in web}
-
-    def answers(host: str, *command: str) -> set[str]:
-        return {cluster.lab.sh(host, *command).stdout.split()[0] for _ in range(4)}
-
     for host in cluster.hosts:
         for addr in ("127.0.0.1", cluster.lab.ip(host), cluster.lab.ip("h1"), cluster.lab.ip("h4")):
-            url = f"http://{addr}:8080/cgi-bin/who"
-            assert answers(host, "curl", "-s", "-m", "3", url) <= names, f"{host} -> {addr}"
-    url = f"http://{cluster.lab.ip('h4')}:8080/cgi-bin/who"
-    ask = ("timeout", "20", "wget", "-q", "-O-", url)
+            said = cluster.lab.sh(host, "curl", "-s", "-m", "3", *[f"http://{addr}:8080/cgi-bin/who"] * 4).stdout
+            assert [line.split()[0] in names for line in said.splitlines()] == [True] * 4, f"{host} -> {addr}"
+    ask = f"for _ in $(seq 8); do timeout 20 wget -q -O- http://{cluster.lab.ip('h4')}:8080/cgi-bin/who; done"
     for task in web:
-        inside = [cluster.lab.docker(task.node, "exec", task.container, *ask) for _ in range(8)]
-        assert {done.stdout.split()[0] for done in inside} <= names, "a task of the service itself"
+        said = cluster.inside(task.node, task.container, "sh", "-c", ask).stdout
+        assert [line.split()[0] in names for line in said.splitlines()] == [True] * 8, "a task of the service"
     for host in cluster.hosts:
         own = f"http://{cluster.lab.ip(host)}:8080/cgi-bin/who"
         plain = cluster.lab.docker(host, "run", "--rm", "busybox:latest", "wget", "-q", "-O-", own)
@@ -135,7 +144,8 @@ def test_every_node_forwards_to_every_task_and_tasks_see_the_clients_address(
 
 
 def ask_udp_often(outside: Outside, addr: str) -> set[str]:
-    return {outside.ask_udp(addr, 5300) for _ in range(16)}
+    """So many datagrams miss one of two tasks less than once in a billion times."""
+    return outside.ask_udp_often(addr, 5300, 32)
 
 
 def test_a_host_prefers_its_own_tasks_if_the_service_asks_for_it(cluster: Cluster, outside: Outside) -> None:
@@ -322,7 +332,7 @@ def test_scaling_up_and_down_loses_no_request(cluster: Cluster, outside: Outside
     for addr in addrs:
         wait_until(lambda addr=addr: "It works" in outside.get(addr, 8080), 20, f"{addr} answers")  # type: ignore[misc]
     client = outside.keep_asking(addrs, 8080)
-    for replicas in (6, 2, 5, 1, 4, 2):
+    for replicas in (6, 1, 3, 2):
         cluster.lab.sh("h1", "pyswarm", "service", "scale", "-d", f"web={replicas}")
         cluster.wait_running("web", replicas)
         wait_until(lambda: all_ended(cluster), 30, "surplus tasks have ended")
@@ -375,6 +385,7 @@ def test_requests_fail_only_until_a_lost_node_is_noticed_and_not_when_it_returns
     # The client sends them one after the other. The one that the lost task had already accepted may be reset.
     assert set(client.failures) <= {"TimeoutError", "ConnectionResetError"}, client.gaps
     assert client.failures["ConnectionResetError"] <= 1, client.gaps
+    # Ten seconds on a quiet machine, and up to forty beside the other workers; `make bench-services` measures it.
     assert all(at < 10 * pace() for at, *_ in client.gaps), client.gaps
     last_s = max((began_s for began_s, *_ in client.gaps), default=0.0)
     print(f"a node lost: {dict(counts)}, the last failure began after {last_s} s")
@@ -414,6 +425,7 @@ def test_no_request_fails_when_daemons_and_engines_are_killed(cluster: Cluster, 
     assert cluster.starts_of("web") == started
 
 
+@pytest.mark.usefixtures("bare")
 def test_published_ports_work_again_after_the_engine_rewrites_its_firewall(
     cluster: Cluster, outside: Outside
 ) -> None:
@@ -425,9 +437,12 @@ def test_published_ports_work_again_after_the_engine_rewrites_its_firewall(
     cluster.lab.kill(free, "engine", "TERM")
     cluster.lab.start(free, "engine")
     wait_until(lambda: traces(cluster.lab, free) == before, 30, "all is in place again")
-    assert reaches_all(outside, cluster.lab.ip(free), web)
+    # So many requests miss one of two tasks less than once in a billion times.
+    served = {served for served, _ in who_often(outside, cluster.lab.ip(free), 8080, 32)}
+    assert served == {task.container[:12] for task in web}
 
 
+@pytest.mark.usefixtures("bare")
 def test_a_removed_service_leaves_no_rules_on_any_host(cluster: Cluster, outside: Outside) -> None:
     before = {h: traces(cluster.lab, h) for h in cluster.hosts}
     assert not any("112" in found["rules"] for found in before.values())

@@ -9,16 +9,17 @@ from support.cluster import Cluster
 from support.env import wait_until
 from support.outside import Outside
 from support.patience import pace
-from support.requester import Requester
+from support.requester import TIMEOUT_S, Requester
 
 PORT = 8088
 #: Connections that each of the four clients has at a time. A task's server (busybox) lets ten wait to be accepted.
 #: With more, the kernel drops the first packets of some, which clients repeat after a second.
 WORKERS = 2
-#: Another leads (1 s), heartbeats missed (3.5 s), and a request that was sent to the lost host just before timed
-#: out (5 s); the rest is for a machine under load. A daemon that restarts is waited for longer: with that it would
-#: be 21 s.
-LOSS_S = 15.0
+#: Another leads (1 s), heartbeats are missed (3.5 s), and the lost task is replaced (2 s). A daemon that restarts
+#: is waited for longer, which would make it 18 s. Like all limits of ``wait_until``, it grows with the load.
+REPLACED_S = 15.0
+#: By then hosts have withdrawn the lost task, or do so once etcd has a new leader too.
+WITHDRAWN_S = 2.0
 #: It ends at once on SIGTERM, as a server without a graceful end does. Once it is unhealthy it ends slowly, but no
 #: longer listens.
 SERVER = (
@@ -70,10 +71,10 @@ def web(cluster: Cluster) -> Iterator[None]:
 def test_no_request_fails_during_scaling_updates_and_an_unhealthy_task(cluster: Cluster, web: None) -> None:
     vip = cluster.get("/services/web")["Endpoint"]["VirtualIPs"][0]["Addr"].partition("/")[0]
     clients = {
-        "by virtual IP": Requester(container_netns(cluster, "client"), vip, workers=WORKERS),
-        "outside, by h1": Requester(host_netns(cluster, "sw"), cluster.lab.ip("h1"), PORT, workers=WORKERS),
-        "outside, by h4": Requester(host_netns(cluster, "sw"), cluster.lab.ip("h4"), PORT, workers=WORKERS),
-        "on h2 itself": Requester(host_netns(cluster, "h2"), "127.0.0.1", PORT, workers=WORKERS),
+        "by virtual IP": Requester(container_netns(cluster, "client"), vip, dense=WORKERS),
+        "outside, by h1": Requester(host_netns(cluster, "sw"), cluster.lab.ip("h1"), PORT, dense=WORKERS),
+        "outside, by h4": Requester(host_netns(cluster, "sw"), cluster.lab.ip("h4"), PORT, dense=WORKERS),
+        "on h2 itself": Requester(host_netns(cluster, "h2"), "127.0.0.1", PORT, dense=WORKERS),
     }
     with ExitStack() as running:
         for client in clients.values():
@@ -123,12 +124,14 @@ def test_requests_fail_only_until_the_loss_of_the_leaders_host_is_noticed(cluste
     with ExitStack() as running:
         for client in clients.values():
             running.enter_context(client)
-        began_s, loss_s = time.monotonic(), LOSS_S * pace()
+        began_s = time.monotonic()
         cluster.lab.cut(lost)
-        wait_until(elsewhere, 60, "four run elsewhere")
-        print(f"four run elsewhere after {time.monotonic() - began_s:.1f} s")
-        # Long enough to see that no request fails any more once the loss is known.
-        wait_until(lambda: time.monotonic() - began_s > loss_s, 60, "the loss is over")
+        wait_until(elsewhere, REPLACED_S, "four run elsewhere")
+        replaced_s = time.monotonic() - began_s
+        print(f"four run elsewhere after {replaced_s:.1f} s")
+        loss_s = replaced_s + WITHDRAWN_S * pace() + TIMEOUT_S
+        # Long enough for a later request to the lost host to time out.
+        wait_until(lambda: time.monotonic() - began_s > loss_s + TIMEOUT_S, 60, "the loss is over")
         cluster.lab.heal(lost)
         wait_until(lambda: cluster.node_state(lost) == "ready", 60, f"{lost} is back")
         returned_s = time.monotonic() - began_s

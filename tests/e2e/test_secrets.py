@@ -17,6 +17,7 @@ pytestmark = pytest.mark.e2e
 MARKER = "hunter2-e2e-marker-c0ffee"
 #: Sent in clear text, to see that the search finds what there is.
 VISIBLE = "visible-e2e-marker"
+ON_THE_WORKER = "--constraint=node.hostname==h4"
 #: Ends at once when asked to.
 IDLE = (
     "--stop-grace-period",
@@ -33,14 +34,11 @@ def swarm(cluster: Cluster) -> Iterator[Cluster]:
     """The cluster, with h4 its only worker; without secrets and configs afterwards, also in memory."""
     yield cluster
     cluster.ask = "h1"
-    cluster.lab.start("h4", "engine")
-    cluster.lab.start("h4", "daemon")
+    cluster.lab.mend(["h4"])
     wait_until(cluster.leader, 30, "a leader")
     for kind in ("services", "secrets", "configs"):
         for obj in cluster.get(f"/{kind}"):
             cluster.request("DELETE", f"/{kind}/{obj['ID']}")
-    for host in cluster.hosts:
-        cluster.lab.sh("h1", "pyswarm", "node", "update", "--availability", "active", host)
     wait_until(lambda: not any(folders(cluster, host) for host in cluster.hosts), 40, "no secret left in memory")
 
 
@@ -61,13 +59,6 @@ def on_disk(cluster: Cluster, text: str) -> set[str]:
         check=False,
     )
     return {path.removeprefix(f"{datadir}/") for path in found.stdout.splitlines()}
-
-
-def only_on(cluster: Cluster, host: str) -> None:
-    """Drains all nodes except this one."""
-    for each in cluster.hosts:
-        availability = "active" if each == host else "drain"
-        cluster.lab.sh("h1", "pyswarm", "node", "update", "--availability", availability, each)
 
 
 def inside(cluster: Cluster, task: RunningTask, script: str) -> str:
@@ -113,10 +104,10 @@ def test_payloads_are_readable_only_in_containers_that_use_them(swarm: Cluster, 
     piped(swarm, client, "secret", "tok", f"{MARKER}-{client}")
     piped(swarm, client, "config", "conf", "x=1")
     piped(swarm, client, "config", "--template-driver golang tmpl", '{{.Node.Hostname}} {{len (secret "t/tok")}}')
-    only_on(swarm, "h4")
     create(
         swarm, client, "--name", "web", "--secret", "source=tok,target=t/tok,uid=1000,gid=50,mode=0400",
         "--secret", "source=tok,target=/etc/app/tok", "--config", "conf", "--config", "tmpl", "--read-only",
+        ON_THE_WORKER,
     )  # fmt: skip
     (task,) = swarm.wait_running("web", 1)
     shown = inside(
@@ -140,8 +131,7 @@ def test_a_secret_is_found_nowhere_but_in_the_memory_of_its_task(swarm: Cluster,
     said = ""
     with packets(swarm, tmp_path / "packets"):
         piped(swarm, "pyswarm", "secret", "tok", MARKER)
-        only_on(swarm, "h4")
-        create(swarm, "docker", "--name", "web", "--secret", "tok")
+        create(swarm, "docker", ON_THE_WORKER, "--name", "web", "--secret", "tok")
         (task,) = swarm.wait_running("web", 1)
         assert inside(swarm, task, "cat /run/secrets/tok") == MARKER
         for client in ("pyswarm", "docker"):
@@ -229,8 +219,7 @@ def test_a_secret_changes_under_services_which_go_back_if_no_task_survives_it(sw
 def test_secrets_stay_readable_when_daemon_and_engine_restart(swarm: Cluster) -> None:
     lab = swarm.lab
     piped(swarm, "pyswarm", "secret", "tok", MARKER)
-    only_on(swarm, "h4")
-    create(swarm, "pyswarm", "--name", "web", "--secret", "tok", "--restart-delay", "1s")
+    create(swarm, "pyswarm", ON_THE_WORKER, "--name", "web", "--secret", "tok", "--restart-delay", "1s")
     (first,) = swarm.wait_running("web", 1)
     started = swarm.starts_of("web")
 
@@ -301,8 +290,7 @@ def test_payloads_up_to_the_limits_are_accepted_and_arrive_unchanged(swarm: Clus
 def test_a_host_that_leaves_keeps_no_payload(swarm: Cluster) -> None:
     lab = swarm.lab
     piped(swarm, "pyswarm", "secret", "tok", MARKER)
-    only_on(swarm, "h4")
-    create(swarm, "pyswarm", "--name", "web", "--secret", "tok")
+    create(swarm, "pyswarm", ON_THE_WORKER, "--name", "web", "--secret", "tok")
     swarm.wait_running("web", 1)
     assert len(folders(swarm, "h4")) == 1
     token = lab.sh("h1", "pyswarm", "swarm", "join-token", "-q", "worker").stdout.strip()

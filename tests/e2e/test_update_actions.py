@@ -73,14 +73,22 @@ def containers(cluster: Cluster, name: str) -> set[str]:
 
 
 def test_the_failure_action_decides_whether_a_failed_update_pauses_goes_on_or_rolls_back(cluster: Cluster) -> None:
-    for name in ("pause", "continue", "rollback"):
-        create(cluster, name)
-    for name in ("pause", "continue", "rollback"):
-        cluster.wait_running(name, 4)
+    replicas = {"pause": 4, "continue": 2, "rollback": 4}
+    for name, count in replicas.items():
+        create(cluster, name, count)
+    for name, count in replicas.items():
+        cluster.wait_running(name, count)
     before = {name: cluster.starts_of(name) for name in ("pause", "rollback")}
     for name in ("pause", "rollback"):
         update(cluster, name, FAILS, "A=1", FailureAction=name, **SEEN_TO_FAIL)
     update(cluster, "continue", FAILS, "A=1", FailureAction="continue")
+
+    def all_tried() -> bool:
+        return len({t.name for t in cluster.tasks("continue") if t.state == "failed"}) == 2
+
+    wait_until(all_tried, PATIENCE_S, "every slot was updated, whatever came of it", 0.5)
+    assert wait_state(cluster, "continue", "completed").startswith("update completed")
+    cluster.request("DELETE", "/services/continue")  # its tasks would start again every second
 
     message = wait_state(cluster, "pause", "paused")
     assert message.startswith("update paused due to failure or early termination of task ")
@@ -93,12 +101,6 @@ def test_the_failure_action_decides_whether_a_failed_update_pauses_goes_on_or_ro
     assert commands(cluster, "rollback") == [RUNS] * 4
     assert len(cluster.starts_of("rollback").items() & before["rollback"].items()) >= 2
     assert "PreviousSpec" not in cluster.get("/services/rollback")
-
-    def all_tried() -> bool:
-        return len({t.name for t in cluster.tasks("continue") if t.state == "failed"}) == 4
-
-    wait_until(all_tried, PATIENCE_S, "every slot was updated, whatever came of it", 0.5)
-    assert wait_state(cluster, "continue", "completed").startswith("update completed")
 
     cluster.lab.sh("h1", "docker", "service", "scale", "-d", "pause=5")
     assert status_of(cluster, "pause")[0] == "paused", "scaling is no reason to go on"

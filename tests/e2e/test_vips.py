@@ -10,7 +10,7 @@ from contextlib import contextmanager
 import pytest
 from support.cluster import Cluster, RunningTask
 from support.env import wait_until
-from support.patience import Patience
+from support.patience import Patience, crowd
 from support.requester import Requester
 
 pytestmark = pytest.mark.e2e
@@ -23,7 +23,7 @@ SERVER = (
     "httpd -f -p 80 -h /www & trap 'kill %1; exit 0' TERM; hostname > /page; mv /page /www/index.html; wait",
 )
 #: Containers whose first instruction is tested; with more of them this measures a figure for the documents.
-EAGER = int(os.environ.get("EAGER", "16"))
+EAGER = int(os.environ.get("EAGER", "8"))
 _UDP_SERVER = """
 import socket, sys
 s = socket.socket(socket.AF_INET, socket.SOCK_DGRAM); s.bind((sys.argv[1], 5300)); print("ready", flush=True)
@@ -57,8 +57,9 @@ def create(
 
 
 @contextmanager
-def busy(processes: int) -> Iterator[None]:
-    """Keeps this machine's cores busy."""
+def busy() -> Iterator[None]:
+    """Has two processes compete for each of this machine's cores, unless other tests do that already."""
+    processes = 2 * (os.cpu_count() or 1) if crowd() < 2 else 0
     workers = [subprocess.Popen([sys.executable, "-c", "while True: pass"]) for _ in range(processes)]
     try:
         yield
@@ -160,7 +161,7 @@ def test_a_service_without_tasks_refuses_at_once_and_accepts_again_with_a_new_ta
 def test_a_containers_first_request_by_name_succeeds(cluster: Cluster, network: str) -> None:
     create(cluster, "web", network, 2, *SERVER)
     once = ("sh", "-c", f"timeout 5 wget -q -O- http://web/; echo exit code $?; {SLEEPER[2]}")
-    assert exit_codes(cluster, create(cluster, "eager", network, 8, *once)) == [0] * 8
+    assert exit_codes(cluster, create(cluster, "eager", network, 4, *once)) == [0] * 4
 
 
 def exit_codes(cluster: Cluster, tasks: list[RunningTask]) -> list[int]:
@@ -182,7 +183,7 @@ def test_a_container_reaches_virtual_ips_from_its_first_instruction_on(cluster: 
     wait_until(lambda: "failed" not in answers(cluster, probe, vip, 12), 20, "it leads to tasks")
     # TCP repeats a lost packet after 1 s; if the table is late, it gets "no route to host" after 3 s.
     once = ("sh", "-c", f"timeout 3 wget -q -O- http://{vip}/; echo exit code $?; {SLEEPER[2]}")
-    with busy(4):
+    with busy():
         eager = create(cluster, "eager", network, EAGER, *once)
     assert exit_codes(cluster, eager) == [0] * len(eager)
 

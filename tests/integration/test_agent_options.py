@@ -104,6 +104,8 @@ async def test_options_that_docker_services_lack_take_effect(engine: DockerEngin
     assert running.cgroup("cpu.shares", "cpu.weight") in ("512", "20")
     # The engine is asked, as recent kernels accept this limit with cgroup v1, but neither keep nor show it.
     assert running.inspect()["HostConfig"]["MemoryReservation"] == 16 << 20
+    if Path("/sys/fs/cgroup/cgroup.controllers").exists():
+        assert running.cgroup("memory.soft_limit_in_bytes", "memory.low") == str(16 << 20)
     assert str(1 << 20) in running.cgroup("blkio.throttle.read_bps_device", "io.max")
     assert "77" in running.cgroup("blkio.throttle.write_iops_device", "io.max")
     assert running.sh("readlink /proc/self/ns/pid") == str(Path("/proc/self/ns/pid").readlink())

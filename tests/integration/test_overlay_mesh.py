@@ -11,7 +11,7 @@ from contextlib import ExitStack
 import pytest
 from support.env import wait_until
 from support.mesh_net import Server, ask, ask_often, mesh_state, traces
-from support.mesh_world import CLIENT, HOSTS, NODES, PLACED, PORTS, A, B, World, reached
+from support.mesh_world import CLIENT, HOSTS, NODES, OFTEN, PLACED, PORTS, A, B, World, reached
 from support.overlay_net import NETWORK, OverlayHost, Space
 
 from pyswarm.overlay.dns.service import RESOLVER_ADDR
@@ -48,7 +48,7 @@ def in_order(host: OverlayHost) -> str:
 def test_every_host_forwards_to_every_task_and_tasks_see_the_clients_address(world: World, kind: str) -> None:
     port = 8080 if kind == "tcp" else 5300
     for addr in HOSTS:
-        answers = ask_often(world.net.switch, addr, port, 24, kind=kind)
+        answers = ask_often(world.net.switch, addr, port, OFTEN, kind=kind)
         assert set(answers) == {("a", CLIENT), ("b", CLIENT)}
 
 
@@ -185,7 +185,7 @@ def test_connections_to_an_ended_task_are_refused_at_once(world: World) -> None:
     try:
         wait_until(lambda: reached(world.net.switch, HOSTS[0], 8080) == {"b"}, 5, "its own host knows")
         for addr in HOSTS:
-            found = set(ask_often(world.net.switch, addr, 8080, 16))
+            found = set(ask_often(world.net.switch, addr, 8080, OFTEN))
             assert found <= {("b", CLIENT), ("error", "ConnectionRefusedError")}, "no waiting"
             assert ("b", CLIENT) in found
     finally:
@@ -257,11 +257,11 @@ class Client:
 
     def __init__(self, world: World, addrs: tuple[str, ...] = HOSTS) -> None:
         script = """
-import collections, socket, sys, time
+import collections, select, socket, sys
 count = collections.Counter()
 addrs = sys.argv[1].split(","); n = 0
 print("started", flush=True)
-while not sys.stdin in __import__("select").select([sys.stdin], [], [], 0)[0]:
+while not select.select([sys.stdin], [], [], 0.002)[0]:
     n += 1
     try:
         with socket.create_connection((addrs[n % len(addrs)], 8080), timeout=3) as s:

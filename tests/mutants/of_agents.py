@@ -3,6 +3,7 @@
 from safeguard import Mutant, safeguard
 
 _RESTART = "component/test_agent_restart.py"
+_VIPS = "component/test_overlay_vip_updates.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -60,5 +61,29 @@ MUTANTS: tuple[Mutant, ...] = (
         "if len(body) > MAX_ANSWER_BYTES:",
         "if False:",
         "component/test_volumes_service.py::test_an_answer_too_large_for_a_manager_is_refused_by_the_node",
+    ),
+    safeguard(
+        "withdrawals-wait",
+        "only further tasks may wait before they come into containers' tables",
+        "overlay/vips/service.py",
+        " and can_wait(before[networks], want):",
+        ":",
+        f"{_VIPS}::test_a_withdrawn_task_leaves_the_table_at_once_during_a_pause",
+    ),
+    safeguard(
+        "failed-table-stays",
+        "a table that could not be changed is tried again",
+        "overlay/vips/service.py",
+        "if any(job.error or job.flows_error for job in jobs):",
+        "if False:",
+        f"{_VIPS}::test_a_table_that_could_not_be_changed_is_tried_again",
+    ),
+    safeguard(
+        "stale-flows-stay",
+        "flows that could not be forgotten are searched again",
+        "overlay/vips/service.py",
+        "self.known and self.stale == _NO_FLOWS",
+        "self.known",
+        f"{_VIPS}::test_flows_that_could_not_be_forgotten_are_tried_again_each_time",
     ),
 )

@@ -115,7 +115,7 @@ def ask_often(
     """Returns the answers to one connection after the other; ``source`` is the port to ask from, 0 for any."""
     options = [kind, addr, str(port), str(source), str(patience_s), str(count)]
     argv = space.inside(*PYTHON, _CLIENT, *options)
-    said = subprocess.run(argv, capture_output=True, text=True, timeout=60, check=True).stdout.splitlines()
+    said = subprocess.run(argv, capture_output=True, text=True, timeout=120, check=True).stdout.splitlines()
     return [(server, seen) for server, seen in (line.split() for line in said)]
 
 

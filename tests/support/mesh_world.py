@@ -55,9 +55,13 @@ class World:
         return reached(self.net.switch, addr, 8080) == {"a", "b"}
 
 
+#: Tasks are chosen at random. So many connections miss one of two less than once in a billion times.
+OFTEN = 32
+
+
 def reached(space: Space, addr: str, port: int, kind: str = "tcp") -> set[str]:
-    """Returns the servers that answer sixteen connections."""
-    return {server for server, _ in ask_often(space, addr, port, 16, kind=kind)}
+    """Returns the servers that answer some connections."""
+    return {server for server, _ in ask_often(space, addr, port, OFTEN, kind=kind)}
 
 
 @contextmanager

@@ -47,13 +47,13 @@ print(json.dumps({"counts": counts, "gaps": gaps, "slow": slow}), flush=True)
 """
 _ASK_UDP = """
 import socket, sys
-s = socket.socket(type=socket.SOCK_DGRAM); s.settimeout(2)
-if sys.argv[3] != "0":
-    s.bind(("0.0.0.0", int(sys.argv[3])))
-try:
-    s.connect((sys.argv[1], int(sys.argv[2]))); s.send(b"x"); print(s.recv(200).decode())
-except OSError as exc:
-    print("error", type(exc).__name__)
+for _ in range(int(sys.argv[4])):
+    with socket.socket(type=socket.SOCK_DGRAM) as s:
+        s.settimeout(2); s.bind(("0.0.0.0", int(sys.argv[3])))
+        try:
+            s.connect((sys.argv[1], int(sys.argv[2]))); s.send(b"x"); print(s.recv(200).decode())
+        except OSError as exc:
+            print("error", type(exc).__name__); break
 """
 
 
@@ -63,6 +63,7 @@ class Outside:
     def __init__(self, lab: Lab) -> None:
         self._enter = ["nsenter", f"--net=/run/netns/{lab.netns('sw')}", "--"]
         self.addr = lab.ip("h1").rpartition(".")[0] + ".254"
+        self._clients: list[KeepAsking] = []
 
     def run(self, *argv: str) -> str:
         """Returns a command's output; empty when it fails."""
@@ -87,7 +88,11 @@ class Outside:
 
     def ask_udp(self, addr: str, port: int, source: int = 0) -> str:
         """Returns the answer to one datagram. It begins with ``error`` when there is none."""
-        return self.run(*PYTHON, _ASK_UDP, addr, str(port), str(source)).strip()
+        return self.run(*PYTHON, _ASK_UDP, addr, str(port), str(source), "1").strip()
+
+    def ask_udp_often(self, addr: str, port: int, count: int) -> set[str]:
+        """Returns the answers to datagrams from different ports, up to the first error."""
+        return set(self.run(*PYTHON, _ASK_UDP, addr, str(port), "0", str(count)).splitlines())
 
     def keep_asking(self, addrs: list[str], port: int, pause_s: float = 0.005) -> "KeepAsking":
         """Sends one request after the other until it is stopped.
@@ -95,7 +100,13 @@ class Outside:
         The pauses leave the processors to what is tested.
         """
         argv = [*self._enter, *PYTHON, _KEEP_ASKING, ",".join(addrs), str(port), str(pause_s), str(SLOW_S)]
-        return KeepAsking(argv)
+        self._clients.append(KeepAsking(argv))
+        return self._clients[-1]
+
+    def close(self) -> None:
+        """Ends the clients that a failed test has left, which would disturb the next ones."""
+        for client in self._clients:
+            client.kill()
 
 
 class KeepAsking:
@@ -121,6 +132,11 @@ class KeepAsking:
         self.gaps = [(gap[0], gap[1], gap[2], gap[3]) for gap in found["gaps"]]
         self.slow = list(found["slow"])
         return self.counts
+
+    def kill(self) -> None:
+        """Ends the client, if it still runs."""
+        self._process.kill()
+        self._process.wait()
 
     @property
     def failures(self) -> Counter[str]:

@@ -19,7 +19,9 @@ from types import TracebackType
 from typing import Any, Self
 
 TIMEOUT_S = 5.0
-PAUSE_S = 0.002
+#: Between two requests of a worker. The first finds gaps as short as one change of a table. The second finds what
+#: a process or a repair takes, for a tenth of the processor time.
+DENSE_PAUSE_S, PAUSE_S = 0.002, 0.02
 #: TCP repeats the first packet of a connection after 1 s. A request that takes as long has lost one.
 SLOW_S = 0.9
 
@@ -60,13 +62,14 @@ class Tally:
 class Requester:
     """Requests ``http://host:port/`` from the namespace at ``netns`` until it is left.
 
-    Each request is a new connection.
+    Each request is a new connection. There is one at a time, unless ``dense`` says how many shall follow each
+    other closely side by side.
     """
 
     def __init__(
-        self, netns: str, host: str, port: int = 80, *, workers: int = 4, timeout_s: float = TIMEOUT_S
+        self, netns: str, host: str, port: int = 80, *, dense: int = 0, timeout_s: float = TIMEOUT_S
     ) -> None:
-        asked = (host, str(port), str(workers), str(timeout_s))
+        asked = (host, str(port), str(dense), str(timeout_s))
         self._argv = ["nsenter", f"--net={netns}", sys.executable, __file__, *asked]
         self._timeout_s = timeout_s
         self._process: subprocess.Popen[str] | None = None
@@ -136,7 +139,7 @@ def _request(host: str, port: int, timeout_s: float, course: _Course) -> None:
             raise OSError(f"status {reply.status}")
 
 
-def main(host: str, port: int, workers: int, timeout_s: float) -> None:
+def main(host: str, port: int, dense: int, timeout_s: float) -> None:
     """Sends requests until SIGTERM, then prints the tally."""
     stop = threading.Event()
     signal.signal(signal.SIGTERM, lambda _number, _frame: stop.set())
@@ -166,9 +169,9 @@ def main(host: str, port: int, workers: int, timeout_s: float) -> None:
             if text := course.slow():
                 with lock:
                     slow.append(text)
-            time.sleep(PAUSE_S)
+            time.sleep(DENSE_PAUSE_S if dense else PAUSE_S)
 
-    threads = [threading.Thread(target=work) for _ in range(workers)]
+    threads = [threading.Thread(target=work) for _ in range(dense or 1)]
     for thread in threads:
         thread.start()
     print("started", flush=True)

@@ -23,7 +23,7 @@ def provide() -> None:
         return
     try:
         (folder,) = chosen(CLIENT, str(OLDEST))
-    except LabError as exc:
+    except (LabError, OSError, subprocess.TimeoutExpired) as exc:
         print(f"some tests will fail, as docker {found[1]} is too old for them: {exc}", file=sys.stderr)
     else:
         os.environ["PATH"] = f"{folder}/usr/bin:{os.environ['PATH']}"

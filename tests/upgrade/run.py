@@ -145,7 +145,7 @@ def replace(lab: Lab, host: str) -> int:
     published port. Returns how many of them failed."""
     other = next(other for other in HOSTS if other != host)
     before = tasks(lab, other)
-    with Requester(f"/run/netns/{lab.netns(other)}", lab.ip(other), 8080) as requester:
+    with Requester(f"/run/netns/{lab.netns(other)}", lab.ip(other), 8080, dense=4) as requester:
         lab.kill(host, "daemon", "TERM")
         lab.start(host, "daemon")
         wait_until(lambda: state_of(lab, host, other) == ["ready", "reachable"], LIMIT_S, f"{host} is back")
