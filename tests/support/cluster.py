@@ -43,6 +43,7 @@ class Cluster:
         self.managers = self.hosts[:managers]
         self.ask = "h1"
         self._sockets: dict[str, str] = {}
+        self._hostnames: dict[str, str] = {}
 
     @classmethod
     @contextmanager
@@ -119,7 +120,9 @@ class Cluster:
         return api.request(self.socket(host or self.ask), method, path, body)
 
     def nodes(self) -> list[dict[str, Any]]:
-        return list(self.get("/nodes"))
+        found = list(self.get("/nodes"))
+        self._hostnames = {node["ID"]: node["Description"]["Hostname"] for node in found}
+        return found
 
     def node_state(self, host: str) -> str:
         """Returns the state of a host, such as ``ready`` or ``down``."""
@@ -150,19 +153,21 @@ class Cluster:
     def tasks(self, service: str, **filters: str) -> list[RunningTask]:
         """Returns the tasks of a service that match the filters."""
         wanted = {"service": [service], **{k.replace("_", "-"): [v] for k, v in filters.items()}}
-        hosts = {n["ID"]: n["Description"]["Hostname"] for n in self.nodes()}
+        listed = self.get(f"/tasks?filters={urllib.parse.quote(json.dumps(wanted))}")
+        if any(t.get("NodeID") and not self._hostnames.get(t["NodeID"]) for t in listed):
+            self.nodes()
         return [
             RunningTask(
                 id=t["ID"],
                 name=f"{service}.{t.get('Slot', 0)}",
-                node=hosts.get(t.get("NodeID", ""), ""),
+                node=self._hostnames.get(t.get("NodeID", ""), ""),
                 state=t["Status"]["State"],
                 desired=t["DesiredState"],
                 addr=_address(t),
                 container=t["Status"].get("ContainerStatus", {}).get("ContainerID", ""),
                 err=t["Status"].get("Err", ""),
             )
-            for t in self.get(f"/tasks?filters={urllib.parse.quote(json.dumps(wanted))}")
+            for t in listed
         ]
 
     def running(self, service: str) -> list[RunningTask]:

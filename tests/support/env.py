@@ -12,6 +12,9 @@ from support.patience import Patience
 
 T = TypeVar("T")
 
+#: Pauses between probes grow to this part of the time waited so far, but not beyond so many seconds.
+_PAUSE_SHARE, _LONGEST_PAUSE_S = 0.2, 0.6
+
 
 def _absent(reason: str) -> None:
     if os.environ.get("CI"):
@@ -37,9 +40,10 @@ def wait_until(probe: Callable[[], T], timeout_s: float, what: str, interval_s: 
 
     Fails with ``what`` after ``timeout_s`` seconds.
 
-    A slow probe is called less often, because what it waits for needs the processors too.
+    A probe is called less often if it is slow, and the longer the wait lasts, because what it waits for needs the
+    processors too: asking a cluster for its tasks every 50 ms takes two fifths of a core.
     """
-    patience = Patience(timeout_s)
+    patience, first_s = Patience(timeout_s), time.monotonic()
     while True:
         # Whatever is true in time is seen, however long a look takes.
         is_last = patience.is_over
@@ -49,4 +53,5 @@ def wait_until(probe: Callable[[], T], timeout_s: float, what: str, interval_s: 
             return value
         if is_last:
             pytest.fail(f"not within {timeout_s:g} s: {what}")
-        time.sleep(max(interval_s, time.monotonic() - began))
+        took_s, waited_s = time.monotonic() - began, began - first_s
+        time.sleep(max(interval_s, took_s, min(max(4 * took_s, _PAUSE_SHARE * waited_s), _LONGEST_PAUSE_S)))
