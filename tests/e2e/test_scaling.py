@@ -14,7 +14,7 @@ from support.requester import TIMEOUT_S, Requester
 PORT = 8088
 #: Connections that each of the four clients has at a time. A task's server (busybox) lets ten wait to be accepted.
 #: With more, the kernel drops the first packets of some, which clients repeat after a second.
-WORKERS = 2
+WORKERS = 1
 #: Another leads (1 s), heartbeats are missed (3.5 s), and the lost task is replaced (2 s). A daemon that restarts
 #: is waited for longer, which would make it 18 s. Like all limits of ``wait_until``, it grows with the load.
 REPLACED_S = 15.0
@@ -28,9 +28,10 @@ SERVER = (
 )
 
 #: A task counts once this server listens, which on a machine under load is later than its process runs.
+#: Each check costs the engine as much as ``docker exec``.
 HEALTH = (
     *("--health-cmd", "! test -e /sick && wget -q -O /dev/null http://127.0.0.1/"),
-    *("--health-interval", "500ms"),
+    *("--health-interval", "1s"),
 )
 
 

@@ -15,6 +15,7 @@ import pytest
 from support import slow_line
 from support.dockerd import Dockerd
 from support.env import require_binary, wait_until
+from support.patience import pace
 
 from pyswarm.agent.engine import DockerEngine, NoSuchImage
 from pyswarm.agent.engine.pulls import Patience
@@ -66,19 +67,23 @@ def registry(dockerd: Dockerd, tmp_path: Path) -> Iterator[None]:
     dockerd.docker("rmi", *(f"{SLOW}/large{number}" for number in range(IMAGES)), check=False)
 
 
-def slow_way(dockerd: Dockerd, last_byte: int) -> AbstractContextManager[None]:
+def slow_way(dockerd: Dockerd, last_byte: int, slower: float = 1.0) -> AbstractContextManager[None]:
     """The slow line to the registry."""
     ports = [address.rpartition(":")[2] for address in (SLOW, FAST)]
-    return server(dockerd, SLOW, sys.executable, slow_line.__file__, *ports, str(LINE_BYTES_PER_S), str(last_byte))
+    bytes_per_s = int(LINE_BYTES_PER_S / slower)
+    return server(dockerd, SLOW, sys.executable, slow_line.__file__, *ports, str(bytes_per_s), str(last_byte))
 
 
 @pytest.mark.usefixtures("registry")
 async def test_many_large_images_are_pulled_over_a_slow_line(dockerd: Dockerd) -> None:
-    # The last ones wait several times as long as a registry may take to answer.
-    engine = DockerEngine(dockerd.url, patience=Patience(answer_s=2, download_s=10, turn_s=20))
+    # The last ones wait longer than a registry may take to answer. On a busy machine the engine alone takes
+    # seconds until it reports the answer, so there the limits are longer, and the line is slower.
+    slower = pace()
+    patience = Patience(answer_s=2 * slower, download_s=10 * slower, turn_s=20 * slower)
+    engine = DockerEngine(dockerd.url, patience=patience)
     try:
         await engine.describe()
-        with slow_way(dockerd, last_byte=2 * IMAGES * IMAGE_BYTES):
+        with slow_way(dockerd, last_byte=2 * IMAGES * IMAGE_BYTES, slower=max(slower / 2, 1)):
             await asyncio.gather(*(engine.ensure_image(f"{SLOW}/large{n}") for n in range(IMAGES)))
     finally:
         await engine.close()
@@ -86,7 +91,7 @@ async def test_many_large_images_are_pulled_over_a_slow_line(dockerd: Dockerd) -
 
 @pytest.mark.usefixtures("registry")
 async def test_a_pull_is_given_up_if_the_registry_stops_during_the_download(dockerd: Dockerd) -> None:
-    engine = DockerEngine(dockerd.url, patience=Patience(answer_s=2, download_s=3, turn_s=1000))
+    engine = DockerEngine(dockerd.url, patience=Patience(answer_s=30, download_s=3, turn_s=1000))
     try:
         with slow_way(dockerd, last_byte=IMAGE_BYTES):
             async with asyncio.timeout(60):
