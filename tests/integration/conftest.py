@@ -1,15 +1,19 @@
 """Fixtures that several files share. An engine and hosts with overlays take long to make, so a worker makes each
 once, and tests begin with it in order."""
 
+import secrets
+import subprocess
 from collections.abc import AsyncIterator, Iterator
 
 import pytest
 from support.dockerd import Dockerd, real_engine
 from support.env import require_binary, require_root
 from support.mesh_world import World, mesh_world
+from support.names import own
 from support.vips import Container
 
 from pyswarm.agent.engine import DockerEngine
+from pyswarm.overlay.linux.netns import entered
 
 
 @pytest.fixture(scope="session")
@@ -41,6 +45,26 @@ def mesh_hosts() -> Iterator[World]:
 def world(mesh_hosts: World) -> World:
     mesh_hosts.settle()
     return mesh_hosts
+
+
+@pytest.fixture
+def token() -> str:
+    """Begins the names of the test's namespaces. The kernel removes a namespace some time after its name."""
+    return own(f"ql{secrets.token_hex(3)}")
+
+
+@pytest.fixture
+def machine(token: str) -> Iterator[None]:
+    """Puts the test into a network namespace of its own, so that it shares no device, address or report of the
+    kernel with others. Threads and programs that it starts are there too."""
+    require_root()
+    require_binary("ip")
+    subprocess.run(["ip", "netns", "add", token], check=True, timeout=60)
+    try:
+        with entered(f"/run/netns/{token}"):
+            yield
+    finally:
+        subprocess.run(["ip", "netns", "del", token], check=True, timeout=60)
 
 
 @pytest.fixture

@@ -2,7 +2,6 @@
 repaired."""
 
 import asyncio
-import secrets
 import socket
 import subprocess
 import sys
@@ -13,11 +12,9 @@ from functools import partial
 import pytest
 from prometheus_client import CollectorRegistry
 from support.agents import until
-from support.env import require_binary, require_root
-from support.names import own
+from support.env import require_binary
 
 from pyswarm.common.types import Finding
-from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.linux.shaping import space_of
 from pyswarm.overlay.shaping.plan import IN, OUT, BandwidthLimits, device_name
 from pyswarm.overlay.shaping.service import LimitedContainer, ShapingService, bring_all
@@ -80,27 +77,8 @@ class Container:
 
 
 @pytest.fixture
-def token() -> str:
-    """Begins the names of the test's namespaces. The kernel removes a namespace some time after its name."""
-    return own(f"ql{secrets.token_hex(3)}")
-
-
-@pytest.fixture
-def machine(token: str) -> Iterator[None]:
-    """Puts the test into a network namespace of its own, so that it shares no device or address with others.
-    Threads and programs that it starts are there too."""
-    require_root()
-    require_binary("tc")
-    sh("ip", "netns", "add", token)
-    try:
-        with entered(f"/run/netns/{token}"):
-            yield
-    finally:
-        sh("ip", "netns", "del", token)
-
-
-@pytest.fixture
 def container(machine: None, token: str) -> Iterator[Container]:
+    require_binary("tc")
     made = Container(f"{token}c")
     yield made
     made.end()

@@ -20,7 +20,7 @@ from pyswarm.overlay.linux.viptable import VipMessages
 from pyswarm.overlay.vips.plan import VipTable
 from pyswarm.overlay.vips.service import VipService
 
-pytestmark = pytest.mark.integration_netns
+pytestmark = [pytest.mark.integration_netns, pytest.mark.usefixtures("machine")]
 ADDR, OTHER, VIP = "10.9.7.5", "10.9.7.6", "10.9.7.250"
 TABLE: VipTable = {VIP: (ADDR,)}
 

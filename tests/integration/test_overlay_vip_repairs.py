@@ -122,6 +122,7 @@ async def test_a_table_that_is_damaged_while_it_is_compared_is_repaired(
         await service.stop()
 
 
+@pytest.mark.usefixtures("machine")
 async def test_the_kernel_reports_outside_changes_in_a_containers_namespace(container: Container) -> None:
     collectors = CollectorRegistry()
     service = await started(container, *ADDRS, collectors=collectors)
@@ -133,8 +134,7 @@ async def test_the_kernel_reports_outside_changes_in_a_containers_namespace(cont
         service.damaged()
 
     monitor = NftMonitor(lambda: None, damaged, lambda: None)
-    here = f"pswt{container.pid}"
-    command("ip", "link", "add", here, "type", "veth", "peer", "name", "v1", "netns", str(container.pid))
+    command("ip", "link", "add", "v0", "type", "veth", "peer", "name", "v1", "netns", str(container.pid))
     monitor.start()
     try:
         namespace = await asyncio.to_thread(Namespace.of_process, container.pid, ADDRS)
@@ -149,7 +149,6 @@ async def test_the_kernel_reports_outside_changes_in_a_containers_namespace(cont
         assert looks == 2, "its own changes are no news to it"
     finally:
         monitor.stop()
-        command("ip", "link", "del", here)
         await service.stop()
 
 
