@@ -9,6 +9,7 @@ from support.dispatcher import FakeDispatcher, gone
 from support.fake_engine import BlockedEngine, FakeEngine
 from support.fake_folders import FakeFolders
 from support.pki import Pki
+from support.readable import content_of
 from support.worker_bench import NODE, S, bench, wanted
 
 from pyswarm.agent.agent import DATABASE
@@ -20,11 +21,6 @@ from pyswarm.common.types import Config, ConfigSpec, FileTarget, NodeDescription
 from pyswarm.common.types.container import Driver
 
 PAYLOAD = b"hunter2\x00\xff"
-
-
-def written(folder: Path) -> bytes:
-    """The content of all files that the agent wrote."""
-    return b"".join(path.read_bytes() for path in folder.rglob("*") if path.is_file())
 
 
 async def test_files_are_in_place_before_the_container_and_gone_after_it(tmp_path: Path) -> None:
@@ -41,13 +37,13 @@ async def test_files_are_in_place_before_the_container_and_gone_after_it(tmp_pat
         made = b.folders.found[task.id]
         assert {path: file.data for path, file in made.items()} == {"secrets/tok": PAYLOAD, "single/1": b"x=1"}
         assert (made["secrets/tok"].uid, made["secrets/tok"].gid, made["secrets/tok"].mode) == (7, 0, 0o400)
-        assert b"hunter2" not in written(tmp_path)
+        assert b"hunter2" not in content_of(tmp_path)
         await b.worker.incremental([wanted(task, S.SHUTDOWN)])
         await b.reaches(task, S.SHUTDOWN)
         await until(lambda: not b.folders.found, "the folder to go, although its container stays")
         assert task.container_name in b.engine.found
     assert (tmp_path / DATABASE).exists()
-    assert b"hunter2" not in written(tmp_path)
+    assert b"hunter2" not in content_of(tmp_path)
 
 
 async def test_tasks_without_files_get_no_folder(tmp_path: Path) -> None:
@@ -207,7 +203,7 @@ async def test_a_full_set_in_parts_takes_effect_once_all_parts_have_arrived(tmp_
         finally:
             await agent.leave([])
     assert folders.found == {}
-    assert b"hunter2" not in written(tmp_path)
+    assert b"hunter2" not in content_of(tmp_path)
 
 
 async def test_a_template_is_filled_in_for_each_task_which_is_rejected_if_that_fails(tmp_path: Path) -> None:

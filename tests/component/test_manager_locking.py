@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 from support.raft_cluster import Network, Sender, eventually
-from support.readable import readable
+from support.readable import content_of, readable
 from support.state_objects import add
 
 from pyswarm.common.clock import SystemClock
@@ -48,8 +48,7 @@ class Host:
 
     def on_disk(self) -> bytes:
         """All files that survive a reboot."""
-        found = (path for path in self.folders.data.rglob("*") if path.is_file() and not path.is_symlink())
-        return b"\n".join(path.read_bytes() for path in found)
+        return content_of(self.folders.data)
 
     def restart(self) -> None:
         """Replaces the daemon, which forgets the unlock key."""

@@ -1,5 +1,6 @@
-"""Reads all that a manager's folder shows to somebody who has its keys."""
+"""Reads all that a folder shows to anybody, and a manager's folder to somebody who has its keys."""
 
+from contextlib import suppress
 from pathlib import Path
 
 from pyswarm.manager.raft import Keyring, UnlockKeys
@@ -7,6 +8,15 @@ from pyswarm.manager.raft.disk import Disk
 from pyswarm.manager.raft.encryptedfile import decrypt_all
 from pyswarm.manager.raft.journal import RaftJournal
 from pyswarm.manager.raft.records import SegmentScan, decode_segment_header
+
+
+def content_of(folder: Path) -> bytes:
+    """Returns the content of all files below a folder, in which a running program may rename and remove some."""
+    while True:
+        # Skipping a file that is gone could miss its content under its new name.
+        with suppress(FileNotFoundError):
+            paths = [path for path in folder.rglob("*") if not path.is_symlink() and not path.is_dir()]
+            return b"\n".join(path.read_bytes() for path in paths if not path.is_socket())
 
 
 def readable(folder: Path, unlock_key: bytes = b"") -> bytes:
