@@ -168,6 +168,7 @@ def test_followed_log_lines_come_once_while_engines_daemons_and_links_fail(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     create(cluster, 4)
+    first = {f"{t.name}.{t.id[:12]}" for t in cluster.running("web")}
     victim = next(t.name for t in cluster.running("web") if t.node == "h4")
     with followers(cluster, tmp_path, "--tail", "2") as following:
         wait_lines(following, victim, 10)
@@ -192,6 +193,7 @@ def test_followed_log_lines_come_once_while_engines_daemons_and_links_fail(
             for word, text in (("line ", stored[task].stdout), ("odd ", stored[task].stderr)):
                 found, there = numbers(said, word), numbers(text.splitlines(), word)
                 # A task that replaced another may have started so late that only one of its streams has lines.
+                assert found or task not in first, f"{task}: a stream is missing"
                 between = [n for n in there if found and found[0] <= n <= found[-1]]
                 assert found == between, f"{task}: missing or twice"
 

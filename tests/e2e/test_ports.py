@@ -13,6 +13,7 @@ import pytest
 from support.cluster import Cluster, RunningTask
 from support.env import require_binary, wait_until
 from support.health import ONCE_IT_LISTENS
+from support.mesh_world import OFTEN
 from support.outside import Outside, traces
 from support.patience import pace
 
@@ -145,7 +146,7 @@ def test_every_node_forwards_to_every_task_and_tasks_see_the_clients_address(
 
 def ask_udp_often(outside: Outside, addr: str) -> set[str]:
     """So many datagrams miss one of two tasks less than once in a billion times."""
-    return outside.ask_udp_often(addr, 5300, 32)
+    return outside.ask_udp_often(addr, 5300, OFTEN)
 
 
 def test_a_host_prefers_its_own_tasks_if_the_service_asks_for_it(cluster: Cluster, outside: Outside) -> None:
@@ -438,7 +439,7 @@ def test_published_ports_work_again_after_the_engine_rewrites_its_firewall(
     cluster.lab.start(free, "engine")
     wait_until(lambda: traces(cluster.lab, free) == before, 30, "all is in place again")
     # So many requests miss one of two tasks less than once in a billion times.
-    served = {served for served, _ in who_often(outside, cluster.lab.ip(free), 8080, 32)}
+    served = {served for served, _ in who_often(outside, cluster.lab.ip(free), 8080, OFTEN)}
     assert served == {task.container[:12] for task in web}
 
 
