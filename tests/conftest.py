@@ -33,6 +33,10 @@ if TYPE_CHECKING:
 #: The fixtures that take long to make and are shared by several files, and what ``sharing.py`` calls them.
 SHARED = {"formed": "cluster", "managers": "managers", "host": "engine", "mesh_hosts": "hosts"}
 
+# Engines, their helpers and etcd are written in Go. Dozens of them share the processors here, so threads that look
+# for work and frequent garbage collection only cost time: a ninth of what starting a container takes.
+os.environ.update(GOMAXPROCS="1", GOGC="400")
+
 # How long an example takes depends on the machine more than on the code.
 settings.register_profile(
     "explore", deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=False
