@@ -24,6 +24,7 @@ from pyswarm.common.backoff import Backoff
 from pyswarm.common.clock import Clock, SystemClock
 from pyswarm.common.log import get_logger
 from pyswarm.common.pace import Pace
+from pyswarm.common.tasks import wait_at_most
 from pyswarm.common.types import Finding
 from pyswarm.overlay.checks.findings import FAILED, vip_findings
 from pyswarm.overlay.errors import OverlayError
@@ -85,6 +86,11 @@ class _Client(msgspec.Struct):
         """Whether its table need not be read, and no flows are left to forget."""
         return self.known and self.stale == _NO_FLOWS
 
+    @property
+    def has_failed(self) -> bool:
+        """Whether its last turn left something undone."""
+        return bool(self.complaint) or self.stale != _NO_FLOWS
+
 
 class _PerPair(Generic[T]):
     """Caches what a function finds for two tables, as many containers have the same ones. Tables are compared by
@@ -145,6 +151,7 @@ class VipService:
         self._additions = PassLoop("vips-additions", self._add_later, on_failure)
         self._retries = PassLoop("vips-retries", self._retry_later, on_failure)
         self._backoff = Backoff(_RETRY_FIRST_S, _RETRY_LONGEST_S)
+        self._failed_anew = asyncio.Event()
         self._pace = Pace(
             debounce_s=0.0, busy_factor=_BUSY_FACTOR, credit_s=_PAUSE_CREDIT_S, max_pause_s=_MAX_PAUSE_S
         )
@@ -294,8 +301,10 @@ class VipService:
             self._count()
 
     async def _retry_later(self) -> None:
-        await self._clock.sleep(self._backoff.next_s())
-        self._passes.wake()
+        self._failed_anew.clear()
+        await wait_at_most(self._failed_anew, self._clock, self._backoff.next_s())
+        if not self._failed_anew.is_set():  # otherwise the shortest wait follows
+            self._passes.wake()
 
     def _follow(self, state: OverlayState) -> None:
         """Computes the desired tables, and notes whose table has to follow now and whose can wait."""
@@ -377,6 +386,10 @@ class VipService:
 
     def _take(self, job: _Job) -> None:
         client = job.client
+        if (job.error or job.flows_error) and not client.has_failed:
+            # This container shall not wait as long as another that keeps failing.
+            self._backoff.reset()
+            self._failed_anew.set()
         before = client.have
         client.namespace, client.have = job.namespace, job.have
         client.known = not job.error and job.doubts == self._doubts

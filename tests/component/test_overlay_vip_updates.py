@@ -114,6 +114,25 @@ async def test_a_table_that_could_not_be_changed_is_tried_again(
     await eventually(lambda: table.held == {VIP: TASKS[:1]}, "the withdrawn task is gone")
 
 
+async def test_a_container_that_keeps_failing_does_not_delay_the_retry_of_another(
+    service: VipService, table: Table, clock: VirtualClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    hopeless = Table()
+    hopeless.refuses_changes = True
+    monkeypatch.setattr(table, "of_process", lambda pid, _addrs: table if pid == 1 else hopeless)
+    service.set_client("hopeless", ["10.9.0.201"], ["app"], pid=2)
+    both = state(*TASKS[:2], ending=())
+    for wait_s in (0.0, 1.0, 2.0, 3.0, 5.0):  # each ends one wait, and the next is of eight seconds
+        await clock.advance(wait_s)
+        await service.apply(both)
+    table.refuses_changes = True
+    await service.apply(state(TASKS[0], ending=()))
+    await service.apply(state(TASKS[0], ending=()))  # also waits for a pass that was woken before
+    table.refuses_changes = False
+    await clock.advance(1)
+    await eventually(lambda: table.held == {VIP: TASKS[:1]}, "the withdrawn task is gone")
+
+
 async def test_flows_that_could_not_be_forgotten_are_tried_again_each_time(
     service: VipService, table: Table, clock: VirtualClock
 ) -> None:
