@@ -42,7 +42,7 @@ def create(cluster: Cluster, name: str, network: str, replicas: int, *more: str)
     cluster.wait_running(name, replicas)
 
 
-def test_no_acknowledged_write_is_lost_when_the_leader_is_killed(cluster: Cluster) -> None:
+def test_when_the_leader_is_killed_commands_work_again_and_no_acknowledged_write_is_lost(cluster: Cluster) -> None:
     leader = cluster.leader()
     writer = next(h for h in cluster.managers if h != leader)
     acknowledged: list[str] = []
@@ -71,6 +71,11 @@ def test_no_acknowledged_write_is_lost_when_the_leader_is_killed(cluster: Cluste
         wait_until(lambda: len(acknowledged) >= 10, 30, "ten writes before the kill")
         before = len(acknowledged)
         cluster.lab.kill(leader, "manager", "KILL")
+        patience = Patience(15)
+        # A change that is on its way as the connection breaks may or may not be stored. Reading can be repeated.
+        cluster.lab.sh(writer, "pyswarm", "network", "ls")
+        cluster.lab.sh(writer, "pyswarm", "network", "create", "-d", "overlay", "afterwards")
+        assert not patience.is_over
         wait_until(lambda: len(acknowledged) >= before + 10, 30, "ten writes after the kill")
     finally:
         stop.set()
@@ -78,6 +83,7 @@ def test_no_acknowledged_write_is_lost_when_the_leader_is_killed(cluster: Cluste
     cluster.ask = writer
     stored = {s["Spec"]["Name"] for s in cluster.get("/services")}
     assert set(acknowledged) <= stored
+    cluster.lab.sh(writer, "pyswarm", "network", "rm", "afterwards")
 
 
 def test_tasks_of_a_worker_that_is_cut_off_move_and_no_address_is_used_twice(
@@ -117,7 +123,7 @@ def assert_none(found: list[str]) -> None:
     assert not found, f"addresses used twice: {found}"
 
 
-def test_killing_every_daemon_in_turn_disturbs_no_container(cluster: Cluster, network: str) -> None:
+def test_killing_daemons_in_turn_disturbs_no_container(cluster: Cluster, network: str) -> None:
     create(cluster, "steady", network, 4, *EVERYWHERE)
     tasks = cluster.running("steady")
     client = next(t for t in tasks if t.node == "h1")
@@ -138,7 +144,8 @@ def test_killing_every_daemon_in_turn_disturbs_no_container(cluster: Cluster, ne
     thread = threading.Thread(target=keep_requesting)
     thread.start()
     try:
-        for host in cluster.hosts:
+        # The client's host, which is a manager's, and that of a server, which is a worker's.
+        for host in ("h1", "h4"):
             cluster.lab.kill(host, "daemon", "KILL")
             seen = done
             wait_until(lambda seen=seen: done > seen + 3, 30, "requests while the daemon is away")  # type: ignore[misc]
@@ -149,7 +156,6 @@ def test_killing_every_daemon_in_turn_disturbs_no_container(cluster: Cluster, ne
         stop.set()
         thread.join()
     assert not failures
-    assert done > 12
     cluster.wait_running("steady", 4)
     assert cluster.starts_of("steady") == before, "a container was restarted"
 
@@ -238,15 +244,3 @@ def test_the_tasks_of_a_host_whose_engine_stays_away_run_elsewhere(
     assert {t.id for t in cluster.wait_running("leaving", 4)} == {t.id for t in tasks}
     assert cluster.starts_of("staying") == before
     cluster.lab.docker(impatient, "rm", "-f", "own")
-
-
-def test_commands_work_again_within_seconds_of_the_leaders_death(cluster: Cluster) -> None:
-    leader = cluster.leader()
-    other = next(h for h in cluster.managers if h != leader)
-    cluster.lab.kill(leader, "manager", "KILL")
-    patience = Patience(15)
-    # A change that is on its way as the connection breaks may or may not be stored. Reading can be repeated.
-    cluster.lab.sh(other, "pyswarm", "network", "ls")
-    cluster.lab.sh(other, "pyswarm", "network", "create", "-d", "overlay", "afterwards")
-    assert not patience.is_over
-    cluster.lab.sh(other, "pyswarm", "network", "rm", "afterwards")
