@@ -151,16 +151,22 @@ async def test_a_change_that_may_have_arrived_is_not_sent_again(three: TestClust
 
 
 async def test_a_change_that_the_leader_does_not_answer_in_time_may_have_been_stored(three: TestCluster) -> None:
-    three.raft.reachable.clear()
     follower = three.managers[1]
     calls = LeaderCalls(three.raft.seat(follower.seat.node_id), follower.identity, SystemClock(), lambda: "")
 
     async def local() -> None:
         raise AssertionError("this manager does not lead")
 
-    request = control_pb2.CreateRequest(spec=encode_spec(service_spec()))
+    async def create(name: str, timeout_s: float) -> None:
+        request = control_pb2.CreateRequest(spec=encode_spec(service_spec(name)))
+        await calls.call(
+            "CreateService", request, local, forwarded=False, timeout_s=timeout_s, repeat=Repeat.NEVER
+        )
+
+    await create("first", 60)  # so that the short time is not spent on connecting
+    three.raft.reachable.clear()
     with pytest.raises(OutcomeUnknown, match="may or may not have been stored"):
-        await calls.call("CreateService", request, local, forwarded=False, timeout_s=0.3, repeat=Repeat.NEVER)
+        await create("second", 0.3)
     await calls.close()
     three.raft.reachable.set()
 
@@ -252,8 +258,9 @@ async def test_the_outcome_of_a_node_s_update_is_unknown_when_no_leader_follows(
     monkeypatch.setattr(forward, "LEADER_PATIENCE_S", 0.2)
     node = await three.client().get_node((await three.add_worker()).node_id)
     three.raft.reachable.clear()
+    before = three.raft.barriers
     call = three.owner.spawn(three.client(1).update_node(node.id, node.version.index, node.spec), "update")
-    await asyncio.sleep(0.3)
+    await eventually(lambda: three.raft.barriers > before, "the leader has the change")
     await three.managers[0].server.stop(grace=None)
     three.raft.leader = None
     with pytest.raises(OutcomeUnknown, match="may or may not have been stored"):

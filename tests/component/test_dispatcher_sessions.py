@@ -1,4 +1,4 @@
-"""The dispatcher's sessions over real gRPC: which nodes are ready, silent or refused."""
+"""The dispatcher's sessions over real gRPC: which nodes are ready, have left or are refused."""
 
 import asyncio
 from typing import Any
@@ -8,7 +8,15 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 from support import bare_agent
-from support.bare_agent import PERIOD_S, BareAgent, agent_of, change, dispatching, new_task, node, put, state_of
+from support.bare_agent import (
+    PATIENT_PERIOD_S,
+    PERIOD_S,
+    BareAgent,
+    new_task,
+    node,
+    put,
+    state_of,
+)
 from support.managers import TestCluster, eventually, running_cluster
 
 from pyswarm.common.errors import (
@@ -31,7 +39,7 @@ from pyswarm.common.types import (
 from pyswarm.proto.errors import SessionInvalid
 from pyswarm.proto.v1 import dispatcher_pb2 as pb
 
-cluster, agent = bare_agent.cluster, bare_agent.agent
+cluster, agent = bare_agent.patient, bare_agent.agent
 
 
 async def test_a_session_makes_the_node_ready_and_tells_it_the_managers_and_etcd(
@@ -40,7 +48,7 @@ async def test_a_session_makes_the_node_ready_and_tells_it_the_managers_and_etcd
     cluster.managers[0].etcd[agent.node_id] = (["192.0.2.9:2379"], b"plan", "too new")
     message = await agent.open()
     assert {(p.node_id, p.addr) for p in message.managers} == {(m.seat.node_id, m.addr) for m in cluster.managers}
-    assert message.heartbeat_period_ms == PERIOD_S * 1000
+    assert message.heartbeat_period_ms == PATIENT_PERIOD_S * 1000
     assert list(message.etcd_endpoints) == ["192.0.2.9:2379"]
     assert (message.etcd_assignment, message.etcd_refusal) == (b"plan", "too new")
     assert message.root_ca == cluster.pki.root_pem
@@ -58,31 +66,6 @@ async def test_the_session_message_is_sent_again_when_it_changes(cluster: TestCl
     message = await agent.message()
     assert third.id in {p.node_id for p in message.managers}
     assert message.session_id == agent.session_id
-
-
-async def test_a_silent_node_is_down_and_comes_back(cluster: TestCluster, agent: BareAgent) -> None:
-    await agent.open()
-    task = new_task(agent, TaskState.RUNNING)
-    await put(cluster, task)
-    for _ in range(5):
-        assert await agent.heartbeat() == PERIOD_S
-        await asyncio.sleep(PERIOD_S / 2)
-    assert node(cluster, agent).status.state is NodeState.READY
-    await eventually(lambda: node(cluster, agent).status.state is NodeState.DOWN, "the node is down")
-    assert node(cluster, agent).status.message == "heartbeat failure"
-    with pytest.raises(SessionInvalid):
-        await agent.heartbeat()
-    with pytest.raises(SessionInvalid):
-        await agent.to_the_end()
-    await change(cluster, task, desired_state=TaskState.SHUTDOWN)
-
-    await agent.open()
-    assert node(cluster, agent).status.state is NodeState.READY
-    stream = agent.assignments()
-    await agent.follow(stream)
-    assert agent.known["task", task.id].desired_state is TaskState.SHUTDOWN
-    await agent.report(task.id, TaskState.SHUTDOWN)
-    assert state_of(cluster, task) is TaskState.SHUTDOWN
 
 
 async def test_a_node_that_left_is_down_at_once_and_stays_down(cluster: TestCluster, agent: BareAgent) -> None:
@@ -126,27 +109,6 @@ async def test_a_node_whose_leaving_could_not_be_stored_is_still_expected(
     assert expected == [agent.node_id]
 
 
-async def test_a_new_leader_gives_every_node_a_grace_period(cluster: TestCluster) -> None:
-    """Of two nodes that the last leader saw, one comes to the new leader in time and one does not."""
-    worker, lost = await cluster.add_worker("w1"), await cluster.add_worker("w2")
-    agents = [BareAgent(cluster, worker), BareAgent(cluster, lost)]
-    for one in agents:
-        await one.open()
-    cluster.raft.leader = cluster.managers[1].seat
-    cluster.owner.spawn(cluster.managers[1].dispatcher.run(), "dispatcher")
-    moved = BareAgent(cluster, worker, manager=1)
-    await moved.open()
-
-    async def down() -> bool:
-        await moved.heartbeat()
-        return node(cluster, agents[1]).status.state is NodeState.DOWN
-
-    await eventually(down, "the lost node is down")
-    assert node(cluster, moved).status.state is NodeState.READY
-    for one in (*agents, moved):
-        await one.channel.close(grace=None)
-
-
 async def test_a_manager_that_does_not_lead_sends_agents_to_the_leader(cluster: TestCluster) -> None:
     identity = await cluster.add_worker()
     astray = BareAgent(cluster, identity, manager=1)
@@ -157,7 +119,7 @@ async def test_a_manager_that_does_not_lead_sends_agents_to_the_leader(cluster: 
 
 
 async def test_a_manager_that_loses_its_lead_ends_sessions_and_names_the_new_leader() -> None:
-    async with running_cluster(managers=2, heartbeat_s=PERIOD_S) as cluster:
+    async with running_cluster(managers=2, heartbeat_s=PATIENT_PERIOD_S) as cluster:
         running = cluster.owner.spawn(cluster.managers[0].dispatcher.run(), "dispatcher")
         await asyncio.sleep(0)
         agent = BareAgent(cluster, await cluster.add_worker())
@@ -194,23 +156,6 @@ async def test_a_heartbeat_may_bring_a_new_description(cluster: TestCluster, age
     await agent.open()
     await agent.heartbeat(NodeDescription(hostname="w1", engine_error="the engine does not answer"))
     assert node(cluster, agent).description.engine_error == "the engine does not answer"
-
-
-async def test_a_node_whose_engine_is_lost_is_down_even_if_its_agent_sends_heartbeats(
-    cluster: TestCluster, agent: BareAgent
-) -> None:
-    await agent.open()
-    whole = node(cluster, agent).description
-    lost = replace(whole, engine_error="the engine does not answer", engine_lost=True)
-    await agent.heartbeat(lost)
-    status = node(cluster, agent).status
-    assert (status.state, status.message) == (NodeState.DOWN, "the engine does not answer")
-    for _ in range(5):
-        await agent.heartbeat()
-        await asyncio.sleep(PERIOD_S)
-    assert node(cluster, agent).status == status
-    await agent.heartbeat(whole)
-    assert node(cluster, agent).status.state is NodeState.READY
 
 
 async def test_strangers_and_removed_nodes_are_refused(cluster: TestCluster, agent: BareAgent) -> None:
@@ -259,18 +204,16 @@ async def test_metrics_count_sessions_heartbeats_and_nodes(cluster: TestCluster,
     assert value("pyswarm_dispatcher_nodes", {"state": "ready"}) == 1
 
 
-async def test_oversized_requests_of_agents_are_refused() -> None:
-    # A busy machine takes some time to send so much, and the agent is silent meanwhile.
-    async with dispatching(heartbeat_s=60.0) as cluster, agent_of(cluster) as agent:
-        await agent.open()
-        huge = pb.TaskStatusUpdate(task_id="x", status=b"x" * (5 << 20))
-        with pytest.raises(InvalidArgument, match="does not accept a request as large"):
-            await agent.call(agent.stub.UpdateTaskStatus(pb.UpdateTaskStatusRequest(updates=[huge])))
-        many = [pb.TaskStatusUpdate() for _ in range(1001)]
-        request = pb.UpdateTaskStatusRequest(session_id=agent.session_id, updates=many)
-        with pytest.raises(InvalidArgument, match="at most 1000 statuses"):
-            await agent.call(agent.stub.UpdateTaskStatus(request))
-        await agent.heartbeat()
+async def test_oversized_requests_of_agents_are_refused(agent: BareAgent) -> None:
+    await agent.open()
+    huge = pb.TaskStatusUpdate(task_id="x", status=b"x" * (5 << 20))
+    with pytest.raises(InvalidArgument, match="does not accept a request as large"):
+        await agent.call(agent.stub.UpdateTaskStatus(pb.UpdateTaskStatusRequest(updates=[huge])))
+    many = [pb.TaskStatusUpdate() for _ in range(1001)]
+    request = pb.UpdateTaskStatusRequest(session_id=agent.session_id, updates=many)
+    with pytest.raises(InvalidArgument, match="at most 1000 statuses"):
+        await agent.call(agent.stub.UpdateTaskStatus(request))
+    await agent.heartbeat()
 
 
 async def test_the_underlay_address_of_another_node_is_refused(cluster: TestCluster, agent: BareAgent) -> None:

@@ -204,11 +204,12 @@ async def test_connections_that_say_nothing_leave_room_for_hosts_that_join(
     swarm: Swarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(joindoor, "MAX_OPEN_EACH", 5)
-    monkeypatch.setattr(joindoor, "HANDSHAKE_LIMIT_S", 0.5)
-    silent = [await asyncio.open_connection("127.0.0.1", swarm.port) for _ in range(20)]
-    closed = [asyncio.ensure_future(reader.read()) for reader, _ in silent]
-    await eventually(lambda: sum(each.done() for each in closed) >= 15, "those beyond the limit are closed")
-    await eventually(lambda: all(each.done() for each in closed), "the others do not stay for ever")
+    with monkeypatch.context() as impatient:
+        impatient.setattr(joindoor, "HANDSHAKE_LIMIT_S", 0.5)
+        silent = [await asyncio.open_connection("127.0.0.1", swarm.port) for _ in range(20)]
+        closed = [asyncio.ensure_future(reader.read()) for reader, _ in silent]
+        await eventually(lambda: sum(each.done() for each in closed) >= 15, "those beyond the limit are closed")
+        await eventually(lambda: all(each.done() for each in closed), "the others do not stay for ever")
     assert (await swarm.join(1)).reply.node_id in swarm.joined()
     for _, writer in silent:
         writer.close()

@@ -32,7 +32,7 @@ def data_dir(cluster: Cluster, host: str) -> Path:
 
 
 def ca_key(cluster: Cluster, host: str) -> bytes:
-    """The CA's key, from a manager's log."""
+    """The CA's key, from the log of a manager that is stopped."""
     log = readable(data_dir(cluster, host) / "manager" / "raft")
     found = re.search(rb"-----BEGIN PRIVATE KEY-----.*?-----END PRIVATE KEY-----\n", log, re.DOTALL)
     assert found is not None
@@ -97,7 +97,7 @@ def test_a_manager_serves_with_its_renewed_certificate(three: Cluster) -> None:
     key_pem, csr_pem = new_key_and_request()
     short = sign_node_certificate(
         root_cert_pem=old.ca_pem,
-        root_key_pem=ca_key(three, "h1"),
+        root_key_pem=ca_key(three, host),
         csr_pem=csr_pem,
         node_id=old.node_id,
         role="manager",

@@ -52,12 +52,12 @@ def test_a_name_resolves_to_tasks_on_all_hosts_but_only_within_its_network(
     assert cluster.fetch(client.node, client.container, f"web.{slots[away.id]}")
     for _ in range(count):
         assert cluster.fetch(client.node, client.container, "web"), "each of the addresses is reached"
-    assert cluster.lookup(away, "tasks.client") == {client.addr}
+    for asker, name, task in ((away, "tasks.client", client), (other, "tasks.other", other)):
+        wait_until(lambda a=asker, n=name, t=task: cluster.lookup(a, n) == {t.addr}, 5, f"{name} is known")
 
     assert cluster.lookup(client, "other") == set()
     assert cluster.lookup(other, "web") == set()
     assert cluster.lookup(other, "tasks.web") == set()
-    assert cluster.lookup(other, "tasks.other") == {other.addr}
 
 
 def test_names_are_resolved_on_an_internal_network(cluster: Cluster, networks: None) -> None:

@@ -182,8 +182,9 @@ def test_firewall_rules_and_entries_that_others_remove_are_restored_and_counted(
     assert "It works" in cluster.fetch("h2", client.container, "web")
 
 
-def etcd_pids(cluster: Cluster) -> dict[str, int]:
-    return {host: cluster.processes(host).get("etcd", 0) for host in cluster.managers}
+def etcd_pids(cluster: Cluster) -> set[int]:
+    """The members that run."""
+    return {pid for host in cluster.managers if (pid := cluster.processes(host).get("etcd"))}
 
 
 def etcdctl(cluster: Cluster, *argv: str) -> str:
@@ -211,7 +212,9 @@ def test_services_stay_reachable_while_etcd_stops_or_restarts(
     wait_led(cluster, outside, 8091)
     with Requester(inside(cluster, client), virtual_ip(cluster, "api")) as requester:
         # Stopped: changes are made, and wait.
-        for pid in etcd_pids(cluster).values():
+        before = etcd_pids(cluster)
+        assert len(before) == len(cluster.managers)
+        for pid in before:
             os.kill(pid, signal.SIGSTOP)
         try:
             scale(cluster, "api", 3)
@@ -222,16 +225,15 @@ def test_services_stay_reachable_while_etcd_stops_or_restarts(
             assert cluster.fetch("h2", client.container, "late") == "", "nobody has heard of it"
             assert "It works" in cluster.fetch("h2", client.container, "api")
         finally:
-            for pid in etcd_pids(cluster).values():
+            for pid in before:
                 os.kill(pid, signal.SIGCONT)
         wait_until(lambda: cluster.fetch("h2", client.container, "late"), 20, "the late service is found")
         # Restarted while a host is away. Its history is compacted meanwhile, so that the host mostly cannot go on
         # from there.
         cluster.lab.cut("h4")
-        before = etcd_pids(cluster)
         for host in cluster.managers:
             cluster.lab.kill(host, "etcd")
-        wait_until(lambda: all(pid != before[h] for h, pid in etcd_pids(cluster).items()), 20, "etcd runs again")
+        wait_until(lambda: len(etcd_pids(cluster) - before) == len(before), 20, "etcd runs again")
         # Two changes, each written to etcd before the next, as a host that missed only one could still continue.
         for replicas in (4, 5):
             scale(cluster, "api", replicas)

@@ -120,7 +120,7 @@ def test_payloads_are_readable_only_in_containers_that_use_them(swarm: Cluster, 
     assert not any(folders(swarm, host) for host in swarm.managers)
 
     swarm.lab.sh("h1", client, "service", "update", "-d", "--force", "web")
-    wait_until(lambda: swarm.running("web") and swarm.running("web")[0].id != task.id, 30, "a new task")
+    wait_until(lambda: any(t.id != task.id for t in swarm.running("web")), 30, "a new task")
     wait_until(lambda: len(folders(swarm, "h4")) == 1, 20, "the first task's files to go")
     swarm.lab.sh("h1", client, "service", "rm", "web")
     wait_until(lambda: not folders(swarm, "h4"), 30, "its files to go")
@@ -239,6 +239,10 @@ def test_secrets_stay_readable_when_daemon_and_engine_restart(swarm: Cluster) ->
     lab.kill("h4", "daemon")
     lab.docker("h4", "kill", first.container)
     lab.kill(swarm.leader(), "manager")
+    # A folder that an earlier daemon left belongs to no task.
+    left = Path(kept).parent / "left"
+    left.mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "left", str(left)], check=True)
     lab.start("h4", "daemon")
 
     def replaced() -> list[RunningTask]:
@@ -252,12 +256,6 @@ def test_secrets_stay_readable_when_daemon_and_engine_restart(swarm: Cluster) ->
     assert inside(swarm, second, "cat /run/secrets/tok") == MARKER
     wait_until(lambda: len(folders(swarm, "h4")) == 1, 30, "the files of the first to go")
     assert folders(swarm, "h4")[0].endswith(second.id)
-    # A folder that an earlier daemon left belongs to no task.
-    lab.kill("h4", "daemon")
-    left = Path(kept).parent / "left"
-    left.mkdir()
-    subprocess.run(["mount", "-t", "tmpfs", "left", str(left)], check=True)
-    lab.start("h4", "daemon")
     wait_until(lambda: not left.exists(), 40, "what was left over to go")
     assert inside(swarm, second, "cat /run/secrets/tok") == MARKER
     assert on_disk(swarm, MARKER) == set()

@@ -92,8 +92,9 @@ def test_the_failure_action_decides_whether_a_failed_update_pauses_goes_on_or_ro
 
     message = wait_state(cluster, "pause", "paused")
     assert message.startswith("update paused due to failure or early termination of task ")
-    untouched = cluster.starts_of("pause").items() & before["pause"].items()
-    assert len(untouched) >= 2, "one at a time, and no more once it failed"
+    # The engines are asked, as the task of the failed slot may have ended while it is still shown as running.
+    starts = {start for host in cluster.hosts for start in cluster.started_at(host).items()}
+    assert len(starts & before["pause"].items()) >= 2, "one at a time, and no more once it failed"
 
     message = wait_state(cluster, "rollback", "rollback_completed")
     assert message == "rollback completed"

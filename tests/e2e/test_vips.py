@@ -6,6 +6,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 
 import pytest
 from support.cluster import Cluster, RunningTask
@@ -158,8 +159,15 @@ def test_a_service_without_tasks_refuses_at_once_and_accepts_again_with_a_new_ta
     )
 
 
+def create_known_everywhere(cluster: Cluster, network: str) -> None:
+    """Creates ``web`` with a task on each host, and waits until each host leads its name to a task."""
+    for task in create(cluster, "web", network, len(cluster.hosts), *SERVER, option="--replicas-max-per-node=1"):
+        for addr in (task.addr, "web"):
+            wait_until(partial(cluster.fetch, task.node, task.container, addr), 20, f"{task.node} reaches {addr}")
+
+
 def test_a_containers_first_request_by_name_succeeds(cluster: Cluster, network: str) -> None:
-    create(cluster, "web", network, 2, *SERVER)
+    create_known_everywhere(cluster, network)
     once = ("sh", "-c", f"timeout 5 wget -q -O- http://web/; echo exit code $?; {SLEEPER[2]}")
     assert exit_codes(cluster, create(cluster, "eager", network, 4, *once)) == [0] * 4
 
@@ -177,10 +185,8 @@ def exit_codes(cluster: Cluster, tasks: list[RunningTask]) -> list[int]:
 
 def test_a_container_reaches_virtual_ips_from_its_first_instruction_on(cluster: Cluster, network: str) -> None:
     """Also on a busy host, and by the address itself, for which no resolver can delay an answer."""
-    create(cluster, "web", network, 2, *SERVER)
-    probe = create(cluster, "client", network, 1, *SLEEPER)[0]
+    create_known_everywhere(cluster, network)
     vip = virtual_ip(cluster, "web")
-    wait_until(lambda: "failed" not in answers(cluster, probe, vip, 12), 20, "it leads to tasks")
     # TCP repeats a lost packet after 1 s; if the table is late, it gets "no route to host" after 3 s.
     once = ("sh", "-c", f"timeout 3 wget -q -O- http://{vip}/; echo exit code $?; {SLEEPER[2]}")
     with busy():

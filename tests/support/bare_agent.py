@@ -32,6 +32,7 @@ _KINDS = {"task": Task, "network": Network, "secret": Secret, "config": Config}
 
 
 PERIOD_S = 0.2
+PATIENT_PERIOD_S = 60.0
 _HOSTS = itertools.cycle(range(1, 255))
 
 
@@ -138,7 +139,7 @@ async def cluster() -> AsyncIterator[TestCluster]:
 @pytest.fixture
 async def patient() -> AsyncIterator[TestCluster]:
     """The same, for tests whose agent is silent while they are busy: it always counts as ready."""
-    async with dispatching(heartbeat_s=60.0) as running:
+    async with dispatching(heartbeat_s=PATIENT_PERIOD_S) as running:
         yield running
 
 

@@ -6,7 +6,7 @@ import re
 import subprocess
 import urllib.parse
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Self
@@ -106,8 +106,11 @@ class Cluster:
     def processes(self, host: str) -> dict[str, int]:
         """Returns the pids of pyswarm's processes on a host, by name."""
         run = Path(self.lab.socket(host)).parent
-        found = ((name, run / f"{name}.pid") for name in ("pyswarmd", "gateway", "manager", "etcd"))
-        return {name: int(path.read_text()) for name, path in found if path.exists()}
+        found = {}
+        for name in ("pyswarmd", "gateway", "manager", "etcd"):
+            with suppress(FileNotFoundError, ValueError):  # the file is empty for a moment when a process starts
+                found[name] = int((run / f"{name}.pid").read_text())
+        return found
 
     def get(self, path: str, host: str = "") -> Any:
         """Sends a GET to a host's socket. Raises AssertionError for any status but 200."""

@@ -91,6 +91,8 @@ class InstantRaft:
     reachable: asyncio.Event = field(default_factory=asyncio.Event)
     #: How many changes leaders were given, whether they were committed or not.
     proposed: int = 0
+    #: How often leaders asked whether they still lead, whether that was confirmed or not.
+    barriers: int = 0
 
     def __post_init__(self) -> None:
         self.reachable.set()
@@ -127,6 +129,7 @@ class RaftSeat:
     async def read_barrier(self) -> None:
         if not self.is_leader:
             raise NotLeader
+        self.raft.barriers += 1
         await self.raft.reachable.wait()
 
     async def propose(self, command: bytes) -> bytes:
