@@ -21,7 +21,7 @@ from servicebench import agents, certificates, heartbeats  # noqa: E402 - the fo
 from servicebench.create_remove import REPLICAS, CreateRemove  # noqa: E402
 from servicebench.engines import bench_engines  # noqa: E402
 from servicebench.growth import bench_growth  # noqa: E402
-from servicebench.idle import bench_idle  # noqa: E402
+from servicebench.idle import bench_idle, bench_idle_with_tasks  # noqa: E402
 from servicebench.lost import bench_lost  # noqa: E402
 from servicebench.rotate import bench_rotate  # noqa: E402
 from servicebench.systems import both_systems  # noqa: E402
@@ -33,7 +33,7 @@ PARTS = ("create", "update", "rotate", "remove", "lost", "heartbeats", "certific
 #: These need one host of their own.
 OF_AGENTS = {"heartbeats", "certificates"}
 #: Only measured when asked for. The first downloads engines of other releases.
-ENGINES, GROWTH = "engines", "growth"
+ENGINES, GROWTH, IDLE = "engines", "growth", "idle"
 HOSTS = 4
 CERTIFIED_AGENTS = 100
 
@@ -42,7 +42,7 @@ def main() -> None:
     """Measures everything on labs of its own and prints it."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--repeat", type=int, default=1, help="rounds of each comparison [1]")
-    parts = (*PARTS, ENGINES, GROWTH)
+    parts = (*PARTS, ENGINES, GROWTH, IDLE)
     parser.add_argument("--only", type=some_of(parts), default=PARTS, help=f"some of {','.join(parts)}")
     parser.add_argument("--engine", default="own,26,28", help="for 'engines': as 'lab up' takes them [own,26,28]")
     parser.add_argument("--agents", type=int, default=1_000, help="how many send heartbeats [1000]")
@@ -86,6 +86,9 @@ def _beside_swarm(parts: Container[str], repeat: int, replicas: Sequence[int], r
             _show(results, both.create_figures() if "create" in parts else [])
             _show(results, both.remove_figures() if "remove" in parts else [])
             log(f"\ncreate {both.most}:\n{account_table(both.accounts)}\n")
+        if IDLE in parts:
+            log("measuring: idle with tasks")
+            results["idle_with_tasks"] = bench_idle_with_tasks(systems)
         if "update" in parts:
             log("measuring: update")
             _show(results, bench_update(systems, repeat))

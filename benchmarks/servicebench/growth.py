@@ -8,7 +8,7 @@ import time
 from storebench.figures import log
 
 from servicebench.accounts import Accounts
-from servicebench.idle import idle_hosts
+from servicebench.idle import IDLE_WITH, idle_hosts
 from servicebench.operations import create_service, remove_service, scale_service, spec_of
 from servicebench.systems import both_systems
 from servicebench.table import aligned
@@ -17,8 +17,6 @@ HOSTS = 2
 #: How many tasks a host has when it gets ``FURTHER`` ones.
 BEFORE = (0, 20, 40, 60, 80, 180)
 FURTHER = 20
-#: With so many tasks each, idle hosts are measured too.
-IDLE_WITH = 80
 #: Hosts go on working when all tasks run, such as on what they put off. So that is measured too.
 AFTERWARDS_S = 6.0
 DAEMONS = {"pyswarm": ("pyswarmd", "dockerd"), "swarm": ("dockerd",)}
