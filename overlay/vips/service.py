@@ -86,11 +86,6 @@ class _Client(msgspec.Struct):
         """Whether its table need not be read, and no flows are left to forget."""
         return self.known and self.stale == _NO_FLOWS
 
-    @property
-    def has_failed(self) -> bool:
-        """Whether its last turn left something undone."""
-        return bool(self.complaint) or self.stale != _NO_FLOWS
-
 
 class _PerPair(Generic[T]):
     """Caches what a function finds for two tables, as many containers have the same ones. Tables are compared by
@@ -386,8 +381,8 @@ class VipService:
 
     def _take(self, job: _Job) -> None:
         client = job.client
-        if (job.error or job.flows_error) and not client.has_failed:
-            # This container shall not wait as long as another that keeps failing.
+        if (job.error and not client.complaint) or (job.flows_error and client.stale == _NO_FLOWS):
+            # What fails for the first time shall not wait as long as what keeps failing.
             self._backoff.reset()
             self._failed_anew.set()
         before = client.have
