@@ -77,8 +77,11 @@ async def fake(tmp_path: Path) -> AsyncIterator[FakeHttpEngine]:
 
 
 @pytest.fixture
-async def engine(fake: FakeHttpEngine, tmp_path: Path) -> AsyncIterator[DockerEngine]:
-    engine = DockerEngine(f"unix://{tmp_path}/engine.sock", patience=Patience(0.2, 0.3, 0.6))
+async def engine(
+    fake: FakeHttpEngine, tmp_path: Path, request: pytest.FixtureRequest
+) -> AsyncIterator[DockerEngine]:
+    """Its parameter is the patience with pulls."""
+    engine = DockerEngine(f"unix://{tmp_path}/engine.sock", patience=getattr(request, "param", Patience()))
     yield engine
     await engine.close()
 
@@ -150,6 +153,7 @@ async def test_the_description_of_a_host_has_its_resources_and_plugins(
     assert description.engine.live_restore
 
 
+@pytest.mark.parametrize("engine", [Patience(answer_s=0.2)], indirect=True)
 async def test_a_pull_from_a_registry_that_does_not_answer_is_given_up(
     engine: DockerEngine, fake: FakeHttpEngine
 ) -> None:
@@ -167,6 +171,7 @@ async def test_a_pull_from_a_registry_that_does_not_answer_is_given_up(
     released.set()
 
 
+@pytest.mark.parametrize("engine", [Patience(2.0, 2.0, 2.0)], indirect=True)
 async def test_a_slow_pull_that_progresses_is_not_given_up(engine: DockerEngine, fake: FakeHttpEngine) -> None:
     pulled = False
 
@@ -174,7 +179,7 @@ async def test_a_slow_pull_that_progresses_is_not_given_up(engine: DockerEngine,
         nonlocal pulled
         response = web.StreamResponse()
         await response.prepare(request)
-        for _ in range(5):
+        for _ in range(25):  # longer than any of the limits
             await response.write(b'{"status": "downloading"}\n')
             await asyncio.sleep(0.1)
         pulled = True
@@ -189,6 +194,7 @@ async def test_a_slow_pull_that_progresses_is_not_given_up(engine: DockerEngine,
     assert pulled
 
 
+@pytest.mark.parametrize("engine", [Patience(turn_s=0.6)], indirect=True)
 async def test_a_pull_that_waited_too_long_for_its_turn_is_tried_again(
     engine: DockerEngine, fake: FakeHttpEngine
 ) -> None:

@@ -1,12 +1,13 @@
 """Nodes that fall silent, over real gRPC and with a short heartbeat."""
 
 import asyncio
+from collections.abc import AsyncIterator
 
 import pytest
-from msgspec.structs import replace
 from support import bare_agent
-from support.bare_agent import PERIOD_S, BareAgent, change, new_task, node, put, state_of
+from support.bare_agent import PERIOD_S, BareAgent, change, dispatching, new_task, node, put, state_of
 from support.managers import TestCluster, eventually
+from support.patience import pace
 
 from pyswarm.common.types import (
     NodeState,
@@ -14,16 +15,30 @@ from pyswarm.common.types import (
 )
 from pyswarm.proto.errors import SessionInvalid
 
-cluster, agent = bare_agent.cluster, bare_agent.agent
+agent = bare_agent.agent
 
 
-async def test_a_silent_node_is_down_and_comes_back(cluster: TestCluster, agent: BareAgent) -> None:
+@pytest.fixture
+def period_s() -> float:
+    """Longer on a busy machine, where an agent that sends heartbeats must not look silent."""
+    return PERIOD_S * round(pace())
+
+
+@pytest.fixture
+async def cluster(period_s: float) -> AsyncIterator[TestCluster]:
+    async with dispatching(period_s) as running:
+        yield running
+
+
+async def test_a_silent_node_is_down_and_comes_back(
+    cluster: TestCluster, agent: BareAgent, period_s: float
+) -> None:
     await agent.open()
     task = new_task(agent, TaskState.RUNNING)
     await put(cluster, task)
     for _ in range(5):
-        assert await agent.heartbeat() == PERIOD_S
-        await asyncio.sleep(PERIOD_S / 2)
+        assert await agent.heartbeat() == pytest.approx(period_s)
+        await asyncio.sleep(period_s / 2)
     assert node(cluster, agent).status.state is NodeState.READY
     await eventually(lambda: node(cluster, agent).status.state is NodeState.DOWN, "the node is down")
     assert node(cluster, agent).status.message == "heartbeat failure"
@@ -61,20 +76,3 @@ async def test_a_new_leader_gives_every_node_a_grace_period(cluster: TestCluster
     assert node(cluster, moved).status.state is NodeState.READY
     for one in (*agents, moved):
         await one.channel.close(grace=None)
-
-
-async def test_a_node_whose_engine_is_lost_is_down_even_if_its_agent_sends_heartbeats(
-    cluster: TestCluster, agent: BareAgent
-) -> None:
-    await agent.open()
-    whole = node(cluster, agent).description
-    lost = replace(whole, engine_error="the engine does not answer", engine_lost=True)
-    await agent.heartbeat(lost)
-    status = node(cluster, agent).status
-    assert (status.state, status.message) == (NodeState.DOWN, "the engine does not answer")
-    for _ in range(5):
-        await agent.heartbeat()
-        await asyncio.sleep(PERIOD_S)
-    assert node(cluster, agent).status == status
-    await agent.heartbeat(whole)
-    assert node(cluster, agent).status.state is NodeState.READY

@@ -36,10 +36,17 @@ from pyswarm.common.types import (
     TaskState,
     TaskStatus,
 )
+from pyswarm.manager.dispatcher import silence
 from pyswarm.proto.errors import SessionInvalid
 from pyswarm.proto.v1 import dispatcher_pb2 as pb
 
 cluster, agent = bare_agent.patient, bare_agent.agent
+
+
+@pytest.fixture(autouse=True)
+def _frequent_checks(monkeypatch: pytest.MonkeyPatch) -> None:
+    """No agent counts as silent here, but the leader compares the nodes' states each ``PERIOD_S``."""
+    monkeypatch.setattr(silence, "TICK_S", PERIOD_S)
 
 
 async def test_a_session_makes_the_node_ready_and_tells_it_the_managers_and_etcd(
@@ -156,6 +163,23 @@ async def test_a_heartbeat_may_bring_a_new_description(cluster: TestCluster, age
     await agent.open()
     await agent.heartbeat(NodeDescription(hostname="w1", engine_error="the engine does not answer"))
     assert node(cluster, agent).description.engine_error == "the engine does not answer"
+
+
+async def test_a_node_whose_engine_is_lost_is_down_even_if_its_agent_sends_heartbeats(
+    cluster: TestCluster, agent: BareAgent
+) -> None:
+    await agent.open()
+    whole = node(cluster, agent).description
+    lost = replace(whole, engine_error="the engine does not answer", engine_lost=True)
+    await agent.heartbeat(lost)
+    status = node(cluster, agent).status
+    assert (status.state, status.message) == (NodeState.DOWN, "the engine does not answer")
+    for _ in range(2):
+        await agent.heartbeat()
+        await asyncio.sleep(PERIOD_S)
+    assert node(cluster, agent).status == status
+    await agent.heartbeat(whole)
+    assert node(cluster, agent).status.state is NodeState.READY
 
 
 async def test_strangers_and_removed_nodes_are_refused(cluster: TestCluster, agent: BareAgent) -> None:

@@ -250,14 +250,14 @@ async def test_a_server_stops_serving_a_client_that_does_not_read_its_answers(
 async def test_the_server_ends_calls_at_their_time_limit(
     echo: EchoServer, pki: Pki, monkeypatch: pytest.MonkeyPatch, timeout_s: float
 ) -> None:
-    monkeypatch.setattr(server, "MAX_TIMEOUT_S", 0.1)
     async with pki.identity("manager").channel(echo.addr) as channel:
         stream = raw_stream(channel)
-        wait = calls_pb2.Call(id=1, method="Wait", timeout_s=timeout_s)
-        echoed = calls_pb2.Call(id=2, method="Echo", timeout_s=30)
-        await stream.write(calls_pb2.Calls(calls=[wait, echoed], cancelled=[7]))
-        assert [answer.id for answer in (await stream.read()).answers] == [2]
-        # The client sends no more; the stream ends once the first call has been ended.
+        echoed = calls_pb2.Call(id=1, method="Echo", timeout_s=30)
+        await stream.write(calls_pb2.Calls(calls=[echoed], cancelled=[7]))
+        assert [answer.id for answer in (await stream.read()).answers] == [1]
+        monkeypatch.setattr(server, "MAX_TIMEOUT_S", 0.1)
+        await stream.write(calls_pb2.Calls(calls=[calls_pb2.Call(id=2, method="Wait", timeout_s=timeout_s)]))
+        # The client sends no more; the stream ends once this call has been ended.
         await stream.done_writing()
         assert await stream.read() is grpc.aio.EOF
         assert echo.running == 0

@@ -74,7 +74,7 @@ class Bench:
         self.host = HostServer()
         self.servers: list[Server] = []
         metrics = DnsMetrics(self.collectors)
-        self.upstream = Upstream(lambda: self.servers, try_s=0.3)
+        self.upstream = Upstream(lambda: self.servers)
         self.resolver = Resolver(self.upstream, metrics, own_addr=ADDR, hold_s=hold_s)
         self.server = DnsServer(self.resolver, metrics, ADDR, 0)
 
@@ -197,10 +197,11 @@ async def test_without_name_servers_a_lookup_fails_at_once(bench: Bench) -> None
 async def test_a_silent_name_server_is_skipped(bench: Bench) -> None:
     bench.servers.insert(0, ("127.0.0.1", 9))
     assert addrs(await bench.ask("example.com")) == ["192.0.2.1"]
-    bench.host.silent = True
+    bench.host.silent, bench.upstream.try_s = True, 0.3
     assert (await bench.ask("example.com")).header.rcode == 2
 
 
+@pytest.mark.parametrize("bench", [2.0], indirect=True)
 async def test_a_container_gets_names_of_the_cluster_only_once_it_is_known(bench: Bench) -> None:
     asking = asyncio.ensure_future(bench.ask("web", source=STRANGER))
     await bench.until("held_total", 1)

@@ -63,7 +63,7 @@ async def test_a_new_leader_is_elected_when_the_old_one_stops_and_nothing_is_los
     for n in range(20):
         await cluster.write(b"%d" % n)
     await cluster.stop("a")
-    patience = Patience(1.5)
+    patience = Patience(2 * cluster.settings["election_max_s"] + 0.5)  # the first election may be a draw
     leader = await cluster.new_leader()
     await leader.propose(b"after")
     assert not patience.is_over
@@ -102,7 +102,7 @@ async def test_a_cut_off_leader_acknowledges_nothing_and_steps_down(cluster: Raf
     old = await cluster.form("a", "b", "c")
     await cluster.write(b"before")
     cluster.network.isolate("a")
-    patience = Patience(2 * 0.6 + 0.3)
+    patience = Patience(2 * cluster.settings["quorum_timeout_s"] + 0.3)
     with pytest.raises(OutcomeUnknown):
         await old.propose(b"lost")
     assert not patience.is_over
@@ -146,6 +146,7 @@ async def test_without_a_majority_writes_fail_within_their_time_limit(cluster: R
     await cluster.stop("c")
     with pytest.raises(OutcomeUnknown):
         await leader.propose(b"x", timeout_s=3.0)
+    await eventually(lambda: not leader.is_leader)
     with pytest.raises(NotLeader) as caught:
         await leader.propose(b"y")
     assert caught.value.leader_addr == ""

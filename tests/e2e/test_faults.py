@@ -50,7 +50,7 @@ def test_when_the_leader_is_killed_commands_work_again_and_no_acknowledged_write
 
     def write() -> None:
         number = 0
-        while not stop.is_set():
+        while not stop.wait(0.02):
             number += 1
             name = f"write{number}"
             spec = {
@@ -144,8 +144,8 @@ def test_killing_daemons_in_turn_disturbs_no_container(cluster: Cluster, network
     thread = threading.Thread(target=keep_requesting)
     thread.start()
     try:
-        # The client's host, which is a manager's, and that of a server, which is a worker's.
-        for host in ("h1", "h4"):
+        # The leader's host, the client's, and a worker's with a server.
+        for host in dict.fromkeys((cluster.leader() or "h1", "h1", "h4")):
             cluster.lab.kill(host, "daemon", "KILL")
             seen = done
             wait_until(lambda seen=seen: done > seen + 3, 30, "requests while the daemon is away")  # type: ignore[misc]

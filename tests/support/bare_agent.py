@@ -130,15 +130,8 @@ async def agent_of(cluster: TestCluster) -> AsyncIterator[BareAgent]:
 
 
 @pytest.fixture
-async def cluster() -> AsyncIterator[TestCluster]:
-    """The same as ``dispatching``."""
-    async with dispatching() as running:
-        yield running
-
-
-@pytest.fixture
 async def patient() -> AsyncIterator[TestCluster]:
-    """The same, for tests whose agent is silent while they are busy: it always counts as ready."""
+    """Like ``dispatching``, for tests whose agent is silent while they are busy: it always counts as ready."""
     async with dispatching(heartbeat_s=PATIENT_PERIOD_S) as running:
         yield running
 
