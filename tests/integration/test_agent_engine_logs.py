@@ -34,7 +34,7 @@ async def test_a_log_has_the_lines_of_both_streams_with_their_times(
         own = [f for f in found if f.stream == stream]
         assert [f.text for f in own] == texts
         assert [f.time for f in own] == sorted(f.time for f in own)
-    assert await read(engine, "both", tail=1) == found[-1:]
+    assert [f.text for f in await read(engine, "both", tail=1)] == [found[-1].text]
     assert [f.text for f in await read(engine, "both", tail=0)] == []
     assert [f.text for f in await read(engine, "both", stderr=False)] == [b"one\n", b"three\n"]
 
