@@ -178,6 +178,7 @@ class Agent:
     async def stop(self) -> None:
         """Ends the session and closes the database. Containers and networks stay as they are."""
         await self._tasks.stop()
+        await self._queries.stop()
         await self._links.stop()
         await self._images.stop()
         await self._writing.stop()

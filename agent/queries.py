@@ -1,6 +1,7 @@
 """Answers the leader's queries to this node: which volumes and images its engine has, removing some of them,
 whether its part of the data plane is in order, and having it listen to another manager or send an image there."""
 
+import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, TypeVar
 
@@ -16,6 +17,7 @@ from pyswarm.agent.leaderstreams import keep_listening
 from pyswarm.common.clock import Clock
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import InvalidArgument, PyswarmError, Unavailable
+from pyswarm.common.ids import new_id
 from pyswarm.common.image import with_tag
 from pyswarm.common.labels import has_label
 from pyswarm.common.log import get_logger
@@ -42,11 +44,16 @@ log = get_logger("agent")
 ANSWER_LIMIT_S = 5.0
 #: Less than managers accept as one request.
 MAX_ANSWER_BYTES = 3 * 1024 * 1024
+#: How many answers that no leader has taken are kept; a leader waits for at most as many.
+MOST_KEPT = 64
 _Q = TypeVar("_Q")
 
 
 class QueryFeed:
-    """Calls ``serve`` for as long as a session with the leader lasts."""
+    """Call ``serve`` for as long as a session with the leader lasts, and ``stop`` when the agent ends.
+
+    Work on a query outlasts the session. The leader asks again in the next one, and gets the answer then.
+    """
 
     def __init__(
         self,
@@ -61,6 +68,10 @@ class QueryFeed:
         self._links = links
         self._images = images
         self._clock = clock
+        self._listener = new_id()
+        self._working = TaskGroupOwner("queries")
+        #: By the ids of queries, the oldest first, until a leader has taken them.
+        self._answers: dict[str, asyncio.Task[pb.QueryAnswer]] = {}
         self._kinds: dict[str, Callable[[bytes], Awaitable[bytes]]] = {
             "volume.list": self._list_volumes,
             "volume.inspect": self._list_volumes,
@@ -80,22 +91,36 @@ class QueryFeed:
         """Answers the leader at ``addr`` until cancelled."""
         await keep_listening(identity, addr, self._clock, self._listen, "no questions")
 
+    async def stop(self) -> None:
+        """Ends the work on queries."""
+        await self._working.stop()
+
     async def _listen(self, channel: grpc.aio.Channel) -> None:
         stub: Any = nodequery_pb2_grpc.NodeQueriesStub(channel)
         owner = TaskGroupOwner("queries")
         try:
-            async for query in stub.Listen(pb.ListenQueriesRequest()):
-                owner.spawn(self._tell(stub, query), "answer")
+            async for query in stub.Listen(pb.ListenQueriesRequest(listener=self._listener)):
+                owner.spawn(self._tell(stub, query), "tell")
         finally:
             await owner.stop()
 
     async def _tell(self, stub: Any, query: pb.NodeQuery) -> None:
-        answer = await self.answer(query)
+        answer = await asyncio.shield(self._answer_once(query))
         try:
             await stub.Answer(answer, timeout=ANSWER_LIMIT_S)
         except grpc.aio.AioRpcError as exc:
-            # Whoever asked has given up, or asks the next leader.
+            # Whoever asked has given up, asks again on the next stream, or asks the next leader.
             log.debug("an answer was not taken", kind=query.kind, reason=str(error_from_rpc(exc)))
+        else:
+            self._answers.pop(query.id, None)
+
+    def _answer_once(self, query: pb.NodeQuery) -> asyncio.Task[pb.QueryAnswer]:
+        if query.id not in self._answers:
+            ready = [query_id for query_id, answer in self._answers.items() if answer.done()]
+            for query_id in ready[:-MOST_KEPT]:
+                del self._answers[query_id]
+            self._answers[query.id] = self._working.spawn(self.answer(query), "answer")
+        return self._answers[query.id]
 
     async def answer(self, query: pb.NodeQuery) -> pb.QueryAnswer:
         """The answer to ``query``, which may be an error."""

@@ -5,10 +5,12 @@ own. Nothing is stored: when leadership ends, all that wait for an answer get an
 """
 
 import asyncio
+import itertools
 import math
 from collections.abc import AsyncGenerator, Iterator, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from pyswarm.common.clock import Clock
 from pyswarm.common.errors import PyswarmError, Unavailable, error_from_code
@@ -23,6 +25,8 @@ from pyswarm.proto.v1 import nodequery_pb2 as pb
 
 #: How long a node's answer is waited for. A node that just lost its stream opens it again within this time.
 PATIENCE_S = 5.0
+#: For how long a node whose stream has ended is expected to open another, as it does with each new certificate.
+RETURN_S = 2.0
 #: How many questions may wait for one node's answers.
 MAX_WAITING = 64
 _MAX_ERROR_CHARS = 300
@@ -32,12 +36,23 @@ class Silent(Unavailable):
     """The node did not answer, so it is not known whether it did what it was asked to."""
 
 
+class _Stream(NamedTuple):
+    """A stream of questions. Later ones have higher numbers; ``listener`` names the agent's process."""
+
+    number: int
+    listener: str
+
+    def continues(self, other: "_Stream") -> bool:
+        """Whether its agent knows which questions came on ``other``, and so does nothing twice."""
+        return self.number > other.number and self.listener == other.listener != ""
+
+
 @dataclass
 class _Question:
     """A question, and what came of it. ``over`` is set once nothing else can."""
 
     query: pb.NodeQuery
-    sent: bool = False
+    sent_on: _Stream | None = None
     result: bytes | PyswarmError = field(default_factory=lambda: Silent("the node does not answer"))
     over: asyncio.Event = field(default_factory=asyncio.Event)
 
@@ -66,6 +81,9 @@ class QueryBroker:
         self._patience_s = patience_s
         self._streams = NodeStreams(store, raft)
         self._waiting: dict[str, dict[str, _Question]] = {}
+        self._stream_numbers = itertools.count()
+        #: When the last stream of each node ended.
+        self._left_s: dict[str, float] = {}
 
     async def run(self) -> None:
         """Lets nodes listen and answer, until cancelled."""
@@ -80,8 +98,10 @@ class QueryBroker:
                         question.end(error)
 
     def listening(self) -> list[str]:
-        """The ids of the nodes that can be asked now; none while another manager leads."""
-        return self._streams.node_ids()
+        """The ids of the nodes that listen, or did until a moment ago and are expected back."""
+        since_s = self._clock.monotonic() - RETURN_S
+        self._left_s = {node_id: left_s for node_id, left_s in self._left_s.items() if left_s > since_s}
+        return list(dict.fromkeys((*self._streams.node_ids(), *self._left_s)))
 
     # --- asking ---
 
@@ -131,18 +151,22 @@ class QueryBroker:
 
     # --- what agents call ---
 
-    async def listen(self, node_id: str) -> AsyncGenerator[pb.NodeQuery, None]:
-        """The questions for a node, as they come up. Each is sent once, even if the node's stream breaks before
-        the answer, as the node may already be doing what it was asked to."""
+    async def listen(self, node_id: str, listener: str) -> AsyncGenerator[pb.NodeQuery, None]:
+        """The questions for a node, as they come up. Those that an earlier stream left unanswered are sent again
+        only to the same ``listener``, as the node may already have done what it was asked to."""
         self._streams.require_member(node_id)
-        async with aclosing(self._streams.listen(node_id, lambda: self._unsent(node_id))) as queries:
-            async for query in queries:
-                yield query
+        stream = _Stream(next(self._stream_numbers), listener)
+        try:
+            async with aclosing(self._streams.listen(node_id, lambda: self._due(node_id, stream))) as queries:
+                async for query in queries:
+                    yield query
+        finally:
+            self._left_s[node_id] = self._clock.monotonic()
 
-    def _unsent(self, node_id: str) -> Iterator[pb.NodeQuery]:
+    def _due(self, node_id: str, stream: _Stream) -> Iterator[pb.NodeQuery]:
         for question in list(self._waiting.get(node_id, {}).values()):
-            if not question.sent:
-                question.sent = True
+            if not question.over.is_set() and (question.sent_on is None or stream.continues(question.sent_on)):
+                question.sent_on = stream
                 yield question.query
 
     def answer(self, node_id: str, answer: pb.QueryAnswer) -> None:

@@ -17,11 +17,11 @@ class NodeQueriesServicer(nodequery_pb2_grpc.NodeQueriesServicer):
     def __init__(self, broker: QueryBroker) -> None:
         self._broker = broker
 
-    async def Listen(self, _request: pb.ListenQueriesRequest, context: Any) -> AsyncIterator[pb.NodeQuery]:
+    async def Listen(self, request: pb.ListenQueriesRequest, context: Any) -> AsyncIterator[pb.NodeQuery]:
         """Questions for the node."""
         async with (
             errors_to_caller(context),
-            aclosing(self._broker.listen(peer_identity(context).node_id)) as queries,
+            aclosing(self._broker.listen(peer_identity(context).node_id, request.listener)) as queries,
         ):
             async for query in queries:
                 yield query

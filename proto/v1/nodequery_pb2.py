@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n pyswarm/proto/v1/nodequery.proto\x12\npyswarm.v1\"\x16\n\x14ListenQueriesRequest\"3\n\tNodeQuery\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04kind\x18\x02 \x01(\t\x12\x0c\n\x04\x62ody\x18\x03 \x01(\x0c\"J\n\x0bQueryAnswer\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04\x62ody\x18\x02 \x01(\x0c\x12\r\n\x05\x65rror\x18\x03 \x01(\t\x12\x12\n\nerror_code\x18\x04 \x01(\t\"\x12\n\x10QueryAnswerReply2\x93\x01\n\x0bNodeQueries\x12\x43\n\x06Listen\x12 .pyswarm.v1.ListenQueriesRequest\x1a\x15.pyswarm.v1.NodeQuery0\x01\x12?\n\x06\x41nswer\x12\x17.pyswarm.v1.QueryAnswer\x1a\x1c.pyswarm.v1.QueryAnswerReplyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n pyswarm/proto/v1/nodequery.proto\x12\npyswarm.v1\"(\n\x14ListenQueriesRequest\x12\x10\n\x08listener\x18\x01 \x01(\t\"3\n\tNodeQuery\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04kind\x18\x02 \x01(\t\x12\x0c\n\x04\x62ody\x18\x03 \x01(\x0c\"J\n\x0bQueryAnswer\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04\x62ody\x18\x02 \x01(\x0c\x12\r\n\x05\x65rror\x18\x03 \x01(\t\x12\x12\n\nerror_code\x18\x04 \x01(\t\"\x12\n\x10QueryAnswerReply2\x93\x01\n\x0bNodeQueries\x12\x43\n\x06Listen\x12 .pyswarm.v1.ListenQueriesRequest\x1a\x15.pyswarm.v1.NodeQuery0\x01\x12?\n\x06\x41nswer\x12\x17.pyswarm.v1.QueryAnswer\x1a\x1c.pyswarm.v1.QueryAnswerReplyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -32,13 +32,13 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'pyswarm.proto.v1.nodequery_
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_LISTENQUERIESREQUEST']._serialized_start=48
-  _globals['_LISTENQUERIESREQUEST']._serialized_end=70
-  _globals['_NODEQUERY']._serialized_start=72
-  _globals['_NODEQUERY']._serialized_end=123
-  _globals['_QUERYANSWER']._serialized_start=125
-  _globals['_QUERYANSWER']._serialized_end=199
-  _globals['_QUERYANSWERREPLY']._serialized_start=201
-  _globals['_QUERYANSWERREPLY']._serialized_end=219
-  _globals['_NODEQUERIES']._serialized_start=222
-  _globals['_NODEQUERIES']._serialized_end=369
+  _globals['_LISTENQUERIESREQUEST']._serialized_end=88
+  _globals['_NODEQUERY']._serialized_start=90
+  _globals['_NODEQUERY']._serialized_end=141
+  _globals['_QUERYANSWER']._serialized_start=143
+  _globals['_QUERYANSWER']._serialized_end=217
+  _globals['_QUERYANSWERREPLY']._serialized_start=219
+  _globals['_QUERYANSWERREPLY']._serialized_end=237
+  _globals['_NODEQUERIES']._serialized_start=240
+  _globals['_NODEQUERIES']._serialized_end=387
 # @@protoc_insertion_point(module_scope)

@@ -26,6 +26,7 @@ from pyswarm.common.types import ImageCopy, NodeState, NodeStatus, Service, Task
 from pyswarm.manager.images import ShelfLimits
 from pyswarm.manager.images.shelf import ShelvedImage
 from pyswarm.manager.images.supply import _Order
+from pyswarm.manager.nodequery import broker
 from pyswarm.proto.v1 import images_pb2 as pb
 from pyswarm.proto.v1 import images_pb2_grpc
 
@@ -47,8 +48,11 @@ class Host:
         self.images = SwarmImages(
             self.store, SystemClock(), lambda: identity, lambda _name: self.managers, folder / identity.node_id
         )
-        feed = QueryFeed(self.engine, SystemClock(), images=self.images)
-        self.serving = asyncio.ensure_future(feed.serve(identity, cluster.managers[0].addr))
+        self.feed = QueryFeed(self.engine, SystemClock(), images=self.images)
+        self.connect()
+
+    def connect(self) -> None:
+        self.serving = asyncio.ensure_future(self.feed.serve(self.identity, self.cluster.managers[0].addr))
 
     async def task(self, service: Service) -> Task:
         """A task of the service on this host."""
@@ -111,6 +115,28 @@ async def running(
             for host in hosts.values():
                 host.serving.cancel()
                 await host.images.stop()
+
+
+async def test_an_image_is_found_on_a_node_that_is_between_two_sessions(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(broker, "RETURN_S", 60.0)
+    async with running(tmp_path) as hosts:
+        holder, queries = hosts["w1"], hosts.cluster.managers[0].queries
+        node_id = holder.identity.node_id
+        holder.store.add(APP, BASE)
+        service, _ = await hosts.service()
+        holder.serving.cancel()
+        await eventually(lambda: node_id not in queries._streams.node_ids(), "the node listens no more")
+        monkeypatch.setattr(queries, "_patience_s", 20.0)
+        bringing = asyncio.ensure_future(hosts["w2"].bring(service))
+        await eventually(lambda: node_id in queries._waiting or bringing.done(), "the node is asked")
+        holder.connect()
+        assert await bringing == "w1"
+
+        holder.serving.cancel()
+        monkeypatch.setattr(broker, "RETURN_S", 0.0)
+        await eventually(lambda: node_id not in queries.listening(), "a node that stays away is not asked")
 
 
 async def test_an_image_of_one_worker_reaches_the_others_by_way_of_a_manager(tmp_path: Path) -> None:

@@ -362,6 +362,61 @@ async def test_a_node_cannot_answer_questions_to_another_node() -> None:
         assert await asking == b"mine"
 
 
+async def removing_slowly(
+    cluster: TestCluster, host: Host
+) -> tuple[asyncio.Future[bytes], asyncio.Event, list[str]]:
+    """Has a host begin to remove a volume. Returns the answer, what lets the engine go on, and its removals."""
+    go_on, begun, remove = asyncio.Event(), list[str](), host.engine.remove_volume
+
+    async def slowly(name: str, *, force: bool) -> None:
+        begun.append(name)
+        await go_on.wait()
+        await remove(name, force=force)
+
+    host.has("data")
+    host.engine.remove_volume = slowly
+    query = msgspec.msgpack.encode(VolumeQuery(name="data"))
+    asked = cluster.managers[0].queries.ask(host.identity.node_id, "volume.remove", query, extra_s=20.0)
+    asking = asyncio.ensure_future(asked)
+    await eventually(lambda: bool(begun), "the engine has begun")
+    return asking, go_on, begun
+
+
+@pytest.mark.parametrize("done_in_between", [False, True])
+async def test_a_question_outlasts_its_session_and_is_carried_out_once(done_in_between: bool) -> None:
+    async with running(1) as (cluster, (one,)):
+        asking, go_on, begun = await removing_slowly(cluster, one)
+        streams = cluster.managers[0].queries._streams
+        one.disconnect()
+        await eventually(lambda: not streams.node_ids(), "the node listens no more")
+        if done_in_between:
+            go_on.set()
+            await eventually(lambda: not one.engine.stored, "the volume is gone")
+        one.connect(cluster.managers[0].addr)
+        await eventually(lambda: bool(streams.node_ids()), "the node listens again")
+        go_on.set()
+        assert await asking == b""
+        assert (begun, one.engine.stored) == (["data"], {})
+        await eventually(lambda: not one.feed._answers, "the answer is forgotten")
+
+
+@pytest.mark.parametrize(("first", "second"), [("a", "b"), ("", "")], ids=["started anew", "older release"])
+async def test_a_question_is_not_repeated_to_an_agent_that_would_do_it_twice(first: str, second: str) -> None:
+    async with running(1) as (cluster, (one,)):
+        one.disconnect()
+        queries, node_id = cluster.managers[0].queries, one.identity.node_id
+        await eventually(lambda: not queries._streams.node_ids(), "the node listens no more")
+        asking = []
+        for listener, kind in ((first, "volume.remove"), (second, "volume.list")):
+            asking.append(asyncio.ensure_future(queries.ask(node_id, kind, b"", extra_s=20.0)))
+            async with one.identity.channel(cluster.managers[0].addr) as channel:
+                stub: Any = nodequery_pb2_grpc.NodeQueriesStub(channel)
+                assert (await anext(aiter(stub.Listen(pb.ListenQueriesRequest(listener=listener))))).kind == kind
+            await eventually(lambda: not queries._streams.node_ids(), "the stream has ended")
+        for question in asking:
+            question.cancel()
+
+
 async def test_a_node_that_is_no_member_gets_no_questions() -> None:
     async with running(0) as (cluster, _):
         stranger = cluster.pki.identity("worker")

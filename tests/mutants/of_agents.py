@@ -3,6 +3,7 @@
 from safeguard import Mutant, safeguard
 
 _RESTART = "component/test_agent_restart.py"
+_VOLUMES = "component/test_volumes_service.py"
 _VIPS = "component/test_overlay_vip_updates.py"
 
 MUTANTS: tuple[Mutant, ...] = (
@@ -60,7 +61,31 @@ MUTANTS: tuple[Mutant, ...] = (
         "agent/queries.py",
         "if len(body) > MAX_ANSWER_BYTES:",
         "if False:",
-        "component/test_volumes_service.py::test_an_answer_too_large_for_a_manager_is_refused_by_the_node",
+        f"{_VOLUMES}::test_an_answer_too_large_for_a_manager_is_refused_by_the_node",
+    ),
+    safeguard(
+        "questions-lost-with-a-session",
+        "a question that a stream left unanswered is sent again",
+        "manager/nodequery/broker.py",
+        " or stream.continues(question.sent_on)",
+        "",
+        f"{_VOLUMES}::test_a_question_outlasts_its_session_and_is_carried_out_once",
+    ),
+    safeguard(
+        "questions-carried-out-twice",
+        "an agent does only once what it is asked again",
+        "agent/queries.py",
+        "if query.id not in self._answers:",
+        "if True:",
+        f"{_VOLUMES}::test_a_question_outlasts_its_session_and_is_carried_out_once",
+    ),
+    safeguard(
+        "questions-repeated-to-any-agent",
+        "an agent that cannot know what was done is not asked again",
+        "manager/nodequery/broker.py",
+        ' and self.listener == other.listener != ""',
+        "",
+        f"{_VOLUMES}::test_a_question_is_not_repeated_to_an_agent_that_would_do_it_twice",
     ),
     safeguard(
         "withdrawals-wait",
@@ -77,6 +102,14 @@ MUTANTS: tuple[Mutant, ...] = (
         "if any(job.error or job.flows_error for job in jobs):",
         "if False:",
         f"{_VIPS}::test_a_table_that_could_not_be_changed_is_tried_again",
+    ),
+    safeguard(
+        "retries-wait-for-each-other",
+        "a table's first failure does not wait as long as what keeps failing",
+        "overlay/vips/service.py",
+        "(job.error and not client.complaint) or (job.flows_error and client.stale == _NO_FLOWS)",
+        "False",
+        f"{_VIPS}::test_a_container_that_keeps_failing_does_not_delay_the_retry_of_another",
     ),
     safeguard(
         "stale-flows-stay",
