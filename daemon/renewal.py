@@ -170,7 +170,8 @@ class CertificateRenewal:
         while due_s > 0:
             await self._clock.sleep(min(due_s, CHECK_S))
             due_s = renewal_due_s(identity.cert_pem, self._clock.now(), fraction)
-        while not await self._renew():
+        # Another certificate may come in between, such as that of a node that was readmitted.
+        while TLSIdentity.load(self._folders.certs).cert_pem == identity.cert_pem and not await self._renew():
             await self._clock.sleep(RETRY_S)
         return True
 

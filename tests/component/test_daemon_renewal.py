@@ -145,6 +145,27 @@ async def test_a_certificate_that_could_not_be_read_for_a_while_is_renewed_later
     await renewal.stop()
 
 
+async def test_a_certificate_that_came_in_another_way_ends_the_attempts_to_renew(swarm: Swarm) -> None:
+    clock, attempts = VirtualClock(time.time()), list[float]()
+
+    def no_manager() -> list[str]:
+        attempts.append(clock.monotonic())
+        return []
+
+    life_s = LIFE.total_seconds()
+    swarm.pki.identity("worker", "w1", life_s=life_s, now=datetime.now(UTC) - 2 * LIFE).save(swarm.folders.certs)
+    renewal = CertificateRenewal(
+        folders=swarm.folders, managers=no_manager, clock=clock, on_renewed=lambda _: None
+    )
+    renewal.start()
+    await clock.advance(1.5 * RETRY_S)
+    assert len(attempts) == 2
+    assert await renewal.take(swarm.pki.identity("worker", "w1", life_s=life_s))
+    await clock.advance(3 * RETRY_S)
+    assert len(attempts) == 2
+    await renewal.stop()
+
+
 @pytest.mark.parametrize(
     "change", [lambda renewal: renewal.move("192.0.2.9"), lambda renewal: renewal.follow(Pki().root_pem)]
 )
