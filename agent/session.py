@@ -47,6 +47,8 @@ CONNECT_LIMIT_S = 1.5
 OPEN_LIMIT_S = 5.0
 HEARTBEAT_LIMIT_S = 2.0
 ATTACH_LIMIT_S = 15.0
+#: How long a user's container waits for the next session, which follows soon after a new certificate or leader.
+NEXT_SESSION_S = 3.0
 REPORT_LIMIT_S = 5.0
 BACKOFF_FIRST_S = 0.1
 BACKOFF_MAX_S = 2.0
@@ -112,7 +114,7 @@ class LeaderSession:
         self._alongside = alongside
         self._random = random.SystemRandom()
         self._turn = 0
-        self._connected = False
+        self._connected = asyncio.Event()
         #: The leader's stub and the session's id, while there is a session.
         self._open: tuple[Any, str] | None = None
         self._error = self._removal = self._leader = ""
@@ -123,7 +125,7 @@ class LeaderSession:
     @property
     def connected(self) -> bool:
         """Whether there is a session with the leader."""
-        return self._connected
+        return self._connected.is_set()
 
     @property
     def managers(self) -> Sequence[str]:
@@ -166,7 +168,8 @@ class LeaderSession:
 
     async def attach(self, options: AttachOptions) -> str:
         """Asks the leader for a place for a user's container; returns the id of the task that stands for it.
-        Raises Unavailable when there is no session."""
+        Raises Unavailable when there is no session soon."""
+        await wait_at_most(self._connected, self._clock, NEXT_SESSION_S)
         if self._open is None:
             reason = self._error or "no session yet"
             raise Unavailable(f"cannot ask the swarm's managers for an address: {reason}")
@@ -209,7 +212,7 @@ class LeaderSession:
             except Exception as exc:
                 log.exception("session failed")
                 reason = f"internal error of the agent: {exc!r}"
-            if self._connected:
+            if self.connected:
                 redirects = 0
                 if self._clock.monotonic() - began_s > STEADY_S:
                     backoff.reset()
@@ -235,12 +238,13 @@ class LeaderSession:
         return known[self._turn % len(known)]
 
     def _lost(self, reason: str) -> None:
-        if self._connected:
+        if self.connected:
             log.warning("session lost", reason=reason)
         elif reason and not self._error:
             # Logged once: while no manager is available, every attempt may fail with another message.
             log.info("no session yet", reason=reason)
-        self._connected, self._open = False, None
+        self._connected.clear()
+        self._open = None
         self._error = reason
         self._metrics.session_connected.set(0)
 
@@ -287,7 +291,7 @@ class LeaderSession:
 
     def _opened(self, first: pb.SessionMessage, addr: str) -> None:
         log.info("session opened", manager=addr)
-        self._connected = True
+        self._connected.set()
         self._leader, self._error = addr, ""
         self._metrics.session_connected.set(1)
         self._take(first)

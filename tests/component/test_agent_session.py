@@ -28,6 +28,7 @@ from pyswarm.common.errors import (
     PermissionDenied,
     Unavailable,
 )
+from pyswarm.common.nodecontrol import AttachOptions
 from pyswarm.common.tls import MAX_REQUEST_BYTES
 from pyswarm.common.types import TaskState, TaskStatus
 
@@ -317,6 +318,20 @@ async def test_a_renewed_certificate_is_used_at_once(node: Node, leader: FakeDis
         agent.set_identity(node.pki.identity("worker", node.node_id))
         await until(lambda: len(leader.sessions) == 2, "a new session")
         await until(lambda: agent.connected, "to be connected")
+
+
+async def test_a_users_container_waits_a_moment_for_the_next_session(
+    node: Node, leader: FakeDispatcher, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    leader.leads = False
+    async with node.running(leader) as agent:
+        monkeypatch.setattr(session, "NEXT_SESSION_S", 0.01)
+        with pytest.raises(Unavailable, match="cannot ask the swarm's managers for an address"):
+            await agent.attach(AttachOptions(network="shop"))
+        monkeypatch.setattr(session, "NEXT_SESSION_S", 30.0)
+        asking = asyncio.ensure_future(agent._session.attach(AttachOptions(network="shop")))
+        leader.leads = True
+        assert await asking == "place-on-shop"
 
 
 async def test_an_agent_refuses_a_manager_of_another_swarm(node: Node) -> None:

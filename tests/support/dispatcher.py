@@ -207,6 +207,10 @@ class FakeDispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         await self._tell()
         return pb.UpdateTaskStatusReply()
 
+    async def Attach(self, request: pb.AttachRequest, context: Any) -> pb.AttachReply:
+        await self._check(context, request.session_id)
+        return pb.AttachReply(task_id=f"place-on-{request.network}")
+
     async def Leave(self, request: pb.LeaveClusterRequest, context: Any) -> pb.LeaveClusterReply:
         """Records the last statuses."""
         await self._check(context)
