@@ -3,8 +3,10 @@
 import asyncio
 import socket
 import struct
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import ExitStack, suppress
 from pathlib import Path
+from typing import Any
 
 import msgspec
 import pytest
@@ -117,18 +119,33 @@ class Bench:
         return replies
 
 
+async def with_one_port(start: Callable[[], Awaitable[Any]]) -> Any:
+    """Starts a server again if the port that it got for TCP is taken for UDP, as other tests use ports too."""
+    for _ in range(5):
+        with suppress(OSError):
+            return await start()
+    return await start()
+
+
+async def listening(host: HostServer) -> tuple[asyncio.Server, asyncio.DatagramTransport]:
+    with ExitStack() as undo:
+        tcp = await asyncio.start_server(host.connected, "127.0.0.1", 0)
+        undo.callback(tcp.close)
+        loop = asyncio.get_running_loop()
+        udp, _ = await loop.create_datagram_endpoint(lambda: host, local_addr=tcp.sockets[0].getsockname())
+        undo.pop_all()
+    return tcp, udp
+
+
 @pytest.fixture
 async def bench(request: pytest.FixtureRequest) -> AsyncIterator[Bench]:
     """A resolver with all it needs. Its parameter is how long it holds a question, in seconds."""
     bench = Bench(getattr(request, "param", 0.3))
-    loop = asyncio.get_running_loop()
-    tcp = await asyncio.start_server(bench.host.connected, "127.0.0.1", 0)
-    port = tcp.sockets[0].getsockname()[1]
-    udp, _ = await loop.create_datagram_endpoint(lambda: bench.host, local_addr=("127.0.0.1", port))
-    bench.servers = [("127.0.0.1", port)]
+    tcp, udp = await with_one_port(lambda: listening(bench.host))
+    bench.servers = [tcp.sockets[0].getsockname()]
     bench.resolver.set_client("task", [CLIENT], ["n1"])
     bench.resolver.update(state())
-    await bench.server.start()
+    await with_one_port(bench.server.start)
     try:
         yield bench
     finally:
