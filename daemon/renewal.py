@@ -14,7 +14,7 @@ from pyswarm.common.csr import new_key_and_request
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.log import get_logger
 from pyswarm.common.roots import is_issued_by, root_ids, roots_in
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.tasks import TaskGroupOwner, wait_at_most
 from pyswarm.common.tls import TLSIdentity
 from pyswarm.daemon.state import Folders
 from pyswarm.proto.v1 import ca_pb2, ca_pb2_grpc
@@ -79,6 +79,8 @@ class CertificateRenewal:
         self._following = False
         # Whoever replaces the files builds on what they hold.
         self._changing = asyncio.Lock()
+        #: Set when the files were replaced.
+        self._taken = asyncio.Event()
 
     def start(self) -> None:
         self._owner.spawn(self._run(), "loop")
@@ -95,10 +97,14 @@ class CertificateRenewal:
 
     async def _move(self) -> None:
         try:
-            while not await self._tried(self._renew(addr=self._wanted_addr)):
+            while not await self._tried(self._certified_for(self._wanted_addr)):
                 await self._clock.sleep(MOVE_RETRY_S)
         finally:
             self._moving = False
+
+    async def _certified_for(self, addr: str) -> bool:
+        # The agent asks again until the manager has been started anew with the certificate.
+        return addr in TLSIdentity.load(self._folders.certs).addrs or await self._renew(addr=addr)
 
     def follow(self, roots_pem: bytes) -> None:
         """Trusts exactly these roots, and gets a certificate of the first. Tries until both is done."""
@@ -148,6 +154,7 @@ class CertificateRenewal:
         except OSError as exc:
             log.warning("certificate not renewed: it cannot be written", reason=exc.strerror)
             return False
+        self._taken.set()
         self._on_renewed(identity)
         return True
 
@@ -166,13 +173,12 @@ class CertificateRenewal:
             return True
         # Nodes that joined together must not all renew in the same second.
         fraction = random.uniform(0.5, 0.8)  # noqa: S311 - spreads load, keeps no secret
-        due_s = renewal_due_s(identity.cert_pem, self._clock.now(), fraction)
-        while due_s > 0:
-            await self._clock.sleep(min(due_s, CHECK_S))
-            due_s = renewal_due_s(identity.cert_pem, self._clock.now(), fraction)
-        # Another certificate may come in between, such as that of a node that was readmitted.
-        while TLSIdentity.load(self._folders.certs).cert_pem == identity.cert_pem and not await self._renew():
-            await self._clock.sleep(RETRY_S)
+        while (due_s := renewal_due_s(identity.cert_pem, self._clock.now(), fraction)) or not await self._renew():
+            await wait_at_most(self._taken, self._clock, min(due_s, CHECK_S) if due_s else RETRY_S)
+            self._taken.clear()
+            if TLSIdentity.load(self._folders.certs).cert_pem != identity.cert_pem:
+                # Another one has come with a new root, role or address, and may have a shorter life.
+                break
         return True
 
     async def renew(self, role: str = "") -> bool:

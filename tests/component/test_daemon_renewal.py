@@ -126,6 +126,10 @@ async def test_a_manager_with_a_new_address_gets_a_certificate_for_it(swarm: Swa
     renewal.move("192.0.2.9")
     async with asyncio.timeout(10):
         assert (await renewed.get()).addrs == {"192.0.2.9"}
+        # Each further certificate would start the manager anew.
+        await renewal._owner.ended()
+        renewal.move("192.0.2.9")
+        await renewal._owner.ended()
     await renewal.stop()
     assert renewed.empty()
 
@@ -145,24 +149,38 @@ async def test_a_certificate_that_could_not_be_read_for_a_while_is_renewed_later
     await renewal.stop()
 
 
-async def test_a_certificate_that_came_in_another_way_ends_the_attempts_to_renew(swarm: Swarm) -> None:
+def without_managers(swarm: Swarm) -> tuple[CertificateRenewal, VirtualClock, list[float]]:
+    """Starts a renewal that finds no manager. Returns it, its clock, and when it tried."""
     clock, attempts = VirtualClock(time.time()), list[float]()
 
-    def no_manager() -> list[str]:
-        attempts.append(clock.monotonic())
+    def none() -> list[str]:
+        attempts.append(clock.now())
         return []
 
+    renewal = CertificateRenewal(folders=swarm.folders, managers=none, clock=clock, on_renewed=lambda _: None)
+    renewal.start()
+    return renewal, clock, attempts
+
+
+async def test_a_certificate_that_came_in_another_way_ends_the_attempts_to_renew(swarm: Swarm) -> None:
     life_s = LIFE.total_seconds()
     swarm.pki.identity("worker", "w1", life_s=life_s, now=datetime.now(UTC) - 2 * LIFE).save(swarm.folders.certs)
-    renewal = CertificateRenewal(
-        folders=swarm.folders, managers=no_manager, clock=clock, on_renewed=lambda _: None
-    )
-    renewal.start()
+    renewal, clock, attempts = without_managers(swarm)
     await clock.advance(1.5 * RETRY_S)
     assert len(attempts) == 2
     assert await renewal.take(swarm.pki.identity("worker", "w1", life_s=life_s))
     await clock.advance(3 * RETRY_S)
     assert len(attempts) == 2
+    await renewal.stop()
+
+
+async def test_a_certificate_with_a_shorter_life_than_the_one_before_is_renewed_in_time(swarm: Swarm) -> None:
+    swarm.pki.identity("worker", "w1", life_s=LIFE.total_seconds()).save(swarm.folders.certs)
+    renewal, clock, attempts = without_managers(swarm)
+    await clock.advance(1.0)
+    assert await renewal.take(swarm.pki.identity("worker", "w1", life_s=3600.0))
+    await clock.advance(3000.0)
+    assert attempts
     await renewal.stop()
 
 
