@@ -185,6 +185,11 @@ class LeaderSession:
             reply = await stub.Attach(request, timeout=ATTACH_LIMIT_S)
         except grpc.aio.AioRpcError as exc:
             raise error_from_rpc(exc) from exc
+        except (asyncio.CancelledError, grpc.aio.UsageError) as exc:
+            # That is how gRPC ends and refuses calls on a channel that was closed.
+            if (caller := asyncio.current_task()) is not None and caller.cancelling():
+                raise
+            raise Unavailable("the session with the leader ended before it gave an address; try again") from exc
         return str(reply.task_id)
 
     async def run(self) -> str:

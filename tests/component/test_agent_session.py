@@ -334,6 +334,22 @@ async def test_a_users_container_waits_a_moment_for_the_next_session(
         assert await asking == "place-on-shop"
 
 
+async def test_a_user_is_told_if_the_session_ends_before_a_container_has_its_address(
+    node: Node, leader: FakeDispatcher
+) -> None:
+    leader.period_ms, leader.silent = 60_000, True
+    async with node.running(leader) as agent:
+        await until(lambda: agent.connected, "a session")
+        given_up, asking = (asyncio.ensure_future(agent.attach(AttachOptions(network="shop"))) for _ in range(2))
+        await until(lambda: leader.attachments == 2, "the requests")
+        given_up.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await given_up
+        agent.set_identity(node.pki.identity("worker", node.node_id))
+        with pytest.raises(Unavailable, match="the session with the leader ended"):
+            await asking
+
+
 async def test_an_agent_refuses_a_manager_of_another_swarm(node: Node) -> None:
     async with FakeDispatcher(Pki()) as stranger, node.running(stranger) as agent:
         await until(lambda: agent.error, "a reason")

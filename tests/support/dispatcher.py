@@ -60,7 +60,7 @@ class FakeDispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         #: The address that the agent gave as its own in each session.
         self.underlays: list[str] = []
         self.descriptions: list[NodeDescription] = []
-        self.heartbeats = 0
+        self.heartbeats = self.attachments = 0
         self.statuses: dict[str, list[TaskStatus]] = {}
         self.refusals: list[PyswarmError] = []
         #: The error with which every call is refused, and how many were.
@@ -209,6 +209,9 @@ class FakeDispatcher(dispatcher_pb2_grpc.DispatcherServicer):
 
     async def Attach(self, request: pb.AttachRequest, context: Any) -> pb.AttachReply:
         await self._check(context, request.session_id)
+        self.attachments += 1
+        if self.silent:
+            await asyncio.Event().wait()
         return pb.AttachReply(task_id=f"place-on-{request.network}")
 
     async def Leave(self, request: pb.LeaveClusterRequest, context: Any) -> pb.LeaveClusterReply:
