@@ -35,7 +35,7 @@ from pyswarm.common.types import (
     VolumeQuery,
 )
 from pyswarm.common.types.volume import is_anonymous
-from pyswarm.proto.errors import error_from_rpc
+from pyswarm.proto.errors import SessionInvalid, error_from_rpc
 from pyswarm.proto.v1 import nodequery_pb2 as pb
 from pyswarm.proto.v1 import nodequery_pb2_grpc
 
@@ -70,7 +70,7 @@ class QueryFeed:
         self._clock = clock
         self._listener = new_id()
         self._working = TaskGroupOwner("queries")
-        #: By the ids of queries, the oldest first, until a leader has taken them.
+        #: By the ids of queries, the oldest first, until a leader has taken or declined them.
         self._answers: dict[str, asyncio.Task[pb.QueryAnswer]] = {}
         self._kinds: dict[str, Callable[[bytes], Awaitable[bytes]]] = {
             "volume.list": self._list_volumes,
@@ -109,10 +109,12 @@ class QueryFeed:
         try:
             await stub.Answer(answer, timeout=ANSWER_LIMIT_S)
         except grpc.aio.AioRpcError as exc:
-            # Whoever asked has given up, asks again on the next stream, or asks the next leader.
-            log.debug("an answer was not taken", kind=query.kind, reason=str(error_from_rpc(exc)))
-        else:
-            self._answers.pop(query.id, None)
+            error = error_from_rpc(exc)
+            log.debug("an answer was not taken", kind=query.kind, reason=str(error))
+            if not isinstance(error, SessionInvalid):
+                # The leader may still wait, and ask again on the next stream.
+                return
+        self._answers.pop(query.id, None)
 
     def _answer_once(self, query: pb.NodeQuery) -> asyncio.Task[pb.QueryAnswer]:
         if query.id not in self._answers:

@@ -17,6 +17,7 @@ from pyswarm.common.errors import PyswarmError, Unavailable, error_from_code
 from pyswarm.common.ids import new_id
 from pyswarm.common.tasks import wait_at_most
 from pyswarm.common.text import one_line
+from pyswarm.common.types import NodeState
 from pyswarm.manager.leading.leadership import RaftLeadership, not_leader
 from pyswarm.manager.nodequery.nodestreams import NodeStreams
 from pyswarm.manager.state import Store
@@ -25,11 +26,12 @@ from pyswarm.proto.v1 import nodequery_pb2 as pb
 
 #: How long a node's answer is waited for. A node that just lost its stream opens it again within this time.
 PATIENCE_S = 5.0
-#: For how long a node whose stream has ended is expected to open another, as it does with each new certificate.
+#: For how long a node is expected to open a stream, after its last one has ended or a new leader was elected.
 RETURN_S = 2.0
 #: How many questions may wait for one node's answers.
 MAX_WAITING = 64
 _MAX_ERROR_CHARS = 300
+_HEARD_OF = (NodeState.READY, NodeState.DISCONNECTED)
 
 
 class Silent(Unavailable):
@@ -82,11 +84,13 @@ class QueryBroker:
         self._streams = NodeStreams(store, raft)
         self._waiting: dict[str, dict[str, _Question]] = {}
         self._stream_numbers = itertools.count()
-        #: When the last stream of each node ended.
+        #: When the last stream of each node ended, here or at the former leader.
         self._left_s: dict[str, float] = {}
 
     async def run(self) -> None:
         """Lets nodes listen and answer, until cancelled."""
+        expected = (node for node in self._store.view.nodes.values() if node.status.state in _HEARD_OF)
+        self._left_s = dict.fromkeys((node.id for node in expected), self._clock.monotonic())
         try:
             with self._streams.leading():
                 await asyncio.Event().wait()

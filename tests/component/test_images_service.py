@@ -23,7 +23,7 @@ from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError, Unava
 from pyswarm.common.imagecontent import content_configured
 from pyswarm.common.tls import TLSIdentity
 from pyswarm.common.types import ImageCopy, NodeState, NodeStatus, Service, Task
-from pyswarm.manager.images import ShelfLimits
+from pyswarm.manager.images import ShelfLimits, copies
 from pyswarm.manager.images.shelf import ShelvedImage
 from pyswarm.manager.images.supply import _Order
 from pyswarm.manager.nodequery import broker
@@ -106,7 +106,7 @@ async def running(
 
         await cluster.store.update(ready)
         hosts = {name: Host(cluster, identity, folder) for name, identity in identities.items()}
-        listening = cluster.managers[0].queries.listening
+        listening = cluster.managers[0].queries._streams.node_ids
         await eventually(lambda: len(listening()) == len(hosts), "all hosts listen")
         try:
             yield Hosts(cluster, hosts)
@@ -137,6 +137,27 @@ async def test_an_image_is_found_on_a_node_that_is_between_two_sessions(
         holder.serving.cancel()
         monkeypatch.setattr(broker, "RETURN_S", 0.0)
         await eventually(lambda: node_id not in queries.listening(), "a node that stays away is not asked")
+
+
+async def test_a_new_leader_waits_for_the_node_that_has_the_image_of_a_new_service(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(broker, "RETURN_S", 60.0)
+    monkeypatch.setattr(copies, "SETTLE_S", 20.0)
+    async with running(tmp_path) as hosts:
+        holder, queries = hosts["w1"], hosts.cluster.managers[0].queries
+        node_id, key = holder.identity.node_id, holder.store.add(APP, BASE)
+        holder.serving.cancel()
+        await eventually(lambda: node_id in queries._left_s, "the node listens no more")
+        queries._left_s.clear()
+        monkeypatch.setattr(queries, "_patience_s", 20.0)
+        leading_anew = asyncio.ensure_future(queries.run())
+        creating = asyncio.ensure_future(hosts.service())
+        await eventually(lambda: node_id in queries._waiting or creating.done(), "the node is asked")
+        holder.connect()
+        service, _ = await creating
+        assert service.spec.pyswarm.image_key == key
+        leading_anew.cancel()
 
 
 async def test_an_image_of_one_worker_reaches_the_others_by_way_of_a_manager(tmp_path: Path) -> None:

@@ -88,6 +88,24 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{_VOLUMES}::test_a_question_is_not_repeated_to_an_agent_that_would_do_it_twice",
     ),
     safeguard(
+        "renewed-by-the-former-certificate",
+        "a certificate is renewed by its own life",
+        "daemon/renewal.py",
+        "        self._taken.set()\n",
+        "",
+        "component/test_daemon_renewal.py::"
+        "test_a_certificate_with_a_shorter_life_than_the_one_before_is_renewed_in_time",
+    ),
+    safeguard(
+        "new-leader-expects-nobody",
+        "a new leader asks nodes for an image that have not found it yet",
+        "manager/nodequery/broker.py",
+        "if node.status.state in _HEARD_OF",
+        "if False",
+        "component/test_images_service.py::"
+        "test_a_new_leader_waits_for_the_node_that_has_the_image_of_a_new_service",
+    ),
+    safeguard(
         "withdrawals-wait",
         "only further tasks may wait before they come into containers' tables",
         "overlay/vips/service.py",
