@@ -51,11 +51,13 @@ def three(managers: Cluster) -> Cluster:
 
 
 def settle(cluster: Cluster) -> None:
-    """Waits until there is a leader and every node is ready."""
+    """Waits until there is a leader and every node is ready and has found it."""
 
     def whole() -> bool:
         try:
             states = [n["Status"]["State"] for n in cluster.nodes()]
+            if not all(map(cluster.has_session, cluster.hosts)):
+                return False
         except (AssertionError, OSError):
             return False
         return states == ["ready"] * len(cluster.hosts) and bool(cluster.leader())

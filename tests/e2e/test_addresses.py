@@ -6,6 +6,7 @@ from collections.abc import Iterator
 import pytest
 from support.cluster import Cluster
 from support.env import wait_until
+from support.lab import LabFailure
 
 pytestmark = pytest.mark.e2e
 
@@ -111,9 +112,18 @@ def test_one_of_three_managers_gets_a_new_address_with_one_command(cluster: Clus
     def listed() -> str:
         return cluster.lab.sh("h1", "pyswarm", "node", "ls", check=False).stdout
 
+    def etcd_voters() -> list[str]:
+        try:
+            members = json.loads(cluster.etcdctl("member", "list", "-w", "json"))["members"]
+        except LabFailure:
+            return []
+        return sorted(member["peerURLs"][0] for member in members if not member.get("isLearner"))
+
     for before, after in ((former, now), (now, former)):
         move(cluster, "h3", before, after)
         wait_until(lambda: "address changed" in listed(), 60, "shown")
         cluster.lab.sh("h3", "pyswarm", "swarm", "advertise")
         wait_until(lambda after=after: reachability() == (f"{after}:2377", "reachable"), 60, "h3 is reached")  # type: ignore[misc]
-    cluster.wait_etcd()
+        # This comes last, after a new certificate and a new start of the manager.
+        whole = sorted(f"https://{addr}:2380" for addr in (cluster.lab.ip("h1"), cluster.lab.ip("h2"), after))
+        wait_until(lambda whole=whole: etcd_voters() == whole, 90, "h3's etcd votes at its address", 0.5)

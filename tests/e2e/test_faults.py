@@ -161,9 +161,9 @@ def test_killing_daemons_in_turn_disturbs_no_container(cluster: Cluster, network
 
 
 def ready(cluster: Cluster, host: str) -> bool:
-    """Whether the node is ready, False while no manager answers."""
+    """Whether the node is ready and has a session, False while no manager answers."""
     try:
-        return cluster.node_state(host) == "ready"
+        return cluster.node_state(host) == "ready" and cluster.has_session(host)
     except (AssertionError, OSError, StopIteration):
         return False
 

@@ -187,14 +187,6 @@ def etcd_pids(cluster: Cluster) -> set[int]:
     return {pid for host in cluster.managers if (pid := cluster.processes(host).get("etcd"))}
 
 
-def etcdctl(cluster: Cluster, *argv: str) -> str:
-    """On h1's member, with h1's certificate."""
-    certs = cluster.lab.datadir / "h1" / "pyswarm" / "certs"
-    tls = (f"--cacert={certs}/ca.crt", f"--cert={certs}/node.crt", f"--key={certs}/node.key")
-    endpoint = f"--endpoints=https://{cluster.lab.ip('h1')}:2379"
-    return cluster.lab.sh("h1", "etcdctl", endpoint, *tls, *argv).stdout
-
-
 def scale(cluster: Cluster, name: str, replicas: int) -> None:
     cluster.lab.sh("h1", "pyswarm", "service", "scale", "-d", f"{name}={replicas}")
 
@@ -240,8 +232,8 @@ def test_services_stay_reachable_while_etcd_stops_or_restarts(
             addrs = {task.addr for task in cluster.wait_running("api", replicas)}
             cluster.wait_etcd()
             wait_until(lambda a=addrs: a <= led_to(cluster, "h1"), 20, "h1 leads to the new task")  # type: ignore[misc]
-        (status,) = json.loads(etcdctl(cluster, "endpoint", "status", "-w", "json"))
-        etcdctl(cluster, "compact", str(status["Status"]["header"]["revision"]))
+        (status,) = json.loads(cluster.etcdctl("endpoint", "status", "-w", "json"))
+        cluster.etcdctl("compact", str(status["Status"]["header"]["revision"]))
         cluster.lab.heal("h4")
         wait_until(lambda: addrs <= led_to(cluster, "h4"), 20, "h4 leads to all of them")
     assert not requester.tally.failed, requester.tally

@@ -80,6 +80,17 @@ class Cluster:
         """Returns a host's metrics, as Prometheus reads them."""
         return self.lab.sh(host, "curl", "-sf", "-m", "5", "http://127.0.0.1:9323/metrics").stdout
 
+    def has_session(self, host: str) -> bool:
+        """Whether a host's agent has found the leader. A new leader calls nodes ready before that."""
+        return "pyswarm_agent_session_connected 1.0\n" in self.metrics(host)
+
+    def etcdctl(self, *argv: str) -> str:
+        """Runs etcdctl on h1's member, with h1's certificate."""
+        certs = self.lab.datadir / "h1" / "pyswarm" / "certs"
+        tls = (f"--cacert={certs}/ca.crt", f"--cert={certs}/node.crt", f"--key={certs}/node.key")
+        endpoint = f"--endpoints=https://{self.lab.ip('h1')}:2379"
+        return self.lab.sh("h1", "etcdctl", endpoint, *tls, *argv).stdout
+
     def wait_etcd(self) -> None:
         """Waits until every manager's member of the swarm's etcd votes, some seconds after the swarm is formed.
 
