@@ -56,13 +56,18 @@ class ImageCopies:
         return Settled(_with_key(spec, key), [f"{said}, {_WHAT_FOLLOWS.format(image)}"] if said else [])
 
     async def everywhere(self, name: str, typed_at: str) -> list[ImageCopy]:
-        """The nodes with an image of that name, the one that counts first."""
-        managers, workers = self._listening()
-        few = len(managers) + len(workers) <= MOST_ASKED
-        copies = await self._ask(name, managers + workers if few else managers, SETTLE_S)
-        if not copies and not few:
-            copies = await self._ask(name, workers, SETTLE_S)
-        return in_order(copies, managers, typed_at)
+        """The nodes with an image of that name, the one that counts first. Nodes that are between two sessions are
+        waited for, unless their images could not count."""
+        while True:
+            managers, workers = self._listening()
+            few = len(managers) + len(workers) <= MOST_ASKED
+            copies = await self._ask(name, managers + workers if few else managers, SETTLE_S)
+            if not copies and not few:
+                copies = await self._ask(name, workers, SETTLE_S)
+            if is_decided(copies, managers, typed_at) or not await self._queries.more_listen(
+                {*managers, *workers}
+            ):
+                return in_order(copies, managers, typed_at)
 
     async def _can_be_stored(self) -> bool:
         try:
@@ -75,8 +80,16 @@ class ImageCopies:
     async def find(self, name: str, key: str) -> list[ImageCopy]:
         """The nodes with an image of that name, those to take it from first at the beginning. Workers are only
         asked for the image with a certain ``key`` that no manager has. If it has lost its name everywhere, as
-        another one was built, all are asked for it by its key."""
-        managers, workers = self._listening()
+        another one was built, all are asked for it by its key. If none has it, nodes that are between two sessions
+        are waited for."""
+        while True:
+            managers, workers = self._listening()
+            copies = await self._find_among(managers, workers, name, key)
+            found = any(key in ("", copy.key) for copy in copies)
+            if found or not await self._queries.more_listen({*managers, *workers}):
+                return copies
+
+    async def _find_among(self, managers: list[str], workers: list[str], name: str, key: str) -> list[ImageCopy]:
         copies = await self._ask(name, managers)
         if key and not any(copy.key == key for copy in copies):
             copies += await self._ask(name, workers)
@@ -139,6 +152,12 @@ def in_order(copies: Iterable[ImageCopy], managers: Collection[str], first: str 
         return copy.node_id not in managers, copy.from_swarm, copy.node_id != first, copy.hostname, copy.node_id
 
     return sorted(copies, key=rank)
+
+
+def is_decided(copies: Iterable[ImageCopy], managers: Collection[str], first: str) -> bool:
+    """Whether it is known which image counts, with only these managers asked: ``first`` is among them, and one
+    has an image of its own."""
+    return first in managers and any(copy.node_id in managers and not copy.from_swarm for copy in copies)
 
 
 def difference(name: str, copies: Sequence[ImageCopy]) -> str:

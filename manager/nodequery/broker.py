@@ -7,7 +7,7 @@ own. Nothing is stored: when leadership ends, all that wait for an answer get an
 import asyncio
 import itertools
 import math
-from collections.abc import AsyncGenerator, Iterator, Mapping
+from collections.abc import AsyncGenerator, Iterator, Mapping, Set
 from contextlib import aclosing
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -26,8 +26,11 @@ from pyswarm.proto.v1 import nodequery_pb2 as pb
 
 #: How long a node's answer is waited for. A node that just lost its stream opens it again within this time.
 PATIENCE_S = 5.0
-#: For how long a node is expected to open a stream, after its last one has ended or a new leader was elected.
+#: For how long a node is expected to open another stream after one has ended, as it does with a new certificate.
 RETURN_S = 2.0
+#: The same after an election: nodes take seconds to notice that the former leader has fallen silent.
+FOLLOW_S = 4.0
+_LOOK_S = 0.1
 #: How many questions may wait for one node's answers.
 MAX_WAITING = 64
 _MAX_ERROR_CHARS = 300
@@ -84,13 +87,13 @@ class QueryBroker:
         self._streams = NodeStreams(store, raft)
         self._waiting: dict[str, dict[str, _Question]] = {}
         self._stream_numbers = itertools.count()
-        #: When the last stream of each node ended, here or at the former leader.
-        self._left_s: dict[str, float] = {}
+        #: Until when each node is expected to open a stream.
+        self._expected_s: dict[str, float] = {}
 
     async def run(self) -> None:
         """Lets nodes listen and answer, until cancelled."""
         expected = (node for node in self._store.view.nodes.values() if node.status.state in _HEARD_OF)
-        self._left_s = dict.fromkeys((node.id for node in expected), self._clock.monotonic())
+        self._expected_s = dict.fromkeys((node.id for node in expected), self._clock.monotonic() + FOLLOW_S)
         try:
             with self._streams.leading():
                 await asyncio.Event().wait()
@@ -102,10 +105,21 @@ class QueryBroker:
                         question.end(error)
 
     def listening(self) -> list[str]:
-        """The ids of the nodes that listen, or did until a moment ago and are expected back."""
-        since_s = self._clock.monotonic() - RETURN_S
-        self._left_s = {node_id: left_s for node_id, left_s in self._left_s.items() if left_s > since_s}
-        return list(dict.fromkeys((*self._streams.node_ids(), *self._left_s)))
+        """The ids of the nodes that can be asked now; none while another manager leads."""
+        return self._streams.node_ids()
+
+    async def more_listen(self, known: Set[str]) -> bool:
+        """Waits until a node listens that is not among ``known``. Returns False once none is expected to."""
+        while known >= set(self.listening()):
+            self._streams.require_leading()
+            now_s = self._clock.monotonic()
+            self._expected_s = {
+                node_id: until_s for node_id, until_s in self._expected_s.items() if now_s < until_s
+            }
+            if known >= self._expected_s.keys():
+                return False
+            await self._clock.sleep(_LOOK_S)
+        return True
 
     # --- asking ---
 
@@ -165,7 +179,7 @@ class QueryBroker:
                 async for query in queries:
                     yield query
         finally:
-            self._left_s[node_id] = self._clock.monotonic()
+            self._expected_s[node_id] = self._clock.monotonic() + RETURN_S
 
     def _due(self, node_id: str, stream: _Stream) -> Iterator[pb.NodeQuery]:
         for question in list(self._waiting.get(node_id, {}).values()):

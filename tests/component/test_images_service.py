@@ -23,7 +23,7 @@ from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError, Unava
 from pyswarm.common.imagecontent import content_configured
 from pyswarm.common.tls import TLSIdentity
 from pyswarm.common.types import ImageCopy, NodeState, NodeStatus, Service, Task
-from pyswarm.manager.images import ShelfLimits, copies
+from pyswarm.manager.images import ShelfLimits
 from pyswarm.manager.images.shelf import ShelvedImage
 from pyswarm.manager.images.supply import _Order
 from pyswarm.manager.nodequery import broker
@@ -106,7 +106,7 @@ async def running(
 
         await cluster.store.update(ready)
         hosts = {name: Host(cluster, identity, folder) for name, identity in identities.items()}
-        listening = cluster.managers[0].queries._streams.node_ids
+        listening = cluster.managers[0].queries.listening
         await eventually(lambda: len(listening()) == len(hosts), "all hosts listen")
         try:
             yield Hosts(cluster, hosts)
@@ -117,47 +117,72 @@ async def running(
                 await host.images.stop()
 
 
+async def interrupt(hosts: Hosts, name: str, monkeypatch: pytest.MonkeyPatch) -> asyncio.Event:
+    """Ends a host's stream, which is then expected back for long. Returns what is set when the leader waits."""
+    queries, waits = hosts.cluster.managers[0].queries, asyncio.Event()
+    more_listen = queries.more_listen
+
+    async def noticed(known: set[str]) -> bool:
+        waits.set()
+        return await more_listen(known)
+
+    monkeypatch.setattr(broker, "RETURN_S", 600.0)
+    monkeypatch.setattr(queries, "more_listen", noticed)
+    hosts[name].serving.cancel()
+    await eventually(lambda: hosts[name].identity.node_id not in queries.listening(), "the node listens no more")
+    return waits
+
+
 async def test_an_image_is_found_on_a_node_that_is_between_two_sessions(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(broker, "RETURN_S", 60.0)
     async with running(tmp_path) as hosts:
-        holder, queries = hosts["w1"], hosts.cluster.managers[0].queries
-        node_id = holder.identity.node_id
-        holder.store.add(APP, BASE)
+        hosts["w1"].store.add(APP, BASE)
         service, _ = await hosts.service()
-        holder.serving.cancel()
-        await eventually(lambda: node_id not in queries._streams.node_ids(), "the node listens no more")
-        monkeypatch.setattr(queries, "_patience_s", 20.0)
+        waits = await interrupt(hosts, "w1", monkeypatch)
         bringing = asyncio.ensure_future(hosts["w2"].bring(service))
-        await eventually(lambda: node_id in queries._waiting or bringing.done(), "the node is asked")
-        holder.connect()
+        await waits.wait()
+        hosts["w1"].connect()
         assert await bringing == "w1"
-
-        holder.serving.cancel()
-        monkeypatch.setattr(broker, "RETURN_S", 0.0)
-        await eventually(lambda: node_id not in queries.listening(), "a node that stays away is not asked")
 
 
 async def test_a_new_leader_waits_for_the_node_that_has_the_image_of_a_new_service(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(broker, "RETURN_S", 60.0)
-    monkeypatch.setattr(copies, "SETTLE_S", 20.0)
     async with running(tmp_path) as hosts:
-        holder, queries = hosts["w1"], hosts.cluster.managers[0].queries
-        node_id, key = holder.identity.node_id, holder.store.add(APP, BASE)
-        holder.serving.cancel()
-        await eventually(lambda: node_id in queries._left_s, "the node listens no more")
-        queries._left_s.clear()
-        monkeypatch.setattr(queries, "_patience_s", 20.0)
+        key, queries = hosts["w1"].store.add(APP, BASE), hosts.cluster.managers[0].queries
+        waits = await interrupt(hosts, "w1", monkeypatch)
+        queries._expected_s.clear()
+        monkeypatch.setattr(broker, "FOLLOW_S", 600.0)
         leading_anew = asyncio.ensure_future(queries.run())
         creating = asyncio.ensure_future(hosts.service())
-        await eventually(lambda: node_id in queries._waiting or creating.done(), "the node is asked")
-        holder.connect()
+        await waits.wait()
+        hosts["w1"].connect()
         service, _ = await creating
         assert service.spec.pyswarm.image_key == key
         leading_anew.cancel()
+
+
+async def test_nobody_waits_for_a_node_whose_image_could_not_count(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running(tmp_path) as hosts:
+        hosts["m1"].store.add(APP, BASE)
+        waits = await interrupt(hosts, "w1", monkeypatch)
+        service, _ = await hosts.service()
+        assert await hosts["w2"].bring(service) == "m1"
+        assert not waits.is_set()
+
+
+async def test_a_node_that_stays_away_is_given_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(broker, "RETURN_S", 0.3)
+    async with running(tmp_path) as hosts:
+        hosts["w1"].store.add(APP, BASE)
+        hosts["w1"].serving.cancel()
+        listening = hosts.cluster.managers[0].queries.listening
+        await eventually(lambda: len(listening()) == 2, "the node listens no more")
+        service, _ = await hosts.service()
+        assert service.spec.pyswarm.image_key == ""
 
 
 async def test_an_image_of_one_worker_reaches_the_others_by_way_of_a_manager(tmp_path: Path) -> None:
