@@ -111,13 +111,13 @@ class QueryBroker:
     async def more_listen(self, known: Set[str]) -> bool:
         """Waits until a node listens that is not among ``known``. Returns False once none is expected to."""
         while known >= set(self.listening()):
-            self._streams.require_leading()
             now_s = self._clock.monotonic()
             self._expected_s = {
                 node_id: until_s for node_id, until_s in self._expected_s.items() if now_s < until_s
             }
             if known >= self._expected_s.keys():
                 return False
+            self._streams.require_leading()
             await self._clock.sleep(_LOOK_S)
         return True
 
