@@ -12,8 +12,9 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from pyswarm.common.clock import Clock
 from pyswarm.common.errors import InvalidArgument, Unavailable
+from pyswarm.common.types import NodeState
 from pyswarm.manager.leading.leadership import RaftLeadership, not_leader
-from pyswarm.manager.logs.nodefeed import NodeFeed, State
+from pyswarm.manager.logs.nodefeed import NodeFeed
 from pyswarm.manager.logs.subscription import LogSubscription
 from pyswarm.manager.nodequery.nodestreams import NodeStreams
 from pyswarm.manager.state import Event, Store, Watch
@@ -21,7 +22,7 @@ from pyswarm.proto.errors import SessionInvalid
 from pyswarm.proto.v1 import logs_pb2 as pb
 
 MAX_SUBSCRIPTIONS = 64
-#: How soon a node that still listens is asked again after its stream broke.
+#: How soon a node that still listens is asked again after its stream broke, or was given up.
 TELL_AGAIN_S = 0.5
 #: An agent has to name the subscription within this time after it opened a stream.
 FIRST_WORD_S = 10.0
@@ -74,8 +75,11 @@ class LogBroker:
             await self._reading.wait()
             await self._clock.sleep(TELL_AGAIN_S)
             for node_id in self._streams.node_ids():
+                node = self._store.view.nodes.get(node_id)
+                if node is None or node.status.state is NodeState.DOWN:
+                    continue
                 for feed in self._feeds_of(node_id):
-                    if feed.state is State.BROKEN:
+                    if feed.is_interrupted:
                         feed.restart()
             if not self._subscriptions:
                 self._reading.clear()

@@ -111,6 +111,11 @@ class NodeFeed:
         self._untold.add(task_id)
         self._notify(self.node_id)
 
+    @property
+    def is_interrupted(self) -> bool:
+        """Whether to ask the node again. Who follows a log also wants the lines of a node that came too late."""
+        return self.state is State.BROKEN or (self.state is State.ABSENT and self._options.follow)
+
     def restart(self) -> None:
         """Sends the node all orders again. Messages from its earlier streams are refused."""
         if self.state is State.DONE:

@@ -22,6 +22,7 @@ from pyswarm.common.tls import TLSIdentity
 from pyswarm.common.types import NodeState, NodeStatus, Service, ServiceSpec, Task, TaskState, TaskStatus
 from pyswarm.gateway.logs import LogStream
 from pyswarm.manager.logs.broker import MAX_SUBSCRIPTIONS
+from pyswarm.manager.logs.nodefeed import State
 from pyswarm.proto.errors import SessionInvalid, error_from_rpc
 from pyswarm.proto.v1 import logs_pb2 as pb
 from pyswarm.proto.v1 import logs_pb2_grpc
@@ -189,6 +190,28 @@ async def test_no_line_is_lost_or_repeated_when_a_connection_breaks(joint: str) 
                 host.feed.engine_up()
             await client.until(str(said))
         assert client.texts == [str(n) for n in range(said + 1)]
+        client.stop()
+
+
+@pytest.mark.parametrize("why", ["late", "down"])
+async def test_following_goes_on_with_a_node_that_was_given_up_while_it_listened(why: str) -> None:
+    async with running(1) as (cluster, (host,)):
+        name = (await host.add(cluster, 1)).container_name
+        host.engine.say(name, "before")
+        client = Client(cluster, follow=True)
+        await client.until("before")
+        (feed,) = cluster.managers[0].logs._feeds_of(host.identity.node_id)
+        if why == "late":
+            feed.give_up()
+        else:
+            # A node is down while its engine is away, and keeps its session.
+            down = NodeStatus(state=NodeState.DOWN, engineless=True)
+            await cluster.store.update(lambda tx: tx.update(_with(tx.view.nodes.find(feed.node_id), status=down)))
+            await until(lambda: feed.state is State.ABSENT, "the node is given up")
+            await cluster.store.update(lambda tx: _ready(tx, host))
+        host.engine.say(name, "after")
+        await client.until("after")
+        assert client.texts == ["before", "after"]
         client.stop()
 
 
