@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
@@ -58,15 +59,12 @@ class ImageCopies:
     async def everywhere(self, name: str, typed_at: str) -> list[ImageCopy]:
         """The nodes with an image of that name, the one that counts first. Nodes that are between two sessions are
         waited for, unless their images could not count."""
+        search = _Search(self._store, self._queries, name, SETTLE_S)
         while True:
-            managers, workers = self._listening()
+            managers, workers = search.listening()
             few = len(managers) + len(workers) <= MOST_ASKED
-            copies = await self._ask(name, managers + workers if few else managers, SETTLE_S)
-            if not copies and not few:
-                copies = await self._ask(name, workers, SETTLE_S)
-            if is_decided(copies, managers, typed_at) or not await self._queries.more_listen(
-                {*managers, *workers}
-            ):
+            copies = await search.ask(managers + workers if few else managers) or await search.ask(workers)
+            if is_decided(copies, managers, typed_at) or not await search.more_listen():
                 return in_order(copies, managers, typed_at)
 
     async def _can_be_stored(self) -> bool:
@@ -82,20 +80,16 @@ class ImageCopies:
         asked for the image with a certain ``key`` that no manager has. If it has lost its name everywhere, as
         another one was built, all are asked for it by its key. If none has it, nodes that are between two sessions
         are waited for."""
+        search = _Search(self._store, self._queries, name)
         while True:
-            managers, workers = self._listening()
-            copies = await self._find_among(managers, workers, name, key)
-            found = any(key in ("", copy.key) for copy in copies)
-            if found or not await self._queries.more_listen({*managers, *workers}):
-                return copies
-
-    async def _find_among(self, managers: list[str], workers: list[str], name: str, key: str) -> list[ImageCopy]:
-        copies = await self._ask(name, managers)
-        if key and not any(copy.key == key for copy in copies):
-            copies += await self._ask(name, workers)
-        if key and not any(copy.key == key for copy in copies):
-            copies += await self._ask(name, managers + workers, key=key)
-        return in_order(copies, managers)
+            managers, workers = search.listening()
+            copies = await search.ask(managers)
+            if key and not any(copy.key == key for copy in copies):
+                copies += await search.ask(workers)
+            if key and not any(copy.key == key for copy in copies):
+                copies += await search.ask(managers + workers, key)
+            if any(key in ("", copy.key) for copy in copies) or not await search.more_listen():
+                return in_order(copies, managers)
 
     async def give(self, node_id: str, manager_id: str, order_id: str, name: str, key: str) -> None:
         """Has a node send an image to a manager. Raises its error, or Unavailable."""
@@ -105,22 +99,43 @@ class ImageCopies:
         order = ImageOrder(name=name, key=key, addr=manager.manager_status.addr, order_id=order_id)
         await self._queries.ask(node_id, "image.give", msgspec.msgpack.encode(order))
 
-    def _listening(self) -> tuple[list[str], list[str]]:
-        """The managers and the workers that can be asked."""
+
+class _Search:
+    """One search for the images of a name. No node gets the same question twice."""
+
+    def __init__(self, store: Store, queries: QueryBroker, name: str, at_most_s: float = math.inf) -> None:
+        self._store = store
+        self._queries = queries
+        self._name = name
+        self._at_most_s = at_most_s
+        #: By the key that was asked for and the node's id; None if the node has no such image.
+        self._answers: defaultdict[str, dict[str, ImageCopy | None]] = defaultdict(dict)
+        self._listeners: set[str] = set()
+
+    def listening(self) -> tuple[list[str], list[str]]:
+        """The managers and the workers that can be asked now."""
+        # A node that was removed listens until its connection ends. It is not asked, and is no newcomer either.
+        self._listeners = set(self._queries.listening())
         nodes = self._store.view.nodes
-        found = [node for node_id in self._queries.listening() if (node := nodes.get(node_id)) is not None]
+        found = [node for node_id in self._listeners if (node := nodes.get(node_id)) is not None]
         managers = [node.id for node in found if node.manager_status is not None]
         return managers, [node.id for node in found if node.manager_status is None]
 
-    async def _ask(
-        self, name: str, node_ids: Sequence[str], at_most_s: float = math.inf, key: str = ""
-    ) -> list[ImageCopy]:
-        """Nodes that do not answer, or have an older release, count as having no such image."""
-        if not node_ids:
-            return []
-        query = msgspec.msgpack.encode(ImageQuery(name=name, key=key))
-        answers = await self._queries.ask_all("image.find", dict.fromkeys(node_ids, query), at_most_s=at_most_s)
-        return list(_copies(answers.bodies, self._store.view.nodes))
+    async def more_listen(self) -> bool:
+        """Waits for a node that has come back since ``listening``. Returns False once none is expected to."""
+        return await self._queries.more_listen(self._listeners)
+
+    async def ask(self, node_ids: Sequence[str], key: str = "") -> list[ImageCopy]:
+        """What these nodes have. Those that do not answer, or have an older release, count as having nothing."""
+        known = self._answers[key]
+        unasked = [node_id for node_id in node_ids if node_id not in known]
+        if unasked:
+            query = msgspec.msgpack.encode(ImageQuery(name=self._name, key=key))
+            questions = dict.fromkeys(unasked, query)
+            answers = await self._queries.ask_all("image.find", questions, at_most_s=self._at_most_s)
+            known.update(dict.fromkeys(unasked))
+            known.update((copy.node_id, copy) for copy in _copies(answers.bodies, self._store.view.nodes))
+        return [copy for node_id in node_ids if (copy := known[node_id]) is not None]
 
 
 def _copies(bodies: Mapping[str, bytes], nodes: Table[Node]) -> Iterable[ImageCopy]:

@@ -30,6 +30,7 @@ PATIENCE_S = 5.0
 RETURN_S = 2.0
 #: The same after an election: nodes take seconds to notice that the former leader has fallen silent.
 FOLLOW_S = 4.0
+#: After an election hundreds of nodes come back, so callers learn of them in batches and not one by one.
 _LOOK_S = 0.1
 #: How many questions may wait for one node's answers.
 MAX_WAITING = 64
@@ -111,9 +112,11 @@ class QueryBroker:
     async def more_listen(self, known: Set[str]) -> bool:
         """Waits until a node listens that is not among ``known``. Returns False once none is expected to."""
         while known >= set(self.listening()):
-            now_s = self._clock.monotonic()
+            now_s, nodes = self._clock.monotonic(), self._store.view.nodes
             self._expected_s = {
-                node_id: until_s for node_id, until_s in self._expected_s.items() if now_s < until_s
+                node_id: until_s
+                for node_id, until_s in self._expected_s.items()
+                if now_s < until_s and (node := nodes.get(node_id)) is not None and not node.status.is_away
             }
             if known >= self._expected_s.keys():
                 return False

@@ -77,7 +77,7 @@ async def running(folder: Path, managers: int = 1) -> AsyncIterator[tuple[TestCl
 
         await cluster.store.update(ready)
         host.listen(cluster.managers[0].addr)
-        await eventually(lambda: len(cluster.managers[0].queries._streams.node_ids()) == 1, "the host listens")
+        await eventually(lambda: len(cluster.managers[0].queries.listening()) == 1, "the host listens")
         try:
             yield cluster, host
         finally:

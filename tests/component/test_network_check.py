@@ -49,7 +49,7 @@ async def test_every_host_is_asked_and_silent_ones_are_named() -> None:
         await cluster.store.update(ready)
         serving = asyncio.ensure_future(feed.serve(identities[0], cluster.managers[0].addr))
         try:
-            await eventually(lambda: len(cluster.managers[0].queries._streams.node_ids()) == 1, "the host listens")
+            await eventually(lambda: len(cluster.managers[0].queries.listening()) == 1, "the host listens")
             for manager in (0, 1):
                 checked = await cluster.client(manager).check_networks(["app"])
                 by_name = {node.hostname: node for node in checked.nodes}

@@ -1,109 +1,36 @@
 """Volumes through real managers and agents over loopback: listed, removed and pruned on every host."""
 
-import asyncio
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from typing import Any
 
-import grpc.aio
-import msgspec
 import pytest
 from msgspec.structs import replace
-from support.fake_engine import FakeEngine
-from support.managers import TestCluster, eventually, running_cluster
+from support.managers import TestCluster, eventually
+from support.volume_hosts import SERVICE, Host, running
 
-from pyswarm.agent import queries
 from pyswarm.agent.engine import EngineUnavailable
-from pyswarm.agent.queries import QueryFeed
-from pyswarm.common.clock import SystemClock
 from pyswarm.common.errors import (
     FailedPrecondition,
     InvalidArgument,
     NotFound,
-    NotLeader,
-    PermissionDenied,
     Unavailable,
     VolumeInUse,
 )
-from pyswarm.common.tls import TLSIdentity
 from pyswarm.common.types import (
     ContainerSpec,
     NodeState,
     NodeStatus,
-    Service,
     ServiceExtras,
     ServiceSpec,
     Task,
     TaskSpec,
     VolumeClaim,
-    VolumeInfo,
-    VolumeQuery,
 )
 from pyswarm.common.types.container import Driver, Mount, VolumeOptions
 from pyswarm.common.types.service import Placement
 from pyswarm.manager.state import Transaction
 from pyswarm.manager.volumes import keep, kept_on, volume_id
-from pyswarm.proto.errors import SessionInvalid, error_from_rpc
-from pyswarm.proto.v1 import nodequery_pb2 as pb
-from pyswarm.proto.v1 import nodequery_pb2_grpc
 
-SERVICE = "s" * 25
 ANONYMOUS = "a" * 64
-
-
-class Host:
-    """A worker with its engine and the part of its agent that handles volumes."""
-
-    def __init__(self, identity: TLSIdentity) -> None:
-        self.identity = identity
-        self.engine = FakeEngine()
-        self.feed = QueryFeed(self.engine, SystemClock())
-        self.serving: asyncio.Task[None] | None = None
-
-    def has(self, *names: str, **fields: Any) -> None:
-        for name in names:
-            self.engine.stored[name] = VolumeInfo(**{"name": name, "driver": "local", "scope": "local", **fields})
-
-    def connect(self, addr: str) -> None:
-        self.disconnect()
-        self.serving = asyncio.ensure_future(self.feed.serve(self.identity, addr))
-
-    def disconnect(self) -> None:
-        if self.serving is not None:
-            self.serving.cancel()
-
-
-@asynccontextmanager
-async def running(hosts: int, managers: int = 1) -> AsyncIterator[tuple[TestCluster, list[Host]]]:
-    async with running_cluster(managers) as cluster:
-        leading = asyncio.ensure_future(cluster.managers[0].queries.run())
-        made: list[Host] = []
-
-        def ready(tx: Any) -> None:
-            for node in list(tx.view.nodes.values()):
-                tx.update(replace(node, status=NodeStatus(state=NodeState.READY)))
-
-        for number in range(1, hosts + 1):
-            made.append(Host(await cluster.add_worker(f"h{number}")))
-        await cluster.store.update(ready)
-
-        def without_managers(tx: Any) -> None:
-            # The managers' nodes are removed, as no agents of theirs run here.
-            for node in tx.view.nodes.managers():
-                tx.delete(node)
-            tx.create(Service(id=SERVICE, spec=ServiceSpec(name="db")))
-
-        await cluster.store.update(without_managers)
-        for host in made:
-            host.connect(cluster.managers[0].addr)
-        listeners = cluster.managers[0].queries._streams
-        await eventually(lambda: len(listeners.node_ids()) == hosts, "all hosts listen")
-        try:
-            yield cluster, made
-        finally:
-            for host in made:
-                host.disconnect()
-            leading.cancel()
 
 
 def a_task(slot: int, name: str) -> Task:
@@ -344,115 +271,6 @@ async def test_volumes_with_data_of_services_are_listed_without_asking_nodes() -
         assert await names() == []
 
 
-async def test_a_node_cannot_answer_questions_to_another_node() -> None:
-    async with running(2) as (cluster, (one, two)):
-        one.disconnect()
-        queries = cluster.managers[0].queries
-        await eventually(lambda: len(queries._streams.node_ids()) == 1, "the node listens no more")
-        asking = asyncio.ensure_future(queries.ask(one.identity.node_id, "volume.list", b""))
-        async with one.identity.channel(cluster.managers[0].addr) as channel:
-            stub: Any = nodequery_pb2_grpc.NodeQueriesStub(channel)
-            query = await anext(aiter(stub.Listen(pb.ListenQueriesRequest())))
-            async with two.identity.channel(cluster.managers[0].addr) as other:
-                forger: Any = nodequery_pb2_grpc.NodeQueriesStub(other)
-                with pytest.raises(grpc.aio.AioRpcError) as refused:
-                    await forger.Answer(pb.QueryAnswer(id=query.id, body=b"forged"))
-            assert isinstance(error_from_rpc(refused.value), SessionInvalid)
-            await stub.Answer(pb.QueryAnswer(id=query.id, body=b"mine"))
-        assert await asking == b"mine"
-
-
-async def removing_slowly(
-    cluster: TestCluster, host: Host
-) -> tuple[asyncio.Future[bytes], asyncio.Event, list[str]]:
-    """Has a host begin to remove a volume. Returns the answer, what lets the engine go on, and its removals."""
-    go_on, begun, remove = asyncio.Event(), list[str](), host.engine.remove_volume
-
-    async def slowly(name: str, *, force: bool) -> None:
-        begun.append(name)
-        await go_on.wait()
-        await remove(name, force=force)
-
-    host.has("data")
-    host.engine.remove_volume = slowly
-    query = msgspec.msgpack.encode(VolumeQuery(name="data"))
-    asked = cluster.managers[0].queries.ask(host.identity.node_id, "volume.remove", query, extra_s=20.0)
-    asking = asyncio.ensure_future(asked)
-    await eventually(lambda: bool(begun), "the engine has begun")
-    return asking, go_on, begun
-
-
-@pytest.mark.parametrize("done_in_between", [False, True])
-async def test_a_question_outlasts_its_session_and_is_carried_out_once(done_in_between: bool) -> None:
-    async with running(1) as (cluster, (one,)):
-        asking, go_on, begun = await removing_slowly(cluster, one)
-        streams = cluster.managers[0].queries._streams
-        one.disconnect()
-        await eventually(lambda: not streams.node_ids(), "the node listens no more")
-        if done_in_between:
-            go_on.set()
-            await eventually(lambda: not one.engine.stored, "the volume is gone")
-        one.connect(cluster.managers[0].addr)
-        await eventually(lambda: bool(streams.node_ids()), "the node listens again")
-        go_on.set()
-        assert await asking == b""
-        assert (begun, one.engine.stored) == (["data"], {})
-        await eventually(lambda: not one.feed._answers, "the answer is forgotten")
-
-
-@pytest.mark.parametrize(("first", "second"), [("a", "b"), ("", "")], ids=["started anew", "older release"])
-async def test_a_question_is_not_repeated_to_an_agent_that_would_do_it_twice(first: str, second: str) -> None:
-    async with running(1) as (cluster, (one,)):
-        one.disconnect()
-        queries, node_id = cluster.managers[0].queries, one.identity.node_id
-        await eventually(lambda: not queries._streams.node_ids(), "the node listens no more")
-        asking = []
-        for listener, kind in ((first, "volume.remove"), (second, "volume.list")):
-            asking.append(asyncio.ensure_future(queries.ask(node_id, kind, b"", extra_s=20.0)))
-            async with one.identity.channel(cluster.managers[0].addr) as channel:
-                stub: Any = nodequery_pb2_grpc.NodeQueriesStub(channel)
-                assert (await anext(aiter(stub.Listen(pb.ListenQueriesRequest(listener=listener))))).kind == kind
-            await eventually(lambda: not queries._streams.node_ids(), "the stream has ended")
-        for question in asking:
-            question.cancel()
-
-
-async def test_a_node_that_is_no_member_gets_no_questions() -> None:
-    async with running(0) as (cluster, _):
-        stranger = cluster.pki.identity("worker")
-        async with stranger.channel(cluster.managers[0].addr) as channel:
-            stub: Any = nodequery_pb2_grpc.NodeQueriesStub(channel)
-            with pytest.raises(grpc.aio.AioRpcError) as refused:
-                await anext(aiter(stub.Listen(pb.ListenQueriesRequest())))
-        assert isinstance(error_from_rpc(refused.value), PermissionDenied)
-
-
-async def test_waiting_callers_get_an_error_when_leadership_ends() -> None:
-    async with running(1) as (cluster, (one,)):
-        one.disconnect()
-        queries = cluster.managers[0].queries
-        await eventually(lambda: not queries._streams.node_ids(), "the node listens no more")
-        leading = asyncio.ensure_future(queries.run())
-        await asyncio.sleep(0)
-        asking = asyncio.ensure_future(queries.ask(one.identity.node_id, "volume.list", b""))
-        await asyncio.sleep(0)
-        leading.cancel()
-        with pytest.raises(NotLeader):
-            await asking
-        with pytest.raises(NotLeader):
-            await queries.ask(one.identity.node_id, "volume.list", b"")
-
-
-async def test_a_node_refuses_questions_that_it_does_not_know() -> None:
-    feed = QueryFeed(FakeEngine(), SystemClock())
-    answer = await feed.answer(pb.NodeQuery(id="q", kind="exec.start"))
-    assert (answer.error, answer.error_code) == (
-        'this node cannot answer "exec.start"; it may run an older version', "invalid_argument",
-    )  # fmt: skip
-    answer = await feed.answer(pb.NodeQuery(id="q", kind="volume.list", body=b"\xc1"))
-    assert answer.error.startswith("the query cannot be read")
-
-
 def a_spec(name: str, device: str, *constraints: str) -> ServiceSpec:
     driver = Driver(options={"type": "nfs", "device": device, "o": "addr=nas,password=x"})
     mount = Mount(type="volume", source="data", target="/data", volume_options=VolumeOptions(driver_config=driver))
@@ -487,13 +305,3 @@ async def test_a_mount_whose_volume_exists_with_other_options_is_refused() -> No
             InvalidArgument, match="on h2 with other options: device is :/elsewhere instead of :/3,"
         ):
             await client.update_service(web.id, web.version.index, a_spec("web", ":/3", "node.hostname==h2"))
-
-
-async def test_an_answer_too_large_for_a_manager_is_refused_by_the_node(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(queries, "MAX_ANSWER_BYTES", 1000)
-    engine = FakeEngine()
-    feed = QueryFeed(engine, SystemClock())
-    asked = pb.NodeQuery(id="q", kind="volume.list", body=msgspec.msgpack.encode(VolumeQuery()))
-    assert not (await feed.answer(asked)).error
-    engine.stored["data"] = VolumeInfo(name="data", labels={"long": "x" * 1000})
-    assert "at most 1000 can be sent" in (await feed.answer(asked)).error

@@ -232,7 +232,7 @@ async def test_hosts_without_a_valid_certificate_get_one_only_by_a_token_or_thei
 
 async def test_a_worker_cannot_act_in_the_session_of_another(manager: WholeManager) -> None:
     """A worker without a session of its own can only name those of others; ``test_dispatcher_reports``,
-    ``test_logs_service`` and ``test_volumes_service`` have what one with a session tries."""
+    ``test_logs_service`` and ``test_node_queries`` have what one with a session tries."""
     victim, other = [await manager.join("worker") for _ in range(2)]
     async with channel(manager, victim) as own, channel(manager, other) as connection:
         description = msgspec.msgpack.encode(NodeDescription(hostname="h2"))

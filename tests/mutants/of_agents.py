@@ -3,7 +3,7 @@
 from safeguard import Mutant, safeguard
 
 _RESTART = "component/test_agent_restart.py"
-_VOLUMES = "component/test_volumes_service.py"
+_QUERIES = "component/test_node_queries.py"
 _VIPS = "component/test_overlay_vip_updates.py"
 
 MUTANTS: tuple[Mutant, ...] = (
@@ -61,7 +61,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "agent/queries.py",
         "if len(body) > MAX_ANSWER_BYTES:",
         "if False:",
-        f"{_VOLUMES}::test_an_answer_too_large_for_a_manager_is_refused_by_the_node",
+        f"{_QUERIES}::test_an_answer_too_large_for_a_manager_is_refused_by_the_node",
     ),
     safeguard(
         "questions-lost-with-a-session",
@@ -69,7 +69,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "manager/nodequery/broker.py",
         " or stream.continues(question.sent_on)",
         "",
-        f"{_VOLUMES}::test_a_question_outlasts_its_session_and_is_carried_out_once",
+        f"{_QUERIES}::test_a_question_outlasts_its_session_and_is_carried_out_once",
     ),
     safeguard(
         "questions-carried-out-twice",
@@ -77,7 +77,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "agent/queries.py",
         "if query.id not in self._answers:",
         "if True:",
-        f"{_VOLUMES}::test_a_question_outlasts_its_session_and_is_carried_out_once",
+        f"{_QUERIES}::test_a_question_outlasts_its_session_and_is_carried_out_once",
     ),
     safeguard(
         "questions-repeated-to-any-agent",
@@ -85,7 +85,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "manager/nodequery/broker.py",
         ' and self.listener == other.listener != ""',
         "",
-        f"{_VOLUMES}::test_a_question_is_not_repeated_to_an_agent_that_would_do_it_twice",
+        f"{_QUERIES}::test_a_question_is_not_repeated_to_an_agent_that_would_do_it_twice",
     ),
     safeguard(
         "renewed-by-the-former-certificate",
@@ -102,7 +102,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "manager/nodequery/broker.py",
         "if node.status.state in _HEARD_OF",
         "if False",
-        "component/test_images_service.py::"
+        "component/test_images_choice.py::"
         "test_a_new_leader_waits_for_the_node_that_has_the_image_of_a_new_service",
     ),
     safeguard(

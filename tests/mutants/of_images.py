@@ -3,6 +3,7 @@
 from safeguard import Mutant, safeguard
 
 _SERVICE, _UNIT = "component/test_images_service.py", "unit/test_images.py"
+_CHOICE = "component/test_images_choice.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -57,10 +58,18 @@ MUTANTS: tuple[Mutant, ...] = (
         "workers-images-without-a-record",
         "without a record only managers' images count",
         "manager/images/copies.py",
-        "        if key and not any(copy.key == key for copy in copies):\n"
-        "            copies += await self._ask(name, workers)\n",
-        "        if not any(copy.key == key for copy in copies):\n"
-        "            copies += await self._ask(name, workers)\n",
-        f"{_SERVICE}::test_without_a_record_only_the_images_of_managers_count",
+        "            if key and not any(copy.key == key for copy in copies):\n"
+        "                copies += await search.ask(workers)\n",
+        "            if not any(copy.key == key for copy in copies):\n"
+        "                copies += await search.ask(workers)\n",
+        f"{_CHOICE}::test_without_a_record_only_the_images_of_managers_count",
+    ),
+    safeguard(
+        "all-asked-for-each-that-returns",
+        "a search asks each node once, however many come back meanwhile",
+        "manager/images/copies.py",
+        " if node_id not in known]",
+        "]",
+        f"{_CHOICE}::test_nodes_are_asked_once_however_many_others_come_back",
     ),
 )

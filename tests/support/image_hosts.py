@@ -1,0 +1,107 @@
+"""Real managers and agents over loopback that exchange the images of fake engines."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+from msgspec.structs import replace
+
+from pyswarm.agent.engine import NoSuchImage
+from pyswarm.agent.images import SwarmImages
+from pyswarm.agent.queries import QueryFeed
+from pyswarm.common.clock import SystemClock
+from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.types import NodeState, NodeStatus, Service, Task
+from pyswarm.manager.images import ShelfLimits
+from support.agents import a_task
+from support.control import put_task, service_spec
+from support.fake_engine import FakeEngine
+from support.managers import TestCluster, eventually, running_cluster
+
+APP = "app:1"
+BASE, TOP, OTHER = (bytes([number]) * 1_500_000 for number in (1, 2, 3))
+REFUSED = NoSuchImage(APP, "denied")
+
+
+class Host:
+    """A node whose agent exchanges images."""
+
+    def __init__(self, cluster: TestCluster, identity: TLSIdentity, folder: Path) -> None:
+        self.cluster = cluster
+        self.identity = identity
+        self.engine = FakeEngine()
+        self.version = 0
+        self.store = self.engine.image_store
+        self.managers = [manager.addr for manager in cluster.managers]
+        self.images = SwarmImages(
+            self.store, SystemClock(), lambda: identity, lambda _name: self.managers, folder / identity.node_id
+        )
+        self.feed = QueryFeed(self.engine, SystemClock(), images=self.images)
+        self.connect()
+
+    def connect(self) -> None:
+        self.serving = asyncio.ensure_future(self.feed.serve(self.identity, self.cluster.managers[0].addr))
+
+    async def task(self, service: Service) -> Task:
+        """A task of the service on this host."""
+        image = service.spec.task_template.container_spec.image
+        # Each is of another version, as a node does not ask again at once for what was absent.
+        self.version += 1
+        made = a_task(self.identity.node_id, image=image)
+        task = replace(made, service_id=service.id, spec_version=self.version)
+        await put_task(self.cluster, task)
+        return task
+
+    async def bring(self, service: Service) -> str:
+        """Starts a task there whose image no registry gives. Returns the host that had it."""
+        return (await self.images.bring(await self.task(service), REFUSED)).giver
+
+
+class Hosts:
+    """Workers w1, w2, ..., and the managers' hosts m1, ..."""
+
+    def __init__(self, cluster: TestCluster, hosts: dict[str, Host]) -> None:
+        self.cluster = cluster
+        self._hosts = hosts
+
+    def __getitem__(self, name: str) -> Host:
+        return self._hosts[name]
+
+    async def service(self, image: str = APP, **changes: Any) -> tuple[Service, list[str]]:
+        """A new service, and the warnings about it."""
+        made, warnings = service_spec(**changes), list[str]()
+        container = replace(made.task_template.container_spec, image=image)
+        spec = replace(made, task_template=replace(made.task_template, container_spec=container))
+        await self.cluster.client().create_service(spec, warn=warnings.append)
+        service = self.cluster.store.view.services.by_name(spec.name)
+        assert service is not None
+        return service, warnings
+
+
+@asynccontextmanager
+async def running(
+    folder: Path, workers: int = 2, managers: int = 1, limits: ShelfLimits | None = None
+) -> AsyncIterator[Hosts]:
+    async with running_cluster(managers, shelf_limits=limits) as cluster, asyncio.timeout(60.0):
+        leading = asyncio.ensure_future(cluster.managers[0].queries.run())
+        identities = {f"m{number}": manager.identity for number, manager in enumerate(cluster.managers, 1)}
+        for number in range(1, workers + 1):
+            identities[f"w{number}"] = await cluster.add_worker(f"w{number}")
+
+        def ready(tx: Any) -> None:
+            for node in list(tx.view.nodes.values()):
+                tx.update(replace(node, status=NodeStatus(state=NodeState.READY)))
+
+        await cluster.store.update(ready)
+        hosts = {name: Host(cluster, identity, folder) for name, identity in identities.items()}
+        listening = cluster.managers[0].queries.listening
+        await eventually(lambda: len(listening()) == len(hosts), "all hosts listen")
+        try:
+            yield Hosts(cluster, hosts)
+        finally:
+            leading.cancel()
+            for host in hosts.values():
+                host.serving.cancel()
+                await host.images.stop()
