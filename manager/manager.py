@@ -243,7 +243,8 @@ class Manager:
             collectors=self._collectors,
         )
         logs = LogBroker(self._store, raft, clock=self._clock, collectors=self._collectors)
-        return _Parts(raft, group, etcd, dispatcher, logs, QueryBroker(self._store, raft, self._clock), events)
+        queries = QueryBroker(self._store, raft, self._clock, is_reachable=group.is_reachable)
+        return _Parts(raft, group, etcd, dispatcher, logs, queries, events)
 
     def _leaders_loops(self, parts: _Parts) -> Sequence[tuple[str, Component]]:
         """What runs while this manager leads, in the order in which it is started."""

@@ -58,7 +58,7 @@ class ImageCopies:
 
     async def everywhere(self, name: str, typed_at: str) -> list[ImageCopy]:
         """The nodes with an image of that name, the one that counts first. Nodes that are between two sessions are
-        waited for, unless their images could not count."""
+        waited for until ``is_decided``."""
         search = _Search(self._store, self._queries, name, SETTLE_S)
         while True:
             managers, workers = search.listening()
@@ -170,8 +170,8 @@ def in_order(copies: Iterable[ImageCopy], managers: Collection[str], first: str 
 
 
 def is_decided(copies: Iterable[ImageCopy], managers: Collection[str], first: str) -> bool:
-    """Whether it is known which image counts, with only these managers asked: ``first`` is among them, and one
-    has an image of its own."""
+    """Whether the answers of these managers are enough: ``first`` is among them, and one has an image of its own.
+    No worker's image could count then, and a further manager's only by the order of their names."""
     return first in managers and any(copy.node_id in managers and not copy.from_swarm for copy in copies)
 
 

@@ -7,7 +7,7 @@ own. Nothing is stored: when leadership ends, all that wait for an answer get an
 import asyncio
 import itertools
 import math
-from collections.abc import AsyncGenerator, Iterator, Mapping, Set
+from collections.abc import AsyncGenerator, Callable, Iterator, Mapping, Set
 from contextlib import aclosing
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -76,14 +76,22 @@ class Answers:
 
 
 class QueryBroker:
-    """``run`` it while leading; without it, every call raises NotLeader."""
+    """``run`` it while leading; without it, every call raises NotLeader. ``is_reachable`` tells whether the leader
+    is connected to another manager."""
 
     def __init__(
-        self, store: Store, raft: RaftLeadership, clock: Clock, *, patience_s: float = PATIENCE_S
+        self,
+        store: Store,
+        raft: RaftLeadership,
+        clock: Clock,
+        *,
+        is_reachable: Callable[[str], bool],
+        patience_s: float = PATIENCE_S,
     ) -> None:
         self._store = store
         self._raft = raft
         self._clock = clock
+        self._is_reachable = is_reachable
         self._patience_s = patience_s
         self._streams = NodeStreams(store, raft)
         self._waiting: dict[str, dict[str, _Question]] = {}
@@ -112,17 +120,24 @@ class QueryBroker:
     async def more_listen(self, known: Set[str]) -> bool:
         """Waits until a node listens that is not among ``known``. Returns False once none is expected to."""
         while known >= set(self.listening()):
-            now_s, nodes = self._clock.monotonic(), self._store.view.nodes
+            self._streams.require_leading()
+            now_s = self._clock.monotonic()
             self._expected_s = {
                 node_id: until_s
                 for node_id, until_s in self._expected_s.items()
-                if now_s < until_s and (node := nodes.get(node_id)) is not None and not node.status.is_away
+                if now_s < until_s and self._may_return(node_id)
             }
             if known >= self._expected_s.keys():
                 return False
-            self._streams.require_leading()
             await self._clock.sleep(_LOOK_S)
         return True
+
+    def _may_return(self, node_id: str) -> bool:
+        """A former leader that has died is still ready in the store, but Raft's connection to it has ended."""
+        node = self._store.view.nodes.get(node_id)
+        if node is None or node.status.is_away:
+            return False
+        return node.manager_status is None or self._is_reachable(node_id)
 
     # --- asking ---
 

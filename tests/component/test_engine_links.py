@@ -67,7 +67,6 @@ async def echo(reader: StreamReader, writer: StreamWriter) -> None:
 @asynccontextmanager
 async def running(folder: Path, managers: int = 1) -> AsyncIterator[tuple[TestCluster, Host]]:
     async with running_cluster(managers) as cluster, asyncio.timeout(60.0):
-        leading = asyncio.ensure_future(cluster.managers[0].queries.run())
         host = Host(await cluster.add_worker("h1"))
         host.engine.api_socket = str(folder / "engine.sock")
         server = await asyncio.start_unix_server(host.answer, host.engine.api_socket)
@@ -83,7 +82,6 @@ async def running(folder: Path, managers: int = 1) -> AsyncIterator[tuple[TestCl
         finally:
             if host.serving is not None:
                 host.serving.cancel()
-            leading.cancel()
             await host.links.stop()
             server.close()
 

@@ -8,13 +8,15 @@ import pytest
 from msgspec.structs import replace
 from support.fake_images import digest_of
 from support.image_hosts import APP, BASE, OTHER, REFUSED, TOP, Hosts, running
-from support.managers import eventually
+from support.managers import eventually, running_cluster
 
 from pyswarm.agent.engine import NoSuchImage
 from pyswarm.agent.images import SwarmImages
 from pyswarm.common.clock import SystemClock
+from pyswarm.common.errors import NotLeader
 from pyswarm.common.types import NodeState, NodeStatus
 from pyswarm.manager.images import ShelfLimits
+from pyswarm.manager.images.copies import ImageCopies
 from pyswarm.manager.nodequery import broker
 
 
@@ -88,6 +90,26 @@ async def test_nobody_waits_for_a_node_that_is_known_to_be_gone(
         await store.update(lambda tx: tx.delete(node) if removed else tx.update(node))
         service, _ = await hosts.service()
         assert service.spec.pyswarm.image_key == ""
+
+
+async def test_nobody_waits_for_a_manager_that_has_died(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running(tmp_path, workers=1, managers=2) as hosts:
+        key = hosts["w1"].store.add(APP, BASE)
+        await interrupt(hosts, "m2", monkeypatch)
+        hosts.cluster.dead.add(hosts["m2"].identity.node_id)
+        service, _ = await hosts.service()
+        assert service.spec.pyswarm.image_key == key
+
+
+async def test_a_leader_that_cannot_ask_nodes_yet_does_not_say_that_none_has_the_image() -> None:
+    async with running_cluster() as cluster:
+        raft = cluster.raft.seat(cluster.managers[0].identity.node_id)
+        not_begun = broker.QueryBroker(cluster.store, raft, SystemClock(), is_reachable=lambda _: True)
+        copies = ImageCopies(cluster.store, not_begun)
+        with pytest.raises(NotLeader):
+            await copies.everywhere(APP, "")
+        with pytest.raises(NotLeader):
+            await copies.find(APP, "")
 
 
 async def test_a_node_that_stays_away_is_given_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -33,7 +33,6 @@ from pyswarm.common.types import (
 
 async def test_every_host_is_asked_and_silent_ones_are_named() -> None:
     async with running_cluster(2) as cluster:
-        leading = asyncio.ensure_future(cluster.managers[0].queries.run())
         identities = [await cluster.add_worker(name) for name in ("h1", "h2")]
         overlay = RememberingOverlay()
         found = Finding("fdb", "missing", "M behind A", "app")
@@ -62,7 +61,6 @@ async def test_every_host_is_asked_and_silent_ones_are_named() -> None:
                 await cluster.client().check_networks(["app", "nonet"])
         finally:
             serving.cancel()
-            leading.cancel()
 
 
 async def test_the_command_fails_only_for_problems_that_were_not_repaired(tmp_path: Path) -> None:

@@ -65,6 +65,14 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{_CHOICE}::test_without_a_record_only_the_images_of_managers_count",
     ),
     safeguard(
+        "nobody-asked-before-leading",
+        "a leader that cannot ask nodes yet has the request repeated",
+        "manager/nodequery/broker.py",
+        "            self._streams.require_leading()\n            now_s",
+        "            now_s",
+        f"{_CHOICE}::test_a_leader_that_cannot_ask_nodes_yet_does_not_say_that_none_has_the_image",
+    ),
+    safeguard(
         "all-asked-for-each-that-returns",
         "a search asks each node once, however many come back meanwhile",
         "manager/images/copies.py",

@@ -85,7 +85,6 @@ async def running(
     folder: Path, workers: int = 2, managers: int = 1, limits: ShelfLimits | None = None
 ) -> AsyncIterator[Hosts]:
     async with running_cluster(managers, shelf_limits=limits) as cluster, asyncio.timeout(60.0):
-        leading = asyncio.ensure_future(cluster.managers[0].queries.run())
         identities = {f"m{number}": manager.identity for number, manager in enumerate(cluster.managers, 1)}
         for number in range(1, workers + 1):
             identities[f"w{number}"] = await cluster.add_worker(f"w{number}")
@@ -101,7 +100,6 @@ async def running(
         try:
             yield Hosts(cluster, hosts)
         finally:
-            leading.cancel()
             for host in hosts.values():
                 host.serving.cancel()
                 await host.images.stop()

@@ -182,6 +182,8 @@ class TestCluster:
         self.managers: list[TestManager] = []
         self.owner = TaskGroupOwner("test-cluster")
         self.clients: list[ControlClient] = []
+        #: The ids of managers whose connections to the others count as ended.
+        self.dead: set[str] = set()
 
     @property
     def store(self) -> Store:
@@ -196,7 +198,10 @@ class TestCluster:
         self.raft.stores.append(store)
         collectors = CollectorRegistry()
         interceptor = self._interceptor(store, raft)
-        queries = QueryBroker(store, raft, SystemClock(), patience_s=1.0)
+        queries = QueryBroker(
+            store, raft, SystemClock(), is_reachable=lambda node_id: node_id not in self.dead, patience_s=1.0
+        )
+        self.owner.spawn(queries.run(), "queries")
         links = EngineLinks(store, SystemClock())
         engines = EngineSockets(links, Path(tempfile.mkdtemp(prefix="pyswarm-engines-")))
         control = ControlServicer(

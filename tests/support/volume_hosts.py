@@ -48,7 +48,6 @@ class Host:
 @asynccontextmanager
 async def running(hosts: int, managers: int = 1) -> AsyncIterator[tuple[TestCluster, list[Host]]]:
     async with running_cluster(managers) as cluster:
-        leading = asyncio.ensure_future(cluster.managers[0].queries.run())
         made: list[Host] = []
 
         def ready(tx: Any) -> None:
@@ -75,4 +74,3 @@ async def running(hosts: int, managers: int = 1) -> AsyncIterator[tuple[TestClus
         finally:
             for host in made:
                 host.disconnect()
-            leading.cancel()
