@@ -143,6 +143,7 @@ class LogSubscription:
                     merge.put(feed.node_id, item)
                 except InvalidArgument as exc:
                     log.warning("a node's logs cannot be read", node=feed.node_id, reason=str(exc))
+                    feed.failures[item.task_id] = "its node sent lines that cannot be read"
                     feed.give_up()
             elif isinstance(item, CaughtUp):
                 message.positions.extend(feed.lineless())

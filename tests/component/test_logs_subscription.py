@@ -306,6 +306,15 @@ async def test_an_unreadable_log_is_named_after_the_others_were_sent(reader: Rea
     assert reader.notice.endswith("task web.1.t1: configured logging driver does not support reading [31m")
 
 
+async def test_lines_that_were_dropped_as_damaged_are_named(reader: Reader) -> None:
+    await reader.form(1)
+    reader.open()
+    feed = reader.feed("n1")
+    await feed.put(feed.open(), pb.PublishLogsMessage(chunks=[pb.LogChunk(task_id="t1", frames=b"cut")]))
+    await reader.reading
+    assert reader.notice.endswith("task web.1.t1: its node sent lines that cannot be read")
+
+
 async def test_logs_that_were_not_asked_for_are_refused(reader: Reader) -> None:
     await reader.form(2)
     reader.open()
