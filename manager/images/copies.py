@@ -24,6 +24,10 @@ REMEMBERING_FORMAT, READERS_S = 2, 0.3
 #: In a larger swarm, workers are asked only for what no manager has.
 MOST_ASKED = 50
 _WHAT_FOLLOWS = "and will run it; nodes without one get the other. 'pyswarm image push {}' gives that to all"
+_STAYS_ON_WORKERS = (
+    "only workers have the image {}, and other nodes do not get it, as a manager is away or of the first release; "
+    "run 'pyswarm service update --force' for this service when that has changed"
+)
 #: For how long a user waits for nodes that do not answer.
 SETTLE_S = 1.0
 
@@ -54,7 +58,14 @@ class ImageCopies:
         copies = await self.everywhere(image, typed_at)
         key = copies[0].key if copies and await self._can_be_stored() else ""
         said = difference(image, copies)
-        return Settled(_with_key(spec, key), [f"{said}, {_WHAT_FOLLOWS.format(image)}"] if said else [])
+        warnings = [f"{said}, {_WHAT_FOLLOWS.format(image)}"] if said else []
+        if copies and not key and self._is_worker(copies[0].node_id):
+            warnings.append(_STAYS_ON_WORKERS.format(image))
+        return Settled(_with_key(spec, key), warnings)
+
+    def _is_worker(self, node_id: str) -> bool:
+        node = self._store.view.nodes.get(node_id)
+        return node is not None and node.manager_status is None
 
     async def everywhere(self, name: str, typed_at: str) -> list[ImageCopy]:
         """The nodes with an image of that name, the one that counts first. Nodes that are between two sessions are
@@ -63,7 +74,9 @@ class ImageCopies:
         while True:
             managers, workers = search.listening()
             few = len(managers) + len(workers) <= MOST_ASKED
-            copies = await search.ask(managers + workers if few else managers) or await search.ask(workers)
+            copies = await search.ask(managers + workers if few else managers)
+            if not copies and not few:
+                copies = await search.ask(workers)
             if is_decided(copies, managers, typed_at) or not await search.more_listen():
                 return in_order(copies, managers, typed_at)
 
@@ -101,7 +114,7 @@ class ImageCopies:
 
 
 class _Search:
-    """One search for the images of a name. No node gets the same question twice."""
+    """One search for the images of a name. A node that has answered a question does not get it again."""
 
     def __init__(self, store: Store, queries: QueryBroker, name: str, at_most_s: float = math.inf) -> None:
         self._store = store
@@ -133,9 +146,10 @@ class _Search:
             query = msgspec.msgpack.encode(ImageQuery(name=self._name, key=key))
             questions = dict.fromkeys(unasked, query)
             answers = await self._queries.ask_all("image.find", questions, at_most_s=self._at_most_s)
-            known.update(dict.fromkeys(unasked))
+            answered = (node_id for node_id in unasked if not isinstance(answers.failed.get(node_id), Unavailable))
+            known.update(dict.fromkeys(answered))
             known.update((copy.node_id, copy) for copy in _copies(answers.bodies, self._store.view.nodes))
-        return [copy for node_id in node_ids if (copy := known[node_id]) is not None]
+        return [copy for node_id in node_ids if (copy := known.get(node_id)) is not None]
 
 
 def _copies(bodies: Mapping[str, bytes], nodes: Table[Node]) -> Iterable[ImageCopy]:

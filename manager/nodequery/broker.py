@@ -123,11 +123,9 @@ class QueryBroker:
             self._streams.require_leading()
             now_s = self._clock.monotonic()
             self._expected_s = {
-                node_id: until_s
-                for node_id, until_s in self._expected_s.items()
-                if now_s < until_s and self._may_return(node_id)
+                node_id: until_s for node_id, until_s in self._expected_s.items() if now_s < until_s
             }
-            if known >= self._expected_s.keys():
+            if not any(map(self._may_return, self._expected_s.keys() - known)):
                 return False
             await self._clock.sleep(_LOOK_S)
         return True

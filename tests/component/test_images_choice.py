@@ -13,7 +13,7 @@ from support.managers import eventually, running_cluster
 from pyswarm.agent.engine import NoSuchImage
 from pyswarm.agent.images import SwarmImages
 from pyswarm.common.clock import SystemClock
-from pyswarm.common.errors import NotLeader
+from pyswarm.common.errors import FailedPrecondition, NotLeader
 from pyswarm.common.types import NodeState, NodeStatus
 from pyswarm.manager.images import ShelfLimits
 from pyswarm.manager.images.copies import ImageCopies
@@ -92,13 +92,23 @@ async def test_nobody_waits_for_a_node_that_is_known_to_be_gone(
         assert service.spec.pyswarm.image_key == ""
 
 
-async def test_nobody_waits_for_a_manager_that_has_died(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_nobody_waits_for_a_manager_while_it_is_dead(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with running(tmp_path, workers=1, managers=2) as hosts:
         key = hosts["w1"].store.add(APP, BASE)
-        await interrupt(hosts, "m2", monkeypatch)
+        waits = await interrupt(hosts, "m2", monkeypatch)
         hosts.cluster.dead.add(hosts["m2"].identity.node_id)
         service, _ = await hosts.service()
         assert service.spec.pyswarm.image_key == key
+        # Once it has been started again, it is expected as before.
+        hosts.cluster.dead.clear()
+        own = hosts["m2"].store.add(APP, TOP)
+        waits.clear()
+        creating = asyncio.ensure_future(hosts.service(name="later"))
+        await waits.wait()
+        hosts["m2"].connect()
+        assert (await creating)[0].spec.pyswarm.image_key == own
 
 
 async def test_a_leader_that_cannot_ask_nodes_yet_does_not_say_that_none_has_the_image() -> None:
@@ -146,6 +156,41 @@ async def test_nodes_are_asked_once_however_many_others_come_back(
         service, _ = await creating
         assert service.spec.pyswarm.image_key == key
         assert sorted(asked) == sorted(queries.listening())
+
+
+async def test_a_node_that_was_silent_is_asked_again_while_the_search_goes_on(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running(tmp_path) as hosts:
+        key, queries = hosts["w1"].store.add(APP, BASE), hosts.cluster.managers[0].queries
+        waits, ask = await interrupt(hosts, "w2", monkeypatch), queries.ask
+
+        async def silent_at_first(node_id: str, *rest: Any) -> bytes:
+            if not waits.is_set():
+                raise broker.Silent("the node does not answer")
+            return await ask(node_id, *rest)
+
+        monkeypatch.setattr(queries, "ask", silent_at_first)
+        creating = asyncio.ensure_future(hosts.service())
+        await waits.wait()
+        hosts["w2"].connect()
+        assert (await creating)[0].spec.pyswarm.image_key == key
+
+
+@pytest.mark.parametrize(("owner", "warned"), [("w1", True), ("m1", False)])
+async def test_the_user_is_told_if_a_workers_image_cannot_be_recorded(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, owner: str, warned: bool
+) -> None:
+    async def refuse(_format: int) -> None:
+        raise FailedPrecondition("m2 does not answer")
+
+    async with running(tmp_path, workers=1) as hosts:
+        hosts[owner].store.add(APP, BASE)
+        monkeypatch.setattr(hosts.cluster.store, "require_readers", refuse)
+        service, warnings = await hosts.service()
+        assert service.spec.pyswarm.image_key == ""
+        said = [warning.partition(",")[0] for warning in warnings]
+        assert said == (["only workers have the image app:1"] if warned else [])
 
 
 async def test_a_removed_node_that_still_listens_holds_nobody_up(tmp_path: Path) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
-from support.managers import InstantRaft, RaftSeat
+from support.managers import InstantRaft, RaftSeat, eventually
 from support.store import local_store
 from support.virtual_clock import VirtualClock
 
@@ -308,11 +308,14 @@ async def test_an_unreadable_log_is_named_after_the_others_were_sent(reader: Rea
 
 async def test_lines_that_were_dropped_as_damaged_are_named(reader: Reader) -> None:
     await reader.form(1)
-    reader.open()
+    subscription = reader.open(follow=True)
     feed = reader.feed("n1")
     await feed.put(feed.open(), pb.PublishLogsMessage(chunks=[pb.LogChunk(task_id="t1", frames=b"cut")]))
-    await reader.reading
-    assert reader.notice.endswith("task web.1.t1: its node sent lines that cannot be read")
+    await eventually(lambda: feed.is_interrupted, "the node is given up")
+    feed.restart()
+    notice = subscription.target.notice(subscription._view())
+    assert notice.endswith("reasons: task web.1.t1: its node sent lines that cannot be read")
+    reader.reading.cancel()
 
 
 async def test_logs_that_were_not_asked_for_are_refused(reader: Reader) -> None:
