@@ -10,6 +10,7 @@ import grpc.aio
 import pytest
 from support.agents import a_task, until
 from support.fake_engine import BlockedEngine, FakeEngine
+from support.feed_hosts import FeedHost
 from support.managers import TestCluster, running_cluster
 from support.worker_bench import bench, wanted
 
@@ -30,25 +31,13 @@ from pyswarm.proto.v1 import logs_pb2_grpc
 SERVICE = "s" * 25
 
 
-class Host:
+class Host(FeedHost):
     """A worker with its engine and the part of its agent that handles logs."""
 
     def __init__(self, identity: TLSIdentity, number: int) -> None:
-        self.identity = identity
         self.number = number
         self.engine = FakeEngine()
-        self.feed = LogFeed(self.engine, SystemClock())
-        self.serving: asyncio.Task[None] | None = None
-
-    def connect(self, addr: str) -> None:
-        """Gives the agent a session with the manager at ``addr``."""
-        self.disconnect()
-        self.serving = asyncio.ensure_future(self.feed.serve(self.identity, addr))
-
-    def disconnect(self) -> None:
-        """Ends the session."""
-        if self.serving is not None:
-            self.serving.cancel()
+        super().__init__(identity, LogFeed(self.engine, SystemClock()))
 
     async def add(self, cluster: TestCluster, slot: int) -> Task:
         """Runs a task of the service on this host."""

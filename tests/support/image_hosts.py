@@ -13,11 +13,12 @@ from pyswarm.agent.images import SwarmImages
 from pyswarm.agent.queries import QueryFeed
 from pyswarm.common.clock import SystemClock
 from pyswarm.common.tls import TLSIdentity
-from pyswarm.common.types import NodeState, NodeStatus, Service, Task
+from pyswarm.common.types import Service, Task
 from pyswarm.manager.images import ShelfLimits
 from support.agents import a_task
 from support.control import put_task, service_spec
 from support.fake_engine import FakeEngine
+from support.feed_hosts import all_ready
 from support.managers import TestCluster, eventually, running_cluster
 
 APP = "app:1"
@@ -89,11 +90,7 @@ async def running(
         for number in range(1, workers + 1):
             identities[f"w{number}"] = await cluster.add_worker(f"w{number}")
 
-        def ready(tx: Any) -> None:
-            for node in list(tx.view.nodes.values()):
-                tx.update(replace(node, status=NodeStatus(state=NodeState.READY)))
-
-        await cluster.store.update(ready)
+        await cluster.store.update(all_ready)
         hosts = {name: Host(cluster, identity, folder) for name, identity in identities.items()}
         listening = cluster.managers[0].queries.listening
         await eventually(lambda: len(listening()) == len(hosts), "all hosts listen")

@@ -1,0 +1,36 @@
+"""What the hosts of component tests share whose agents listen to the leader, for logs or for questions."""
+
+import asyncio
+
+from msgspec.structs import replace
+
+from pyswarm.agent.logs import LogFeed
+from pyswarm.agent.queries import QueryFeed
+from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.types import NodeState, NodeStatus
+from pyswarm.manager.state import Transaction
+
+
+class FeedHost:
+    """A node with one feed of its agent."""
+
+    def __init__(self, identity: TLSIdentity, feed: LogFeed | QueryFeed) -> None:
+        self.identity = identity
+        self.feed = feed
+        self.serving: asyncio.Task[None] | None = None
+
+    def connect(self, addr: str) -> None:
+        """Gives the agent a session with the manager at ``addr``."""
+        self.disconnect()
+        self.serving = asyncio.ensure_future(self.feed.serve(self.identity, addr))
+
+    def disconnect(self) -> None:
+        """Ends the session."""
+        if self.serving is not None:
+            self.serving.cancel()
+
+
+def all_ready(tx: Transaction) -> None:
+    """Marks every node as ready."""
+    for node in list(tx.view.nodes.values()):
+        tx.update(replace(node, status=NodeStatus(state=NodeState.READY)))
