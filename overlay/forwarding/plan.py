@@ -12,7 +12,7 @@ What a network consists of in the kernel, and who owns it:
 * ``pswv<vni>``, the bridge's VXLAN port. Wholly ours, with every FDB entry on it.
 * Each container of another host has three entries: the host of its MAC (FDB ``self``), the bridge port for that
   MAC (FDB ``master``, as the port is never flooded), and the MAC of its address (neighbour, from which the bridge
-  answers ARP, so that no ARP crosses the wire).
+  answers ARP, so that no broadcast crosses the wire).
 
 A network that etcd does not list (no state yet, or an etcd that is being refilled) keeps the entries it has: a
 lack of information is no reason to cut containers off.

@@ -1,9 +1,9 @@
 """The main job of the product: the steps of the demo, each checked."""
 
 import json
-import subprocess
 
 import pytest
+from support.capture import capture, read_until
 from support.cluster import Cluster
 from support.env import wait_until
 
@@ -62,26 +62,9 @@ def test_a_service_spreads_and_is_reached_across_hosts_inside_vxlan(cluster: Clu
     vni = int(cluster.get(f"/networks/{network}")["Options"]["com.docker.network.driver.overlay.vxlanid_list"])
     # IP packets of this network, as hosts probe each other inside VXLAN too.
     wanted = f"udp port 4789 and host {cluster.lab.ip('h4')} and udp[12:4] = {vni << 8} and udp[28:2] = 0x800"
-    capture = subprocess.Popen(
-        [
-            *("nsenter", f"--net=/run/netns/{cluster.lab.netns('sw')}"),
-            *("tcpdump", "-i", "any", "-nn", "-c", "2", "-l", wanted),
-        ],
-        text=True,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-    )
-    try:
-        assert capture.stderr is not None
-        while "listening" not in capture.stderr.readline():
-            assert capture.poll() is None
+    with capture(cluster.lab.netns("sw"), "-i", "any", wanted) as lines:
         assert cluster.fetch("h1", here.container, there.addr)
-        packets, _ = capture.communicate(timeout=15)
-    finally:
-        capture.kill()
-        capture.wait()
-    assert "VXLAN" in packets
-    assert there.addr in packets
+        assert "VXLAN" in read_until(lines, there.addr)
 
     for a in tasks:
         for b in tasks:

@@ -102,17 +102,17 @@ def test_network_capture_shows_a_request_between_hosts_with_names(
     )
     names = {host: f"everywhere.{task.id}" for host, task in tasks.items()}
     # On a worker, which cannot read names from a store of its own.
-    process = cluster.lab.popen("h4", "pyswarm", "network", "capture", network, "--timeout", "30", "--count", "8")
+    process = cluster.lab.popen("h4", "pyswarm", "network", "capture", network, "--timeout", "30", "--count", "30")
     assert process.stdout is not None
     assert process.stdout.readline().startswith("listening on ")
-    for _ in range(2):
+    while process.poll() is None:
         assert cluster.fetch("h2", tasks["h2"].container, addr)
-    # Now and then the hosts ask each other for the devices' addresses, in up to six frames.
+    # The hosts probe each other's tasks by ARP, which takes 12 of these frames if all do so at once.
     lines = [line for line in process.stdout.readlines() if "ARP" not in line]
     assert process.wait(timeout=20) == 0
     assert re.fullmatch(rf"\S+ h2 > h4  {names['h2']}:\d+ > {names['h4']}:80  TCP S, 0 bytes\n", lines[0]), lines
     assert re.fullmatch(rf"\S+ h4 > h2  {names['h4']}:80 > {names['h2']}:\d+  TCP SA, 0 bytes\n", lines[1]), lines
-    assert re.fullmatch(r"8 frames, \d+ bytes in \S+ s\n", lines[-1])
+    assert re.fullmatch(r"30 frames, \d+ bytes in \S+ s\n", lines[-1])
 
     path = tmp_path / "frames.pcap"
     process = cluster.lab.popen("h2", "pyswarm", "network", "capture", network, "-w", str(path))

@@ -1,11 +1,10 @@
 """What a host accepts, forwards and keeps apart, in a real kernel: other hosts' frames, networks, the egress
 bridge."""
 
-import json
-import subprocess
 import sys
 
 import pytest
+from support.capture import capture, read_until
 from support.env import wait_until
 from support.mesh_net import Server, ask, mesh_state
 from support.mesh_world import CLIENT, HOSTS, NODES, PLACED, PORTS, A, World, reached
@@ -35,35 +34,22 @@ def test_frames_of_a_machine_outside_the_cluster_are_dropped(world: World) -> No
     )
     stranger.ip("route", "add", f"{A}/32", "via", "169.254.224.1", "dev", "forged", "onlink")
 
-    capture = subprocess.Popen(
-        world.one.inside("tcpdump", "-nn", "-U", "-l", "-i", "pswin", "tcp and dst port 80"),
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        text=True,
-    )
     try:
-        assert capture.stdout is not None
-        assert capture.stderr is not None
-        while "listening" not in capture.stderr.readline():
-            assert capture.poll() is None
-        assert ask(stranger, A, 80, patience_s=0.5) == ("error", "TimeoutError")
-        assert reached(world.three, HOSTS[2], 8080) == {"a", "b"}, "a member's arrive"
-        seen = ""
-        while "169.254.224.3" not in seen:
-            seen += capture.stdout.readline()
-        assert "169.254.224.2" not in seen
+        with capture(world.one.name, "-i", "pswin", "tcp and dst port 80") as lines:
+            assert ask(stranger, A, 80, patience_s=0.5) == ("error", "TimeoutError")
+            assert reached(world.three, HOSTS[2], 8080) == {"a", "b"}, "a member's arrive"
+            assert "169.254.224.2" not in read_until(lines, "169.254.224.3")
     finally:
-        capture.kill()
-        capture.communicate()
         stranger.ip("link", "del", "forged")
 
 
-#: Sends a frame of a cluster network in UDP. Arguments: destination, and source (empty: its own address).
+#: Sends a frame of a cluster network in UDP. Arguments: the VNI, the sender's MAC in the frame, and for each
+#: packet its destination and source (empty: its own address).
 _FORGER = """
 import socket, struct, sys
-inner = bytes.fromhex("ffffffffffff" "0e0000000099" "88b5") + bytes(46)
+inner = bytes.fromhex("ffffffffffff" + sys.argv[2].replace(":", "") + "88b5") + bytes(46)
 frame = struct.pack("!II", 0x08000000, int(sys.argv[1]) << 8) + inner
-for pair in sys.argv[2:]:
+for pair in sys.argv[3:]:
     to, _, posed = pair.partition("=")
     if not posed:
         socket.socket(type=socket.SOCK_DGRAM).sendto(frame, (to, 4789))
@@ -75,30 +61,23 @@ for pair in sys.argv[2:]:
 """
 
 
-def _frames_in(host: OverlayHost) -> int:
-    """Returns how many frames of the network a host received from others."""
-    (device,) = json.loads(host.ip("-s", "-j", "link", "show", "dev", VXLAN))
-    return int(device["stats64"]["rx"]["packets"])
-
-
 def test_forged_frames_of_a_container_are_dropped_by_every_host(world: World) -> None:
     """Other hosts see its own host's address as the sender; to its own host it can send with any address."""
+    of_container, of_member = "0e:00:00:00:00:99", "0e:00:00:00:00:03"
+    such_frames = ("-e", "-i", VXLAN, "ether proto 0x88b5")
 
-    def send(space: Space, *pairs: str) -> None:
-        space.sh(sys.executable, "-c", _FORGER, str(VNI), *pairs)
+    def send(space: Space, mac: str, *pairs: str) -> None:
+        space.sh(sys.executable, "-c", _FORGER, str(VNI), mac, *pairs)
 
     world.two.ip("addr", "add", "192.168.8.2/32", "dev", "eth0")
     world.one.ip("route", "add", "192.168.8.2", "dev", "eth0")
     try:
-        before = _frames_in(world.one), _frames_in(world.two)
-        send(world.a, *HOSTS[:2], "192.168.8.2", *(f"{to}={HOSTS[2]}" for to in (*HOSTS[:2], "172.18.0.1")))
-        assert (_frames_in(world.one), _frames_in(world.two)) == before
-        send(world.three, *HOSTS[:2])
-        wait_until(
-            lambda: (_frames_in(world.one), _frames_in(world.two)) == (before[0] + 1, before[1] + 1),
-            5,
-            "a member's arrive",
-        )
+        with capture(world.one.name, *such_frames) as at_one, capture(world.two.name, *such_frames) as at_two:
+            posing = (f"{to}={HOSTS[2]}" for to in (*HOSTS[:2], "172.18.0.1"))
+            send(world.a, of_container, *HOSTS[:2], "192.168.8.2", *posing)
+            send(world.three, of_member, *HOSTS[:2])
+            for lines in (at_one, at_two):
+                assert of_container not in read_until(lines, of_member)
     finally:
         world.one.ip("route", "del", "192.168.8.2")
         world.two.ip("addr", "del", "192.168.8.2/32", "dev", "eth0")

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.capture import capture, read_until
 from support.env import require_binary, require_root, wait_until
 from support.overlay_net import (
     BRIDGE,
@@ -84,30 +85,22 @@ def in_place(host: OverlayHost) -> bool:
 def test_containers_talk_across_hosts_inside_vxlan(world: World, tmp_path: Path) -> None:
     (tmp_path / "index.html").write_text("hello from host 2")
     world.net.serve(world.b, tmp_path)
-    argv = world.net.switch.inside("tcpdump", "-nn", "-U", "-l", "-c", "40", "-i", "br0", "udp or arp")
-    with subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as capture:
-        try:
-            assert capture.stdout is not None
-            assert capture.stderr is not None
-            while "listening" not in capture.stderr.readline():
-                assert capture.poll() is None
-            fetch = world.a.inside("busybox", "wget", "-q", "-O", "-", f"http://{B}/")
-            said = wait_until(
-                lambda: subprocess.run(fetch, capture_output=True, text=True, timeout=10, check=False).stdout,
-                5,
-                "an answer from the server",
-            )
-            assert said == "hello from host 2"
-            assert reaches(world.a, C)
-            assert reaches(world.c, B)
-            assert not reaches(world.a, "10.50.0.99"), "nobody has this address"
-        finally:
-            capture.terminate()
-        seen = capture.stdout.read()
+    with capture(world.net.switch.name, "-e", "-i", "br0", f"udp port 4789 and udp[12:4] = {VNI << 8}") as lines:
+        fetch = world.a.inside("busybox", "wget", "-q", "-O", "-", f"http://{B}/")
+        said = wait_until(
+            lambda: subprocess.run(fetch, capture_output=True, text=True, timeout=10, check=False).stdout,
+            5,
+            "an answer from the server",
+        )
+        assert said == "hello from host 2"
+        assert not reaches(world.a, "10.50.0.99"), "nobody has this address"
+        assert reaches(world.a, C)
+        assert reaches(world.c, B)
+        seen = read_until(lines, f"{B} > {C}: ICMP echo reply")
     assert f"192.168.7.2.4789: VXLAN, flags [I] (0x08), vni {VNI}" in seen
-    assert f"IP {A}" in seen
+    assert f"{A} > {C}: ICMP echo request" in seen
     assert "10.50.0.99" not in seen, "ARP for an unknown address must not leave the host"
-    assert f"who-has {B}" not in seen, "the bridge answers ARP for known addresses itself"
+    assert "ff:ff:ff:ff:ff:ff" not in seen, "the bridge answers ARP for known addresses itself"
 
 
 def test_large_packets_fit(world: World) -> None:
