@@ -91,8 +91,8 @@ class ImageCopies:
     async def find(self, name: str, key: str) -> list[ImageCopy]:
         """The nodes with an image of that name, those to take it from first at the beginning. Workers are only
         asked for the image with a certain ``key`` that no manager has. If it has lost its name everywhere, as
-        another one was built, all are asked for it by its key. If none has it, nodes that are between two sessions
-        are waited for."""
+        another one was built, all are asked for it by its key. If none has it, the search waits for nodes that
+        it would ask and that are between two sessions."""
         search = _Search(self._store, self._queries, name)
         while True:
             managers, workers = search.listening()
@@ -101,7 +101,8 @@ class ImageCopies:
                 copies += await search.ask(workers)
             if key and not any(copy.key == key for copy in copies):
                 copies += await search.ask(managers + workers, key)
-            if any(key in ("", copy.key) for copy in copies) or not await search.more_listen():
+            found = any(key in ("", copy.key) for copy in copies)
+            if found or not await search.more_listen(managers_only=not key):
                 return in_order(copies, managers)
 
     async def give(self, node_id: str, manager_id: str, order_id: str, name: str, key: str) -> None:
@@ -134,9 +135,11 @@ class _Search:
         managers = [node.id for node in found if node.manager_status is not None]
         return managers, [node.id for node in found if node.manager_status is None]
 
-    async def more_listen(self) -> bool:
+    async def more_listen(self, *, managers_only: bool = False) -> bool:
         """Waits for a node that has come back since ``listening``. Returns False once none is expected to."""
-        return await self._queries.more_listen(self._listeners)
+        nodes = self._store.view.nodes.values()
+        left_out = {node.id for node in nodes if node.manager_status is None} if managers_only else set()
+        return await self._queries.more_listen(self._listeners | left_out)
 
     async def ask(self, node_ids: Sequence[str], key: str = "") -> list[ImageCopy]:
         """What these nodes have. Those that do not answer, or have an older release, count as having nothing."""

@@ -31,7 +31,7 @@ async def interrupt(hosts: Hosts, name: str, monkeypatch: pytest.MonkeyPatch) ->
 
     monkeypatch.setattr(broker, "RETURN_S", 600.0)
     monkeypatch.setattr(queries, "more_listen", noticed)
-    hosts[name].serving.cancel()
+    hosts[name].disconnect()
     await eventually(lambda: hosts[name].identity.node_id not in queries.listening(), "the node listens no more")
     return waits
 
@@ -45,7 +45,7 @@ async def test_an_image_is_found_on_a_node_that_is_between_two_sessions(
         waits = await interrupt(hosts, "w1", monkeypatch)
         bringing = asyncio.ensure_future(hosts["w2"].bring(service))
         await waits.wait()
-        hosts["w1"].connect()
+        hosts.reconnect("w1")
         assert await bringing == "w1"
 
 
@@ -60,7 +60,7 @@ async def test_a_new_leader_waits_for_the_node_that_has_the_image_of_a_new_servi
         leading_anew = asyncio.ensure_future(queries.run())
         creating = asyncio.ensure_future(hosts.service())
         await waits.wait()
-        hosts["w1"].connect()
+        hosts.reconnect("w1")
         service, _ = await creating
         assert service.spec.pyswarm.image_key == key
         leading_anew.cancel()
@@ -75,6 +75,21 @@ async def test_nobody_waits_for_a_node_whose_image_could_not_count(
         service, _ = await hosts.service()
         assert await hosts["w2"].bring(service) == "m1"
         assert not waits.is_set()
+
+
+async def test_a_search_without_a_key_waits_for_managers_and_for_no_worker(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running(tmp_path, workers=1, managers=2) as hosts:
+        copies = ImageCopies(hosts.cluster.store, hosts.cluster.managers[0].queries)
+        await interrupt(hosts, "w1", monkeypatch)
+        assert await copies.find(APP, "") == []
+        key = hosts["m2"].store.add(APP, BASE)
+        waits = await interrupt(hosts, "m2", monkeypatch)
+        finding = asyncio.ensure_future(copies.find(APP, ""))
+        await waits.wait()
+        hosts.reconnect("m2")
+        assert [copy.key for copy in await finding] == [key]
 
 
 @pytest.mark.parametrize("removed", [False, True], ids=["down", "removed"])
@@ -107,7 +122,7 @@ async def test_nobody_waits_for_a_manager_while_it_is_dead(
         waits.clear()
         creating = asyncio.ensure_future(hosts.service(name="later"))
         await waits.wait()
-        hosts["m2"].connect()
+        hosts.reconnect("m2")
         assert (await creating)[0].spec.pyswarm.image_key == own
 
 
@@ -126,7 +141,7 @@ async def test_a_node_that_stays_away_is_given_up(tmp_path: Path, monkeypatch: p
     monkeypatch.setattr(broker, "RETURN_S", 0.3)
     async with running(tmp_path) as hosts:
         hosts["w1"].store.add(APP, BASE)
-        hosts["w1"].serving.cancel()
+        hosts["w1"].disconnect()
         listening = hosts.cluster.managers[0].queries.listening
         await eventually(lambda: len(listening()) == 2, "the node listens no more")
         service, _ = await hosts.service()
@@ -152,7 +167,7 @@ async def test_nodes_are_asked_once_however_many_others_come_back(
         for name in ("w2", "w3"):
             await waits.wait()
             waits.clear()
-            hosts[name].connect()
+            hosts.reconnect(name)
         service, _ = await creating
         assert service.spec.pyswarm.image_key == key
         assert sorted(asked) == sorted(queries.listening())
@@ -173,7 +188,7 @@ async def test_a_node_that_was_silent_is_asked_again_while_the_search_goes_on(
         monkeypatch.setattr(queries, "ask", silent_at_first)
         creating = asyncio.ensure_future(hosts.service())
         await waits.wait()
-        hosts["w2"].connect()
+        hosts.reconnect("w2")
         assert (await creating)[0].spec.pyswarm.image_key == key
 
 

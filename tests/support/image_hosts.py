@@ -18,7 +18,7 @@ from pyswarm.manager.images import ShelfLimits
 from support.agents import a_task
 from support.control import put_task, service_spec
 from support.fake_engine import FakeEngine
-from support.feed_hosts import all_ready
+from support.feed_hosts import FeedHost, all_ready
 from support.managers import TestCluster, eventually, running_cluster
 
 APP = "app:1"
@@ -26,12 +26,11 @@ BASE, TOP, OTHER = (bytes([number]) * 1_500_000 for number in (1, 2, 3))
 REFUSED = NoSuchImage(APP, "denied")
 
 
-class Host:
+class Host(FeedHost):
     """A node whose agent exchanges images."""
 
     def __init__(self, cluster: TestCluster, identity: TLSIdentity, folder: Path) -> None:
         self.cluster = cluster
-        self.identity = identity
         self.engine = FakeEngine()
         self.version = 0
         self.store = self.engine.image_store
@@ -39,11 +38,8 @@ class Host:
         self.images = SwarmImages(
             self.store, SystemClock(), lambda: identity, lambda _name: self.managers, folder / identity.node_id
         )
-        self.feed = QueryFeed(self.engine, SystemClock(), images=self.images)
-        self.connect()
-
-    def connect(self) -> None:
-        self.serving = asyncio.ensure_future(self.feed.serve(self.identity, self.cluster.managers[0].addr))
+        super().__init__(identity, QueryFeed(self.engine, SystemClock(), images=self.images))
+        self.connect(cluster.managers[0].addr)
 
     async def task(self, service: Service) -> Task:
         """A task of the service on this host."""
@@ -69,6 +65,10 @@ class Hosts:
 
     def __getitem__(self, name: str) -> Host:
         return self._hosts[name]
+
+    def reconnect(self, name: str) -> None:
+        """Gives a host a new session with the leader."""
+        self[name].connect(self.cluster.managers[0].addr)
 
     async def service(self, image: str = APP, **changes: Any) -> tuple[Service, list[str]]:
         """A new service, and the warnings about it."""
@@ -98,5 +98,5 @@ async def running(
             yield Hosts(cluster, hosts)
         finally:
             for host in hosts.values():
-                host.serving.cancel()
+                host.disconnect()
                 await host.images.stop()
