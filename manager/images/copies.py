@@ -15,6 +15,7 @@ from pyswarm.common.image import is_image_reference
 from pyswarm.common.imagecontent import is_key
 from pyswarm.common.types import ImageCopy, ImageOrder, ImageQuery, Node, Service, ServiceSpec
 from pyswarm.manager.nodequery import QueryBroker
+from pyswarm.manager.nodequery.broker import Silent
 from pyswarm.manager.state import Store
 from pyswarm.manager.state.tables import Table
 
@@ -149,6 +150,9 @@ class _Search:
             query = msgspec.msgpack.encode(ImageQuery(name=self._name, key=key))
             questions = dict.fromkeys(unasked, query)
             answers = await self._queries.ask_all("image.find", questions, at_most_s=self._at_most_s)
+            if any(isinstance(error, Silent) for error in answers.failed.values()):
+                # Silent nodes get further questions, and waiting in full for each would outlast the caller.
+                self._at_most_s = SETTLE_S
             answered = (node_id for node_id in unasked if not isinstance(answers.failed.get(node_id), Unavailable))
             known.update(dict.fromkeys(answered))
             known.update((copy.node_id, copy) for copy in _copies(answers.bodies, self._store.view.nodes))

@@ -1,6 +1,7 @@
 """Which nodes are asked for an image and whose image counts, through real managers and agents over loopback."""
 
 import asyncio
+import math
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +17,7 @@ from pyswarm.common.clock import SystemClock
 from pyswarm.common.errors import FailedPrecondition, NotLeader
 from pyswarm.common.types import NodeState, NodeStatus
 from pyswarm.manager.images import ShelfLimits
-from pyswarm.manager.images.copies import ImageCopies
+from pyswarm.manager.images.copies import SETTLE_S, ImageCopies
 from pyswarm.manager.nodequery import broker
 
 
@@ -190,6 +191,27 @@ async def test_a_node_that_was_silent_is_asked_again_while_the_search_goes_on(
         await waits.wait()
         hosts.reconnect("w2")
         assert (await creating)[0].spec.pyswarm.image_key == key
+
+
+async def test_a_silent_node_costs_a_search_its_full_patience_only_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running(tmp_path, workers=0, managers=2) as hosts:
+        key, queries, waited_s = hosts["m2"].store.add(APP, BASE), hosts.cluster.managers[0].queries, list[float]()
+        waits, ask = await interrupt(hosts, "m2", monkeypatch), queries.ask
+
+        async def m1_hangs(node_id: str, kind: str, body: bytes, _extra_s: float, at_most_s: float) -> bytes:
+            if node_id != hosts["m1"].identity.node_id:
+                return await ask(node_id, kind, body)
+            waited_s.append(at_most_s)
+            raise broker.Silent("the node does not answer")
+
+        monkeypatch.setattr(queries, "ask", m1_hangs)
+        finding = asyncio.ensure_future(ImageCopies(hosts.cluster.store, queries).find(APP, key))
+        await waits.wait()
+        hosts.reconnect("m2")
+        assert [copy.key for copy in await finding] == [key]
+        assert waited_s == [math.inf, SETTLE_S, SETTLE_S], "by name, by key, and by name again"
 
 
 @pytest.mark.parametrize(("owner", "warned"), [("w1", True), ("m1", False)])
