@@ -308,6 +308,15 @@ async def test_an_unreadable_log_is_named_after_the_others_were_sent(reader: Rea
 
 async def test_lines_that_were_dropped_as_damaged_are_named(reader: Reader) -> None:
     await reader.form(1)
+    reader.open()
+    feed = reader.feed("n1")
+    await feed.put(feed.open(), pb.PublishLogsMessage(chunks=[pb.LogChunk(task_id="t1", frames=b"cut")]))
+    await reader.reading
+    assert reader.notice.endswith("task web.1.t1: its node sent lines that cannot be read")
+
+
+async def test_dropped_lines_are_still_named_after_their_node_was_asked_again(reader: Reader) -> None:
+    await reader.form(1)
     subscription = reader.open(follow=True)
     feed = reader.feed("n1")
     await feed.put(feed.open(), pb.PublishLogsMessage(chunks=[pb.LogChunk(task_id="t1", frames=b"cut")]))

@@ -86,8 +86,9 @@ def test_network_check_reports_repaired_damage_and_a_host_that_is_cut_off(cluste
     assert len(re.findall("no answer$", out, re.MULTILINE)) == 3, "in the column of h4"
     assert 'pyswarm_overlay_peer_unreachable{host="h4"} 1.0' in cluster.metrics("h1")
     cluster.lab.heal("h4")
-    wait_until(well, 30, "the data plane is in order again")
-    assert "pyswarm_overlay_peers_unreachable 0.0" in cluster.metrics("h1")
+    # A regular probe that began during the cut may set the metric after a check has; the next check corrects it.
+    none_lost = "pyswarm_overlay_peers_unreachable 0.0"
+    wait_until(lambda: well() and none_lost in cluster.metrics("h1"), 30, "the data plane is in order again")
 
 
 def test_network_capture_shows_a_request_between_hosts_with_names(

@@ -136,6 +136,12 @@ def test_firewall_rules_and_entries_that_others_remove_are_restored_and_counted(
     cluster: Cluster, network: str, web: list[RunningTask], outside: Outside
 ) -> None:
     vni = cluster.get(f"/networks/{network}")["Options"]["com.docker.network.driver.overlay.vxlanid_list"]
+
+    def has_other_networks(host: str) -> bool:
+        return bool(set(re.findall(r"psw[bv](\d+)", cluster.lab.sh(host, "ip", "link").stdout)) - {vni})
+
+    # Networks of earlier tests stay for ten seconds after their last task, and would go during the comparisons.
+    wait_until(lambda: not any(map(has_other_networks, cluster.hosts)), 60, "only this network is left", 0.2)
     client = next(task for task in web if task.node == "h2")
     addrs = [cluster.lab.ip(host) for host in cluster.hosts]
     for host in cluster.hosts:

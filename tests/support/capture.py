@@ -21,7 +21,7 @@ def capture(namespace: str, *options: str) -> Iterator[IO[str]]:
         try:
             assert process.stdout is not None
             assert process.stderr is not None
-            assert any("listening on" in line for line in process.stderr), "tcpdump did not start"
+            read_until(process.stderr, "listening on")
             yield process.stdout
         finally:
             process.terminate()
@@ -34,4 +34,4 @@ def read_until(lines: IO[str], wanted: str) -> str:
         seen += line
         if wanted in line:
             return seen
-    raise AssertionError(f"no packet with {wanted!r} among:\n{seen}")
+    raise AssertionError(f"tcpdump did not print {wanted!r}, only:\n{seen}")
