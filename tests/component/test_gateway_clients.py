@@ -8,6 +8,7 @@ import re
 import signal
 from asyncio.subprocess import PIPE
 from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -430,6 +431,15 @@ async def test_an_interrupted_service_create_goes_on_in_the_background(manager: 
         assert f'"{reason}"' in await pyswarm(manager, "service", "ps", *options, "big")
 
 
+def read_to_end(terminal: int) -> str:
+    """All that a program has written before it ended. The kernel may pass the last of it on after that end."""
+    shown = b""
+    with suppress(OSError):  # a terminal ends with an error
+        while more := os.read(terminal, 4096):
+            shown += more
+    return shown.decode()
+
+
 async def test_progress_lines_are_updated_in_place_on_a_terminal(manager: Rig) -> None:
     ours, theirs = pty.openpty()
     process = await asyncio.create_subprocess_exec(
@@ -442,7 +452,7 @@ async def test_progress_lines_are_updated_in_place_on_a_terminal(manager: Rig) -
     try:
         async with asyncio.timeout(15):
             await process.wait()
-        shown = os.read(ours, 65536).decode()
+        shown = read_to_end(ours)
     finally:
         os.close(ours)
         if process.returncode is None:
