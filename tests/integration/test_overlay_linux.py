@@ -100,7 +100,8 @@ def test_containers_talk_across_hosts_inside_vxlan(world: World, tmp_path: Path)
     assert f"192.168.7.2.4789: VXLAN, flags [I] (0x08), vni {VNI}" in seen
     assert f"{A} > {C}: ICMP echo request" in seen
     assert "10.50.0.99" not in seen, "ARP for an unknown address must not leave the host"
-    assert "ff:ff:ff:ff:ff:ff" not in seen, "the bridge answers ARP for known addresses itself"
+    assert f"who-has {B}" not in seen, "the bridge answers ARP for known addresses itself"
+    assert "ff:ff:ff:ff:ff:ff" not in seen, "no broadcast crosses the wire"
 
 
 def test_large_packets_fit(world: World) -> None:
