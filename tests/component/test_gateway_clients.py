@@ -8,14 +8,13 @@ import re
 import signal
 from asyncio.subprocess import PIPE
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
 from aiohttp import web
 from msgspec.structs import replace
-from support.clients import docker, pyswarm
+from support.clients import docker, pyswarm, read_to_end
 from support.gateway_fakes import PATH, FakeControl, Rig, run, running_gateway
 
 from pyswarm.common.errors import Leaderless, PyswarmError, Unavailable
@@ -429,15 +428,6 @@ async def test_an_interrupted_service_create_goes_on_in_the_background(manager: 
     )
     for options in ((), ("--no-trunc",)):
         assert f'"{reason}"' in await pyswarm(manager, "service", "ps", *options, "big")
-
-
-def read_to_end(terminal: int) -> str:
-    """All that a program has written before it ended. The kernel may pass the last of it on after that end."""
-    shown = b""
-    with suppress(OSError):  # a terminal ends with an error
-        while more := os.read(terminal, 4096):
-            shown += more
-    return shown.decode()
 
 
 async def test_progress_lines_are_updated_in_place_on_a_terminal(manager: Rig) -> None:

@@ -1,5 +1,8 @@
 """Runs the two command line clients, as programs, against a rig's gateway."""
 
+import os
+from contextlib import suppress
+
 from support.env import require_binary
 from support.gateway_fakes import Rig, run
 
@@ -18,3 +21,12 @@ async def docker(rig: Rig, *argv: str, code: int = 0) -> str:
     status, out, err = await run("docker", *argv, DOCKER_HOST=rig.host, DOCKER_CONFIG="/nonexistent")
     assert status == code, f"{argv}: {status}\n{out}{err}"
     return err.strip() if code else out
+
+
+def read_to_end(terminal: int) -> str:
+    """All that a program has written before it ended. The kernel may pass the last of it on after that end."""
+    shown = b""
+    with suppress(OSError):  # a terminal ends with an error
+        while more := os.read(terminal, 4096):
+            shown += more
+    return shown.decode()
