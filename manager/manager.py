@@ -149,9 +149,10 @@ class Manager:
         raft = self._raft = self._open_log(order, members)
         group = ManagerGroup(self._store, raft, self._peers.is_connected, self._peers.refusal_of)
         formats = Formats(self._store, raft, self._clock, self._peers.reads, group.hostname)
-        self._store.bind(raft.propose, formats.admit)
+        self._store.bind(raft.propose, formats.admit, formats.common_format)
         await raft.start()
         self._follow_lock(raft)
+        self._owner.spawn(formats.record_upgrades(lambda: self._keys.is_plain), "upgrades")
         parts = self._make_parts(raft, group)
         raft.on_leader(parts.events.look_at_leader)
         self._owner.spawn(parts.events.run(), "events")
@@ -213,7 +214,6 @@ class Manager:
         files = HostIdentity(self._config.certs_dir, self._config.run_dir, self._config.data_dir)
         lock = DiskLock(self._store, raft, self._keys, self._identity, files, self._clock)
         self._owner.spawn(lock.run(), "disk-lock")
-        self._owner.spawn(lock.upgrade(), "disk-upgrade")
 
     def _make_parts(self, raft: RaftNode, group: ManagerGroup) -> _Parts:
         withdrawals = Withdrawals(self._clock)

@@ -118,6 +118,9 @@ class Cluster(Object, frozen=True):
     successors: Annotated[tuple[bytes, ...], Since(2)] = ()
     #: The registries that the swarm is logged in to, by name.
     registries: Annotated[tuple[RegistryLogin, ...], Since(2)] = ()
+    #: The newest format that every manager was seen to read, from format 3 on. Storing it raises the store's
+    #: format, so that a manager that is down later blocks no change.
+    manager_format: Annotated[int, Since(3)] = 0
 
     def __repr__(self) -> str:
         return f"Cluster(id={self.id!r}, version={self.version.index})"

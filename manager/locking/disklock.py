@@ -9,8 +9,6 @@ read: until then the manager may go back to it.
 
 import asyncio
 
-from msgspec.structs import replace
-
 from pyswarm.common.clock import Clock
 from pyswarm.common.csr import new_key_and_request
 from pyswarm.common.errors import PyswarmError
@@ -22,13 +20,11 @@ from pyswarm.manager.ca.signing import certify
 from pyswarm.manager.locking.hostidentity import HostIdentity
 from pyswarm.manager.raft import Keyring, RaftNode
 from pyswarm.manager.raft.types import StorageFullError
-from pyswarm.manager.state import Store, Transaction, Watch
+from pyswarm.manager.state import Store, Watch
 
 log = get_logger("locking")
 
 RETRY_S = 2.0
-#: How often a leader asks whether all managers are of this release, until they are.
-ASK_S = 10.0
 
 
 class DiskLock:
@@ -57,26 +53,6 @@ class DiskLock:
     async def run(self) -> None:
         """Follows until cancelled."""
         await self._store.follow(self._follow)
-
-    async def upgrade(self) -> None:
-        """On the leader, notes that no manager is of the first release any more. Ends then.
-
-        That is itself something new in the store. So disks that are not encrypted yet will be, and later changes
-        need no answer from managers that are away (``membership.formats``). While there is only one manager,
-        one of the first release may still join it.
-        """
-
-        def build(tx: Transaction) -> None:
-            if tx.view.cluster is not None:
-                tx.update(replace(tx.view.cluster, encrypts_disks=True))
-
-        while (cluster := self._store.view.cluster) is None or not cluster.encrypts_disks:
-            if self._raft.is_leader and (self._keys.is_plain or len(self._raft.members) > 1):
-                try:
-                    await self._store.update(build, reason="no manager is of the first release")
-                except PyswarmError as exc:
-                    log.debug("not every manager is known to be of this release", reason=str(exc))
-            await self._clock.sleep(ASK_S)
 
     async def _follow(self, watch: Watch) -> None:
         await self._settle()

@@ -8,15 +8,24 @@ join. Both decisions are made on the leader's event loop, so that a manager cann
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 
+from msgspec.structs import replace
+
 from pyswarm.common.clock import Clock
-from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.errors import FailedPrecondition, PyswarmError
+from pyswarm.common.formats import NEWEST_FORMAT
+from pyswarm.common.log import get_logger
+from pyswarm.common.types import Cluster
 from pyswarm.manager.leading.leadership import not_leader
 from pyswarm.manager.raft import RaftNode
-from pyswarm.manager.state import Store
+from pyswarm.manager.state import Store, Transaction
+
+log = get_logger("formats")
 
 #: How long a leader waits for managers that have not said yet what they read, as it may have just begun to lead.
 PATIENCE_S = 3.0
 _POLL_S = 0.1
+#: How often a leader checks whether all managers are upgraded, until they are.
+UPGRADE_CHECK_S = 10.0
 
 
 class Formats:
@@ -71,10 +80,42 @@ class Formats:
         finally:
             self._joining.pop(node_id, None)
 
+    def common_format(self) -> int:
+        """The newest format that all managers are known to read; 0 while one of them is not connected."""
+        return min([NEWEST_FORMAT, *self._others().values()])
+
+    async def record_upgrades(self, is_disk_plain: Callable[[], bool]) -> None:
+        """On the leader, stores which format all managers read. Returns once that is the newest.
+
+        A single manager stores nothing, so that one of an earlier release can still join it, unless its disk
+        waits for that record to be encrypted.
+        """
+
+        def build(tx: Transaction) -> None:
+            cluster = tx.view.cluster
+            if cluster is not None and (upgraded := _upgraded(cluster, self.common_format())) != cluster:
+                tx.update(upgraded)
+
+        while (cluster := self._store.view.cluster) is None or cluster.manager_format < NEWEST_FORMAT:
+            if self._raft.is_leader and (is_disk_plain() or len(self._raft.members) > 1):
+                try:
+                    await self._store.update(build, reason="all managers are upgraded")
+                except PyswarmError as exc:
+                    log.debug("cannot record the managers' upgrade yet", reason=str(exc))
+            await self._clock.sleep(UPGRADE_CHECK_S)
+
     def _others(self) -> Mapping[str, int]:
         """The newest format that each of the other managers reads."""
         ids = {member.node_id for member in self._raft.members} - {self._raft.node_id}
         return {**{node_id: self._reads(node_id) for node_id in ids}, **self._joining}
+
+
+def _upgraded(cluster: Cluster, common_format: int) -> Cluster:
+    """The cluster with the record that all managers read ``common_format``. Format 2 has a field of its own."""
+    if common_format < 2:
+        return cluster
+    recorded = max(cluster.manager_format, common_format if common_format > 2 else 0)
+    return replace(cluster, encrypts_disks=True, manager_format=recorded)
 
 
 def require_reader(reads: int, *formats: int) -> None:

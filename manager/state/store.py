@@ -13,6 +13,7 @@ import msgspec
 
 from pyswarm.common.clock import Clock
 from pyswarm.common.errors import FailedPrecondition, Unavailable, error_from_code
+from pyswarm.common.formats import NEWEST_FORMAT
 from pyswarm.common.ids import new_id
 from pyswarm.common.log import get_logger
 from pyswarm.common.types import timestamp
@@ -56,16 +57,20 @@ class Store:
         self._proposals = ProposalQueue()
         self._watches: set[Watch] = set()
         self._admit: Admit = lambda _format: nullcontext()
+        self._common_format: Callable[[], int] = lambda: NEWEST_FORMAT
         #: What changes that were too large were about, with their reasons.
         self._left_out: set[tuple[str, str]] = set()
 
-    def bind(self, propose: Propose, admit: Admit | None = None) -> None:
+    def bind(
+        self, propose: Propose, admit: Admit | None = None, common_format: Callable[[], int] | None = None
+    ) -> None:
         """Sets how changes are proposed; until then ``update`` raises Unavailable.
 
-        Without ``admit``, all managers are taken to read what this one writes.
+        Without ``admit`` and ``common_format``, all managers are taken to read what this one writes.
         """
         self._proposals.bind(propose)
         self._admit = admit or self._admit
+        self._common_format = common_format or self._common_format
 
     @property
     def format(self) -> int:
@@ -133,6 +138,14 @@ class Store:
 
     def _admitted(self, newest: int) -> AbstractAsyncContextManager[None]:
         return self._admit(newest) if newest > 1 and newest > self.format else nullcontext()
+
+    def can_store(self, number: int) -> bool:
+        """Whether every manager is known to read this format.
+
+        For fields that nobody asked for by name: during an upgrade they are left out, and the change is stored as
+        the earlier release would store it.
+        """
+        return number <= self._common_format() or number <= self.format
 
     async def require_readers(self, newest: int) -> None:
         """Raises what ``update`` would for a change of this format, if not every manager reads it."""

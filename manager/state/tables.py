@@ -340,13 +340,13 @@ class LiveTaskTable(LiveTable[Task], TaskTable):
         return found
 
     def _format_of(self, obj: Task) -> int:
-        """Returns the format of the task's spec: nothing else in a task can be new.
+        """Returns the format of the task's spec and status: nothing else in a task can be new.
 
-        The last answer is kept, because the next task mostly has the same spec.
+        The spec's format is cached, because the next task mostly has the same spec.
         """
         if obj.spec is not self._seen_spec:
             self._seen_spec, self._seen_format = obj.spec, format_of(obj.spec)
-        return self._seen_format
+        return max(self._seen_format, format_of(obj.status))
 
 
 class LiveServiceTable(LiveTable[Service], ServiceTable):

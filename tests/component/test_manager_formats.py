@@ -1,7 +1,6 @@
 """Which formats may be stored while managers of two releases work side by side."""
 
 import asyncio
-from types import SimpleNamespace
 
 import pytest
 from support.managers import eventually
@@ -24,8 +23,7 @@ from pyswarm.common.types import (
     PluginDescription,
 )
 from pyswarm.manager.control.node_actions import NodeActions
-from pyswarm.manager.locking.disklock import ASK_S, DiskLock
-from pyswarm.manager.membership.formats import Formats
+from pyswarm.manager.membership.formats import UPGRADE_CHECK_S, Formats
 from pyswarm.manager.raft import Member
 from pyswarm.manager.state import Store, entry
 
@@ -58,7 +56,7 @@ class Swarm:
             self.store, self.raft, self.clock, lambda node_id: self.reads.get(node_id, 0), lambda node_id: node_id
         )
         self.proposer = LocalProposer(self.store)
-        self.store.bind(self.proposer.propose, self.formats.admit)
+        self.store.bind(self.proposer.propose, self.formats.admit, self.formats.common_format)
 
 
 async def test_a_new_format_is_stored_once_every_manager_reads_it() -> None:
@@ -119,23 +117,34 @@ async def test_managers_are_not_asked_again_about_a_format_that_is_in_use() -> N
 async def test_a_manager_that_is_away_prevents_nothing_once_all_were_seen_to_be_of_this_release() -> None:
     swarm = Swarm(h2=2, h3=1)
     await add(swarm.store, Cluster(id="c"))
-    keys = SimpleNamespace(is_plain=False)
-    noting = asyncio.ensure_future(DiskLock(swarm.store, swarm.raft, keys, None, None, swarm.clock).upgrade())
-    await swarm.clock.advance(2 * ASK_S)
+    noting = asyncio.ensure_future(swarm.formats.record_upgrades(lambda: False))
+    await swarm.clock.advance(2 * UPGRADE_CHECK_S)
     assert swarm.store.format == 1
     swarm.reads["h3"] = 2
-    await swarm.clock.advance(2 * ASK_S)
-    assert noting.done()
+    await swarm.clock.advance(2 * UPGRADE_CHECK_S)
+    assert swarm.store.format == 2
     swarm.reads["h3"] = 0
     await add(swarm.store, TEMPLATED)
+    assert (swarm.store.can_store(2), swarm.store.can_store(3)) == (True, False)
+    swarm.reads.update(h2=3, h3=3)
+    await swarm.clock.advance(2 * UPGRADE_CHECK_S)
+    assert noting.done()
+    swarm.reads["h3"] = 0
+    assert swarm.store.can_store(3)
+
+
+async def test_optional_fields_can_be_stored_as_soon_as_every_manager_reads_them() -> None:
+    assert Swarm().store.can_store(3)
+    assert Swarm(h2=3, h3=3).store.can_store(3)
+    assert not Swarm(h2=3, h3=2).store.can_store(3)
+    assert not Swarm(h2=3, h3=0).store.can_store(3)
 
 
 async def test_an_earlier_release_may_join_a_manager_that_is_alone() -> None:
     swarm = Swarm()
     await add(swarm.store, Cluster(id="c"))
-    keys = SimpleNamespace(is_plain=False)
-    noting = asyncio.ensure_future(DiskLock(swarm.store, swarm.raft, keys, None, None, swarm.clock).upgrade())
-    await swarm.clock.advance(2 * ASK_S)
+    noting = asyncio.ensure_future(swarm.formats.record_upgrades(lambda: False))
+    await swarm.clock.advance(2 * UPGRADE_CHECK_S)
     assert swarm.store.log_format == 1
     noting.cancel()
 

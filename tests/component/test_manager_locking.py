@@ -22,6 +22,7 @@ from pyswarm.daemon.newcluster import new_cluster
 from pyswarm.daemon.state import Folders
 from pyswarm.manager.locking.disklock import DiskLock
 from pyswarm.manager.locking.hostidentity import HostIdentity
+from pyswarm.manager.membership.formats import Formats
 from pyswarm.manager.raft import Keyring, Member, RaftConfig, RaftNode
 from pyswarm.manager.raft.disk import Disk
 from pyswarm.manager.state import Store, Transaction
@@ -79,7 +80,8 @@ class Host:
         await raft.start()
         files = HostIdentity(self.folders.certs, self.folders.run, self.folders.manager)
         lock = DiskLock(store, raft, keys, self.certificate, files, SystemClock())
-        following = [asyncio.create_task(each) for each in (lock.run(), lock.upgrade())]
+        upgrades = Formats(store, raft, SystemClock(), lambda _: 0, str).record_upgrades(lambda: keys.is_plain)
+        following = [asyncio.create_task(each) for each in (lock.run(), upgrades)]
         try:
             await eventually(lambda: raft.is_leader)
             if first:
@@ -202,5 +204,5 @@ async def test_the_disk_of_the_first_release_is_encrypted_once_no_manager_needs_
     assert ca_key in host.on_disk()
     async with host.manager() as store:
         await eventually(lambda: ca_key not in host.on_disk(), what="the disk is encrypted")
-        assert store.log_format == 2, "no manager of the first release may join any more"
+        assert store.log_format == 3, "no manager of the first release may join any more"
     assert ca_key in readable(host.folders.raft)

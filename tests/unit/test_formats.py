@@ -84,12 +84,12 @@ def structs_in(hint: Any) -> list[type[msgspec.Struct]]:
     return [found for part in getattr(hint, "__args__", ()) for found in structs_in(part)]
 
 
-def is_new(mark: object) -> bool:
-    """Whether a whole field is marked, and not only some of its values."""
-    return isinstance(mark, Since) and mark.when is None
+def is_new(mark: object, number: int) -> bool:
+    """Whether a whole field is marked as newer than that format, and not only some of its values."""
+    return isinstance(mark, Since) and mark.when is None and mark.format > number
 
 
-def fields_of_format_1() -> Iterator[tuple[str, set[str]]]:
+def fields_of_format(number: int) -> Iterator[tuple[str, set[str]]]:
     waiting: list[type[msgspec.Struct]] = list(entry.KINDS.values())
     seen = set(waiting)
     while waiting:
@@ -98,7 +98,7 @@ def fields_of_format_1() -> Iterator[tuple[str, set[str]]]:
         first = {
             field.encode_name: structs_in(hints[field.name])
             for field in msgspec.structs.fields(kind)
-            if not any(is_new(mark) for mark in getattr(hints[field.name], "__metadata__", ()))
+            if not any(is_new(mark, number) for mark in getattr(hints[field.name], "__metadata__", ()))
         }
         yield kind.__name__, set(first)
         for found in {part for parts in first.values() for part in parts} - seen:
@@ -106,21 +106,30 @@ def fields_of_format_1() -> Iterator[tuple[str, set[str]]]:
             waiting.append(found)
 
 
+def released_fields(number: int) -> dict[str, set[str]]:
+    lines = (GOLDEN / f"fields_v{number}.txt").read_text().splitlines()
+    return {name: set(fields.split()) for name, _, fields in (line.partition(":") for line in lines)}
+
+
 def test_every_field_newer_than_the_first_release_is_marked_with_its_format() -> None:
     """Without ``Since`` earlier managers would silently drop the field, and store something else."""
-    lines = (GOLDEN / "fields_v1.txt").read_text().splitlines()
-    first_release = {name: set(fields.split()) for name, _, fields in (line.partition(":") for line in lines)}
+    first_release = released_fields(1)
     # The first release refuses these, so nothing is stored with them.
     first_release["NetworkAttachmentConfig"].remove("DriverOpts")
     # The first release kept a service's credentials in the type of those of tasks.
     first_release["GivenAuth"] = first_release["RegistryAuth"]
-    assert dict(fields_of_format_1()) == first_release
+    assert dict(fields_of_format(1)) == first_release
 
 
-def test_new_fields_of_tasks_are_in_their_spec_only() -> None:
-    """``LiveTaskTable`` relies on it: it looks for new fields in the spec only."""
+def test_every_field_newer_than_release_0_2_is_marked_with_its_format() -> None:
+    assert dict(fields_of_format(2)) == released_fields(2)
+
+
+def test_new_fields_of_tasks_are_in_their_spec_and_status_only() -> None:
+    """``LiveTaskTable`` relies on it: it looks for new fields in spec and status only."""
     hints = get_type_hints(Task, include_extras=True)
-    others = {part for name, hint in hints.items() if name != "spec" for part in structs_in(hint)}
+    del hints["spec"], hints["status"]
+    others = {part for hint in hints.values() for part in structs_in(hint)}
     for kind in (Task, *others):
         for hint in get_type_hints(kind, include_extras=True).values():
             assert not any(isinstance(mark, Since) for mark in getattr(hint, "__metadata__", ()))
@@ -133,6 +142,7 @@ def test_new_fields_of_tasks_are_in_their_spec_only() -> None:
         (Cluster(id="c1"), 1),
         (Cluster(id="c1", spec=ClusterSpec(task_history_limit=7, raft=RaftSettings(snapshot_interval=10_000))), 1),
         (SETTINGS, 2),
+        (Cluster(id="c1", encrypts_disks=True, manager_format=3), 3),
         (Cluster(id="c1", root_rotation=RootRotation(new_cert=b"x")), 2),
         (Cluster(id="c1", successors=(b"x",)), 2),
         (Cluster(id="c1", registries=(RegistryLogin(registry="r.example"),)), 2),
