@@ -67,9 +67,10 @@ async def update(request: web.Request) -> web.Response:
     """Replaces a service's spec, or goes back to the previous one."""
     backend = request.app[BACKEND]
     control = await backend.control()
-    rollback = request.query.get("rollback", "")
-    if rollback not in ("", "previous"):
-        raise InvalidArgument(f"unrecognized rollback option {rollback}")
+    option = request.query.get("rollback", "")
+    if option not in ("", "none", "previous"):
+        raise InvalidArgument(f"unrecognized rollback option {excerpt(option)}")
+    rollback = option == "previous"
     auth_from = request.query.get("registryAuthFrom", "")
     if auth_from not in ("", "spec", "previous-spec"):
         raise InvalidArgument(f"invalid registryAuthFrom '{excerpt(auth_from)}'")
@@ -86,7 +87,7 @@ async def update(request: web.Request) -> web.Response:
             ref,
             version,
             spec,
-            rollback=bool(rollback),
+            rollback=rollback,
             registry_auth=request.headers.get(AUTH_HEADER, ""),
             registry_auth_from=auth_from,
             warn=warnings.append,

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import aiohttp
 import pytest
+from support import conda_forge, programs
 from support.gateway_fakes import running_gateway
 from support.requests import Api
 from support.swarm import Swarm
@@ -40,3 +41,10 @@ async def manager_api(api: Api) -> Api:
     """The same API on a manager."""
     await api("POST", "/swarm/init", {})
     return api
+
+
+@pytest.fixture(params=["usual-client", "newest-client"])
+def each_stock_client(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Runs a test with the ``docker`` that all tests use, and again with the newest release."""
+    if request.param == "newest-client":
+        monkeypatch.setattr(programs, "PATH", f"{conda_forge.program('docker').parent}:{programs.PATH}")

@@ -1,6 +1,7 @@
 """The stock docker client, as a program, with the gateway: services of every mode with all their options."""
 
 import json
+import re
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -13,6 +14,8 @@ from support.gateway_fakes import Rig, running_gateway
 SERVER = ("busybox:latest", "httpd", "-f", "-p", "80", "-h", "/www")
 #: Shortens the wait after convergence.
 SOON = ("--update-monitor", "200ms")
+
+pytestmark = pytest.mark.usefixtures("each_stock_client")
 
 
 @pytest.fixture
@@ -50,7 +53,8 @@ async def test_the_stock_client_manages_a_swarm_with_its_usual_commands(rig: Rig
     assert (await docker(rig, "service", "ps", "web")).count("Running") == 6
     spec = json.loads(await docker(rig, "service", "inspect", "web"))[0]["Spec"]
     assert spec["TaskTemplate"]["Networks"] == [{"Target": network_id}]
-    assert "Networks: app" in await docker(rig, "service", "inspect", "--pretty", "web")
+    # Client 29 prints the id whatever the server answers.
+    assert re.search(f"Networks: (app|{network_id})", await docker(rig, "service", "inspect", "--pretty", "web"))
     before = {t.id for t in await rig.control.list_tasks()}
     await docker(rig, "service", "scale", "-d", "web=5")
     after = {t.id for t in await rig.control.list_tasks()}
