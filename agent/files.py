@@ -6,7 +6,8 @@ restart of this process, while the files of running containers stay where they a
 """
 
 import asyncio
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Protocol
 
@@ -42,6 +43,10 @@ class FolderDoor(Protocol):
 
     def build(self, name: str, files: Sequence[FileInMemory]) -> None:
         """Creates the folder, in place of an earlier one."""
+        ...
+
+    def leave_placeholders(self, name: str, paths: Sequence[str]) -> None:
+        """Replaces the directory with one that has a placeholder without content at each path."""
         ...
 
     def remove(self, name: str) -> None:
@@ -85,19 +90,19 @@ class TaskFiles:
         """Makes sure that the task's files are in place; returns the mounts for its container. Raises EngineError,
         or InvalidArgument for a template that cannot be filled in."""
         planned = placement(task.spec.container_spec)
-        if not planned.files:
+        if not planned:
             return ()
         async with self._lock:
             if not await asyncio.to_thread(self._folders.is_complete, task.id):
                 specs = dict(self._specs)  # the leader may withdraw some meanwhile
 
                 def filled() -> list[FileInMemory]:
-                    for file in planned.files:
+                    for file in planned:
                         if file.key not in specs:
                             raise FileMissing(f"{file.key[0]} {file.name} is not available on this node")
                     return [
                         FileInMemory(f.path, f.uid, f.gid, f.mode, payload(f.key, specs, task, node))
-                        for f in planned.files
+                        for f in planned
                     ]
 
                 files = await asyncio.to_thread(filled)
@@ -106,19 +111,31 @@ class TaskFiles:
                 except OSError as exc:
                     raise EngineError(f"cannot put secrets and configs in place: {exc.strerror or exc}") from exc
         folder = self._folders.path(task.id)
-        return [FileMount(str(folder / bind.source), bind.target) for bind in planned.binds]
+        return [FileMount(str(folder / file.path), file.target) for file in planned]
 
     def release(self, task: Task) -> None:
-        """Removes the folder of a task that has ended."""
+        """Replaces the files of a task that has ended with placeholders, which stay as long as its container."""
         if task.id in self._users:
             self._users.discard(task.id)
-            self._tasks.spawn(self._remove(task.id), "remove-files")
+            self._tasks.spawn(self._leave_placeholders(task), "remove-files")
 
-    async def sweep(self, keep: Collection[str] = ()) -> None:
-        """Removes folders of tasks that are neither in use here nor among ``keep``."""
+    async def remove(self, task: Task) -> None:
+        """Removes the directory of a task whose container was removed."""
+        if file_keys(task.spec.container_spec):
+            await self._remove(task.id)
+
+    async def sweep(self, running: Collection[str] = (), ended: Collection[Task] = ()) -> None:
+        """Removes the directories of tasks that are not in use here and have no container.
+
+        ``running`` are the IDs of tasks whose containers run. ``ended`` are the tasks whose containers have
+        stopped for good. These get their placeholders, which are missing after a reboot.
+        """
+        keep = {*running, *(task.id for task in ended)}
         for task_id in await asyncio.to_thread(self._folders.names):
             if task_id not in keep:
                 await self._remove(task_id)
+        for task in ended:
+            await self._leave_placeholders(task)
 
     async def remove_all(self) -> None:
         """Forgets everything, and removes every folder, whatever uses it."""
@@ -126,12 +143,20 @@ class TaskFiles:
         self._users.clear()
         await self.sweep()
 
+    async def _leave_placeholders(self, task: Task) -> None:
+        if paths := [file.path for file in placement(task.spec.container_spec)]:
+            await self._clear(task.id, partial(self._folders.leave_placeholders, task.id, paths))
+
     async def _remove(self, task_id: str) -> None:
+        await self._clear(task_id, partial(self._folders.remove, task_id))
+
+    async def _clear(self, task_id: str, change: Callable[[], None]) -> None:
+        """Makes a change that removes a task's files, unless the task still needs them."""
         async with self._lock:
             if task_id in self._users:
                 return
             try:
-                await asyncio.to_thread(self._folders.remove, task_id)
+                await asyncio.to_thread(change)
             except OSError as exc:
                 # The next audit of all containers tries again.
                 log.warning("cannot remove the files of a task", task=task_id, reason=exc.strerror or str(exc))

@@ -10,9 +10,10 @@ _SINGLE = "single"
 
 
 class PlacedFile(msgspec.Struct, frozen=True):
-    """A file below the task's folder: its content's key, its owner and its mode."""
+    """A file below the task's directory: its path in the container, its content's key, its owner and its mode."""
 
     path: str
+    target: str
     key: FileKey
     name: str
     uid: int
@@ -20,33 +21,14 @@ class PlacedFile(msgspec.Struct, frozen=True):
     mode: int
 
 
-class Bind(msgspec.Struct, frozen=True):
-    """A file or folder below the task's folder, and its path in the container."""
-
-    source: str
-    target: str
-
-
-class FilePlacement(msgspec.Struct, frozen=True):
-    """All files of a task below its folder, and the bind mounts that give them to the container."""
-
-    files: tuple[PlacedFile, ...] = ()
-    binds: tuple[Bind, ...] = ()
-
-
-def placement(spec: ContainerSpec) -> FilePlacement:
-    """Files below /run/secrets, secrets and configs alike, are given as that whole folder, since nothing can be
-    mounted into a read-only folder. All others are mounted one by one."""
-    files, binds = [], []
+def placement(spec: ContainerSpec) -> tuple[PlacedFile, ...]:
+    """The files of a task. As in Docker, each is mounted by itself, so that /run/secrets stays a directory of the
+    container: it can be written to, keeps the image's files, and can have other mounts at it or below it."""
+    files = []
     for number, use in enumerate(file_uses(spec)):
         below = use.path.removeprefix(f"{SECRETS_FOLDER}/")
-        if below != use.path:
-            path = f"{_SECRETS}/{below}"
-        else:
-            path = f"{_SINGLE}/{number}"
-            binds.append(Bind(path, use.path))
+        # Containers that release 0.2 created mount the whole of "secrets", and may still have to be started.
+        path = f"{_SECRETS}/{below}" if below != use.path else f"{_SINGLE}/{number}"
         owner = int(use.file.uid), int(use.file.gid)
-        files.append(PlacedFile(path, use.key, use.name, *owner, use.file.mode))
-    if any(file.path.startswith(f"{_SECRETS}/") for file in files):
-        binds.insert(0, Bind(_SECRETS, SECRETS_FOLDER))
-    return FilePlacement(tuple(files), tuple(binds))
+        files.append(PlacedFile(path, use.path, use.key, use.name, *owner, use.file.mode))
+    return tuple(files)

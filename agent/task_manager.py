@@ -195,6 +195,7 @@ class TaskManager(Driven):
             case StepKind.REMOVE:
                 await self._context.logs.until_read(self.task.id)
                 await self._context.engine.remove(self.task.container_name)
+                await self._context.files.remove(self.task)
                 self._removed = True
 
     async def _prepare(self) -> None:

@@ -69,6 +69,22 @@ class TmpfsFolders:
             self.remove(name)
             raise
 
+    def leave_placeholders(self, name: str, paths: Sequence[str]) -> None:
+        """Replaces the directory with one that has a placeholder at each path, unless it has them already.
+
+        An engine copies files from a stopped container only if the sources of all its mounts exist. A placeholder
+        is a socket, which cannot be opened: a container that is started again by hand must not read an empty
+        password.
+        """
+        placeholders = [self.path(name) / path for path in paths]
+        if all(placeholder.is_socket() for placeholder in placeholders):
+            return
+        self.remove(name)
+        self._root.mkdir(mode=0o700, parents=True, exist_ok=True)
+        for placeholder in placeholders:
+            placeholder.parent.mkdir(parents=True, exist_ok=True)
+            os.mknod(placeholder, stat.S_IFSOCK)
+
     def remove(self, name: str) -> None:
         """Unmounts the folder, if it exists. It is emptied first, so that copies of the mount are empty too."""
         folder = self.path(name)

@@ -292,7 +292,9 @@ class Worker:
         if not self._allowed:
             return
         # A container that runs keeps its files, even if it should not run.
-        await self._files.sweep({container.task_id for container in found if container.running})
+        running = {container.task_id for container in found if container.running}
+        exited = [self._managers[task_id] for task_id in there.keys() - running if task_id in self._managers]
+        await self._files.sweep(running, [manager.task for manager in exited if manager.state.ended])
         for container in found:
             task = self._managers.get(container.task_id)
             if task is None:

@@ -31,7 +31,7 @@ async def test_files_are_in_place_before_the_container_and_gone_after_it(tmp_pat
         await b.reaches(task, S.RUNNING)
         folder = f"/run/lab/files/{task.id}"
         assert b.engine.mounts[task.container_name] == [
-            FileMount(f"{folder}/secrets", "/run/secrets"),
+            FileMount(f"{folder}/secrets/tok", "/run/secrets/tok"),
             FileMount(f"{folder}/single/1", "/etc/conf"),
         ]
         made = b.folders.found[task.id]
@@ -44,6 +44,22 @@ async def test_files_are_in_place_before_the_container_and_gone_after_it(tmp_pat
         assert task.container_name in b.engine.found
     assert (tmp_path / DATABASE).exists()
     assert b"hunter2" not in content_of(tmp_path)
+
+
+async def test_a_stopped_container_has_placeholders_until_it_is_removed(tmp_path: Path) -> None:
+    secret, engine = a_secret(), FakeEngine()
+    task = a_task(NODE, **using((secret, FileTarget(name="tok"))))
+    ended, expected = wanted(task, S.SHUTDOWN), {task.id: ["secrets/tok"]}
+    async with bench(tmp_path, engine, assigned=[secret, task]) as b:
+        await b.reaches(task, S.RUNNING)
+        await b.worker.incremental([ended])
+        await until(lambda: b.folders.placeholders == expected, "the placeholders")
+        await b.worker.audit()
+        assert b.folders.placeholders == expected
+    async with bench(tmp_path, engine, assigned=[ended]) as b:
+        await until(lambda: b.folders.placeholders == expected, "the placeholders after a reboot")
+        await b.worker.incremental([Removal("task", task.id)])
+        await until(lambda: not b.folders.names(), "the placeholders to go with the container")
 
 
 async def test_tasks_without_files_get_no_folder(tmp_path: Path) -> None:

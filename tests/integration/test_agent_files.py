@@ -18,6 +18,7 @@ from pyswarm.agent.engine import DockerEngine, EngineError, FileMount
 from pyswarm.agent.files import remove_leftover_files
 from pyswarm.agent.tmpfs import FileInMemory, TmpfsFolders
 from pyswarm.common.types import FileTarget, TaskState
+from pyswarm.common.types.container import Mount
 
 pytestmark = pytest.mark.integration_docker
 
@@ -140,7 +141,11 @@ async def test_containers_read_their_files_across_restarts_of_agent_and_engine(
     )
     task = a_task(identity.node_id, read_only=True, **files)
     reader = a_task(
-        identity.node_id, slot=2, user="1000", **using((secret, FileTarget(name="tok", uid="1000", mode=0o400)))
+        identity.node_id,
+        slot=2,
+        user="1000",
+        mounts=(Mount(type="tmpfs", target="/run/secrets"), Mount(type="tmpfs", target="/run/secrets/tokens")),
+        **using((secret, FileTarget(name="tok", uid="1000", mode=0o400))),
     )
 
     def shell(name: str, script: str) -> str:
@@ -185,8 +190,13 @@ async def test_containers_read_their_files_across_restarts_of_agent_and_engine(
             assert shell(name, "sha256sum < /run/secrets/tok").split()[0] == digest
             assert len(mounts_below(root)) == 2
 
+            dockerd.docker("kill", name)
+            await until(lambda: (root / task.id / "single/3").is_socket(), "its files to go")
+            assert len(mounts_below(root)) == 1
+            dockerd.docker("cp", f"{name}:/etc", str(tmp_path / "copied"))
+            assert (tmp_path / "copied/passwd").exists()
             leader.assign(gone(task))
-            await until(lambda: len(mounts_below(root)) == 1, "its files to go")
+            await until(lambda: not (root / task.id).exists(), "its placeholders to go")
             await agent.leave([])
             assert mounts_below(root) == []
         finally:

@@ -7,13 +7,15 @@ from pyswarm.agent.tmpfs import FileInMemory
 
 
 class FakeFolders:
-    """``found`` are the existing folders: task id -> its files by path.
+    """``found`` are the existing folders: task id -> its files by path. ``placeholders`` are the paths in
+    those of tasks that have ended.
 
     ``failure`` is raised by the next build.
     """
 
     def __init__(self) -> None:
         self.found: dict[str, dict[str, FileInMemory]] = {}
+        self.placeholders: dict[str, list[str]] = {}
         self.builds = 0
         self.failure: OSError | None = None
 
@@ -32,8 +34,13 @@ class FakeFolders:
             raise failure
         self.found[name] = {file.path: file for file in files}
 
+    def leave_placeholders(self, name: str, paths: Sequence[str]) -> None:
+        self.remove(name)
+        self.placeholders[name] = list(paths)
+
     def remove(self, name: str) -> None:
         self.found.pop(name, None)
+        self.placeholders.pop(name, None)
 
     def names(self) -> list[str]:
-        return list(self.found)
+        return [*self.found, *self.placeholders]

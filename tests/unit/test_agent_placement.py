@@ -5,7 +5,7 @@ from support.agents import a_config, a_secret, a_task, using
 
 from pyswarm.agent.engine import FileMount
 from pyswarm.agent.engine.config import container_config
-from pyswarm.agent.placement import Bind, PlacedFile, placement
+from pyswarm.agent.placement import PlacedFile, placement
 from pyswarm.agent.tmpfs import FileInMemory
 from pyswarm.common.types import ContainerSpec, FileTarget
 
@@ -15,11 +15,10 @@ def spec(*files: object) -> ContainerSpec:
 
 
 def test_a_task_without_secrets_and_configs_gets_no_files() -> None:
-    planned = placement(ContainerSpec())
-    assert (planned.files, planned.binds) == ((), ())
+    assert placement(ContainerSpec()) == ()
 
 
-def test_secrets_share_one_folder_and_other_files_are_mounted_one_by_one() -> None:
+def test_each_secret_and_config_is_mounted_by_itself() -> None:
     tok, key, conf = a_secret("tok"), a_secret("key"), a_config("conf")
     planned = placement(
         spec(
@@ -30,17 +29,12 @@ def test_secrets_share_one_folder_and_other_files_are_mounted_one_by_one() -> No
             (conf, FileTarget(name="/run/secrets/conf")),
         )
     )
-    assert planned.binds == (
-        Bind("secrets", "/run/secrets"),
-        Bind("single/2", "/etc/app/key.pem"),
-        Bind("single/3", "/app.conf"),
-    )
-    assert planned.files == (
-        PlacedFile("secrets/tok", ("secret", tok.id), "tok", 1000, 50, 0o400),
-        PlacedFile("secrets/tls/key.pem", ("secret", key.id), "key", 0, 0, 0o444),
-        PlacedFile("single/2", ("secret", key.id), "key", 0, 0, 0o444),
-        PlacedFile("single/3", ("config", conf.id), "conf", 0, 0, 0o640),
-        PlacedFile("secrets/conf", ("config", conf.id), "conf", 0, 0, 0o444),
+    assert planned == (
+        PlacedFile("secrets/tok", "/run/secrets/tok", ("secret", tok.id), "tok", 1000, 50, 0o400),
+        PlacedFile("secrets/tls/key.pem", "/run/secrets/tls/key.pem", ("secret", key.id), "key", 0, 0, 0o444),
+        PlacedFile("single/2", "/etc/app/key.pem", ("secret", key.id), "key", 0, 0, 0o444),
+        PlacedFile("single/3", "/app.conf", ("config", conf.id), "conf", 0, 0, 0o640),
+        PlacedFile("secrets/conf", "/run/secrets/conf", ("config", conf.id), "conf", 0, 0, 0o444),
     )
 
 
