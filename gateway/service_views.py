@@ -104,6 +104,7 @@ def service_spec(spec: ServiceSpec, defaults: bool = False) -> Json:
     if defaults:
         template = view["TaskTemplate"]
         template["ContainerSpec"].setdefault("StopGracePeriod", 10 * SECOND_NS)
+        template["ContainerSpec"]["Isolation"] = "default"
         template["RestartPolicy"].setdefault("Delay", 5 * SECOND_NS)
         template["RestartPolicy"].setdefault("MaxAttempts", 0)
     return view | extras(replace(spec.pyswarm, image_key=""))

@@ -80,6 +80,7 @@ def test_a_service_is_shown_as_docker_shows_it() -> None:
     assert "Pyswarm" not in view["Spec"]
     assert filled["EndpointSpec"] == {"Mode": "vip"}
     assert filled["TaskTemplate"]["ContainerSpec"]["StopGracePeriod"] == 10_000_000_000
+    assert filled["TaskTemplate"]["ContainerSpec"]["Isolation"] == "default"
 
 
 def test_a_task_is_shown_with_its_networks_and_addresses() -> None:
