@@ -1,6 +1,5 @@
 """``pyswarm node update``, ``promote`` and ``demote``."""
 
-import time
 from collections.abc import Callable, Sequence
 from typing import Any
 from urllib.parse import quote
@@ -12,17 +11,13 @@ from pyswarm.cli.client import Client
 from pyswarm.cli.errors import CliError, DaemonError, UsageError
 from pyswarm.cli.key_values import pairs
 from pyswarm.cli.node import found_node
+from pyswarm.cli.node_drain import tasks_on, wait_drained
 from pyswarm.cli.option_values import LABEL
-from pyswarm.cli.outages import asked_again
 from pyswarm.cli.output import each, emit
 from pyswarm.cli.progress import Display
-from pyswarm.cli.progress_tasks import one_line, waits_for
-from pyswarm.cli.task_table import ENDED, slot_of
 from pyswarm.common.text import escaped
 
 _ATTEMPTS = 5
-_POLL_S = 0.5
-_WANTED = ("ready", "running", "complete")
 
 
 def _change(client: Client, ref: str, change: Callable[[Any], bool]) -> Any:
@@ -117,7 +112,7 @@ def readmit(client: Client, nodes: tuple[str, ...]) -> None:
 @click.option("--label-rm", multiple=True, metavar="KEY", help="Remove a node label if exists")
 @click.option("-q", "--quiet", is_flag=True, help="Suppress progress output")
 @click.option("--role", type=click.Choice(["worker", "manager"]), help="Role of the node")
-@click.option("--wait", is_flag=True, help="Wait until no task is left on a node that is drained")
+@click.option("--wait", is_flag=True, help="Wait until a drained node is empty and its tasks run elsewhere")
 @pass_client
 def update(client: Client, node: str, quiet: bool, wait: bool, **given: Any) -> None:
     """Update a node."""
@@ -130,13 +125,13 @@ def update(client: Client, node: str, quiet: bool, wait: bool, **given: Any) -> 
         return True
 
     if wait:
-        before = _left(client, found_node(client, node))
+        before = tasks_on(client, found_node(client, node))
     found = _change(client, node, put)
     emit(node)
     if given["drain_order"] and found["Spec"]["Availability"] != "drain":
         click.echo(escaped(f"{node} is not being drained; its drain order is stored for the next drain"), err=True)
     if wait:
-        _wait_drained(client, found["ID"], node, len(before), Display(quiet))
+        wait_drained(client, found["ID"], node, before, Display(quiet))
 
 
 def _apply(spec: Any, given: dict[str, Any]) -> None:
@@ -153,59 +148,3 @@ def _apply(spec: Any, given: dict[str, Any]) -> None:
             raise CliError(f"key {key} doesn't exist in node's labels")
         del present[key]
     spec["Labels"] = present
-
-
-def _left(client: Client, node: Any) -> list[Any]:
-    """The tasks still on a node: those wanted there or not ended. A node that is down does not report ends."""
-    is_down = node["Status"]["State"] == "down"
-    return [
-        task
-        for task in client.listed("tasks", {"node": [node["ID"]]})
-        if task["Status"]["State"] not in ENDED and (not is_down or task["DesiredState"] in _WANTED)
-    ]
-
-
-def _wait_drained(client: Client, node_id: str, name: str, count: int, display: Display) -> None:
-    """Shows how many of ``count`` tasks have moved, and what holds up the rest, until none is left."""
-
-    def look() -> tuple[list[Any], str]:
-        left = _left(client, client.one("nodes", node_id))
-        return left, _held(client, left)
-
-    def tell(text: str) -> None:
-        display.set("manager", text)
-
-    try:
-        while (looked := asked_again(look, tell))[0]:
-            left, held = looked
-            count = max(count, len(left))
-            display.set(f"draining {name}", f"{count - len(left)} of {count} tasks moved")
-            if held:
-                display.set("waiting", held)
-            time.sleep(_POLL_S)
-    except KeyboardInterrupt:
-        display.say("Operation continuing in background.")
-        display.say(f"Use `pyswarm node ps {name}` to check progress.")
-        return
-    display.set(f"draining {name}", f"{count} of {count} tasks moved")
-
-
-def _held(client: Client, left: list[Any]) -> str:
-    """Why the first task that is to replace one of ``left`` does not run yet; empty if all do."""
-    for service_id in sorted({task["ServiceID"] for task in left}):
-        try:
-            if held := _held_of(client, service_id):
-                return held
-        except DaemonError as exc:
-            if exc.status != 404:  # the service was removed, and its last tasks are ending
-                raise
-    return ""
-
-
-def _held_of(client: Client, service_id: str) -> str:
-    for task in client.listed("tasks", {"service": [service_id], "desired-state": ["ready", "running"]}):
-        reason = task["Status"].get("Err", "") or waits_for(task)
-        if reason and task["Status"]["State"] not in ("running", *ENDED):
-            name = client.one("services", service_id)["Spec"]["Name"]
-            return f"{name}.{slot_of(task)}: {one_line(reason)}"
-    return ""

@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from pyswarm.cli import client as client_module
-from pyswarm.cli import node_update
+from pyswarm.cli import node_drain
 from pyswarm.cli.errors import CliError, DaemonError
 from pyswarm.cli.main import root
 from pyswarm.cli.node import shown_state
@@ -44,20 +44,29 @@ def node(state: str = "ready", **spec: Any) -> dict[str, Any]:
     }
 
 
-def task(id: str, state: str = "running", desired: str = "running", err: str = "") -> dict[str, Any]:
-    status = {"State": state, "Err": err}
-    return {"ID": id, "ServiceID": "s1", "Slot": 3, "NodeID": "n2", "DesiredState": desired, "Status": status}
+def task(
+    id: str, state: str = "running", desired: str = "running", err: str = "", slot: int = 3
+) -> dict[str, Any]:
+    return {
+        "ID": id, "ServiceID": "s1", "Slot": slot, "NodeID": "n2", "CreatedAt": "2026-05-01T12:00:00Z",
+        "DesiredState": desired, "Status": {"State": state, "Err": err},
+    }  # fmt: skip
+
+
+def replacement(state: str, err: str = "", slot: int = 3, second: int = 1) -> dict[str, Any]:
+    created = {"NodeID": "" if state == "pending" else "n1", "CreatedAt": f"2026-05-01T12:00:0{second}Z"}
+    return {**task(f"r{slot}{second}", state, err=err, slot=slot), **created}
 
 
 class Daemon:
-    """A node with tasks; ``looks`` has the tasks for each request."""
+    """A node with tasks; ``looks`` has its tasks for each request, and ``replacements`` those of the service."""
 
     def __init__(self, conflicts: int = 0, state: str = "ready", looks: list[list[Any]] | None = None) -> None:
         self.specs: list[Any] = []
         self._conflicts = conflicts
         self._state = state
         self._looks = looks or [[]]
-        self.replacements: list[Any] = []
+        self.replacements: list[list[Any]] = [[]]
         self.swarm: dict[str, Any] = {}
 
     def request(
@@ -79,7 +88,7 @@ class Daemon:
                 return self._looks.pop(0) if len(self._looks) > 1 else self._looks[0]
             if "gone" in wanted["service"]:
                 raise DaemonError(404, "service gone not found")
-            return self.replacements
+            return self.replacements.pop(0) if len(self.replacements) > 1 else self.replacements[0]
         if path == "/swarm":
             return self.swarm
         if path.startswith("/services/"):
@@ -90,7 +99,7 @@ class Daemon:
 @pytest.fixture
 def ran(monkeypatch: pytest.MonkeyPatch) -> Callable[..., Result]:
     """Runs a command line with a fake daemon."""
-    monkeypatch.setattr(node_update.time, "sleep", lambda _s: None)
+    monkeypatch.setattr(node_drain.time, "sleep", lambda _s: None)
 
     def run(daemon: Daemon, *argv: str) -> Result:
         monkeypatch.setattr(client_module.Client, "request", lambda _self, *args: daemon.request(*args))
@@ -147,17 +156,42 @@ def test_a_drain_order_for_a_node_that_is_not_drained_is_stored_with_a_notice(ra
 
 
 def test_the_wait_for_a_drained_node_shows_what_moved_and_what_holds_the_rest(ran: Callable[..., Result]) -> None:
-    three = [task("a"), task("b"), task("c", "running", "shutdown")]
-    daemon = Daemon(looks=[three, three, [three[0], task("b", "shutdown", "shutdown")], []])
-    daemon.replacements = [task("d", "pending", err="no suitable node (insufficient resources on 2 nodes)")]
+    two = [task("a"), task("b", "running", "shutdown", slot=1)]
+    daemon = Daemon(looks=[two, two, [two[0], task("b", "shutdown", "shutdown", slot=1)], []])
+    held, moved = replacement("pending", "no suitable node"), replacement("running", slot=1)
+    daemon.replacements = [
+        [held],
+        [held, moved],
+        [replacement("starting"), moved],
+        [replacement("running"), moved],
+    ]
     result = ran(daemon, "node", "update", "--availability", "drain", "--wait", "h2")
     assert result.output.splitlines() == [
         "h2",
-        "draining h2: 0 of 3 tasks moved",
-        "waiting: web.3: no suitable node (insufficient resources on 2 nodes)",
-        "draining h2: 2 of 3 tasks moved",
-        "draining h2: 3 of 3 tasks moved",
+        "draining h2: 0 of 2 tasks moved",
+        "waiting: web.3: no suitable node",
+        "draining h2: 1 of 2 tasks moved",
+        "draining h2: 2 of 2 tasks moved",
     ]
+
+
+@pytest.mark.parametrize(
+    ("replacements", "reason"),
+    [
+        ([replacement("pending", "the data is on h2, which is drained")], "the data is on h2, which is drained"),
+        ([replacement("failed", "non-zero exit (1)"), replacement("ready", second=2)], "non-zero exit (1)"),
+        ([replacement("shutdown")], "its task is shutdown"),
+    ],
+)
+def test_a_task_whose_replacement_does_not_run_has_not_moved(
+    ran: Callable[..., Result], replacements: list[Any], reason: str
+) -> None:
+    daemon = Daemon(looks=[[task("a")], []])
+    daemon.replacements = [replacements]
+    result = ran(daemon, "node", "update", "--availability", "drain", "--wait", "h2")
+    assert result.exit_code == 0
+    assert result.stdout.splitlines() == ["h2", "draining h2: 0 of 1 tasks moved, 1 not running"]
+    assert result.stderr == f"WARNING: web.3 runs nowhere: {reason}\n"
 
 
 def test_the_wait_for_a_drained_node_goes_on_after_an_election(ran: Callable[..., Result]) -> None:
@@ -171,6 +205,7 @@ def test_the_wait_for_a_drained_node_goes_on_after_an_election(ran: Callable[...
             return super().request(method, path, *rest)
 
     daemon = Electing(looks=[[task("a")], [task("a")], []])
+    daemon.replacements = [[replacement("running")]]
     result = ran(daemon, "node", "update", "--availability", "drain", "--wait", "h2")
     assert (result.exit_code, result.output.splitlines()[1:]) == (
         0,
@@ -186,15 +221,15 @@ def test_the_wait_for_a_drained_node_goes_on_after_an_election(ran: Callable[...
 def test_the_wait_for_a_drained_node_includes_tasks_of_removed_services(ran: Callable[..., Result]) -> None:
     ending = {**task("a", "running", "remove"), "ServiceID": "gone"}
     daemon = Daemon(looks=[[ending], [ending, task("b")], [task("b")], []])
-    daemon.replacements = [task("c", "pending", err="no suitable node")]
+    daemon.replacements = [[replacement("pending", "no suitable node")], [replacement("running")]]
     result = ran(daemon, "node", "update", "--availability", "drain", "--wait", "h2")
     assert result.exit_code == 0
     assert result.output.splitlines() == [
         "h2",
         "draining h2: 0 of 2 tasks moved",
         "waiting: web.3: no suitable node",
-        "draining h2: 1 of 2 tasks moved",
-        "draining h2: 2 of 2 tasks moved",
+        "draining h2: 0 of 2 tasks moved, 1 stopped",
+        "draining h2: 1 of 2 tasks moved, 1 stopped",
     ]
 
 
