@@ -80,6 +80,8 @@ def deploy(
         for kind, objects in (("secrets", wanted.secrets), ("configs", wanted.configs))
         for one in objects
     ]
+    images = {spec["TaskTemplate"]["ContainerSpec"]["Image"] for spec in wanted.services}
+    auths = {image: registry_auth(image) for image in images} if with_registry_auth else {}
     deployment = _Deployment(client, stack)
     _check_policy(client, loaded.config, loaded.files)
     deployment.check_external(wanted.external_networks, wanted.external_files)
@@ -95,7 +97,7 @@ def deploy(
         fail_with(remove_services(client, gone))
     deployment.create_networks(networks)
     deployment.create_files([file for file in missing if file not in with_template])
-    deployment.put_services(wanted.services, resolve_image, with_registry_auth)
+    deployment.put_services(wanted.services, resolve_image, auths)
     if detach is False:
         deployment.wait(quiet)
 
@@ -241,16 +243,15 @@ class _Deployment:
             except DaemonError as exc:
                 raise failed(f"failed to create {kind} {spec['Name']}", exc) from exc
 
-    def put_services(self, specs: list[dict[str, Any]], resolve_image: str, with_auth: bool) -> None:
+    def put_services(self, specs: list[dict[str, Any]], resolve_image: str, auths: dict[str, str]) -> None:
         """Creates missing services and updates existing ones. Dependencies come first: an update waits for a job
-        that runs again, and must find it in that state."""
+        that runs again, and must find it in that state. ``auths`` has the credentials for each image."""
         images = ImageResolver(self._client)
         # Read again, as the cluster itself may have changed the versions meanwhile, to store how an earlier update
         # ended.
         self._services = self._listed_services()
         for spec in _in_order(specs):
-            image = spec["TaskTemplate"]["ContainerSpec"]["Image"]
-            auth = registry_auth(image) if with_auth else ""
+            auth = auths.get(spec["TaskTemplate"]["ContainerSpec"]["Image"], "")
             self._put_service(self._with_file_ids(spec, self._file_ids), images, resolve_image, auth)
 
     def wait(self, quiet: bool) -> None:

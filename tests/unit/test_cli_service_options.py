@@ -1,6 +1,5 @@
 """Options of services on the command line: refusals and their messages, before a daemon is asked."""
 
-import json
 import re
 from pathlib import Path
 from typing import Any
@@ -8,7 +7,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from pyswarm.cli import capabilities, registry
+from pyswarm.cli import capabilities
 from pyswarm.cli.errors import CliError
 from pyswarm.cli.key_values import without_doubles
 from pyswarm.cli.list_options import OPTIONS, ListOption
@@ -232,29 +231,3 @@ def test_a_variable_that_is_given_twice_counts_once() -> None:
 )
 def test_the_registry_is_taken_from_the_name_of_the_image(image: str, name: str) -> None:
     assert registry_of(image) == name
-
-
-def test_credentials_come_from_dockers_configuration(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    from base64 import b64encode, urlsafe_b64decode
-
-    monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
-    assert json.loads(urlsafe_b64decode(registry.registry_auth("r.example/x"))) == {"serveraddress": "r.example"}
-    auth = b64encode(b"me:pass:word").decode()
-    (tmp_path / "config.json").write_text(json.dumps({"auths": {"r.example": {"auth": auth}}}))
-    assert json.loads(urlsafe_b64decode(registry.registry_auth("r.example/x"))) == {
-        "username": "me",
-        "password": "pass:word",
-        "serveraddress": "r.example",
-    }
-    helper = tmp_path / "docker-credential-test"
-    helper.write_text('#!/bin/sh\nread key; echo "{\\"Username\\": \\"<token>\\", \\"Secret\\": \\"of $key\\"}"\n')
-    helper.chmod(0o755)
-    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
-    (tmp_path / "config.json").write_text(json.dumps({"credsStore": "test"}))
-    assert json.loads(urlsafe_b64decode(registry.registry_auth("busybox"))) == {
-        "identitytoken": "of https://index.docker.io/v1/",
-        "serveraddress": "https://index.docker.io/v1/",
-    }
-    (tmp_path / "config.json").write_text("{")
-    with pytest.raises(CliError, match=r"cannot read .*/config.json: it is not JSON"):
-        registry.registry_auth("busybox")

@@ -261,6 +261,12 @@ def test_registry_credentials_are_sent_only_with_with_registry_auth(
     assert daemon.credentials["POST /services/services-app_web/update"] == registry_auth("web:1")
 
 
+def test_credentials_that_cannot_be_read_change_nothing(daemon: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("DOCKER_AUTH_CONFIG", "{")
+    assert "cannot read" in str(run("deploy", "--with-registry-auth", "-c", "s.yml", "app").exception)
+    assert daemon.changes == []
+
+
 def test_a_changed_secret_is_refused_before_anything_changes(daemon: Daemon) -> None:
     done("deploy", "-c", "s.yml", "app")
     text = "rpc error: code = InvalidArgument desc = only updates to Labels are allowed"
