@@ -19,6 +19,7 @@ from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import InvalidArgument, PyswarmError, Unavailable
 from pyswarm.common.ids import new_id
 from pyswarm.common.image import with_tag
+from pyswarm.common.imagecontent import declared_volumes
 from pyswarm.common.labels import has_label
 from pyswarm.common.log import get_logger
 from pyswarm.common.tasks import TaskGroupOwner
@@ -81,6 +82,7 @@ class QueryFeed:
             "engine.link": self._link_engine,
             "exec.signal": self._signal_exec,
             "image.find": self._find_image,
+            "image.volumes": self._image_volumes,
             "image.give": self._give_image,
             "image.push": self._push_image,
             "image.list": self._list_images,
@@ -170,6 +172,10 @@ class QueryFeed:
         from_swarm = self._images is not None and self._images.brought.key(with_tag(query.name)) == key
         copy = ImageCopy(key=key, size_bytes=image.size_bytes, from_swarm=from_swarm)
         return msgspec.msgpack.encode(copy)
+
+    async def _image_volumes(self, body: bytes) -> bytes:
+        image = await self._engine.image_store.find(_decoded(body, ImageQuery).name)
+        return msgspec.msgpack.encode(declared_volumes(image.content) if image is not None else None)
 
     async def _give_image(self, body: bytes) -> bytes:
         if self._images is None:

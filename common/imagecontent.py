@@ -52,6 +52,12 @@ def content_described(text: bytes) -> ImageContent:
     return _of_text(text, layers)
 
 
+def declared_volumes(content: ImageContent) -> list[str]:
+    """The paths that the image declares with VOLUME."""
+    _, _, config, _ = json.loads(content.text)
+    return list(config.get("Volumes") or ())
+
+
 class _Step(msgspec.Struct, omit_defaults=True):
     """How a layer was made."""
 

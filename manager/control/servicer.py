@@ -45,6 +45,7 @@ from pyswarm.manager.control.service_actions import ServiceActions, StoredServic
 from pyswarm.manager.control.stack_check import StackCheck
 from pyswarm.manager.control.streams import ALONE
 from pyswarm.manager.control.volume_actions import VolumeActions
+from pyswarm.manager.control.volume_warnings import VolumeWarnings
 from pyswarm.manager.control.why_actions import WhyActions
 from pyswarm.manager.enginelinks import EngineSockets
 from pyswarm.manager.images import ImageCopies
@@ -88,6 +89,7 @@ class ControlServicer(control_pb2_grpc.ControlServicer):
         self._why = WhyActions(store, raft, clock)
         self._services = ServiceActions(store, clock)
         self._mounted = MountedVolumes(store, queries)
+        self._volume_warnings = VolumeWarnings(store, queries)
         self._stacks = StackCheck(store, raft, clock, self._mounted)
         self._users = UserActions(store, clock)
         self._registries = RegistryActions(store)
@@ -142,7 +144,8 @@ class ControlServicer(control_pb2_grpc.ControlServicer):
             spec = _decode(request.spec, ServiceSpec)
             await self._mounted.require(spec, None)
             spec, warnings = await self._copies.settle(spec, None, forwarded_by(context) or self._node_id)
-            return _service(await self._services.create(spec, request.registry_auth), warnings)
+            stored = await self._services.create(spec, request.registry_auth)
+            return _service(stored, [*warnings, *await self._volume_warnings.of(stored.service, None)])
 
         return await self._serve("CreateService", request, context, act)
 
@@ -157,7 +160,8 @@ class ControlServicer(control_pb2_grpc.ControlServicer):
             present = self._store.view.services.find(request.ref)
             await self._mounted.require(spec, present)
             spec, warnings = await self._copies.settle(spec, present, forwarded_by(context) or self._node_id)
-            return _service(await self._services.update(*place, spec, *auth), warnings)
+            stored = await self._services.update(*place, spec, *auth)
+            return _service(stored, [*warnings, *await self._volume_warnings.of(stored.service, present)])
 
         return await self._serve("UpdateService", request, context, act)
 

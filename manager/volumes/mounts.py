@@ -5,12 +5,12 @@ and data in memory is gone with the container, so tasks follow neither.
 """
 
 import hashlib
+from collections.abc import Iterable
 from functools import lru_cache
 
 from msgspec.structs import replace
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.gotemplate import Filled
 from pyswarm.common.ids import ID_LENGTH, base36
 from pyswarm.common.templates import TemplateValues, filled, has_template
 from pyswarm.common.types import ServiceExtras, Task, TaskSpec, VolumeClaim, VolumeSpec
@@ -19,6 +19,8 @@ from pyswarm.common.volumedrivers import lies_elsewhere
 
 #: A made-up slot, with which a volume's name is filled in to see which fields it uses.
 _SOMEWHERE = TemplateValues(service_id="s", service_name="s", task_slot="1")
+#: The fields of templates that differ from one task of a slot to the next.
+_OF_ONE_TASK = frozenset({".Task.ID", ".Task.Name"})
 #: The value of ``volume_placement`` with which tasks do not follow their data.
 FREE = "free"
 
@@ -73,21 +75,30 @@ def holds_data(mount: Mount) -> bool:
     driver = mount.volume_options.driver_config if mount.volume_options is not None else None
     if lies_elsewhere(driver):
         return False
-    return not (has_template(mount.source) and _is_fleeting(mount.source))
+    return not (has_template(mount.source) and _is_fleeting(_fields_in(mount.source)))
+
+
+def outlives_task(mount: Mount) -> bool:
+    """Whether the slot's next task on the same node finds the files of this volume, wherever they are stored."""
+    driver = mount.volume_options.driver_config if mount.volume_options is not None else None
+    if not mount.source or (driver is not None and driver.options.get("type") == "tmpfs"):
+        return False
+    return _OF_ONE_TASK.isdisjoint(_fields_in(mount.source))
 
 
 @lru_cache(maxsize=1024)
-def _is_fleeting(source: str) -> bool:
-    """Whether a name differs from node to node, or from one task of a slot to the next, and so never leads to
-    earlier data."""
+def _fields_in(source: str) -> frozenset[str]:
+    """The fields that the template in a volume's name reads."""
     try:
-        return _reads_fleeting(filled(source, _SOMEWHERE, "a mount's source"))
+        return frozenset(filled(source, _SOMEWHERE, "a mount's source").read)
     except InvalidArgument:
-        return False
+        return frozenset()
 
 
-def _reads_fleeting(name: Filled) -> bool:
-    return any(field.startswith(".Node.") or field in (".Task.ID", ".Task.Name") for field in name.read)
+def _is_fleeting(fields: Iterable[str]) -> bool:
+    """Whether a name with these fields differs from node to node, or from one task of a slot to the next, and so
+    never leads to earlier data."""
+    return any(field.startswith(".Node.") or field in _OF_ONE_TASK for field in fields)
 
 
 def _volume_of(mount: Mount, task: Task) -> VolumeSpec | None:
@@ -98,7 +109,7 @@ def _volume_of(mount: Mount, task: Task) -> VolumeSpec | None:
     except InvalidArgument:
         # The node refuses the task with the same error, so it has no data anywhere.
         return None
-    if _reads_fleeting(name):
+    if _is_fleeting(name.read):
         return None
     options = mount.volume_options
     driver = options.driver_config if options is not None else None

@@ -1,0 +1,100 @@
+"""Warns of the two ways in which an update harms a service's data. Docker allows both silently."""
+
+import posixpath
+from collections.abc import Collection, Iterator
+
+import msgspec
+
+from pyswarm.common.decoding import UNREADABLE_DATA
+from pyswarm.common.errors import PyswarmError
+from pyswarm.common.text import excerpt
+from pyswarm.common.types import ImageQuery, Service
+from pyswarm.common.types.container import Mount
+from pyswarm.common.volumedrivers import lies_elsewhere
+from pyswarm.manager.nodequery import QueryBroker
+from pyswarm.manager.state import Store
+from pyswarm.manager.volumes.mounts import outlives_task
+
+#: How many nodes are asked for the volumes of an image, and how long a user waits for them.
+MAX_ASKED, ANSWER_TIMEOUT_S = 10, 0.5
+_MAX_SHOWN = 5
+
+
+class VolumeWarnings:
+    """Runs on the leader only."""
+
+    def __init__(self, store: Store, queries: QueryBroker) -> None:
+        self._store = store
+        self._queries = queries
+
+    async def of(self, service: Service, former: Service | None) -> list[str]:
+        """The warnings for a service that was just created, or updated from ``former``. An update that replaces
+        no task and keeps the order, such as scaling, has none."""
+        if service.spec.mode.is_job or (former is not None and _settings(former) == _settings(service)):
+            return []
+        return volume_warnings(service, await self._image_volumes(service))
+
+    async def _image_volumes(self, service: Service) -> list[str]:
+        """The paths that the image declares with VOLUME; none if no node that is asked has the image."""
+        view = self._store.view
+        used = {task.node_id for task in view.tasks.by_service(service.id)}
+        nodes = [node for node_id in self._queries.listening() if (node := view.nodes.get(node_id)) is not None]
+        nodes.sort(key=lambda node: (node.manager_status is None, node.id not in used))
+        query = msgspec.msgpack.encode(ImageQuery(name=service.spec.image))
+        questions = {node.id: query for node in nodes[:MAX_ASKED]}
+        try:
+            answers = await self._queries.ask_all("image.volumes", questions, at_most_s=ANSWER_TIMEOUT_S)
+            bodies = (answers.bodies[node_id] for node_id in questions if node_id in answers.bodies)
+            declared = (msgspec.msgpack.decode(body, type=list[str] | None) for body in bodies)
+            return next((paths for paths in declared if paths is not None), [])
+        except (PyswarmError, *UNREADABLE_DATA):
+            # The service is stored already, so the request must not fail for the sake of a warning.
+            return []
+
+
+def volume_warnings(service: Service, image_volumes: Collection[str]) -> list[str]:
+    """The warnings for a service whose image declares the paths ``image_volumes``. Pure."""
+    mounts = service.spec.task_template.container_spec.mounts
+    writable = [mount for mount in mounts if mount.type == "volume" and not mount.read_only]
+    found = list(_start_first_warnings(service, [mount.source for mount in writable if outlives_task(mount)]))
+    mounted = {_path(mount.target) for mount in mounts}
+    anonymous = {
+        **{path: " (a VOLUME of the image)" for path in sorted(map(_path, image_volumes)) if path not in mounted},
+        **{_path(mount.target): "" for mount in writable if _is_anonymous(mount)},
+    }
+    found += [
+        f"service {service.spec.name} has an anonymous volume at {excerpt(path)}{origin}: every update and "
+        "restart replaces it with an empty one. To keep the data, mount a named volume at exactly that path"
+        for path, origin in list(anonymous.items())[:_MAX_SHOWN]
+    ]
+    return found
+
+
+def _start_first_warnings(service: Service, names: Collection[str]) -> Iterator[str]:
+    spec = service.spec
+    # With a fixed port of the host, the old task stops first whatever the order is.
+    if not names or any(port.publish_mode == "host" and port.published_port for port in service.endpoint.ports):
+        return
+    shown = ", ".join(map(excerpt, list(dict.fromkeys(names))[:_MAX_SHOWN]))
+    for change, config in (("update", spec.update_config), ("rollback", spec.rollback_config)):
+        if config is not None and config.order == "start-first":
+            yield (
+                f"service {spec.name} has the {change} order start-first: the old and the new task write to "
+                f"volume {shown} at the same time, which can corrupt a database. Use stop-first, or mount it "
+                "read-only"
+            )
+
+
+def _settings(service: Service) -> tuple[object, ...]:
+    spec = service.spec
+    return spec.task_template, spec.update_config, spec.rollback_config
+
+
+def _is_anonymous(mount: Mount) -> bool:
+    """Whether the mount gets a new directory of the host for each task."""
+    driver = mount.volume_options.driver_config if mount.volume_options is not None else None
+    return not mount.source and not lies_elsewhere(driver) and not (driver and driver.options.get("device"))
+
+
+def _path(target: str) -> str:
+    return posixpath.normpath("/" + target.lstrip("/"))

@@ -1,0 +1,86 @@
+"""Warnings about volumes that an update empties, or lets two tasks write to."""
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+from support.volume_hosts import running
+
+from pyswarm.common.types import ContainerSpec, Service, ServiceSpec, TaskSpec, UpdateConfig
+from pyswarm.common.types.container import Driver, Mount, VolumeOptions
+from pyswarm.common.types.service import Endpoint, PortConfig
+from pyswarm.manager.control.volume_warnings import volume_warnings
+
+START_FIRST = UpdateConfig(order="start-first")
+
+
+def volume(source: str = "data", target: str = "/data", read_only: bool = False, **options: str) -> Mount:
+    driver = VolumeOptions(driver_config=Driver(name="local", options=options)) if options else None
+    return Mount(type="volume", source=source, target=target, read_only=read_only, volume_options=driver)
+
+
+def spec_with(*mounts: Mount, **fields: Any) -> ServiceSpec:
+    container = ContainerSpec(image="postgres:16", mounts=mounts)
+    return ServiceSpec(name="pg", task_template=TaskSpec(container_spec=container), **fields)
+
+
+@pytest.mark.parametrize(
+    ("mount", "warned"),
+    [
+        (volume(), True),
+        (volume("data-{{.Task.Slot}}"), True),
+        (volume("data-{{.Node.Hostname}}"), True),
+        (volume(type="nfs", device=":/export"), True),
+        (volume(read_only=True), False),
+        (volume("data-{{.Task.ID}}"), False),
+        (volume(type="tmpfs", device="tmpfs"), False),
+        (Mount(type="tmpfs", target="/data"), False),
+    ],
+)
+def test_start_first_is_a_risk_where_both_tasks_write_to_one_volume(mount: Mount, warned: bool) -> None:
+    found = volume_warnings(Service(id="s", spec=spec_with(mount, update_config=START_FIRST)), ())
+    assert [text.partition(":")[0] for text in found] == ["service pg has the update order start-first"] * warned
+    assert volume_warnings(Service(id="s", spec=spec_with(mount, update_config=UpdateConfig())), ()) == []
+
+
+def test_the_order_of_rollbacks_counts_unless_a_host_port_makes_tasks_stop_first() -> None:
+    service = Service(id="s", spec=spec_with(volume(), rollback_config=START_FIRST))
+    (warning,) = volume_warnings(service, ())
+    assert "rollback order start-first: the old and the new task write to volume data" in warning
+    port = PortConfig(target_port=5432, published_port=5432, publish_mode="host")
+    assert volume_warnings(replace(service, endpoint=Endpoint(ports=(port,))), ()) == []
+
+
+@pytest.mark.parametrize(
+    ("mount", "declared", "where"),
+    [
+        (volume(""), (), "/data"),
+        (volume(""), ("/data",), "/data"),
+        (volume(), ("/data/db",), "/data/db (a VOLUME of the image)"),
+        (volume(target="/data/"), ("/data",), None),
+        (Mount(type="tmpfs", target="/data"), ("/data/",), None),
+        (volume("", read_only=True), (), None),
+        (volume("", type="none", o="bind", device="/srv"), (), None),
+    ],
+)
+def test_anonymous_volumes_are_named(mount: Mount, declared: tuple[str, ...], where: str | None) -> None:
+    found = volume_warnings(Service(id="s", spec=spec_with(mount)), declared)
+    expected = [f"service pg has an anonymous volume at {where}"] if where else []
+    assert [text.partition(":")[0] for text in found] == expected
+
+
+async def test_a_volume_of_the_image_is_found_on_a_node_and_named_whenever_tasks_are_replaced() -> None:
+    async with running(2) as (cluster, (_, two)):
+        two.engine.image_store.add("postgres:16", b"layer", Volumes={"/var/lib/postgresql/data": {}})
+        client, said = cluster.client(), list[str]()
+        service = await client.create_service(spec_with(), warn=said.append)
+        assert ["at /var/lib/postgresql/data (a VOLUME of the image)" in text for text in said] == [True]
+        forced = replace(service.spec.task_template, force_update=1)
+        for spec, warnings in (
+            (replace(service.spec, labels={"tier": "db"}), 0),
+            (replace(service.spec, task_template=forced), 1),
+            (spec_with(volume(target="/var/lib/postgresql/data")), 0),
+        ):
+            said.clear()
+            service = await client.update_service(service.id, service.version.index, spec, warn=said.append)
+            assert len(said) == warnings
