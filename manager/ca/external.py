@@ -2,7 +2,7 @@
 
 A request is JSON: ``certificate_request`` (PEM), ``hosts`` and ``subject``. The manager shows its own certificate,
 so that the CA can tell who asks. An answer is checked like any other text from outside: the CA may have another
-key, or a profile that changes names.
+key, or a profile that changes names or restricts what the certificate may be used for.
 """
 
 import ssl
@@ -11,6 +11,7 @@ from collections.abc import Sequence
 import aiohttp
 import msgspec
 from cryptography import x509
+from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import Unavailable
@@ -106,8 +107,17 @@ async def _ask(session: aiohttp.ClientSession, context: ssl.SSLContext, url: str
         while len(text) < MAX_ANSWER_BYTES and (more := await response.content.read(MAX_ANSWER_BYTES - len(text))):
             text += more
         if response.status != 200:
-            raise ValueError(f"it answers with status {response.status}")
+            raise ValueError(_errors_in(text) or f"it answers with status {response.status}")
     return text
+
+
+def _errors_in(text: bytes) -> str:
+    """The error messages in a response; empty if it has none, or is not cfssl's."""
+    try:
+        errors = msgspec.json.decode(text, type=_Answer).errors
+    except UNREADABLE_DATA:
+        return ""
+    return "; ".join(error.message for error in errors or ())
 
 
 def certificate_from(text: bytes, wanted: Wanted) -> bytes:
@@ -117,7 +127,7 @@ def certificate_from(text: bytes, wanted: Wanted) -> bytes:
     except UNREADABLE_DATA as exc:
         raise ValueError("its answer cannot be read") from exc
     if not answer.success or answer.result is None:
-        raise ValueError("; ".join(error.message for error in answer.errors or ()) or "it gives no reason")
+        raise ValueError(_errors_in(text) or "it gives no reason")
     pem = answer.result.certificate.encode()
     certificate = certificates_in(pem)[0]
     if not is_issued_by(certificate, wanted.root):
@@ -129,4 +139,18 @@ def certificate_from(text: bytes, wanted: Wanted) -> bytes:
     names = extension_of(certificate, x509.SubjectAlternativeName)
     if names is None or set(names) != set(wanted.names):
         raise ValueError("its certificate has other names than were asked for")
+    if missing := ", ".join(f'"{usage}"' for usage in _missing_usages(certificate)):
+        raise ValueError(f"nodes cannot use its certificate: add {missing} to the usages of its signing profile")
     return pem
+
+
+def _missing_usages(certificate: x509.Certificate) -> list[str]:
+    """What a certificate forbids although nodes need it, in cfssl's words. An absent extension forbids nothing."""
+    key_usage = extension_of(certificate, x509.KeyUsage)
+    purposes = extension_of(certificate, x509.ExtendedKeyUsage)
+    allowed = {
+        "signing": key_usage is None or key_usage.digital_signature,
+        "server auth": purposes is None or ExtendedKeyUsageOID.SERVER_AUTH in purposes,
+        "client auth": purposes is None or ExtendedKeyUsageOID.CLIENT_AUTH in purposes,
+    }
+    return [usage for usage, is_allowed in allowed.items() if not is_allowed]

@@ -93,6 +93,13 @@ async def test_a_certificate_that_says_something_else_is_refused(swarm: Swarm, d
         await swarm.certified()
 
 
+@pytest.mark.parametrize("usage", ["signing", "server auth", "client auth"])
+async def test_a_certificate_that_nodes_cannot_use_for_tls_is_refused(swarm: Swarm, usage: str) -> None:
+    swarm.ca.usages.remove(usage)
+    with pytest.raises(Unavailable, match=f'add "{usage}" to the usages of its signing profile'):
+        await swarm.certified()
+
+
 async def test_the_reason_of_a_ca_that_does_not_sign_is_passed_on(swarm: Swarm) -> None:
     swarm.ca.refusal = {"success": False, "result": None, "errors": [{"code": 1000, "message": "not today"}]}
     with pytest.raises(Unavailable, match=f"the external CA at {swarm.ca.url} does not sign .*: not today"):

@@ -13,11 +13,12 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
-from cryptography.x509.oid import NameOID
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from pyswarm.common.csr import new_key_and_request
 
 Json = dict[str, Any]
+_PURPOSES = {"server auth": ExtendedKeyUsageOID.SERVER_AUTH, "client auth": ExtendedKeyUsageOID.CLIENT_AUTH}
 
 
 class Cfssl:
@@ -33,6 +34,8 @@ class Cfssl:
         self.asked: list[Json] = []
         #: Changes a request before it is carried out.
         self.distort: Callable[[Json], None] = lambda _request: None
+        #: The usages in its signing profile.
+        self.usages = {"signing", *_PURPOSES}
         #: Sent instead of a certificate.
         self.refusal: Json | None = None
 
@@ -48,6 +51,8 @@ class Cfssl:
             ]
         )
         now = datetime.now(UTC)
+        key_usage = x509.KeyUsage("signing" in self.usages, False, True, *[False] * 6)
+        purposes = x509.ExtendedKeyUsage([oid for name, oid in _PURPOSES.items() if name in self.usages])
         certificate = (
             x509.CertificateBuilder()
             .subject_name(subject)
@@ -58,6 +63,8 @@ class Cfssl:
             .not_valid_after(now + timedelta(days=30))
             .add_extension(x509.SubjectAlternativeName([_host(name) for name in request["hosts"]]), critical=False)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+            .add_extension(key_usage, critical=True)
+            .add_extension(purposes, critical=False)
             .sign(self._key, hashes.SHA256())
         )
         return certificate.public_bytes(Encoding.PEM)
@@ -67,7 +74,7 @@ class Cfssl:
         given = await request.json()
         self.asked.append(given)
         if self.refusal is not None:
-            return web.json_response(self.refusal)
+            return web.json_response(self.refusal, status=400)
         self.distort(given)
         result = {"certificate": self.sign(given).decode()}
         return web.json_response({"success": True, "result": result, "errors": [], "messages": []})
