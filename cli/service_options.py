@@ -85,7 +85,7 @@ _SHARED = (
     _option("--max-concurrent", type=_UINT, help="Tasks of a job to run at once [as many as replicas]"),
     _option("--memory-reservation", type=_SIZE, help="Memory that the container keeps when the host runs short"),
     _option("--memory-swap", type=SWAP, help="Swap in addition to the memory limit, -1 for unlimited"),
-    _option("--memory-swappiness", type=SWAPPINESS, help="Memory swappiness (0-100, -1: the host's)"),
+    _option("--memory-swappiness", type=SWAPPINESS, help="Swappiness on cgroup v1 (0-100, -1: the host's)"),
     _option("--no-healthcheck", is_flag=True, help="Disable any container-specified HEALTHCHECK"),
     _option("--no-resolve-image", is_flag=True, help="Do not ask the registry which version a tag means"),
     _option("--oom-score-adj", type=OOM_SCORE, help="Tune the host's OOM preferences (-1000 to 1000)"),

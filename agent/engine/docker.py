@@ -30,7 +30,7 @@ from pyswarm.agent.engine.api import (
 from pyswarm.agent.engine.client import EngineClient, EngineRefusal, Observe
 from pyswarm.agent.engine.config import container_config
 from pyswarm.agent.engine.description import description
-from pyswarm.agent.engine.discarded import can_be_discarded, discarded
+from pyswarm.agent.engine.discarded import can_be_discarded, discarded, unsupported_message
 from pyswarm.agent.engine.endpoints import EGRESS, endpoint, endpoints, host_ports
 from pyswarm.agent.engine.errors import (
     EngineError,
@@ -154,7 +154,7 @@ class DockerEngine:
                 return info  # from an earlier try: its networks were complete before it was started
             try:
                 if left_out := discarded(config["HostConfig"], host):
-                    raise EngineError(f"this node's kernel does not support {', '.join(left_out)}")
+                    raise EngineError(unsupported_message(left_out))
                 await self._connect(info.id, networks, attachments, egress)
             except EngineUnavailable:
                 raise

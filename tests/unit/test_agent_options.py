@@ -9,7 +9,7 @@ from support.agents import a_network, a_task
 from pyswarm.agent.dataplane import local
 from pyswarm.agent.engine import Attachment, FileMount
 from pyswarm.agent.engine.config import container_config
-from pyswarm.agent.engine.discarded import discarded
+from pyswarm.agent.engine.discarded import discarded, unsupported_message
 from pyswarm.agent.engine.versions import EngineTooOld, check_engine
 from pyswarm.common.types import (
     ContainerSpec,
@@ -278,10 +278,12 @@ def test_options_that_the_engine_discarded_are_named() -> None:
     assert discarded(wanted, {**wanted, "BlkioDeviceReadBps": [{"Path": "/dev/a", "Rate": 1, "more": None}]}) == []
     shown = {"Memory": 0, "MemorySwap": -1, "MemorySwappiness": None, "BlkioWeight": 0, "BlkioDeviceReadBps": []}
     assert discarded(wanted, shown) == [
-        "blkio-weight", "device-read-bps", "cpu-shares", "cpuset-cpus", "memory-reservation", "memory-swap",
-        "memory-swappiness",
+        "blkio-weight", "device-read-bps", "cpu-shares", "cpuset-cpus", "limit-memory", "memory-reservation",
+        "memory-swap", "memory-swappiness",
     ]  # fmt: skip
     assert discarded({}, shown) == []
+    assert "cgroup_enable=memory" in unsupported_message(discarded(wanted, shown))
+    assert "cgroup v2" in unsupported_message(discarded(wanted, {**wanted, "MemorySwappiness": None}))
 
 
 def test_every_setting_of_a_task_changes_the_container_configuration() -> None:
