@@ -19,6 +19,7 @@ usage: lab [--name PREFIX] VERB
      [--engine VERSION[,VERSION...]]   the engines of the hosts that are new, in turn: own (the machine's), 26, 28,
                           or a folder with dockerd and containerd. Debian's packages of newer releases are unpacked
                           below .lab/packages in the checkout, once; remove that to have the latest
+     [--containerd-store]   new hosts with engine 24 or later use containerd's image store, the default from 29 on
      [--etcd VERSION[,VERSION...]]     likewise their etcd: own, 3.5 or a folder
   down                    stop and remove everything of the lab
   exec HOST -- CMD...     run a command on a host (DOCKER_HOST and PYSWARM_HOST point at its API socket)
@@ -92,14 +93,14 @@ def _none(arguments: list[str]) -> None:
 def _up(lab: Lab, arguments: list[str]) -> int:
     from .up import up
 
-    rest = [argument for argument in arguments if argument != "--engines-only"]
-    engines_only = len(rest) != len(arguments)
+    rest = [argument for argument in arguments if argument not in ("--engines-only", "--containerd-store")]
+    engines_only, containerd_store = "--engines-only" in arguments, "--containerd-store" in arguments
     versions = {program: _option(rest, f"--{program.name}") for program in (programs.ENGINE, programs.ETCD)}
     if len(rest) != 1 or not rest[0].isdigit() or not 1 <= int(rest[0]) <= MAX_HOSTS:
         raise LabError(f"give the number of hosts, 1 to {MAX_HOSTS}: up 4")
     folders = {program: programs.chosen(program, text) for program, text in versions.items()}
     with state.locked(lab):
-        up(lab, int(rest[0]), engines_only=engines_only, folders=folders)
+        up(lab, int(rest[0]), engines_only=engines_only, folders=folders, containerd_store=containerd_store)
     return 0
 
 

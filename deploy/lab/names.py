@@ -60,6 +60,11 @@ class LabHost:
         return self.folder / "programs"
 
     @property
+    def containerd_store_flag(self) -> Path:
+        """Exists if the engine is to use containerd's image store."""
+        return self.folder / "containerd-store"
+
+    @property
     def engine_socket(self) -> Path:
         return self.folder / "engine.sock"
 

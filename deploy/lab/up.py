@@ -26,7 +26,12 @@ _PROGRAMS = {
 
 
 def up(
-    lab: Lab, count: int, *, engines_only: bool, folders: Mapping[programs.Program, Sequence[Path | None]]
+    lab: Lab,
+    count: int,
+    *,
+    engines_only: bool,
+    folders: Mapping[programs.Program, Sequence[Path | None]],
+    containerd_store: bool = False,
 ) -> None:
     """Makes the lab with ``count`` hosts, or completes it. Called with it locked.
 
@@ -42,6 +47,8 @@ def up(
     network.ensure_switch(lab)
     for position, host in enumerate(host for host in hosts if not host.folder.exists()):
         host.folder.mkdir()
+        if containerd_store:
+            host.containerd_store_flag.touch()
         for program, found in folders.items():
             programs.assign(host, program, found[position % len(found)])
     for host in hosts:
