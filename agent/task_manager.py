@@ -25,7 +25,7 @@ from pyswarm.common.backoff import Backoff
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.log import get_logger
 from pyswarm.common.text import escaped
-from pyswarm.common.types import Task, TaskState
+from pyswarm.common.types import Task, TaskState, TaskStatus
 
 log = get_logger("agent")
 
@@ -279,7 +279,7 @@ class TaskManager(Driven):
         if container is not None and container.running:
             self._context.networks.introduce(self.task, container)
             await self._context.networks.limit(self.task, container)
-        status = transitions.observed(self.record.status, container, self.task.container_name, self._now())
+        status = await self._status_of(container)
         if container is not None and status.state is TaskState.RUNNING and self.state is TaskState.STARTING:
             # Before anybody hears that the task runs.
             await self._context.networks.let_in(self.task, container)
@@ -288,10 +288,22 @@ class TaskManager(Driven):
         self._seen = container
         self._set(status)
 
+    async def _status_of(self, container: ContainerInfo | None) -> TaskStatus:
+        """The status that follows from the container's state. Only a container that ended by itself completes."""
+        name, cause = self.task.container_name, ""
+        if container is not None and transitions.needs_cause(self.record.status, container):
+            cause = await self._context.engine.interruption(name)
+        if container is None or not cause:
+            return transitions.observed(self.record.status, container, name, self._now())
+        if transitions.must_end(self._desired, dropped=self._dropped):
+            # The agent itself may have sent the signal, before it or the engine was restarted.
+            return transitions.stopped(self.record.status, container, self._now())
+        return transitions.interrupted(self.record.status, container, cause, self._now())
+
     async def _stop(self) -> None:
         container = before = await self._container()
         if container is not None and container.started and not container.running:
-            self._set(transitions.finished(self.record.status, container, self._now()))
+            self._set(await self._status_of(container))
             return
         # An unhealthy task has failed, even if the managers told it to end.
         unwanted = transitions.must_end(self._desired, dropped=self._dropped) and not self.record.status.unhealthy

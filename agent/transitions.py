@@ -29,6 +29,7 @@ STARTING = "starting"
 UNHEALTHY = "unhealthy"
 _UNHEALTHY = "dockerexec: unhealthy container"
 _OUT_OF_MEMORY = "the container was out of memory"
+_PAUSED = "the container is paused"
 _ADVANCES = {
     TaskState.ACCEPTED: TaskState.PREPARING,
     TaskState.READY: TaskState.STARTING,
@@ -117,11 +118,25 @@ def entered(
     return TaskStatus(
         timestamp=now,
         state=state,
-        message=_MESSAGES.get(state, state.value) + "".join(status.message.partition(NOTE)[1:]),
+        message=_MESSAGES.get(state, state.value) + _note_of(status),
         container_status=status.container_status if container is None else _container_status(container),
         # Ports are only reported of a running container; afterwards they are of no use to anybody.
         port_status=container.ports if container is not None and state is TaskState.RUNNING else (),
     )
+
+
+def _note_of(status: TaskStatus) -> str:
+    return "".join(status.message.partition(NOTE)[1:])
+
+
+def _with_pause(status: TaskStatus, now: datetime, *, paused: bool) -> TaskStatus:
+    """The status of a running task whose container is paused, or is not."""
+    if status.state is not TaskState.RUNNING or status.is_paused == paused:
+        return status
+    message = TaskStatus.PAUSED if paused else _MESSAGES[TaskState.RUNNING]
+    # Docker's client lists a task's error, but not its message.
+    error = _PAUSED if paused else ""
+    return msgspec.structs.replace(status, timestamp=now, message=message + _note_of(status), err=error)
 
 
 def noted(status: TaskStatus, note: str) -> TaskStatus:
@@ -144,10 +159,20 @@ def failed(status: TaskStatus, error: str, now: datetime, *, detail: str = "") -
         status,
         timestamp=now,
         state=TaskState.FAILED if began else TaskState.REJECTED,
-        message=detail or status.message,
+        message=detail or _with_pause(status, now, paused=False).message,
         err=error,
         port_status=(),
     )
+
+
+def may_be_outdated(status: TaskStatus, listed: ContainerInfo | None) -> bool:
+    """Whether a task's container has to be inspected, given its entry in the engine's list of containers."""
+    if status.state is not TaskState.RUNNING:
+        return status.state is TaskState.STARTING  # it may have become healthy
+    if listed is None or not listed.running or listed.paused != status.is_paused:
+        return True
+    # The engine sends no event if a container fails its checks right after a pause.
+    return listed.health == UNHEALTHY
 
 
 def observed(status: TaskStatus, container: ContainerInfo | None, name: str, now: datetime) -> TaskStatus:
@@ -163,7 +188,8 @@ def observed(status: TaskStatus, container: ContainerInfo | None, name: str, now
         return failed(status, f"No such container: {name}", now)
     if container.running:
         if container.health not in (STARTING, UNHEALTHY):
-            return entered(status, TaskState.RUNNING, now, container)
+            status = entered(status, TaskState.RUNNING, now, container)
+        status = _with_pause(status, now, paused=container.paused)
         sickens = container.health == UNHEALTHY and status.state is TaskState.RUNNING and not status.unhealthy
         return msgspec.structs.replace(status, timestamp=now, unhealthy=True) if sickens else status
     return finished(status, container, now) if container.started else status
@@ -183,6 +209,20 @@ def finished(status: TaskStatus, container: ContainerInfo, now: datetime) -> Tas
     if unhealthy and container.complaint:
         error = f'{error}: the health check printed "{excerpt(container.complaint)}"'
     ended = failed(status, error, now, detail=detail)
+    return msgspec.structs.replace(ended, container_status=_container_status(container))
+
+
+def needs_cause(status: TaskStatus, container: ContainerInfo) -> bool:
+    """Whether the container has ended, and neither its health nor its memory explains that."""
+    out_of_memory = container.oom_killed and container.exit_code != 0
+    explained = status.unhealthy or container.health == UNHEALTHY or out_of_memory
+    return container.started and not container.running and not explained
+
+
+def interrupted(status: TaskStatus, container: ContainerInfo, cause: str, now: datetime) -> TaskStatus:
+    """The status after a user or the engine stopped the container. The task has failed, whatever its exit code."""
+    error = container.error or (f"task: non-zero exit ({container.exit_code})" if container.exit_code else cause)
+    ended = failed(status, error, now, detail=TaskStatus.INTERRUPTED + cause)
     return msgspec.structs.replace(ended, container_status=_container_status(container))
 
 

@@ -18,13 +18,13 @@ from pyswarm.agent.networks import NetworkKeeper
 from pyswarm.agent.reports import Report, StatusReports
 from pyswarm.agent.task_manager import TaskManager
 from pyswarm.agent.taskdb import Contents, DropNetwork, PutNetwork, PutTask, TaskJournal, TaskRecord
-from pyswarm.agent.transitions import stopped
+from pyswarm.agent.transitions import may_be_outdated, stopped
 from pyswarm.common.clock import Clock
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.files import key_of
 from pyswarm.common.log import get_logger
 from pyswarm.common.tasks import TaskGroupOwner
-from pyswarm.common.types import Config, Network, NodeDescription, Secret, Task, TaskState, TaskStatus, timestamp
+from pyswarm.common.types import Config, Network, NodeDescription, Secret, Task, TaskStatus, timestamp
 
 log = get_logger("agent")
 
@@ -280,12 +280,9 @@ class Worker:
         Events can be lost, and a container may appear after its task was given up.
         """
         found = await self._engine.containers(self._node_id)
-        there = {container.task_id: container.running for container in found}
+        there = {container.task_id: container for container in found}
         for task_id, manager in self._managers.items():
-            # A container that is starting may have become healthy.
-            if manager.state is TaskState.STARTING or (
-                manager.state is TaskState.RUNNING and not there.get(task_id, False)
-            ):
+            if may_be_outdated(manager.record.status, there.get(task_id)):
                 manager.look()
         if not self._in_order and not self._putting_in_order.locked():
             self._tasks.spawn(self._put_in_order(), "put-in-order")

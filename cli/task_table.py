@@ -70,6 +70,12 @@ def history_lines(task: Any) -> list[str]:
     return lines
 
 
+def _shown_state(status: Any) -> str:
+    """The task's state for people. Docker's API has no state for a task whose container is paused."""
+    is_paused = status["State"] == "running" and status.get("Message", "").startswith("paused")
+    return "Paused" if is_paused else str(status["State"]).capitalize()
+
+
 def _shown_error(text: str, no_trunc: bool) -> str:
     if not text:
         return ""
@@ -123,7 +129,7 @@ def print_tasks(
                 "Image": image if no_trunc else short_image(image),
                 "Node": nodes.get(node, node),
                 "DesiredState": task["DesiredState"].capitalize(),
-                "CurrentState": f"{status['State'].capitalize()} {ago(status.get('Timestamp', ''), now).lower()}",
+                "CurrentState": f"{_shown_state(status)} {ago(status.get('Timestamp', ''), now).lower()}",
                 "Error": _shown_error(error, no_trunc),
                 "Ports": host_ports(task),
                 "Why": "; ".join(history_lines(task)),

@@ -48,7 +48,9 @@ class ContainerInfo(msgspec.Struct, frozen=True, kw_only=True):
     id: str
     name: str
     task_id: str
+    #: A paused container counts as running.
     running: bool = False
+    paused: bool = False
     started: bool = False
     pid: int = 0
     egress_addr: str = ""
@@ -57,7 +59,8 @@ class ContainerInfo(msgspec.Struct, frozen=True, kw_only=True):
     exit_code: int = 0
     oom_killed: bool = False
     error: str = ""
-    #: ``starting``, ``healthy``, ``unhealthy``, or empty without a health check.
+    #: ``starting``, ``healthy``, ``unhealthy``, or empty without a health check. It is also ``starting`` from a
+    #: pause until the next check has passed.
     health: str = ""
     #: The last line that the last health check printed, if that check failed.
     complaint: str = ""
@@ -142,6 +145,10 @@ class Engine(Protocol):
 
     async def inspect(self, name: str) -> ContainerInfo:
         """The container as it is now. Raises NoSuchContainer."""
+        ...
+
+    async def interruption(self, name: str) -> str:
+        """Says what stopped a container that has ended; empty if it ended by itself. Raises NoSuchContainer."""
         ...
 
     async def cut_off(self, name: str) -> None:

@@ -44,6 +44,7 @@ from pyswarm.agent.engine.errors import (
 from pyswarm.agent.engine.firewall import containers_of
 from pyswarm.agent.engine.images import EngineImages
 from pyswarm.agent.engine.imagestore import ImageStore, Otherwise
+from pyswarm.agent.engine.interruptions import Interruptions
 from pyswarm.agent.engine.localimages import LocalImages
 from pyswarm.agent.engine.logs import EngineLogs
 from pyswarm.agent.engine.pulls import PATIENCE, Patience
@@ -59,6 +60,12 @@ PING_LIMIT_S = 5.0
 START_LIMIT_S = 120.0
 STOP_EXTRA_S = 30.0
 _NEVER = "0001-01-01T00:00:00Z"
+#: The engine's default for how many health checks in a row have to fail.
+_HEALTH_RETRIES = 3
+_EVENTS = (
+    "create", "rename", "start", "pause", "unpause", "die", "destroy", "oom", "health_status", "connect",
+    "disconnect", RELOADED,
+)  # fmt: skip
 
 
 class DockerEngine:
@@ -73,6 +80,7 @@ class DockerEngine:
         self._creating = asyncio.Semaphore(PARALLEL_STARTS)
         self._networks = networks.LocalNetworks(self._client)
         self._volumes = EngineVolumes(self._client)
+        self._interruptions = Interruptions(self._client)
 
     def set_observer(self, observe: Observe) -> None:
         """Calls ``observe`` with the name and seconds of each call."""
@@ -82,6 +90,7 @@ class DockerEngine:
         """Describes host and engine. The hostname is the host's own, as in Docker."""
         await self._client.negotiate(limit_s=PING_LIMIT_S)
         info = await self.info()
+        self._interruptions.live_restore = bool(info.get("LiveRestoreEnabled"))
         spoken = "{}.{}".format(*self._client.api)
         return description(info, hostname=os.uname().nodename, api_version=spoken)
 
@@ -212,6 +221,10 @@ class DockerEngine:
         """The container as it is now."""
         return _info_of(await self._show(name))
 
+    async def interruption(self, name: str) -> str:
+        """Says what stopped a container that has ended; empty if it ended by itself."""
+        return await self._interruptions.of(await self._show(name))
+
     async def cut_off(self, name: str) -> None:
         """Disconnects a container from every local network that stands for a cluster network, known to us or
         not."""
@@ -291,13 +304,15 @@ class DockerEngine:
     async def events(self, since_s: float) -> AsyncIterator[EngineEvent]:
         """The engine's events about the life, health and networks of containers, and those that say that the
         engine has read its configuration again."""
-        names = ["create", "rename", "die", "start", "destroy", "oom", "health_status", "connect", "disconnect"]
-        filters = {"type": ["container", "network", "daemon"], "event": [*names, RELOADED]}
+        filters = {"type": ["container", "network", "daemon"], "event": _EVENTS}
         stream = self._client.docker.events
         subscriber: Any = stream.subscribe(create_task=False)  # type: ignore[no-untyped-call]
         running = asyncio.ensure_future(stream.run(filters=json.dumps(filters), since=f"{since_s:.6f}"))
         try:
             while (event := await subscriber.get()) is not None:
+                if event.get("Action") == RELOADED:
+                    # The engine may stop before it is described again.
+                    self._interruptions.live_restore = event["Actor"]["Attributes"].get("live-restore") == "true"
                 if (told := _event_of(event)) is not None:
                     yield told
             await running
@@ -306,6 +321,7 @@ class DockerEngine:
         except (aiohttp.ClientError, OSError, ValueError) as exc:
             raise EngineUnavailable("the engine's events broke off; is the engine running?") from exc
         finally:
+            self._interruptions.engine_lost()
             running.cancel()
             await asyncio.gather(running, return_exceptions=True)
         raise EngineUnavailable("the engine's events ended")
@@ -381,6 +397,7 @@ def _info_of(shown: Mapping[str, Any]) -> ContainerInfo:
         name=str(shown.get("Name", "")).lstrip("/"),
         task_id=str(((shown.get("Config") or {}).get("Labels") or {}).get(TASK_LABEL, "")),
         running=bool(state.get("Running")),
+        paused=bool(state.get("Paused")),
         # A failed start leaves the status "created" with an exit code and an error.
         started=state.get("StartedAt", _NEVER) != _NEVER or bool(state.get("Error")),
         pid=int(state.get("Pid") or 0),
@@ -392,14 +409,21 @@ def _info_of(shown: Mapping[str, Any]) -> ContainerInfo:
         exit_code=int(state.get("ExitCode") or 0),
         oom_killed=bool(state.get("OOMKilled")),
         error=str(state.get("Error") or ""),
-        health=_health_of(state),
+        health=_health_of(state, (shown.get("Config") or {}).get("Healthcheck") or {}),
         complaint=_complaint_of(state),
     )
 
 
-def _health_of(state: Mapping[str, Any]) -> str:
-    """The health as the engine names it; empty without a health check."""
-    found = str((state.get("Health") or {}).get("Status") or "")
+def _health_of(state: Mapping[str, Any], check: Mapping[str, Any]) -> str:
+    """The health as the engine names it; empty without a health check.
+
+    The engine also says ``unhealthy`` whenever it stops checking, at a pause or at the container's end. That
+    counts only if enough checks have failed.
+    """
+    health = state.get("Health") or {}
+    found = str(health.get("Status") or "")
+    if found == "unhealthy" and health.get("FailingStreak", 0) < (check.get("Retries") or _HEALTH_RETRIES):
+        return "starting"
     return "" if found == "none" else found
 
 
@@ -419,4 +443,6 @@ def _info_of_listed(container: DockerContainer) -> ContainerInfo:
         name=names[0].lstrip("/"),
         task_id=str(container["Labels"].get(TASK_LABEL, "")),
         running=container["State"] in ("running", "paused", "restarting"),
+        paused=container["State"] == "paused",
+        health="unhealthy" if "(unhealthy)" in container["Status"] else "",
     )

@@ -2,6 +2,7 @@
 
 from datetime import datetime
 from enum import StrEnum
+from typing import ClassVar
 
 from pyswarm.common.types.base import EPOCH, Object, Version
 from pyswarm.common.types.container import Driver
@@ -62,6 +63,11 @@ class ContainerStatus(Object, frozen=True):
 class TaskStatus(Object, frozen=True):
     """The last observed status. ``message`` is for people; ``err`` is why the task waits or failed."""
 
+    # These begin a message. Unlike new fields, they are stored by managers of every release and shown by Docker's
+    # clients.
+    PAUSED: ClassVar[str] = "paused"
+    INTERRUPTED: ClassVar[str] = "interrupted: "
+
     timestamp: datetime = EPOCH
     state: TaskState = TaskState.NEW
     message: str = ""
@@ -75,6 +81,16 @@ class TaskStatus(Object, frozen=True):
     ended_at: datetime | None = None
     #: Its container ran and was then found unhealthy. This is final: it gets no more traffic, and has to end.
     unhealthy: bool = False
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether the task's container is paused."""
+        return self.state is TaskState.RUNNING and self.message.startswith(self.PAUSED)
+
+    @property
+    def was_interrupted(self) -> bool:
+        """Whether the task failed because a user or the engine stopped its container."""
+        return self.state is TaskState.FAILED and self.message.startswith(self.INTERRUPTED)
 
 
 class TaskNetwork(Object, frozen=True):
@@ -144,8 +160,9 @@ class Task(Object, frozen=True):
 
     @property
     def is_serving(self) -> bool:
-        """Whether the task may get traffic: it runs, is healthy, and is to go on."""
-        return self.status.state is TaskState.RUNNING and self.is_wanted and not self.status.unhealthy
+        """Whether the task may get traffic: it runs, is healthy, is not paused, and is to go on."""
+        status = self.status
+        return status.state is TaskState.RUNNING and self.is_wanted and not (status.unhealthy or status.is_paused)
 
     @property
     def is_attachment(self) -> bool:

@@ -229,7 +229,7 @@ class Orchestrator(StoreLoop):
         if new.status.state is TaskState.RUNNING and old.status.state is not TaskState.RUNNING:
             # An update waits for its tasks to run, and a task that leaves its node waits for its replacement.
             return service.update_status is not None or bool(self._siblings(new))
-        return False
+        return old.status.is_paused != new.status.is_paused and is_active(service)
 
     def _siblings(self, task: Task) -> list[Task]:
         """The other tasks of the slot that are wanted."""
@@ -250,9 +250,9 @@ def _is_down(node: Node | None) -> bool:
     return node is None or node.status.state is NodeState.DOWN
 
 
-def _counts(task: Task) -> tuple[TaskState, bool]:
+def _counts(task: Task) -> tuple[TaskState, bool, bool]:
     """The parts of a task for which services may wait that depend on the task's service."""
-    return task.status.state, task.is_wanted
+    return task.status.state, task.is_wanted, task.is_serving
 
 
 def _judged(node: Node | None) -> tuple[object, ...]:

@@ -19,7 +19,7 @@ def why_slot(
     """Why no task of the slot runs, or why the newest one does not; None if nothing is wrong. ``tasks`` are all
     tasks on record, oldest first."""
     newest = tasks[-1]
-    status = newest.status
+    status, node = newest.status, node_of(newest.node_id)
     if service.spec.mode.is_job and any(task.status.state is TaskState.COMPLETE for task in tasks):
         return None
     delay_s = service.spec.task_template.restart_policy.effective_delay_s
@@ -28,6 +28,9 @@ def why_slot(
     if status.state.ended:
         # A task that ends while it is held, for example because its image is missing, is replaced after its delay.
         return _ended(newest, tasks, due if is_delayed else EPOCH)
+    if newest.is_wanted and status.is_paused:
+        text = f"it gets no new connections until 'docker unpause {newest.container_name}'"
+        return _about(newest, text, what=f"paused{_on(node)}", since=status.timestamp)
     if not newest.is_wanted or status.state is TaskState.RUNNING:
         return None
     before = _attempts(tasks[:-1])
@@ -35,10 +38,12 @@ def why_slot(
         return _about(newest, before or "held for its restart delay", due=due)
     if newest.desired_state is TaskState.READY:
         return _about(newest, held_for(newest) or status.message, what="held", since=status.timestamp)
-    node = node_of(newest.node_id)
-    where = f" on {node.description.hostname or node.id}" if node is not None else ""
     text = "; before it: ".join(said for said in (status.err or status.message, before) if said)
-    return _about(newest, text, what=f"{status.state.value}{where}", since=status.timestamp)
+    return _about(newest, text, what=f"{status.state.value}{_on(node)}", since=status.timestamp)
+
+
+def _on(node: Node | None) -> str:
+    return f" on {node.description.hostname or node.id}" if node is not None else ""
 
 
 def last_failures(tasks: Sequence[Task]) -> str:

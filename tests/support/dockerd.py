@@ -3,6 +3,7 @@
 It does not touch the machine's own engine.
 """
 
+import json
 import secrets
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -12,7 +13,7 @@ from typing import Any
 
 from lab import api
 
-from support.env import require_binary, require_root
+from support.env import require_binary, require_root, wait_until
 from support.lab import Lab
 
 IMAGE = "busybox:latest"
@@ -40,6 +41,14 @@ class Dockerd:
     def kill(self) -> None:
         """Kills the engine with kill -9. Containers go on."""
         self._lab.kill("h1", "engine")
+
+    def stop_with_containers(self) -> None:
+        """Shuts the engine down without live-restore, so that it stops its containers. It starts with it again."""
+        config = self._lab.datadir / "h1" / "daemon.json"
+        config.write_text(json.dumps({**json.loads(config.read_text()), "live-restore": False}))
+        self._lab.kill("h1", "engine", "HUP")
+        wait_until(lambda: self.docker("info", "-f", "{{.LiveRestoreEnabled}}") == "false", 10, "the reload")
+        self._lab.kill("h1", "engine", "TERM")
 
     def start(self) -> None:
         """Starts the engine again, and waits until it answers."""

@@ -79,6 +79,8 @@ class FakeEngine:
         self.start_errors: dict[str, EngineError] = {}
         self.said: dict[str, list[tuple[int, bytes, bytes]]] = {}
         self.unreadable: set[str] = set()
+        #: What stopped the containers that did not end by themselves, by name.
+        self.interruptions: dict[str, str] = {}
         self._tick = 0
         self._log_bell = asyncio.Event()
         self._streams: list[asyncio.Queue[EngineEvent | None]] = []
@@ -132,6 +134,11 @@ class FakeEngine:
             info, running=False, started=True, pid=0, exit_code=code, error=error, oom_killed=oom_killed
         )
         self._happened(info.task_id, "die")
+
+    def pause(self, name: str, *, paused: bool = True) -> None:
+        """Pauses or unpauses a container."""
+        self.found[name] = msgspec.structs.replace(self.found[name], paused=paused)
+        self._happened(self.found[name].task_id, "pause" if paused else "unpause")
 
     def becomes(self, name: str, health: str, complaint: str = "") -> None:
         """Changes the health that the engine reports for a container, and what its last check complained about."""
@@ -248,6 +255,10 @@ class FakeEngine:
     async def inspect(self, name: str) -> ContainerInfo:
         await self._asked("inspect", name)
         return self.found[self._name(name)]
+
+    async def interruption(self, name: str) -> str:
+        await self._asked("interruption", name)
+        return self.interruptions.get(self._name(name), "")
 
     async def cut_off(self, name: str) -> None:
         await self._asked("cut-off", name)

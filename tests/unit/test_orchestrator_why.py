@@ -67,6 +67,14 @@ RESTART: dict[str, Any] = {"reason": act.RESTART}
 GAVE_UP = act.NOT_RESTARTED + "restarted twice already"
 
 
+def test_why_names_a_paused_container_and_the_command_that_unpauses_it() -> None:
+    paused = task("running", message=TaskStatus.PAUSED)
+    found = ask(paused)
+    assert found is not None
+    assert found.what == "paused on h1"
+    assert found.text.endswith(f"'docker unpause {paused.container_name}'")
+
+
 def test_why_names_the_next_attempt_and_earlier_failures() -> None:
     first, second = task("rejected", BAD, ago_s=30), task("rejected", BAD, ago_s=20, **RESTART)
     held = task("ready", ago_s=5, desired_state=TaskState.READY, **RESTART)

@@ -1,0 +1,84 @@
+"""Finds out whether a container ended by itself.
+
+The exit code does not tell, because most servers exit with 0 on SIGTERM. There are two other sources:
+
+- The engine emits a ``kill`` event for each signal that it sends, and keeps its last 256 events in memory.
+- An engine without live-restore stops all containers when it shuts down, and its events are lost with it. So a
+  container that ended before the engine's last start counts as stopped by the engine, unless live-restore is known
+  to have been enabled.
+"""
+
+import json
+import signal
+import time
+from collections.abc import Iterable, Mapping
+from datetime import datetime
+from typing import Any
+
+from pyswarm.agent.engine.client import EngineClient, EngineRefusal
+
+#: Programs reload their configuration or reopen their logs on these signals, and keep running.
+_NOT_FOR_STOPPING = (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2, signal.SIGWINCH, signal.SIGCONT)
+ENGINE_STOPPED = "the container ended when the engine or its host stopped"
+
+
+def stop_signal_in(events: Iterable[Mapping[str, Any]], stop_signal: str) -> str:
+    """Returns the number of the first signal in a container's events that asked it to stop; empty if none did.
+    ``stop_signal`` is the container's own, as a name or a number."""
+    own = stop_signal.upper().removeprefix("SIG")
+    harmless = {str(s.value) for s in _NOT_FOR_STOPPING if own not in (s.name.removeprefix("SIG"), str(s.value))}
+    sent = (str(event["Actor"]["Attributes"].get("signal", "")) for event in events if event["Action"] == "kill")
+    return next((number for number in sent if number not in harmless), "")
+
+
+class Interruptions:
+    """Asks one engine what ended its containers."""
+
+    def __init__(self, client: EngineClient) -> None:
+        self._client = client
+        #: The engine's setting as it was last reported.
+        self.live_restore = False
+        self._stopped_with_live_restore = False
+
+    def engine_lost(self) -> None:
+        """Remembers the setting with which the engine went away, because it may come back with another one."""
+        self._stopped_with_live_restore = self.live_restore
+
+    async def of(self, shown: Mapping[str, Any]) -> str:
+        """Returns what stopped a container that has ended, given its inspection; empty if it ended by itself."""
+        state = shown["State"]
+        events = await self._events(shown["Id"], _seconds(state["StartedAt"]))
+        if number := stop_signal_in(events, shown["Config"].get("StopSignal") or ""):
+            return f"the container was stopped with signal {number}, by a user or by an engine that shut down"
+        if self._stopped_with_live_restore or any(event["Action"] == "die" for event in events):
+            return ""
+        # Either the engine was restarted since, or newer events have displaced those of the container.
+        started_s = await self._engine_started_s()
+        return ENGINE_STOPPED if started_s is None or started_s > _seconds(state["FinishedAt"]) else ""
+
+    async def _events(self, container_id: str, since_s: float) -> list[Any]:
+        now_s = time.time()
+        query = {
+            "filters": json.dumps({"container": [container_id], "event": ["kill", "die"]}),
+            "since": f"{max(min(since_s, now_s), 1.0):.6f}",
+            "until": f"{now_s:.6f}",
+        }
+        client = self._client
+        async with client.call("container_events"), client.docker._query("events", params=query) as response:
+            return [json.loads(line) for line in (await response.read()).splitlines()]
+
+    async def _engine_started_s(self) -> float | None:
+        """Returns when the engine last started with no container running; None if that is not known.
+
+        The API has no such time, but the engine creates its default network at each such start.
+        """
+        try:
+            async with self._client.call("network_inspect"):
+                network: Any = await self._client.docker._query_json("networks/bridge")
+        except EngineRefusal:
+            return None  # the engine runs with "bridge": "none"
+        return _seconds(network["Created"])
+
+
+def _seconds(text: str) -> float:
+    return datetime.fromisoformat(text).timestamp()
