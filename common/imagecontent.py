@@ -62,23 +62,23 @@ class _Step(msgspec.Struct, omit_defaults=True):
     """How a layer was made."""
 
     created: datetime | None = None
-    created_by: str = ""
-    author: str = ""
-    comment: str = ""
-    empty_layer: bool = False
+    created_by: str | None = None
+    author: str | None = None
+    comment: str | None = None
+    empty_layer: bool | None = None
 
 
 class _Configuration(msgspec.Struct, omit_defaults=True):
-    """A configuration file."""
+    """A configuration file. Engines read null as they read an absent value."""
 
-    architecture: str = ""
-    os: str = ""
-    variant: str = ""
+    architecture: str | None = None
+    os: str | None = None
+    variant: str | None = None
     created: datetime | None = None
-    author: str = ""
-    config: dict[str, Any] = {}
-    rootfs: dict[str, Any] = {}
-    history: list[_Step] = []
+    author: str | None = None
+    config: dict[str, Any] | None = None
+    rootfs: dict[str, Any] | None = None
+    history: list[_Step] | None = None
 
 
 def configuration_for(content: ImageContent, given: bytes) -> bytes:

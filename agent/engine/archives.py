@@ -9,8 +9,10 @@ import gzip
 import hashlib
 import io
 import json
+import sys
 import tarfile
 import tempfile
+import zlib
 from collections.abc import AsyncIterator, Callable, Container, Iterator, Sequence
 from pathlib import Path
 from typing import IO, Any, NamedTuple
@@ -40,8 +42,10 @@ class ImageLayer(NamedTuple):
     size: int
 
 
-def parts_of(archive: IO[bytes], key: str, wanted: Container[str], folder: Path) -> Iterator[SavedLayer | bytes]:
-    """Yields the configuration of the image with this key, and those of its layers that are ``wanted``, in any
+def parts_of(
+    archive: IO[bytes], layers: tuple[str, ...], wanted: Container[str], folder: Path
+) -> Iterator[SavedLayer | bytes]:
+    """Yields the configuration of the image with these ``layers``, and those of them that are ``wanted``, in any
     order. Each layer is in ``folder`` until the next is asked for."""
     with tarfile.open(fileobj=archive, mode="r|", bufsize=_PIECE_BYTES) as files:
         for member in files:
@@ -51,29 +55,43 @@ def parts_of(archive: IO[bytes], key: str, wanted: Container[str], folder: Path)
                 continue
             if member.size <= MAX_CONFIGURATION_BYTES and file.peek(1)[:1] in (b"{", b"["):
                 text = file.read()
-                if _is_configuration(text, key):
+                if _is_configuration(text, layers):
                     yield text
                     continue
                 file = io.BufferedReader(io.BytesIO(text))
             with tempfile.TemporaryFile(dir=folder) as kept:
-                digest, size = _copied(_uncompressed(file), kept)
+                digest, size = _decompressed(file, kept)
                 if digest in wanted:
                     kept.seek(0)
                     yield SavedLayer(digest, size, kept)
 
 
-def _is_configuration(text: bytes, key: str) -> bool:
+def _is_configuration(text: bytes, layers: tuple[str, ...]) -> bool:
+    """Only the layers are compared, because an engine shows other settings than the file has: it drops those that
+    it does not know, and corrects the case of keys."""
     try:
-        return content_configured(text).key == key
+        return content_configured(text).layers == layers
     except (ValueError, AttributeError):
         return False
 
 
-def _uncompressed(file: Any) -> Any:
+def _decompressed(file: Any, target: IO[bytes]) -> tuple[str, int]:
+    """Writes a layer to ``target`` without its compression; returns the digest and size of that."""
     beginning = file.peek(4)[:4]
+    damaged: tuple[type[Exception], ...] = (zlib.error, gzip.BadGzipFile)
     if beginning == _ZSTD:
-        raise EngineError("the image has layers that are compressed with zstd, which cannot be passed on")
-    return gzip.GzipFile(fileobj=file) if beginning.startswith(_GZIP) else file
+        # Imported here, as few hosts ever meet such a layer.
+        if sys.version_info >= (3, 14):
+            from compression import zstd
+        else:
+            from backports import zstd
+        file, damaged = zstd.ZstdFile(file), (zstd.ZstdError,)
+    elif beginning.startswith(_GZIP):
+        file = gzip.GzipFile(fileobj=file)
+    try:
+        return _copied(file, target)
+    except damaged as exc:
+        raise EngineError(f"a layer of the image cannot be decompressed: {exc}") from exc
 
 
 def _copied(source: IO[bytes], target: IO[bytes]) -> tuple[str, int]:

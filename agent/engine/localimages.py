@@ -144,7 +144,7 @@ class LocalImages:
         """Has the engine save the image, and picks out what is asked for."""
         path = f"/v{'.'.join(map(str, self._client.api))}/images/{quote(image.id, safe='')}/get"
         sock = await self._client.connect()
-        found = _parts(sock, path, image.content.key, wanted, folder)
+        found = _parts(sock, path, image.content.layers, wanted, folder)
         step: asyncio.Future[Any] | None = None
         try:
             while True:
@@ -199,7 +199,7 @@ class LocalImages:
 
 
 def _parts(
-    sock: socket.socket, path: str, key: str, wanted: Container[str], folder: Path
+    sock: socket.socket, path: str, layers: tuple[str, ...], wanted: Container[str], folder: Path
 ) -> Generator[SavedLayer | bytes, None, None]:
     """Asks the engine at the other end of ``sock`` for an archive, and yields parts of it. Blocks."""
     sock.settimeout(_SAVE_SILENCE_S)
@@ -210,7 +210,7 @@ def _parts(
         answer = connection.getresponse()
         if answer.status >= 400:
             raise EngineRefusal(error_text(answer.read().decode(errors="replace")), answer.status)
-        yield from parts_of(cast(IO[bytes], answer), key, wanted, folder)
+        yield from parts_of(cast(IO[bytes], answer), layers, wanted, folder)
     except (http.client.HTTPException, tarfile.TarError, EOFError) as exc:
         raise EngineUnavailable(f"the engine broke off while it saved an image: {exc}") from exc
     except OSError as exc:
@@ -240,7 +240,7 @@ def prunable(
         if (
             image.id not in used
             and not set(image.names) & set(wanted.keep)
-            and not (only_dangling and (image.names or image.digests))
+            and not (only_dangling and image.names)
             and image.created_s <= until_s
             and all(has_label(image.labels, text) for text in filters.get("label", ()))
             and not any(has_label(image.labels, text) for text in filters.get("label!", ()))

@@ -78,7 +78,7 @@ class FakeImageStore:
     ) -> AsyncGenerator[SavedLayer | bytes, None]:
         """Raises ``failure`` after the first part."""
         archive = saved(*self.images[image.id])
-        for part in parts_of(io.BytesIO(archive), image.content.key, wanted, folder):
+        for part in parts_of(io.BytesIO(archive), image.content.layers, wanted, folder):
             yield part
             if self.failure is not None:
                 raise self.failure

@@ -1,11 +1,13 @@
 """What an image is, how it gets out of an engine's archive and into another, and whose image counts."""
 
 import gzip
+import importlib
 import io
 import json
 import os
+import sys
 import tarfile
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Any
 
@@ -93,10 +95,10 @@ def test_what_describes_no_image_is_refused(text: bytes) -> None:
         content_configured(text)
 
 
-def picked(archive: bytes, key: str, wanted: set[str], folder: Path) -> dict[str, bytes]:
+def picked(archive: bytes, layers: tuple[bytes, ...], wanted: set[str], folder: Path) -> dict[str, bytes]:
     """The parts of an archive: layers by digest, and the configuration."""
     found = {}
-    for part in parts_of(io.BytesIO(archive), key, wanted, folder):
+    for part in parts_of(io.BytesIO(archive), tuple(map(digest_of, layers)), wanted, folder):
         if isinstance(part, SavedLayer):
             found[part.digest] = part.file.read()
             assert len(found[part.digest]) == part.size
@@ -107,18 +109,39 @@ def picked(archive: bytes, key: str, wanted: set[str], folder: Path) -> dict[str
 
 def test_layers_are_found_in_archives_that_do_not_name_them(tmp_path: Path) -> None:
     configuration = a_configuration(BASE, TOP, Cmd=["sh"])
-    key = content_configured(configuration).key
-    found = picked(saved(configuration, [BASE, TOP]), key, {digest_of(TOP)}, tmp_path)
+    found = picked(saved(configuration, [BASE, TOP]), (BASE, TOP), {digest_of(TOP)}, tmp_path)
     assert found == {digest_of(TOP): TOP, "configuration": configuration}
-    found = picked(saved(configuration, [gzip.compress(BASE), TOP]), key, {digest_of(BASE)}, tmp_path)
-    assert found[digest_of(BASE)] == BASE
     assert list(tmp_path.iterdir()) == []
 
 
-def test_layers_in_a_compression_that_cannot_be_read_are_named(tmp_path: Path) -> None:
-    archive = saved(a_configuration(BASE), [b"\x28\xb5\x2f\xfd" + BASE])
-    with pytest.raises(EngineError, match="compressed with zstd"):
-        picked(archive, KEY, {digest_of(BASE)}, tmp_path)
+def in_zstd_frames(data: bytes) -> bytes:
+    """Compresses as zstd:chunked does: in several frames, followed by one that decoders skip."""
+    zstd = importlib.import_module("compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd")
+    return zstd.compress(data[:100]) + zstd.compress(data[100:]) + b"\x50\x2a\x4d\x18\x03\0\0\0toc"
+
+
+@pytest.mark.parametrize("compress", [gzip.compress, in_zstd_frames])
+def test_compressed_layers_are_passed_on_uncompressed(tmp_path: Path, compress: Callable[[bytes], bytes]) -> None:
+    configuration, wanted = a_configuration(BASE), {digest_of(BASE)}
+    assert picked(saved(configuration, [compress(BASE)]), (BASE,), wanted, tmp_path)[digest_of(BASE)] == BASE
+    with pytest.raises(EngineError, match="a layer of the image cannot be decompressed"):
+        picked(saved(configuration, [compress(BASE)[:4] + b"\xff" * 100]), (BASE,), wanted, tmp_path)
+
+
+@pytest.mark.parametrize(
+    "parts",
+    [
+        {"config": {"cmd": ["sh"]}},
+        {"config": {"Cmd": ["sh"], "StopTimeout": 5, "Unknown": 1}},
+        {"config": None, "history": None, "author": None},
+        {"history": [{"created_by": None, "empty_layer": None}]},
+    ],
+)
+def test_an_image_is_passed_on_as_its_engine_shows_it(tmp_path: Path, parts: dict[str, Any]) -> None:
+    shown = content_configured(a_configuration(BASE, Cmd=["sh"]))
+    file = json.dumps(json.loads(a_configuration(BASE)) | parts).encode()
+    found = picked(saved(file, [BASE]), (BASE,), set(), tmp_path)
+    assert content_configured(configuration_for(shown, found["configuration"])) == shown
 
 
 async def test_an_archive_for_an_engine_lacks_what_the_engine_has() -> None:
@@ -157,7 +180,7 @@ def test_pruning_takes_what_the_filters_say() -> None:
         wanted = ImageFilter(filters={name: (value,) for name, value in filters.items()}, keep=keep)
         return [found.id for found in prunable(images, {"used"}, wanted, 1000.0)]
 
-    assert pruned() == pruned(dangling="true") == ["dangling"]
+    assert pruned() == pruned(dangling="true") == ["dangling", "pulled"]
     assert pruned(dangling="false") == ["new", "dangling", "pulled", "old"]
     assert pruned(("new:1",), dangling="false", until="1m") == ["dangling", "pulled", "old"]
     assert pruned(dangling="false", until="13m") == ["pulled", "old"]
