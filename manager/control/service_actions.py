@@ -40,6 +40,7 @@ from pyswarm.manager.fileversions.leaving import leave
 from pyswarm.manager.fileversions.present import with_newest
 from pyswarm.manager.orchestrator.plan_rollback import is_aside, replaced_spec, rolling_back, updated
 from pyswarm.manager.orchestrator.trial import is_on_trial
+from pyswarm.manager.orchestrator.version_watch import continues_watch
 from pyswarm.manager.registries import ANONYMOUS
 from pyswarm.manager.state import Store, Transaction, View
 from pyswarm.manager.volumes import release_service
@@ -126,7 +127,10 @@ class ServiceActions:
             spec = change(tx.view, service)
             require_no_container(tx.view, spec, service.spec)
             ensure_ingress(tx, spec, ingress_id)
-            on_trial = is_on_trial(service, tx.view.tasks.by_service(service.id), tx.view.nodes.get, now)
+            tasks = tx.view.tasks.by_service(service.id)
+            on_trial = is_on_trial(service, tasks, tx.view.nodes.get, now) or continues_watch(
+                service, spec, tasks, now
+            )
             changed = replace(
                 replaced_spec(service, spec) if is_rollback else updated(service, spec, on_trial=on_trial),
                 job_status=_next_run(service, now) if spec.mode.is_job else None,

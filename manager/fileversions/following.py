@@ -10,7 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from pyswarm.common.files import FileKey, FileUse, file_uses
-from pyswarm.common.fileversions import file_of, split_name
+from pyswarm.common.fileversions import file_of, number_of, split_name
 from pyswarm.common.types import ContainerSpec, Service, TaskSpec
 
 #: The id of a version for each secret or config.
@@ -48,6 +48,14 @@ def _container(spec: ContainerSpec, versions: Versions) -> ContainerSpec:
             replace(ref, config_id=chosen(("config", ref.config_id), ref.config_name)) for ref in spec.configs
         ),
     )
+
+
+def newer_versions(service: Service) -> dict[FileKey, str]:
+    """The versions in the service's present spec that are newer than those in its previous one."""
+    if service.previous_spec is None:
+        return {}
+    before, present = followed(service.previous_spec.task_template), followed(service.spec.task_template)
+    return {key: new for key, new in present.items() if number_of(new) > number_of(before.get(key, new))}
 
 
 def only_brings_versions(service: Service) -> bool:

@@ -1,9 +1,11 @@
-"""Knows which services wait for others, by the names of the others."""
+"""Knows which services wait for others, by the names of the others and by the secrets and configs they share."""
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable
 
+from pyswarm.common.files import FileKey
 from pyswarm.common.types import Service
+from pyswarm.manager.fileversions.following import followed, newer_versions
 from pyswarm.manager.orchestrator.plan_dependencies import listens
 
 
@@ -12,6 +14,7 @@ class Dependents:
 
     def __init__(self, services: Iterable[Service] = ()) -> None:
         self._waiting: defaultdict[str, set[str]] = defaultdict(set)
+        self._ordered: dict[str, frozenset[FileKey]] = {}
         for service in services:
             self.change(None, service)
 
@@ -25,6 +28,15 @@ class Dependents:
         if new is not None and listens(new):
             for dependency in new.spec.pyswarm.depends_on:
                 self._waiting[dependency.service].add(new.id)
+        if old is not None:
+            self._ordered.pop(old.id, None)
+        if new is not None and new.spec.pyswarm.depends_on and (versions := newer_versions(new)):
+            self._ordered[new.id] = frozenset(versions)
+
+    def sharing_with(self, service: Service) -> Collection[str]:
+        """The ids of the services with dependencies that last got a version of something this one follows."""
+        files = followed(service.spec.task_template)
+        return [service_id for service_id, own in self._ordered.items() if not own.isdisjoint(files)]
 
     def of(self, name: str) -> Collection[str]:
         """The ids of the services that wait for the one of this name."""

@@ -2,8 +2,9 @@
 
 import msgspec
 
-from pyswarm.common.types import Service, Task
+from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.common.types.base import docker_name
+from pyswarm.manager.orchestrator import actions as act
 
 #: Details are stored with every task, so they are kept short.
 MAX_DETAIL_CHARS = 200
@@ -21,6 +22,13 @@ def changes_of(task: Task, service: Service) -> str:
     if task.published != service.endpoint.published:
         changed.append("published ports")
     return ", ".join(changed)[:MAX_DETAIL_CHARS]
+
+
+def ended_unasked(task: Task) -> bool:
+    """Whether the task ended before the managers told it to."""
+    if task.status.state not in (TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE):
+        return False
+    return task.is_wanted or task.stop_reason == act.ENDED or task.stop_reason.startswith(act.NOT_RESTARTED)
 
 
 def end_of(task: Task) -> str:

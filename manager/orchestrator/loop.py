@@ -8,14 +8,15 @@ import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 
 from pyswarm.common.clock import Clock
-from pyswarm.common.types import Node, NodeState, Service, Task, TaskState
-from pyswarm.manager.orchestrator.actions import Plan, Step
+from pyswarm.common.types import Node, NodeState, Service, Task, TaskState, timestamp
+from pyswarm.manager.orchestrator.actions import Plan, RollBack, Step
 from pyswarm.manager.orchestrator.commit import commit_steps, tasks_of
 from pyswarm.manager.orchestrator.dependents import Dependents
 from pyswarm.manager.orchestrator.fitness import Fitness, overbooked
 from pyswarm.manager.orchestrator.plan import plan_removed, plan_service, plan_touched
-from pyswarm.manager.orchestrator.plan_dependencies import waits_for
+from pyswarm.manager.orchestrator.plan_dependencies import is_gated, waits_for
 from pyswarm.manager.orchestrator.plan_rollback import is_active
+from pyswarm.manager.orchestrator.version_order import dependency_gone_back, waits_for_versions
 from pyswarm.manager.orchestrator.wakes import Wakes
 from pyswarm.manager.state import MAX_CHANGES, Event, Store, StoreLoop, View
 
@@ -84,6 +85,8 @@ class Orchestrator(StoreLoop):
         self._mark(service.id)
         self._dependents.change(old, new)
         self._mark_dependents(service.spec.name)
+        for service_id in self._dependents.sharing_with(service):
+            self._mark(service_id)
 
     def _node_changed(self, node_id: str, old: Node | None, new: Node | None) -> None:
         former, present = _judged(old), _judged(new)
@@ -150,7 +153,13 @@ class Orchestrator(StoreLoop):
         limited = service.spec.task_template.placement.max_replicas > 0
         nodes = _nodes_of(view, None if service.spec.mode.is_global or limited else tasks)
         (now_s, since_s), evicted = self._times(), self._evicted()
+        if dependency := dependency_gone_back(view, service, timestamp(now_s)):
+            return Plan(
+                (Step(service, (RollBack(f"update rolled back: its dependency {dependency} went back"),)),)
+            )
         waiting = waits_for(service, self._find)
+        if not waiting and not is_gated(service):
+            waiting = waits_for_versions(view, service)
         if max(len(tasks), service.spec.replicas, service.spec.completions) <= LARGE_SERVICE_TASKS:
             return plan_service(service, tasks, nodes, now_s, waiting, evicted, since_s)
         # The function is pure, and is given immutable objects and private copies, so any thread may run it.

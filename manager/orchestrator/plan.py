@@ -10,6 +10,7 @@ from pyswarm.manager.orchestrator.plan_global import plan_global, plan_nodes_onl
 from pyswarm.manager.orchestrator.plan_jobs import plan_job
 from pyswarm.manager.orchestrator.plan_replicated import plan_replicated, plan_slots_only
 from pyswarm.manager.orchestrator.plan_slots import Planning
+from pyswarm.manager.orchestrator.version_watch import has_new_crash
 
 
 def plan_service(
@@ -49,6 +50,8 @@ def plan_touched(
     if service.spec.mode.is_job or is_gated(service):
         return None
     planning = Planning(service, nodes, now_s, "", overbooked, leading_since_s)
+    if has_new_crash(planning, tasks):
+        return None
     if service.spec.mode.is_global:
         return plan_nodes_only(planning, tasks, [key for key in touched if isinstance(key, str)])
     if len({task.slot_key for task in tasks}) < len(touched):

@@ -11,8 +11,9 @@ from pyswarm.common.durations import go_duration
 from pyswarm.common.types import SECOND_NS, Task, TaskState, UpdateConfig, timestamp
 from pyswarm.manager.orchestrator import actions as act
 from pyswarm.manager.orchestrator import plan_rollback as rollback
-from pyswarm.manager.orchestrator.details import changes_of
+from pyswarm.manager.orchestrator.details import changes_of, ended_unasked
 from pyswarm.manager.orchestrator.plan_slots import Planning, Slot
+from pyswarm.manager.orchestrator.version_watch import crashed, has_new_crash
 from pyswarm.manager.state.taskhistory import held_for
 
 StatusAction = act.SetUpdateStatus | act.RollBack
@@ -23,8 +24,9 @@ _MORE = (act.SCALE, act.NODE_FITS)
 
 def begin_update(planning: Planning, tasks: Sequence[Task]) -> StatusAction | None:
     """Must be called before the slots are examined. Returns the new status of an update of which too many tasks
-    ended early, None when it goes on."""
-    failure = _judge_failures(planning, tasks) if rollback.is_active(planning.service) else None
+    ended early, None when it goes on. An update to new versions of secrets can fail after it was completed."""
+    is_judged = rollback.is_active(planning.service) or has_new_crash(planning, tasks)
+    failure = _judge_failures(planning, tasks) if is_judged else None
     planning.paused = failure is not None or rollback.is_halted(planning.service)
     return failure
 
@@ -33,13 +35,15 @@ def _judge_failures(planning: Planning, tasks: Sequence[Task]) -> StatusAction |
     config = rollback.config_of(planning.service)
     if config.failure_action == "continue":
         return None
-    failed = [t for t in tasks if _failed_early(planning, t, config)]
+    is_over = not rollback.is_active(planning.service)
+    failed = [t for t in tasks if crashed(planning, t) or (not is_over and _failed_early(planning, t, config))]
     if not failed:
         return None
     to_update = {
         t.slot_key
         for t in tasks
-        if t.desired_state is not TaskState.REMOVE and (not planning.is_clean(t) or _made_by_update(planning, t))
+        if t.desired_state is not TaskState.REMOVE
+        and (is_over or not planning.is_clean(t) or _made_by_update(planning, t))
     }
     if len({t.slot_key for t in failed}) / max(len(to_update), 1) <= config.max_failure_ratio:
         return None
@@ -58,12 +62,7 @@ def _failed_early(planning: Planning, task: Task, config: UpdateConfig) -> bool:
 
 def _failed(planning: Planning, task: Task) -> bool:
     """Whether the update made the task, and it ended without being told to."""
-    if task.status.state not in (TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE):
-        return False
-    told_to_end = not task.is_wanted and not (
-        task.stop_reason == act.ENDED or task.stop_reason.startswith(act.NOT_RESTARTED)
-    )
-    return not told_to_end and _made_by_update(planning, task)
+    return ended_unasked(task) and _made_by_update(planning, task)
 
 
 def plan_update(planning: Planning, slots: Sequence[Slot], closed: Sequence[Slot] = ()) -> StatusAction | None:

@@ -56,7 +56,8 @@ def _reason(view: View, service: Service, message: str) -> str:
     failed = [
         task
         for task in view.tasks.by_service(service.id)
-        if task.spec_version == service.spec_version
+        # The message's task has an older spec version if the service was scaled after its update.
+        if (task.spec_version == service.spec_version or message.endswith(task.id))
         and task.status.state in (TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE)
     ]
     return (

@@ -6,6 +6,7 @@ from datetime import datetime, timedelta
 
 from pyswarm.common.types import EPOCH, Node, NodeState, Service, Task, TaskState, TaskWhy
 from pyswarm.manager.orchestrator import actions as act
+from pyswarm.manager.orchestrator.details import ended_unasked
 from pyswarm.manager.orchestrator.fitness import Fitness
 from pyswarm.manager.orchestrator.plan_rollback import waited_for
 from pyswarm.manager.state.taskhistory import held_for
@@ -95,12 +96,12 @@ def _ended(newest: Task, tasks: Sequence[Task], due: datetime) -> TaskWhy | None
 
 def _attempts(tasks: Sequence[Task]) -> str:
     """``rejected 3 times: REASON`` for the last tasks that ended in the same state without being told to."""
-    if not tasks or not _ended_itself(tasks[-1]):
+    if not tasks or not ended_unasked(tasks[-1]):
         return ""
     last, number = tasks[-1], 0
     oldest = last
     for task in reversed(tasks):
-        if not (_ended_itself(task) and task.status.state is last.status.state):
+        if not (ended_unasked(task) and task.status.state is last.status.state):
             break
         number, oldest = number + 1, task
     # The record of the task that it replaced is deleted by now.
@@ -113,12 +114,6 @@ def _why_ended(task: Task) -> str:
     """The first line of why the task ended."""
     text = task.status.err or task.status.message
     return text.removeprefix("task: ").partition("\n")[0]
-
-
-def _ended_itself(task: Task) -> bool:
-    if task.status.state not in (TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE):
-        return False
-    return task.is_wanted or task.stop_reason == act.ENDED or task.stop_reason.startswith(act.NOT_RESTARTED)
 
 
 def _about(task: Task, text: str, *, what: str = "", since: datetime = EPOCH, due: datetime = EPOCH) -> TaskWhy:

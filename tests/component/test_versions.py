@@ -2,8 +2,8 @@
 
 import pytest
 from msgspec.structs import replace
+from support.secret_owner import AT_ONCE, Owner, secret_owner
 from support.swarm import SETTLE_S, WATCHED_S, Swarm, service_spec
-from support.user import User
 
 from pyswarm.common.errors import InUse, InvalidArgument, UpdateOutOfSequence
 from pyswarm.common.files import CONFIG_LIMIT_BYTES
@@ -16,65 +16,19 @@ from pyswarm.common.types import (
     GlobalService,
     LeftBy,
     ReplicatedJob,
-    SecretReference,
     SecretSpec,
     ServiceMode,
     ServiceSpec,
     UpdateConfig,
 )
-from pyswarm.manager.control.file_actions import FileActions
 from pyswarm.manager.fileversions.keeping import KEPT_VERSIONS
 from pyswarm.manager.fileversions.present import find_file, history_of
 from pyswarm.manager.orchestrator.follower import DEPLOYMENT_PATIENCE_S
 
-AT_ONCE = UpdateConfig(parallelism=0, monitor_ns=SECOND_NS)
-
-
-class Owner(User):
-    """A user with a secret called ``tok``."""
-
-    def __init__(self, swarm: Swarm) -> None:
-        super().__init__(swarm)
-        self.files = FileActions(swarm.store)
-        self.secret_id = ""
-
-    def spec(self, name: str, replicas: int = 2, source: str = "tok", **more: object) -> ServiceSpec:
-        """The spec of a service that has the secret, as a client sends it."""
-        spec = service_spec(name, replicas, **{"update_config": AT_ONCE, **more})
-        found = find_file(self.swarm.store.view, "secret", source)
-        use = SecretReference(file=FileTarget(name="tok"), secret_id=found.id, secret_name=source)
-        container = replace(spec.task_template.container_spec, secrets=(use,))
-        return replace(spec, task_template=replace(spec.task_template, container_spec=container))
-
-    async def start(self, name: str, replicas: int = 2, source: str = "tok", **more: object) -> None:
-        await self.actions.create(self.spec(name, replicas, source, **more))
-
-    async def send(self, spec: ServiceSpec) -> None:
-        """Updates a service to a spec."""
-        await self.actions.update(spec.name, self.service(spec.name).version.index, spec)
-
-    async def change(self, data: bytes, stack: str = "") -> str:
-        """Gives the secret another content; returns the id of its newest version."""
-        present = find_file(self.swarm.store.view, "secret", "tok")
-        spec = SecretSpec(name="tok", data=data, labels=present.spec.labels)
-        found = await self.files.update("secret", "tok", present.version.index, spec, stack)
-        assert found.id == self.secret_id
-        return f"{found.id}.{found.number}"
-
-    def versions(self, name: str) -> list[int]:
-        """Which version each task that is wanted has."""
-        ids = [task.spec.container_spec.secrets[0].secret_id for task in self.wanted(name)]
-        return [int(found.partition(".")[2] or 1) for found in ids]
-
-    def kept(self) -> list[int]:
-        return [version.number for version in history_of(self.swarm.store.view, "secret", "tok").versions]
-
 
 @pytest.fixture
 async def owner(swarm: Swarm) -> Owner:
-    owner = Owner(swarm)
-    owner.secret_id = (await owner.files.create(SecretSpec(name="tok", data=b"one"))).id
-    return owner
+    return await secret_owner(swarm)
 
 
 async def test_services_follow_a_secret_to_its_new_version_by_their_update_policy(
