@@ -3,7 +3,7 @@
 import msgspec
 
 from pyswarm.common.hostname import require_short
-from pyswarm.common.templates import TemplateValues, expand
+from pyswarm.common.templates import TemplateValues, expand, template_values
 from pyswarm.common.types import ContainerSpec, NodeDescription, Task
 from pyswarm.common.types.container import Mount, VolumeOptions
 
@@ -15,22 +15,6 @@ def expanded(task: Task, node: NodeDescription) -> Task:
     return msgspec.structs.replace(
         task,
         spec=msgspec.structs.replace(task.spec, container_spec=_container(task.spec.container_spec, values)),
-    )
-
-
-def template_values(task: Task, node: NodeDescription) -> TemplateValues:
-    """The values that a task's templates may use."""
-    return TemplateValues(
-        service_id=task.service_id,
-        service_name=task.service_name,
-        service_labels=task.service_labels,
-        node_id=task.node_id,
-        node_hostname=node.hostname,
-        node_arch=node.platform.architecture,
-        node_os=node.platform.os,
-        task_id=task.id,
-        task_name=task.container_name,
-        task_slot=task.slot_name,
     )
 
 

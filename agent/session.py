@@ -180,6 +180,7 @@ class LeaderSession:
             addr=options.addr,
             names=options.names,
             nameservers=options.nameservers,
+            hostname=options.hostname,
         )
         try:
             reply = await stub.Attach(request, timeout=ATTACH_LIMIT_S)

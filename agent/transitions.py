@@ -145,9 +145,10 @@ def noted(status: TaskStatus, note: str) -> TaskStatus:
 
 
 def attached(status: TaskStatus, container: ContainerInfo, now: datetime) -> TaskStatus:
-    """The status of a place on a network, which says only which container has it and what it is called now."""
+    """The status of a user's own container on a network: its id, its current name, and whether it is stopped."""
     seen = ContainerStatus(container_id=container.id, name=container.name)
-    return msgspec.structs.replace(entered(status, TaskState.RUNNING, now), container_status=seen)
+    message = TaskStatus.STOPPED if container.started and not container.running else _MESSAGES[TaskState.RUNNING]
+    return msgspec.structs.replace(entered(status, TaskState.RUNNING, now), container_status=seen, message=message)
 
 
 def failed(status: TaskStatus, error: str, now: datetime, *, detail: str = "") -> TaskStatus:

@@ -64,7 +64,7 @@ class AttachOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Describes a container that is about to be created or connected: its network (id or name), its address
     (empty: any), its ``names`` (its own, which may be empty, then aliases), and the servers that it asks for names
     outside the cluster. ``egress``: it also needs the network that leads out of the host, unless its network is
-    internal. ``container_id`` is set if it exists already."""
+    internal. ``container_id`` is set if it exists already. ``hostname`` is empty if the engine chooses it."""
 
     network: str
     addr: str = ""
@@ -72,6 +72,7 @@ class AttachOptions(msgspec.Struct, frozen=True, kw_only=True):
     nameservers: tuple[str, ...] = ()
     egress: bool = False
     container_id: str = ""
+    hostname: str = ""
 
 
 class NetworkPlace(msgspec.Struct, frozen=True, kw_only=True):

@@ -11,6 +11,7 @@ import msgspec
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.gotemplate import Filled, Record, TemplateError, execute, parse
 from pyswarm.common.text import MAX_EXCERPT_CHARS, excerpt, one_line
+from pyswarm.common.types import NodeDescription, Task
 
 #: The templates of one service together may take this many steps, and make this many characters.
 MAX_STEPS_IN_ALL = 20_000
@@ -53,6 +54,22 @@ FIELDS = (
     ".Service.ID", ".Service.Name", ".Service.Labels", ".Node.ID", ".Node.Hostname", ".Node.Platform.Architecture",
     ".Node.Platform.OS", ".Task.ID", ".Task.Name", ".Task.Slot",
 )  # fmt: skip
+
+
+def template_values(task: Task, node: NodeDescription) -> TemplateValues:
+    """The values that a task's templates may use."""
+    return TemplateValues(
+        service_id=task.service_id,
+        service_name=task.service_name,
+        service_labels=task.service_labels,
+        node_id=task.node_id,
+        node_hostname=node.hostname,
+        node_arch=node.platform.architecture,
+        node_os=node.platform.os,
+        task_id=task.id,
+        task_name=task.container_name,
+        task_slot=task.slot_name,
+    )
 
 
 def has_template(text: str) -> bool:

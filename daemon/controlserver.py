@@ -140,6 +140,7 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
                     nameservers=tuple(request.nameservers),
                     egress=request.egress,
                     container_id=request.container_id,
+                    hostname=request.hostname,
                 )
             )
             return node_pb2.AttachNetworkReply(**msgspec.structs.asdict(place))

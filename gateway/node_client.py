@@ -151,6 +151,7 @@ class NodeClient:
             nameservers=options.nameservers,
             egress=options.egress,
             container_id=options.container_id,
+            hostname=options.hostname,
         )
         try:
             reply = await self._stub.Attach(request, timeout=ATTACH_TIMEOUT_S)

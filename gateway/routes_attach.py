@@ -55,8 +55,14 @@ def _texts(raw: dict[str, Any], field: str) -> tuple[str, ...]:
 
 
 def _options(
-    network: str, settings: dict[str, Any], name: str, nameservers: tuple[str, ...], container_id: str = ""
+    network: str,
+    settings: dict[str, Any],
+    name: str,
+    config: dict[str, Any],
+    host: dict[str, Any],
+    container_id: str = "",
 ) -> AttachOptions:
+    """``config`` and ``host`` are the container's ``Config`` and ``HostConfig``."""
     ipam = _object(settings, "IPAMConfig")
     if ipam.get("IPv6Address"):
         raise InvalidArgument("networks of the cluster have no IPv6 addresses")
@@ -65,7 +71,8 @@ def _options(
         network=network,
         addr=str(ipam.get("IPv4Address") or ""),
         names=(name.lstrip("/"), *dict.fromkeys(aliases)),
-        nameservers=nameservers,
+        nameservers=_texts(host, "Dns"),
+        hostname=str(config.get("Hostname") or ""),
         egress=not container_id,
         container_id=container_id,
     )
@@ -105,9 +112,8 @@ async def create_container(request: web.Request) -> web.StreamResponse:
     first = mode if mode in clusters or len(endpoints) > 1 else next(iter(clusters))
     settings = {name: _object(endpoints, name, "endpoint config") for name in endpoints}
     making = _Making(backend, f"?{request.rel_url.raw_query_string}", request[ASKED])
-    name, nameservers = request.query.get("name", ""), _texts(host, "Dns")
     if first in clusters:
-        options = _options(clusters[first], settings.get(first, {}), name, nameservers)
+        options = _options(clusters[first], settings.get(first, {}), request.query.get("name", ""), raw, host)
         try:
             place = await backend.node.attach(options)
         except NotFound:
@@ -192,8 +198,8 @@ async def _place(backend: Backend, network: str, body: dict[str, Any]) -> Networ
     settings = _object(body, "EndpointConfig", "endpoint config")
     engine = (await backend.node.info()).engine
     shown = await backend.engine.get_json(engine, f"/containers/{quote(body['Container'], safe='')}/json")
-    nameservers = _texts(_object(shown, "HostConfig"), "Dns")
-    options = _options(network, settings, str(shown.get("Name", "")), nameservers, str(shown["Id"]))
+    config, host = _object(shown, "Config"), _object(shown, "HostConfig")
+    options = _options(network, settings, str(shown.get("Name", "")), config, host, str(shown["Id"]))
     return await backend.node.attach(options)
 
 

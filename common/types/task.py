@@ -66,6 +66,8 @@ class TaskStatus(Object, frozen=True):
     # These begin a message. Unlike new fields, they are stored by managers of every release and shown by Docker's
     # clients.
     PAUSED: ClassVar[str] = "paused"
+    #: Of a user's own container, which keeps its address while it is stopped.
+    STOPPED: ClassVar[str] = "stopped"
     INTERRUPTED: ClassVar[str] = "interrupted: "
 
     timestamp: datetime = EPOCH
@@ -86,6 +88,11 @@ class TaskStatus(Object, frozen=True):
     def is_paused(self) -> bool:
         """Whether the task's container is paused."""
         return self.state is TaskState.RUNNING and self.message.startswith(self.PAUSED)
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether the user's own container that the task stands for is stopped."""
+        return self.state is TaskState.RUNNING and self.message.startswith(self.STOPPED)
 
     @property
     def was_interrupted(self) -> bool:

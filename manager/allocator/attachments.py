@@ -13,6 +13,7 @@ import msgspec
 
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, PermissionDenied
 from pyswarm.common.types import (
+    ContainerSpec,
     Network,
     NetworkAttachmentSpec,
     Task,
@@ -35,6 +36,7 @@ class AttachmentWish(msgspec.Struct, frozen=True, kw_only=True):
     network: str
     addr: str = ""
     spec: NetworkAttachmentSpec = NetworkAttachmentSpec()
+    hostname: str = ""
 
 
 def attachment(view: View, node_id: str, task_id: str, wish: AttachmentWish, now: datetime) -> Task:
@@ -51,10 +53,13 @@ def attachment(view: View, node_id: str, task_id: str, wish: AttachmentWish, now
         require_no_service(view, network, name)
     addr = _asked(view, network, wish.addr) if wish.addr else _free(view, network, task_id)
     status = TaskStatus(timestamp=now, state=TaskState.ASSIGNED, message="attached to a network")
+    spec = TaskSpec(runtime="attachment", network_attachment_spec=wish.spec)
+    if wish.hostname:
+        spec = msgspec.structs.replace(spec, container_spec=ContainerSpec(hostname=wish.hostname))
     return Task(
         id=task_id,
         node_id=node_id,
-        spec=TaskSpec(runtime="attachment", network_attachment_spec=wish.spec),
+        spec=spec,
         status=status,
         networks=(TaskNetwork(network_id=network.id, addr=addr, mac=mac_of(addr)),),
     )

@@ -86,6 +86,8 @@ def attachment_wish(request: pb.AttachRequest) -> AttachmentWish:
         network=request.network[:MAX_TEXT_CHARS],
         addr=request.addr[:MAX_WORD_CHARS],
         spec=NetworkAttachmentSpec(names=names, nameservers=tuple(request.nameservers)),
+        # The engine accepts hostnames that are no names in the DNS.
+        hostname=request.hostname if _NAME.fullmatch(request.hostname) else "",
     )
 
 

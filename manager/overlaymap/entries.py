@@ -4,7 +4,11 @@ from collections.abc import Iterable
 
 import msgspec
 
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.hostname import MAX_BYTES
+from pyswarm.common.templates import expand, has_template, template_values
 from pyswarm.common.types import PREFER_LOCAL_LABEL, Network, Node, PortConfig, Service, Task, TaskState
+from pyswarm.common.types.task import SHORT_ID_CHARS
 from pyswarm.overlay.etcd.model import (
     EndpointEntry,
     NetworkEntry,
@@ -72,7 +76,26 @@ def network_entry(network: Network) -> NetworkEntry:
 
 
 def _left_alone(endpoint: EndpointEntry) -> EndpointEntry:
-    return msgspec.structs.replace(endpoint, ready=False, away=True)
+    return msgspec.structs.replace(endpoint, ready=False, started=msgspec.UNSET, away=True)
+
+
+def _has_started(task: Task) -> bool:
+    """Whether a service's task has been started, and is not about to end."""
+    begun = task.status.state.rank >= TaskState.STARTING.rank
+    return begun and task.is_wanted and not task.status.unhealthy and not task.is_attachment
+
+
+def _hostnames(task: Task, node: Node) -> tuple[str, ...]:
+    """The container's hostname and short id. The id is left out before the start, which saves a write to etcd."""
+    hostname = task.spec.container_spec.hostname
+    if has_template(hostname):
+        try:
+            hostname = expand(hostname, template_values(task, node.description), "the host name")
+        except InvalidArgument:
+            hostname = ""  # the agent rejects the task
+    container = task.status.container_status if task.status.state.rank >= TaskState.STARTING.rank else None
+    short_id = container.container_id[:SHORT_ID_CHARS] if container is not None else ""
+    return tuple(name for name in dict.fromkeys((hostname, short_id)) if 0 < len(name) <= MAX_BYTES)
 
 
 def endpoints_of(
@@ -81,7 +104,9 @@ def endpoints_of(
     """A task's endpoints on its networks. It has none before it is assigned and after it has ended."""
     if not TaskState.ASSIGNED.rank <= task.status.state.rank <= TaskState.RUNNING.rank:
         return {}
-    own_names = task.own_names
+    own_names, hostnames = task.own_names, _hostnames(task, node)
+    # A task that is told to end, or is unhealthy, disappears from names before it is stopped.
+    ready = task.is_serving and not task.status.is_stopped
     found = {
         (attached.network_id, task.id): EndpointEntry(
             endpoint_id=task.id,
@@ -95,8 +120,9 @@ def endpoints_of(
             place=msgspec.UNSET if task.number in (None, task.slot) else task.slot_name,
             names=own_names or msgspec.UNSET,
             ports=_led_to(task, attached.network_id, service),
-            # A task that is told to end, or is unhealthy, disappears from names before it is stopped.
-            ready=task.is_serving,
+            ready=ready,
+            hostnames=hostnames or msgspec.UNSET,
+            started=True if not ready and _has_started(task) else msgspec.UNSET,
         )
         for attached in task.networks
         if attached.network_id in networks and attached.addr

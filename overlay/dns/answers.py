@@ -5,16 +5,17 @@ there are.
 """
 
 import ipaddress
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 
 import msgspec
 
-from pyswarm.overlay.etcd.model import EndpointEntry, EndpointKey, OverlayState, ServiceEntry
+from pyswarm.overlay.etcd.model import EndpointEntry, EndpointKey, OverlayState, ServiceEntry, endpoint_name
 from pyswarm.overlay.index import Index
 
-A, PTR, ANY = 1, 12, 255
+A, PTR, MX, AAAA, ANY = 1, 12, 15, 28, 255
 NOERROR, NXDOMAIN = 0, 3
 _REVERSE = ("in-addr", "arpa")
+_MAX_LABEL_BYTES, _MAX_NAME_BYTES = 63, 253
 _NOTHING = OverlayState()
 
 
@@ -33,24 +34,35 @@ class Answer(msgspec.Struct, frozen=True):
 
 class _Meaning(msgspec.Struct):
     """What a name stands for: addresses by network. ``virtual`` has the virtual IPs among them, and ``idle`` those
-    without a ready task behind them."""
+    without a ready task behind them. ``unlisted`` has the containers with this name that others do not find yet,
+    or any more."""
 
     addrs: dict[str, dict[str, None]] = {}
     virtual: set[str] = set()
     idle: set[str] = set()
+    unlisted: list[EndpointEntry] = []
 
     def add(self, network_id: str, addrs: Iterable[str]) -> None:
         """Adds a network, or more addresses to one that is there."""
         self.addrs.setdefault(network_id, {}).update(dict.fromkeys(addrs))
 
-    def add_endpoint(self, endpoint: EndpointEntry) -> None:
-        """Adds a container. It has its name before it is ready."""
-        self.add(endpoint.network_id, [endpoint.addr] if endpoint.ready else [])
+    def add_containers(self, endpoints: Sequence[EndpointEntry]) -> None:
+        """Adds containers that have this as a name of their own. One that has only started counts if none is
+        ready, so that a task's successor gets the name once it is healthy."""
+        with_ready = {endpoint.network_id for endpoint in endpoints if endpoint.ready}
+        for endpoint in endpoints:
+            if endpoint.ready or (endpoint.started and endpoint.network_id not in with_ready):
+                self.add(endpoint.network_id, [endpoint.addr])
+                continue
+            self.unlisted.append(endpoint)
+            if endpoint.service_name:
+                # Otherwise the engine would answer for a task that is about to stop, but only on its host.
+                self.add(endpoint.network_id, [])
 
 
 class ClusterNames:
     """The names in one state of the cluster, in lower case, with their addresses by network: virtual IPs, or those
-    of ready tasks."""
+    of containers."""
 
     def __init__(self, state: OverlayState = _NOTHING) -> None:
         self._state = _NOTHING
@@ -58,6 +70,8 @@ class ClusterNames:
         self._services = Index[str, ServiceEntry, str](_service_names)
         self._meanings: dict[str, _Meaning] = {}  # of the names that were asked for since the last state
         self._subnets: list[ipaddress.IPv4Network | ipaddress.IPv6Network] = []
+        self._network_ids: dict[str, set[str]] = {}  # by name in lower case
+        self._ranks: dict[str, int] = {}  # by network id
         self.follow(state)
 
     def follow(self, state: OverlayState) -> None:
@@ -68,7 +82,13 @@ class ClusterNames:
         self._endpoints.follow(state.endpoints)
         self._services.follow(state.services)
         if state.networks != before.networks:
-            self._subnets = [ipaddress.ip_network(n.subnet, strict=False) for n in state.networks.values()]
+            # The order in which Docker searches a container's networks.
+            networks = sorted(state.networks.values(), key=lambda network: (bool(network.internal), network.name))
+            self._ranks = {network.network_id: rank for rank, network in enumerate(networks)}
+            self._subnets = [ipaddress.ip_network(network.subnet, strict=False) for network in networks]
+            self._network_ids = {}
+            for network in networks:
+                self._network_ids.setdefault(network.name.lower(), set()).add(network.network_id)
         self._meanings.clear()
 
     def _meaning(self, name: str) -> _Meaning:
@@ -81,21 +101,19 @@ class ClusterNames:
 
     def _find(self, name: str) -> _Meaning:
         meaning = _Meaning()
-        services, endpoints = self._services[name], self._endpoints[name]
+        services, containers = self._services[name], []
         placed = {(service.service_id, place.network_id) for service in services for place in service.networks}
-        for endpoint in endpoints:
+        for endpoint in self._endpoints[name]:
+            service_name = endpoint.service_name.lower()
+            if not service_name or name not in (service_name, f"tasks.{service_name}"):
+                containers.append(endpoint)
             # The tasks of a service that is gone, or left the network, keep its name until they have ended.
-            if endpoint.service_name and (
-                name != endpoint.service_name.lower() or (endpoint.service_id, endpoint.network_id) not in placed
-            ):
-                meaning.add_endpoint(endpoint)
+            elif name != service_name or (endpoint.service_id, endpoint.network_id) not in placed:
+                meaning.add(endpoint.network_id, [endpoint.addr] if endpoint.ready else [])
         for service in services:
             self._add_service(meaning, name, service)
-        # A user's own container has its names unless a service has them on that network.
-        taken = set(meaning.addrs)
-        for endpoint in endpoints:
-            if not endpoint.service_name and endpoint.network_id not in taken:
-                meaning.add_endpoint(endpoint)
+        # A container has its names unless a service has them on that network.
+        meaning.add_containers([endpoint for endpoint in containers if endpoint.network_id not in meaning.addrs])
         return meaning
 
     def _add_service(self, meaning: _Meaning, name: str, service: ServiceEntry) -> None:
@@ -121,64 +139,99 @@ class ClusterNames:
             if endpoint.ready and (endpoint.service_id, endpoint.network_id) == place
         ]
 
+    def _readings(self, labels: Sequence[str]) -> Iterator[tuple[str, set[str] | None]]:
+        """Yields the whole name, then each way to read it as NAME.NETWORK, with the ids of that network. Both
+        parts may contain dots."""
+        # A dot inside a label is no separator, and no name of ours has one.
+        if any("." in label for label in labels):
+            return
+        yield ".".join(labels), None
+        for split in range(len(labels) - 1, 0, -1):
+            if network_ids := self._network_ids.get(".".join(labels[split:])):
+                yield ".".join(labels[:split]), network_ids
+
     def concerns(self, labels: Sequence[str]) -> bool:
         """Whether the answer depends on who asks. Other names are the same for everybody, and not the
         cluster's."""
-        return _is_reverse(labels) or bool(self._meaning(_name(labels)).addrs)
+        return _is_reverse(labels) or any(self._meaning(name).addrs for name, _ in self._readings(labels))
 
-    def answer(self, labels: Sequence[str], qtype: int, networks: frozenset[str]) -> Answer | None:
-        """Returns the answer for an asker on these networks; None when the host's name servers are to be asked."""
+    def answer(
+        self, labels: Sequence[str], qtype: int, networks: frozenset[str], own_addrs: Collection[str] = ()
+    ) -> Answer | None:
+        """Returns the answer for a client on these networks; None when other name servers are to be asked.
+        ``own_addrs`` are the client's addresses: it finds itself before the state says that it has started."""
         if _is_reverse(labels):
-            return self._reverse(labels, qtype, networks)
-        meaning = self._meaning(_name(labels))
-        seen = [addrs for network_id, addrs in meaning.addrs.items() if network_id in networks]
-        if not seen:
+            return self._reverse(labels, qtype, networks, own_addrs)
+        # A hostname or an alias may be a public domain, whose other records are outside the cluster.
+        if qtype not in (A, AAAA, MX, ANY) and not may_be_ours(labels):
             return None
-        if qtype not in (A, ANY):
-            return Answer()
+        for name, only in self._readings(labels):
+            answer = self._addresses(self._meaning(name), networks if only is None else networks & only, own_addrs)
+            if answer is not None:
+                return answer if qtype in (A, ANY) else Answer()
+        return None
+
+    def _addresses(self, meaning: _Meaning, networks: frozenset[str], own_addrs: Collection[str]) -> Answer | None:
+        """Returns the addresses on the first of these networks that has the name, so that no task is listed
+        twice."""
+        order = sorted(networks, key=lambda network_id: self._ranks.get(network_id, 0))
+        seen = [meaning.addrs[network_id] for network_id in order if network_id in meaning.addrs]
         # An update that takes a service to another network gives it its virtual IP there before any task is.
         serving = [addrs for addrs in seen if not meaning.idle.issuperset(addrs)]
-        found = tuple(addr for addrs in serving or seen for addr in addrs)
-        return Answer(addrs=found, virtual=not meaning.virtual.isdisjoint(found))
+        if found := next(filter(None, serving or seen), None):
+            return Answer(addrs=tuple(found), virtual=not meaning.virtual.isdisjoint(found))
+        own = {endpoint.network_id: endpoint.addr for endpoint in meaning.unlisted if endpoint.addr in own_addrs}
+        if addr := next((own[network_id] for network_id in order if network_id in own), ""):
+            return Answer(addrs=(addr,))
+        return Answer() if seen else None
 
-    def _reverse(self, labels: Sequence[str], qtype: int, networks: frozenset[str]) -> Answer | None:
+    def _reverse(
+        self, labels: Sequence[str], qtype: int, networks: frozenset[str], own_addrs: Collection[str]
+    ) -> Answer | None:
         try:
             addr = ipaddress.IPv4Address(".".join(reversed(labels[:4])))
         except ValueError:
             return None
-        if name := self._name_at(str(addr), networks):
+        if name := self._name_at(str(addr), networks, own_addrs):
             return Answer(name=name) if qtype in (PTR, ANY) else Answer()
         # Other name servers do not know our addresses, and this asker must not learn what is on other networks.
         return Answer(rcode=NXDOMAIN) if any(addr in subnet for subnet in self._subnets) else None
 
-    def _name_at(self, addr: str, networks: frozenset[str]) -> str:
+    def _name_at(self, addr: str, networks: frozenset[str], own_addrs: Collection[str]) -> str:
         """Returns the name of who has this address on one of these networks."""
         for service in self._services[_reverse_name(addr)]:
             if any(place.vip == addr and place.network_id in networks for place in service.networks):
                 return service.name.lower()
         for endpoint in self._endpoints[_reverse_name(addr)]:
-            if endpoint.addr == addr and endpoint.network_id in networks:
-                return _full_name(endpoint)
+            network = self._state.networks.get(endpoint.network_id)
+            runs = endpoint.service_name or endpoint.ready or addr in own_addrs
+            if runs and endpoint.addr == addr and network is not None and network.network_id in networks:
+                name = f"{_container_name(endpoint)}.{network.name.lower()}"
+                return name if _is_valid(name) else ""
         return ""
 
 
 def _endpoint_names(endpoint: EndpointEntry) -> Iterator[str]:
     yield _reverse_name(endpoint.addr)
-    if not endpoint.service_name:
-        yield from (name.lower() for name in endpoint.names or ())
-        return
-    service = endpoint.service_name.lower()
-    yield from (service, f"tasks.{service}", _full_name(endpoint))
-    if endpoint.slot:
-        yield f"{service}.{endpoint.place or endpoint.slot}"
+    yield from (name.lower() for name in (*(endpoint.names or ()), *(endpoint.hostnames or ())))
+    if service := endpoint.service_name.lower():
+        yield from (service, f"tasks.{service}", _container_name(endpoint))
+        yield endpoint_name(endpoint).lower()
 
 
-def _full_name(endpoint: EndpointEntry) -> str:
-    """Returns the name that only this container has; a user's own one may have none."""
+def _container_name(endpoint: EndpointEntry) -> str:
+    """Returns the engine's name for the container; that of a user's own one may not be known yet."""
     if not endpoint.service_name:
         return endpoint.names[0].lower() if endpoint.names else ""
-    slot = f".{endpoint.place or endpoint.slot}" if endpoint.slot else ""
-    return f"{endpoint.service_name}{slot}.{endpoint.endpoint_id}".lower()
+    slot = endpoint.place or endpoint.slot or endpoint.node_id
+    return f"{endpoint.service_name}.{slot}.{endpoint.endpoint_id}".lower()
+
+
+def _is_valid(name: str) -> bool:
+    """Whether a name fits into a DNS message. The engine allows longer ones."""
+    encoded = name.encode()
+    labels_fit = all(0 < len(label) <= _MAX_LABEL_BYTES for label in encoded.split(b"."))
+    return labels_fit and len(encoded) <= _MAX_NAME_BYTES
 
 
 def _service_names(service: ServiceEntry) -> Iterator[str]:
@@ -196,7 +249,7 @@ def _reverse_name(addr: str) -> str:
 
 
 def may_be_ours(labels: Sequence[str]) -> bool:
-    """Whether a name has the form of the cluster's names, to be used while those are not known."""
+    """Whether a name has a form that only the cluster's names have."""
     return len(labels) == 1 or (len(labels) == 2 and (labels[0] == "tasks" or labels[1].isdecimal()))
 
 
@@ -204,11 +257,6 @@ def rotated(addrs: Sequence[str], turn: int) -> list[str]:
     """Returns the same addresses, beginning with another one at each ``turn``."""
     at = turn % len(addrs) if addrs else 0
     return [*addrs[at:], *addrs[:at]]
-
-
-def _name(labels: Sequence[str]) -> str:
-    # A dot inside a label is no separator, and no name of ours has one.
-    return "" if any("." in label for label in labels) else ".".join(labels)
 
 
 def _is_reverse(labels: Sequence[str]) -> bool:

@@ -84,7 +84,9 @@ class Resolver:
         names, networks = self._current(), self._scope(source)
         if names is None or networks is None:
             return None
-        return names.answer(question.labels, question.qtype, networks)
+        known = self._networks_of.get(source)
+        own_addrs = () if known is None else self._clients[known[0]][0]
+        return names.answer(question.labels, question.qtype, networks, own_addrs)
 
     def _write(self, question: DnsQuestion, answer: Answer) -> bytes:
         turn = next(self._turns) if answer.addrs else 0

@@ -68,6 +68,12 @@ class EndpointEntry(msgspec.Struct, frozen=True):
     #: Its host does not report. Nothing is sent to it, and nothing waits for it. But if only the daemon is down,
     #: the container still sends requests, and the answers need its forwarding entries. Written only then.
     away: bool | msgspec.UnsetType = msgspec.UNSET
+    #: The container's hostname, if the user chose one, and its short id from its start on. Written only if it has
+    #: either.
+    hostnames: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    #: The task is not ready, but its own names resolve: it is starting, not healthy yet, or paused. Written only
+    #: then.
+    started: bool | msgspec.UnsetType = msgspec.UNSET
 
 
 def endpoint_name(endpoint: EndpointEntry) -> str:

@@ -147,18 +147,20 @@ class AppliedReply(_message.Message):
     def __init__(self) -> None: ...
 
 class AttachRequest(_message.Message):
-    __slots__ = ("session_id", "network", "addr", "names", "nameservers")
+    __slots__ = ("session_id", "network", "addr", "names", "nameservers", "hostname")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     NETWORK_FIELD_NUMBER: _ClassVar[int]
     ADDR_FIELD_NUMBER: _ClassVar[int]
     NAMES_FIELD_NUMBER: _ClassVar[int]
     NAMESERVERS_FIELD_NUMBER: _ClassVar[int]
+    HOSTNAME_FIELD_NUMBER: _ClassVar[int]
     session_id: str
     network: str
     addr: str
     names: _containers.RepeatedScalarFieldContainer[str]
     nameservers: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, session_id: _Optional[str] = ..., network: _Optional[str] = ..., addr: _Optional[str] = ..., names: _Optional[_Iterable[str]] = ..., nameservers: _Optional[_Iterable[str]] = ...) -> None: ...
+    hostname: str
+    def __init__(self, session_id: _Optional[str] = ..., network: _Optional[str] = ..., addr: _Optional[str] = ..., names: _Optional[_Iterable[str]] = ..., nameservers: _Optional[_Iterable[str]] = ..., hostname: _Optional[str] = ...) -> None: ...
 
 class AttachReply(_message.Message):
     __slots__ = ("task_id",)

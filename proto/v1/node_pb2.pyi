@@ -151,20 +151,22 @@ class UnlockReply(_message.Message):
     def __init__(self) -> None: ...
 
 class AttachNetworkRequest(_message.Message):
-    __slots__ = ("network", "addr", "names", "nameservers", "egress", "container_id")
+    __slots__ = ("network", "addr", "names", "nameservers", "egress", "container_id", "hostname")
     NETWORK_FIELD_NUMBER: _ClassVar[int]
     ADDR_FIELD_NUMBER: _ClassVar[int]
     NAMES_FIELD_NUMBER: _ClassVar[int]
     NAMESERVERS_FIELD_NUMBER: _ClassVar[int]
     EGRESS_FIELD_NUMBER: _ClassVar[int]
     CONTAINER_ID_FIELD_NUMBER: _ClassVar[int]
+    HOSTNAME_FIELD_NUMBER: _ClassVar[int]
     network: str
     addr: str
     names: _containers.RepeatedScalarFieldContainer[str]
     nameservers: _containers.RepeatedScalarFieldContainer[str]
     egress: bool
     container_id: str
-    def __init__(self, network: _Optional[str] = ..., addr: _Optional[str] = ..., names: _Optional[_Iterable[str]] = ..., nameservers: _Optional[_Iterable[str]] = ..., egress: _Optional[bool] = ..., container_id: _Optional[str] = ...) -> None: ...
+    hostname: str
+    def __init__(self, network: _Optional[str] = ..., addr: _Optional[str] = ..., names: _Optional[_Iterable[str]] = ..., nameservers: _Optional[_Iterable[str]] = ..., egress: _Optional[bool] = ..., container_id: _Optional[str] = ..., hostname: _Optional[str] = ...) -> None: ...
 
 class AttachNetworkReply(_message.Message):
     __slots__ = ("place_id", "network", "addr", "nameservers", "egress", "mac")

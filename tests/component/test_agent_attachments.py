@@ -204,3 +204,15 @@ async def test_a_renamed_container_is_reported_with_its_new_name(tmp_path: Path)
             return seen.name if seen is not None else ""
 
         await until(lambda: told() == "yours", "the new name to be told")
+
+
+async def test_a_container_is_reported_as_stopped_until_it_runs_again(tmp_path: Path) -> None:
+    place = a_place()
+    async with bench(tmp_path, assigned=[NET, place]) as b:
+        await b.worker.attached(place.id)
+        make(b)
+        await b.reaches(place, S.RUNNING, passing=False)
+        for action, running in (("die", False), ("start", True)):
+            b.engine.found["mine"] = msgspec.structs.replace(b.engine.found["mine"], started=True, running=running)
+            b.worker.engine_event(EngineEvent("", action, b.engine.found["mine"].id))
+            await until(lambda r=running: b.worker.statuses[place.id].is_stopped != r, f"the report of {action}")

@@ -247,12 +247,14 @@ async def test_a_container_on_an_attachable_network_has_its_address_from_the_clu
     await swarm("POST", "/networks/create", {"Name": "open", "Driver": "overlay", "Attachable": True})
     config = {
         "Image": "x",
+        "Hostname": "box",
         "HostConfig": {"NetworkMode": "open", "Dns": ["192.0.2.53"]},
         "NetworkingConfig": {"EndpointsConfig": {"open": {"Aliases": ["db"]}}},
     }
     assert (await swarm("POST", "/containers/create?name=mine", config))[0] == 201
     (asked,) = swarm.rig.node.attached
     assert (asked.network, asked.names, asked.nameservers) == ("open", ("mine", "db"), ("192.0.2.53",))
+    assert asked.hostname == "box"
     (_, path, made), (_, connected, _) = swarm.rig.engine.seen
     assert (path, connected) == (
         "/v1.41/containers/create?name=mine",

@@ -73,6 +73,10 @@ def ask(name: str, qtype: int = A, networks: frozenset[str] = frozenset({"n1"}))
         ("web.3", ()),
         ("everywhere", ("10.0.1.9",)),
         ("everywhere.t5", ("10.0.1.9",)),
+        ("everywhere.node.t5", ("10.0.1.9",)),
+        ("web.net1", ("10.0.1.2", "10.0.1.3")),
+        ("tasks.web.net1", ("10.0.1.2", "10.0.1.3")),
+        ("web.2.t2.net1", ("10.0.1.3",)),
         ("job.0", ("10.0.1.10",)),
         ("job.0.t6", ("10.0.1.10",)),
     ],
@@ -99,8 +103,8 @@ def test_a_question_for_anything_but_ipv4_addresses_gets_an_empty_answer(qtype: 
 
 
 def test_a_reverse_lookup_gives_the_task() -> None:
-    assert ask("3.1.0.10.in-addr.arpa", PTR) == Answer(name="web.2.t2")
-    assert ask("9.1.0.10.in-addr.arpa", PTR) == Answer(name="everywhere.t5")
+    assert ask("3.1.0.10.in-addr.arpa", PTR) == Answer(name="web.2.t2.net1")
+    assert ask("9.1.0.10.in-addr.arpa", PTR) == Answer(name="everywhere.node.t5.net1")
     assert ask("9.2.0.10.in-addr.arpa", PTR) == Answer(rcode=3), "another network's"
     assert ask("200.1.0.10.in-addr.arpa", PTR) == Answer(rcode=3), "nobody's, but of no use to others either"
     for elsewhere in ("8.8.8.8.in-addr.arpa", "x.1.0.10.in-addr.arpa", "999.1.0.10.in-addr.arpa"):
@@ -317,8 +321,9 @@ def test_a_virtual_ip_without_tasks_is_given_only_if_there_is_no_other() -> None
 
     old, new = endpoint("t1", "10.0.1.2"), endpoint("t2", "10.0.2.2", network="n2")
     assert told(old) == told(old, msgspec.structs.replace(new, ready=False)) == {"10.0.1.250"}
-    assert told(old, new) == {"10.0.1.250", "10.0.2.250"}
-    assert told() == {"10.0.1.250", "10.0.2.250"}, "refused at once, rather than unknown"
+    assert told(new) == {"10.0.2.250"}
+    assert told(old, new) == {"10.0.1.250"}
+    assert told() == {"10.0.1.250"}, "refused at once, rather than unknown"
 
 
 def test_a_users_own_container_has_its_names_but_none_of_a_service() -> None:
