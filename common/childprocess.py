@@ -51,15 +51,19 @@ class ChildProcess:
     async def wait(self) -> int:
         """Waits until the process has ended, and returns its exit code."""
         code = await self._process.wait()
+        self.remove_pid_file()
+        return code
+
+    def remove_pid_file(self) -> None:
+        """Removes the pid file. Only the first call has an effect."""
         if self._has_pid_file:  # a later one may be of the next process
             self._has_pid_file = False
             with contextlib.suppress(OSError):
                 self._pid_file.unlink()
-        return code
 
     def ask_to_end(self) -> None:
         """Sends SIGTERM, unless the process has ended."""
-        self._signal(signal.SIGTERM)
+        self.send_signal(signal.SIGTERM)
 
     async def end(self, patience_s: float) -> bool:
         """Asks the process to end, and kills it after ``patience_s``. Returns when it has ended, and says whether
@@ -69,12 +73,13 @@ class ChildProcess:
             async with asyncio.timeout(patience_s):
                 await self.wait()
         except TimeoutError:
-            self._signal(signal.SIGKILL)
+            self.send_signal(signal.SIGKILL)
             await self.wait()
             return False
         return True
 
-    def _signal(self, number: int) -> None:
+    def send_signal(self, number: int) -> None:
+        """Sends a signal, unless the process has ended."""
         if self.runs:
             with contextlib.suppress(ProcessLookupError):
                 self._process.send_signal(number)

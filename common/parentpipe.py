@@ -2,10 +2,14 @@
 
 import asyncio
 import os
+import signal
 from collections.abc import Callable
+from contextlib import suppress
 
 #: The exit code of a child that a restart cannot help; its log says why.
 EXIT_FATAL = 78
+#: Asks a child to make way for a new process. It may finish its users' connections after ``report_released``.
+REPLACE_SIGNAL = signal.SIGHUP
 
 
 def watch_parent(fd: int, gone: Callable[[], None]) -> None:
@@ -18,8 +22,16 @@ def watch_parent(fd: int, gone: Callable[[], None]) -> None:
             data = os.read(fd, 1)
         except BlockingIOError:
             return
+        except ConnectionResetError:  # the daemon ended before it had read a report
+            data = b""
         if not data:
             loop.remove_reader(fd)
             gone()
 
     loop.add_reader(fd, readable)
+
+
+def report_released(fd: int) -> None:
+    """Tells the daemon that this process has released its ports and files, so that the next one can start."""
+    with suppress(BrokenPipeError):
+        os.write(fd, b"\n")

@@ -11,7 +11,7 @@ log = get_logger("tasks")
 T = TypeVar("T")
 
 
-async def until_first_ends(*parts: Coroutine[Any, Any, None]) -> None:
+async def until_first_ends(*parts: Coroutine[Any, Any, object]) -> None:
     """Runs all parts at once; when the first ends, cancels the others, and raises what it raised.
 
     Unlike ``asyncio.TaskGroup``, this does not lose a cancellation that comes while a part fails; a caller that

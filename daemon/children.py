@@ -1,11 +1,13 @@
 """Runs child processes: starts them again when they end, and ends them with the daemon.
 
-A child inherits the reading end of a pipe whose writing end only the daemon holds. However the daemon ends, the
-child reads the end of the pipe and exits.
+A child inherits one end of a socket pair, whose other end only the daemon holds. However the daemon ends, the
+child reads the end of the stream and exits. In the other direction, a child that is being replaced reports that
+the next one can start.
 """
 
 import asyncio
-import os
+import signal
+import socket
 import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -13,7 +15,7 @@ from pathlib import Path
 from pyswarm.common.backoff import Backoff
 from pyswarm.common.childprocess import ChildProcess
 from pyswarm.common.log import get_logger
-from pyswarm.common.parentpipe import EXIT_FATAL
+from pyswarm.common.parentpipe import EXIT_FATAL, REPLACE_SIGNAL
 from pyswarm.common.tasks import TaskGroupOwner
 
 log = get_logger("children")
@@ -47,6 +49,10 @@ class Child:
         self._fds = fds
         self._owner = TaskGroupOwner(name)
         self._process: ChildProcess | None = None
+        #: Set when the process has ended, or has released what the next one needs.
+        self._released = asyncio.Event()
+        #: Replaced processes that are finishing their users' connections.
+        self._draining: set[ChildProcess] = set()
         #: Why the process could not be started the last time; otherwise empty.
         self._not_started = ""
         self._stopping = False
@@ -63,6 +69,7 @@ class Child:
         self._stopping = True
         if self._process is not None:
             await self._end(self._process, patience_s)
+        await asyncio.gather(*(self._end(process, patience_s) for process in self._draining))
         await self._owner.stop()
 
     def restart(self, patience_s: float = _PATIENCE_S) -> None:
@@ -72,11 +79,20 @@ class Child:
             self._owner.spawn(self._end(self._process, patience_s), "end")
 
     async def replace(self, patience_s: float = _PATIENCE_S) -> None:
-        """Does the same, and returns once the old process has ended."""
-        process = self._process
-        self.restart(patience_s)
-        if process is not None:
-            await process.wait()
+        """Like ``restart``, but the old process may stay to finish its users' connections. Returns once the next
+        one can start."""
+        if self._process is not None and self._process.runs:
+            self._expected = True
+            self._owner.spawn(self._ask_to_release(self._process, self._released, patience_s), "replace")
+            await self._released.wait()
+
+    async def _ask_to_release(self, process: ChildProcess, released: asyncio.Event, timeout_s: float) -> None:
+        process.send_signal(REPLACE_SIGNAL)
+        try:
+            await asyncio.wait_for(released.wait(), timeout_s)
+        except TimeoutError:
+            log.warning("child did not stop and was killed", child=self.name)
+            process.send_signal(signal.SIGKILL)
 
     async def _end(self, process: ChildProcess, patience_s: float) -> None:
         if not await process.end(patience_s):
@@ -124,31 +140,46 @@ class Child:
         return text or "its log says why"
 
     async def _run_once(self) -> int | None:
-        """Runs the process to its end. Returns its exit code, or None when it could not be started."""
+        """Runs the process until the next can start. Returns its exit code, 0 if it is still finishing
+        connections, or None when it could not be started."""
         try:
-            process, writing = await self._start_process()
+            process, pipe = await self._start_process()
         except OSError as exc:
             # Memory, descriptors or disk space may be short only now, and nobody else would start the process
             # later.
             self._not_started = f"it cannot be started: {exc}"
             return None
-        self._process, self._not_started = process, ""
+        self._process, self._not_started, self._released = process, "", asyncio.Event()
         try:
-            return await process.wait()
+            if not await asyncio.get_running_loop().sock_recv(pipe, 1):
+                return await process.wait()
+            process.remove_pid_file()
+            self._process = None
+            self._draining.add(process)
+            self._owner.spawn(self._until_drained(process, pipe), "drain")
+            return 0
         finally:
-            os.close(writing)
+            self._released.set()
+            if process not in self._draining:
+                pipe.close()
 
-    async def _start_process(self) -> tuple[ChildProcess, int]:
+    async def _until_drained(self, process: ChildProcess, pipe: socket.socket) -> None:
+        with pipe:
+            await process.wait()
+        self._draining.remove(process)
+
+    async def _start_process(self) -> tuple[ChildProcess, socket.socket]:
         """Returns the process, and the end of the pipe that is to be closed after it. Raises OSError."""
         if self._failure_file is not None:
             self._failure_file.unlink(missing_ok=True)
-        reading, writing = os.pipe()
+        ours, theirs = socket.socketpair()
+        ours.setblocking(False)
         try:
-            argv = [sys.executable, "-m", self._module, *self._args(), "--parent-pipe", str(reading)]
-            process = await ChildProcess.start(argv, self._pid_file, fds=(reading, *self._fds))
+            argv = [sys.executable, "-m", self._module, *self._args(), "--parent-pipe", str(theirs.fileno())]
+            process = await ChildProcess.start(argv, self._pid_file, fds=(theirs.fileno(), *self._fds))
         except BaseException:
-            os.close(writing)
+            ours.close()
             raise
         finally:
-            os.close(reading)
-        return process, writing
+            theirs.close()
+        return process, ours

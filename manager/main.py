@@ -17,7 +17,8 @@ from pyswarm.common.errors import FailedPrecondition, OutcomeUnknown, PyswarmErr
 from pyswarm.common.filelock import take_lock
 from pyswarm.common.log import configure_logging, get_logger
 from pyswarm.common.metrics import new_collectors, serve_child_metrics
-from pyswarm.common.parentpipe import EXIT_FATAL, watch_parent
+from pyswarm.common.parentpipe import EXIT_FATAL, REPLACE_SIGNAL, report_released, watch_parent
+from pyswarm.common.tasks import until_first_ends
 from pyswarm.common.tls import TLSIdentity
 from pyswarm.manager.manager import Manager, ManagerConfig
 from pyswarm.manager.raft import UnlockKeys
@@ -82,17 +83,24 @@ def _tell(path: str, exc: PyswarmError) -> None:
 
 
 async def run(args: argparse.Namespace) -> None:
-    """Runs until SIGTERM, or until the daemon is gone."""
-    stop = asyncio.Event()
+    """Runs until SIGTERM, or until the daemon is gone. A manager that is replaced, as for a new certificate, stays
+    until its users' connections to other nodes have ended."""
+    stop, terminated = asyncio.Event(), asyncio.Event()
+
+    def terminate() -> None:
+        terminated.set()
+        stop.set()
+
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, stop.set)
-    watch_parent(args.parent_pipe, stop.set)
+        loop.add_signal_handler(number, terminate)
+    loop.add_signal_handler(REPLACE_SIGNAL, stop.set)
+    watch_parent(args.parent_pipe, terminate)
     failures: list[Exception] = []
 
     def failed(exc: Exception) -> None:
         failures.append(exc)
-        stop.set()
+        terminate()
 
     data_dir = Path(args.data_dir)
     try:
@@ -128,8 +136,14 @@ async def run(args: argparse.Namespace) -> None:
             starting.result()
         await stopping
     finally:
-        await manager.stop()
+        drain = not terminated.is_set() and manager.has_engine_connections
+        await manager.stop(drain=drain)
         await metrics.cleanup()
         os.close(lock)
+    if drain:
+        log.info("this manager process was replaced, and stays until its connections to other nodes have ended")
+        report_released(args.parent_pipe)
+        await until_first_ends(manager.drained(), terminated.wait())
+        await manager.close_connections()
     if failures:
         raise failures[0]

@@ -1,6 +1,7 @@
 """Puts the parts of a manager together: Raft, the store, the services on 2377 and 2378, and the leader's loops."""
 
 import asyncio
+import math
 from collections.abc import Callable, Mapping, Sequence
 from contextvars import Context
 from dataclasses import dataclass
@@ -55,6 +56,7 @@ from pyswarm.manager.state import Store
 from pyswarm.manager.state.metrics import StoreMetrics
 from pyswarm.overlay.etcd.relay import MapRelay
 from pyswarm.proto.callbudget import CallBudgetInterceptor
+from pyswarm.proto.open_calls import OpenCalls
 from pyswarm.proto.roles import RoleInterceptor
 from pyswarm.proto.v1 import (
     backup_pb2_grpc,
@@ -70,6 +72,9 @@ from pyswarm.proto.v1 import (
 )
 
 log = get_logger("manager")
+
+#: How long calls may still take once the manager stops.
+_GRACE_S = 0.2
 
 
 @dataclass(frozen=True)
@@ -128,6 +133,8 @@ class Manager:
         self._membership = OwnMembership(identity, config.advertise, config.data_dir, self._keys, clock)
         self._restored = config.data_dir / "restored"
         self._server: grpc.aio.Server | None = None
+        self._calls = OpenCalls(spared_prefix="/pyswarm.v1.EngineLinks/")
+        self._draining = TaskGroupOwner("draining")
         self._join_server: JoinServer | None = None
         self._raft: RaftNode | None = None
         self._relay: MapRelay | None = None
@@ -164,19 +171,31 @@ class Manager:
         else:
             self._owner.spawn(self._membership.make_known(raft), "address")
 
-    async def stop(self) -> None:
-        """Stops everything in the reverse order. Acknowledged changes are on disk already."""
+    @property
+    def has_engine_connections(self) -> bool:
+        """Whether users are connected to the engines of other nodes, as for ``service exec``."""
+        return self._links.has_connections
+
+    async def stop(self, *, drain: bool = False) -> None:
+        """Stops everything in the reverse order. Acknowledged changes are on disk already.
+
+        With ``drain``, users' connections to other engines stay open until ``close_connections``.
+        """
         if self._leader is not None:
             await self._leader.stop()
         if self._join_server is not None:
             await self._join_server.stop()
-        await self._engines.stop()
+        await (self._engines.stop_listening() if drain else self._engines.stop())
         await self._supply.stop()
         await self._client.close()
         if self._control is not None:
             self._control.close_streams()
-        if self._server is not None:
-            await self._server.stop(grace=0.2)
+        if self._server is not None and drain:
+            self._draining.spawn(self._server.stop(grace=math.inf), "server")
+            self._links.close()
+            await self._calls.end(_GRACE_S)
+        elif self._server is not None:
+            await self._server.stop(grace=_GRACE_S)
         if self._control is not None:
             await self._control.close()
         if self._relay is not None:
@@ -186,6 +205,17 @@ class Manager:
         await self._store.close()
         await self._peers.stop()
         await self._owner.stop()
+
+    async def drained(self) -> None:
+        """Waits until the connections that ``stop`` has left open have ended."""
+        await self._engines.drained()
+
+    async def close_connections(self) -> None:
+        """Closes what ``stop`` has left open."""
+        await self._engines.stop()
+        if self._server is not None:
+            await self._server.stop(grace=_GRACE_S)
+        await self._draining.stop()
 
     def _open_log(self, order: rescue.RescueOrder | None, members: Sequence[Member] | None) -> RaftNode:
         raft = RaftNode(
@@ -315,7 +345,7 @@ class Manager:
             leads=lambda: raft.is_leader,
         )
         budgets = CallBudgetInterceptor(self._clock, self._collectors)
-        server = grpc.aio.server(interceptors=(interceptor, budgets), options=SERVER_OPTIONS)
+        server = grpc.aio.server(interceptors=(self._calls, interceptor, budgets), options=SERVER_OPTIONS)
         self._control = ControlServicer(
             self._store,
             raft,

@@ -63,6 +63,17 @@ class EngineLinks:
         self._links: dict[str, _Link] = {}
         self._connections: dict[str, _Connection] = {}
 
+    @property
+    def has_connections(self) -> bool:
+        """Whether any user is connected."""
+        return bool(self._connections)
+
+    def close(self) -> None:
+        """Tells the nodes that no further connections will be needed. Those that are open continue."""
+        for link in self._links.values():
+            link.replaced = True
+            link.bell.set()
+
     def is_linked(self, node_id: str) -> bool:
         """Whether the node listens. If it does, it is not given up for a while."""
         link = self._links.get(node_id)

@@ -29,7 +29,8 @@ class EngineSockets:
         self._links = links
         self._folder = folder
         self._listeners: dict[str, socket.socket] = {}
-        self._tasks = TaskGroupOwner("engine-sockets")
+        self._accepting = TaskGroupOwner("engine-sockets")
+        self._connections = TaskGroupOwner("engine-connections")
 
     def is_linked(self, node_id: str) -> bool:
         """Whether the node's socket can be used."""
@@ -44,7 +45,7 @@ class EngineSockets:
                 listener = self._listeners[node_id] = bind_socket(path, group="")
             except OSError as exc:
                 raise Unavailable(f"cannot listen at {path}: {exc.strerror or exc}") from exc
-            self._tasks.spawn(self._accept(node_id, listener), "accept")
+            self._accepting.spawn(self._accept(node_id, listener), "accept")
         return str(path)
 
     async def _accept(self, node_id: str, listener: socket.socket) -> None:
@@ -55,7 +56,7 @@ class EngineSockets:
                 log.warning("cannot take a connection to an engine", node=node_id, reason=exc.strerror)
                 await asyncio.sleep(_NO_ROOM_S)
                 continue
-            self._tasks.spawn(self._serve(node_id, sock), "connection")
+            self._connections.spawn(self._serve(node_id, sock), "connection")
 
     async def _serve(self, node_id: str, sock: socket.socket) -> None:
         with sock:
@@ -67,7 +68,16 @@ class EngineSockets:
 
     async def stop(self) -> None:
         """Ends all connections, and removes the sockets."""
-        await self._tasks.stop()
+        await self.stop_listening()
+        await self._connections.stop()
+
+    async def drained(self) -> None:
+        """Waits until all connections have ended."""
+        await self._connections.ended()
+
+    async def stop_listening(self) -> None:
+        """Removes the sockets. Connections that are open continue."""
+        await self._accepting.stop()
         for node_id, listener in self._listeners.items():
             listener.close()
             (self._folder / f"{node_id}.sock").unlink(missing_ok=True)

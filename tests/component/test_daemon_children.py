@@ -16,8 +16,12 @@ PROGRAM = """\
 import os, pathlib, signal, sys
 if "--deaf" in sys.argv:
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)
+else:
+    signal.signal(signal.SIGHUP, lambda *_: os.write(int(sys.argv[-1]), b"x"))
 pathlib.Path(__file__).with_name(f"{os.getpid()}.runs").touch()
-signal.pause()
+while True:
+    signal.pause()
 """
 
 
@@ -77,3 +81,13 @@ async def test_a_child_that_does_not_end_when_asked_to_is_replaced_all_the_same(
     async with asyncio.timeout(10):
         await host.child.replace(patience_s=0.1)
     assert await host.next_pid() != deaf
+
+
+async def test_a_replaced_child_may_finish_beside_the_next_until_both_are_stopped(host: Host) -> None:
+    old = await host.next_pid()
+    await host.child.replace()
+    new = await host.next_pid()
+    assert all(Path(f"/proc/{pid}").exists() for pid in (old, new))
+    assert not host.child.trouble
+    await host.child.stop()
+    assert not any(Path(f"/proc/{pid}").exists() for pid in (old, new))

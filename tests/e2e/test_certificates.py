@@ -58,8 +58,18 @@ def test_a_new_root_loses_no_request_and_a_node_that_was_off_for_long_is_readmit
     for name, pem in zip(("root.crt", "root.key"), root, strict=True):
         (tmp_path / name).write_bytes(pem)
     given = ("--ca-cert", str(tmp_path / "root.crt"), "--ca-key", str(tmp_path / "root.key"))
-    with Requester(f"/run/netns/{lab.netns('h2')}", lab.ip("h3"), 8080) as requester:
-        said = lab.sh("h1", "pyswarm", "swarm", "ca", "--rotate", *given, timeout_s=400).stdout
+    task = next(task for task in cluster.running("web") if task.node != "h1")
+    script = "echo begun; mkfifo /tmp/end; cat /tmp/end; exit 3"
+    shell = lab.popen("h1", "pyswarm", "service", "exec", task.id, "sh", "-c", script)
+    try:
+        assert shell.stdout is not None
+        assert shell.stdout.readline() == "begun\n"
+        with Requester(f"/run/netns/{lab.netns('h2')}", lab.ip("h3"), 8080) as requester:
+            said = lab.sh("h1", "pyswarm", "swarm", "ca", "--rotate", *given, timeout_s=400).stdout
+        lab.docker(task.node, "exec", task.container, "sh", "-c", "echo finished > /tmp/end")
+        assert (shell.communicate(timeout=60)[0], shell.returncode) == ("finished\n", 3)
+    finally:
+        shell.kill()
     assert said.endswith(root[0].decode())
     assert requester.tally.good > 50
     assert requester.tally.failed == 0, requester.tally
