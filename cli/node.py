@@ -44,6 +44,13 @@ def shown_state(node: Any, *, in_table: bool) -> str:
     return state
 
 
+def _manager_status(node: Any, *, in_table: bool) -> str:
+    """The status as Docker shows it; a table adds when a manager is locked."""
+    manager = node.get("ManagerStatus") or {}
+    status = "Leader" if manager.get("Leader") else str(manager.get("Reachability", "")).capitalize()
+    return f"{status} (locked)" if in_table and manager.get("Locked") else status
+
+
 @command("ls", "pyswarm node ls\npyswarm node ls --format '{{.Hostname}} {{.Status}}'")
 @click.option("-f", "--filter", "filters", multiple=True, help='Filter output ("name=h1", "role=manager")')
 @click.option("--format", "form", help="'json', 'table TEMPLATE' or a Go template")
@@ -63,8 +70,6 @@ def ls(client: Client, filters: tuple[str, ...], form: str | None, quiet: bool) 
     in_table = form in (None, "", "table")
     rows: list[Row] = []
     for node in nodes:
-        manager = node.get("ManagerStatus") or {}
-        reachability = manager.get("Reachability", "").capitalize()
         mark = " *" if node["ID"] == swarm["NodeID"] else ""
         rows.append(
             {
@@ -73,7 +78,7 @@ def ls(client: Client, filters: tuple[str, ...], form: str | None, quiet: bool) 
                 "Hostname": node["Description"]["Hostname"],
                 "Status": shown_state(node, in_table=in_table),
                 "Availability": node["Spec"]["Availability"].capitalize(),
-                "ManagerStatus": "Leader" if manager.get("Leader") else reachability,
+                "ManagerStatus": _manager_status(node, in_table=in_table),
                 "EngineVersion": node["Description"]["Engine"].get("EngineVersion", ""),
                 "TLSStatus": _tls_status(node["Description"].get("TLSInfo"), root),
             }

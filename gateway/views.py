@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import asdict, replace
 
-from pyswarm.common.credentials import is_credentials
+from pyswarm.common.credentials import is_credentials, is_locked
 from pyswarm.common.types import (
     Cluster,
     ClusterSpec,
@@ -21,6 +21,7 @@ from pyswarm.common.types import (
     Network,
     NetworkSpec,
     Node,
+    NodeState,
     Object,
     PluginDescription,
     Secret,
@@ -231,6 +232,9 @@ def node(obj: Node, tls_info: Json) -> Json:
         }
         if obj.manager_status.leader:
             view["ManagerStatus"]["Leader"] = True
+        elif is_locked(description) and obj.status.state is NodeState.READY:
+            # Not in Docker's API, where the host of a locked manager is down.
+            view["ManagerStatus"]["Locked"] = True
     return view
 
 

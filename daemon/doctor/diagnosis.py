@@ -167,7 +167,12 @@ def _clock(facts: Facts) -> Iterator[Problem]:
 
 def _managers(facts: Facts) -> Iterator[Problem]:
     for manager in facts.managers:
-        if manager.error:
+        if manager.is_refused:
+            yield _broken(
+                f"the host at {manager.addr} answers, but no manager runs there: if it is locked, run 'pyswarm "
+                "swarm unlock' on it; otherwise 'pyswarm doctor' there says why"
+            )
+        elif manager.error:
             yield _broken(
                 f"the manager at {manager.addr} does not answer ({manager.error}): is it up, and do firewalls let "
                 "2377-2380/tcp through?"

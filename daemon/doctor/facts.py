@@ -26,11 +26,13 @@ class ManagerFacts(msgspec.Struct, frozen=True, kw_only=True):
     """Another manager, as this host sees it.
 
     ``error`` is why it does not answer, and ``clock_ahead_s`` how far its clock is ahead of this host's.
-    ``room_bytes`` is the largest packet that reaches it, or 0 when all that should do so.
+    ``room_bytes`` is the largest packet that reaches it, or 0 when all that should do so. ``is_refused`` means that
+    its host answered that nothing listens on the port.
     """
 
     addr: str
     error: str = ""
+    is_refused: bool = False
     clock_ahead_s: float = 0.0
     room_bytes: int = 0
 

@@ -32,7 +32,8 @@ async def check_manager(addr: str, packet_bytes: int) -> ManagerFacts:
         return ManagerFacts(addr=addr, error=f"nothing within {LIMIT_S:g} s")
     except (aiohttp.ClientError, OSError, ValueError) as exc:
         reason = getattr(exc, "os_error", exc)
-        return ManagerFacts(addr=addr, error=getattr(reason, "strerror", None) or str(reason))
+        error = getattr(reason, "strerror", None) or str(reason)
+        return ManagerFacts(addr=addr, error=error, is_refused=isinstance(reason, ConnectionRefusedError))
     room_bytes = await asyncio.to_thread(narrow_path_bytes, endpoint.rpartition(":")[0], packet_bytes)
     return ManagerFacts(addr=addr, clock_ahead_s=clock_ahead_s, room_bytes=room_bytes)
 

@@ -85,6 +85,9 @@ class ManagerGroup:
         for member in missing:
             if refusal := self._refusal_of(member.node_id):
                 text += f". {self.hostname(member.node_id)} refused this manager: {refusal}"
+        cluster = self._store.view.cluster
+        if missing and cluster is not None and cluster.spec.auto_lock_managers:
+            text += ". A manager that was restarted is locked until 'pyswarm swarm unlock' is run on it"
         return f"{text}. {NO_LEADER}"
 
     def hostname(self, node_id: str) -> str:

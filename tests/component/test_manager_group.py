@@ -9,7 +9,7 @@ from support.virtual_clock import VirtualClock
 
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.tasks import TaskGroupOwner
-from pyswarm.common.types import ManagerStatus, Node, NodeDescription, NodeRole, NodeSpec
+from pyswarm.common.types import Cluster, ClusterSpec, ManagerStatus, Node, NodeDescription, NodeRole, NodeSpec
 from pyswarm.manager.membership.group import LAST_MANAGER, QUORUM_LOSS, ManagerGroup, RoleKeeper
 from pyswarm.manager.raft import Member, RaftNode
 from pyswarm.manager.state import Store
@@ -85,6 +85,14 @@ async def test_missing_managers_are_named() -> None:
     assert f"m3 at 192.0.2.3:2377). host2 refused this manager: {refused}. The swarm" in group.no_leader()
     group, _ = group_of(store, 3, set())
     assert group.no_leader().startswith("no leader: 3 of 3 managers reachable. The swarm")
+
+
+async def test_missing_managers_of_a_swarm_with_autolock_may_be_locked() -> None:
+    store, _ = local_store(VirtualClock())
+    group, _ = group_of(store, 3, {"m2", "m3"})
+    assert "unlock" not in group.no_leader()
+    await store.update(lambda tx: tx.create(Cluster(id="c1", spec=ClusterSpec(auto_lock_managers=True))))
+    assert "is locked until 'pyswarm swarm unlock'" in group.no_leader()
 
 
 async def test_an_interrupted_demotion_is_finished_unless_it_would_cost_the_quorum() -> None:

@@ -64,6 +64,9 @@ def test_a_restarted_manager_waits_for_the_unlock_key_while_its_host_goes_on(swa
 
     # The host is a worker like h4: it keeps its task, learns of new ones, and publishes ports.
     wait_until(lambda: swarm.node_state("h2") == "ready", 30, "h2 is ready")
+    wait_until(lambda: "(locked)" in lab.sh("h1", "pyswarm", "node", "ls").stdout, 30, "h2 is shown as locked")
+    advice = lab.sh("h4", "pyswarm", "doctor", lab.ip("h2"), check=False).stdout
+    assert ("pyswarm swarm unlock" in advice, "firewall" in advice) == (True, False), advice
     assert lab.sh("h4", "curl", "-sf", "-m", "5", f"http://{lab.ip('h2')}:8085/hostname").stdout
     lab.sh("h1", "pyswarm", "service", "create", "-d", "--name", "new", "--network", "lock", *SERVER)
     swarm.wait_running("new", 1)
@@ -77,6 +80,7 @@ def test_a_restarted_manager_waits_for_the_unlock_key_while_its_host_goes_on(swa
         assert unlock(swarm, client, "h2", second)[0] == 1
     assert unlock(swarm, "docker", "h2", first) == (0, "")
     wait_until(lambda: reachable(swarm, "h2"), 30, "h2 is a manager again")
+    wait_until(lambda: "(locked)" not in lab.sh("h1", "pyswarm", "node", "ls").stdout, 30, "h2 is not locked")
     keys = Keyring(data / "manager" / "raft", Disk())
     wait_until(lambda: keys.opens(parse_unlock_key(second)), 20, "h2 takes the new key")
 

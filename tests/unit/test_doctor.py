@@ -66,8 +66,12 @@ BROKEN = {
     "certificate": (member(certificate_left_s=0.0), "this node's certificate is not valid now"),
     "narrow interface": (without(overlay_mtu=500), "leaves containers an MTU of only 500"),
     "manager": (
-        member(managers=(ManagerFacts(addr="192.0.2.2:2377", error="refused"),)),
-        "does not answer (refused)",
+        member(managers=(ManagerFacts(addr="192.0.2.2:2377", error="nothing within 5 s"),)),
+        "does not answer (nothing within 5 s): is it up, and do firewalls",
+    ),
+    "locked manager": (
+        member(managers=(ManagerFacts(addr="192.0.2.2:2377", error="refused", is_refused=True),)),
+        "if it is locked, run 'pyswarm swarm unlock'",
     ),
     "clocks": (member(managers=(ManagerFacts(addr="m", clock_ahead_s=-7200.0),)), "are 7200 s apart"),
     "narrow way": (member(managers=(ManagerFacts(addr="m", room_bytes=1400),)), "set mtu = 1350"),
