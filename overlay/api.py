@@ -17,6 +17,7 @@ from pyswarm.overlay.checks.pathcheck import PathCheck
 from pyswarm.overlay.checks.repairs import Repairs
 from pyswarm.overlay.checks.selfcheck import SelfCheck
 from pyswarm.overlay.desired import DesiredState
+from pyswarm.overlay.dns.probe import RunningContainer, failed_lookups
 from pyswarm.overlay.dns.servers import name_servers, others_servers
 from pyswarm.overlay.dns.service import RESOLV_CONF, NameService
 from pyswarm.overlay.enginerules.plan import EngineContainer, EnginePort
@@ -63,9 +64,11 @@ __all__ = [
     "LocalNetwork",
     "Overlay",
     "OverlayError",
+    "RunningContainer",
     "bridge_name",
     "bridge_network_options",
     "engine_range",
+    "failed_lookups",
     "give_back_host",
     "host_routes",
     "name_servers",
@@ -176,6 +179,7 @@ class Overlay:
             resolver=(dns_addr, dns_port),
             paths=self._paths,
             idle=self._vips.idle_addrs,
+            pids=self._vips.pids,
             look=self.forwarding.check,
             look_elsewhere=(self._vips.check, self._shaping.check, self._engine_rules.check),
         )

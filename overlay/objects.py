@@ -21,6 +21,8 @@ RESOLVER_ADDR = "169.254.53.53"
 link-local, so that no packet for it leaves the host."""
 
 RESOLVER_PORT = 53
+#: Resolves to the resolver's address for every container, so that checks can tell whether queries reach it.
+RESOLVER_NAME = "resolver.pyswarm.internal"
 
 EGRESS_DEVICE = "pswgw"
 """The egress bridge: containers leave the host through it."""

@@ -7,6 +7,7 @@ import msgspec
 from pyswarm.daemon.addresses import endpoint_of
 from pyswarm.daemon.doctor.facts import Facts, Listener
 from pyswarm.manager.allocator.subnets import MIN_MTU
+from pyswarm.overlay.api import RESOLVER_ADDR
 
 MIN_FREE_BYTES = 200 * 1024 * 1024
 LOW_FREE_BYTES = 2 * 1024 * 1024 * 1024
@@ -16,6 +17,9 @@ MAX_APART_S = 3600.0
 NOTED_APART_S = 5.0
 OLDEST_ENGINE = (20, 10)
 _DNS_PORT = 53
+#: The bridges by which containers' queries arrive, as ufw spells them: pyswarm's own, and the egress bridge that
+#: Docker's swarm may have left.
+_DNS_INTERFACES = ("psw+", "docker_gwbridge")
 _ANYWHERE = ("0.0.0.0", "*", "[::]")  # noqa: S104 - as `ss` prints it
 
 
@@ -209,6 +213,31 @@ def _firewall(facts: Facts) -> Iterator[Problem]:
         yield _warning(f"{firewall.name} does not let other hosts in on {', '.join(shut)}: run '{remedy}'")
 
 
+def _names(facts: Facts) -> Iterator[Problem]:
+    """firewalld needs no rule for names, as the engine puts its bridges into a zone that accepts everything."""
+    commands = "; ".join(
+        f"ufw allow in on {interface} to {RESOLVER_ADDR} port {_DNS_PORT}"
+        for firewall in facts.firewalls
+        for interface in _DNS_INTERFACES
+        if firewall.name == "ufw" and not any(_matches(rule, interface) for rule in firewall.dns_interfaces)
+    )
+    ufw_advice = f"ufw does not let containers reach the resolver: run '{commands}'"
+    if facts.failed_lookups and commands:
+        yield _broken(f"{facts.failed_lookups[0]}, as {ufw_advice}")
+    elif facts.failed_lookups:
+        yield _broken(
+            f"{facts.failed_lookups[0]}: the host's firewall must accept TCP and UDP to {RESOLVER_ADDR} port "
+            f"{_DNS_PORT} on the interfaces pswgw, pswb* and docker_gwbridge"
+        )
+    elif commands:
+        yield _warning(ufw_advice)
+
+
+def _matches(pattern: str, interface: str) -> bool:
+    """Whether an interface in a rule of ufw, such as ``eth0`` or ``eth+``, includes another."""
+    return interface.startswith(pattern[:-1]) if pattern.endswith("+") else interface == pattern
+
+
 def _covers(rule: str, port: str) -> bool:
     """Whether a rule, such as ``2377-2380/tcp``, ``53`` or ``any``, includes a port, such as ``2379/tcp``."""
     if rule == "any":
@@ -234,5 +263,5 @@ def _disks(facts: Facts) -> Iterator[Problem]:
 
 _LOOKS = (
     _configuration, _programs, _engine, _daemon, _ports, _metrics, _addresses, _mtu, _clock, _managers, _firewall,
-    _disks,
+    _names, _disks,
 )  # fmt: skip

@@ -26,8 +26,8 @@ class ManagerFacts(msgspec.Struct, frozen=True, kw_only=True):
     """Another manager, as this host sees it.
 
     ``error`` is why it does not answer, and ``clock_ahead_s`` how far its clock is ahead of this host's.
-    ``room_bytes`` is the largest packet that reaches it, or 0 when all that should do so. ``is_refused`` means that
-    its host answered that nothing listens on the port.
+    ``room_bytes`` is the largest packet that reaches it, or 0 when all that should do so. ``is_refused`` means
+    that its host answered that nothing listens on the port.
     """
 
     addr: str
@@ -40,11 +40,13 @@ class ManagerFacts(msgspec.Struct, frozen=True, kw_only=True):
 class Firewall(msgspec.Struct, frozen=True):
     """An active front end to the host's firewall.
 
-    ``lets_in`` are ports, such as ``2377/tcp`` or ``2377-2380/tcp``.
+    ``lets_in`` are ports, such as ``2377/tcp`` or ``2377-2380/tcp``. ``dns_interfaces`` are those on which it
+    allows queries to pyswarm's resolver; a final ``+`` stands for any rest of the name.
     """
 
     name: str
     lets_in: tuple[str, ...] = ()
+    dns_interfaces: tuple[str, ...] = ()
 
 
 class EngineFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -91,5 +93,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     configured_mtu: int = 0
     clock_is_kept: bool = True
     firewalls: tuple[Firewall, ...] = ()
+    #: What failed when tasks on this host looked up a name.
+    failed_lookups: tuple[str, ...] = ()
     disks: tuple[DiskSpace, ...] = ()
     managers: tuple[ManagerFacts, ...] = ()

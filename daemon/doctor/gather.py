@@ -14,10 +14,12 @@ import aiohttp
 from cryptography import x509
 
 from pyswarm.agent.engine import DockerEngine, EngineError
+from pyswarm.agent.engine.endpoints import EGRESS
 from pyswarm.agent.hostfacts import routes_now
 from pyswarm.common.engine_settings import engine_settings
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PyswarmError
 from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.types import ENGINE_NETWORKS
 from pyswarm.daemon import preflight
 from pyswarm.daemon.addresses import choose_advertise_addr, host_addresses, port_of
 from pyswarm.daemon.doctor.facts import DiskSpace, EngineFacts, Facts
@@ -26,7 +28,7 @@ from pyswarm.daemon.doctor.programs import firewalls, listeners_in, missing_feat
 from pyswarm.daemon.initoptions import check_pools
 from pyswarm.daemon.options import Options, options_of
 from pyswarm.daemon.state import Folders, Membership, load_membership
-from pyswarm.overlay.api import VXLAN_OVERHEAD_BYTES, OverlayError, overlay_mtu
+from pyswarm.overlay.api import VXLAN_OVERHEAD_BYTES, OverlayError, RunningContainer, failed_lookups, overlay_mtu
 
 INFO_LIMIT_S = 10.0
 _CHILDREN = ("pyswarmd", "gateway", "manager", "etcd")
@@ -86,6 +88,7 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> F
         configured_mtu=options.mtu,
         clock_is_kept=clock_is_kept(),
         firewalls=tuple(firewalls()),
+        failed_lookups=await _failed_lookups(options.engine) if info and membership and not engine.error else (),
         disks=tuple(_disks([options.data_dir, *engine.settings.get("Docker Root Dir", [])])),
         managers=tuple(
             await asyncio.gather(*(check_manager(each, packet_bytes) for each in (*others, *managers)))
@@ -149,6 +152,23 @@ async def _engine(url: str) -> EngineFacts:
         live_restore=bool(info.get("LiveRestoreEnabled")),
         settings={**engine_settings(info), "Docker Root Dir": [str(info.get("DockerRootDir", "/var/lib/docker"))]},
     )
+
+
+async def _failed_lookups(url: str) -> tuple[str, ...]:
+    """Resolves names from inside this host's tasks on overlay networks, and describes the failures."""
+    engine, tasks = DockerEngine(url), []
+    try:
+        for listed in await engine.all_of_ours():
+            with suppress(EngineError):  # it was removed meanwhile
+                container = await engine.inspect(listed.name) if listed.running else listed
+                if container.pid and container.macs.keys() - {EGRESS, *ENGINE_NETWORKS}:
+                    name = container.name.removesuffix(f".{container.task_id}")
+                    tasks.append(RunningContainer(name, container.pid, frozenset(container.macs)))
+    except EngineError:
+        return ()
+    finally:
+        await engine.close()
+    return tuple(await failed_lookups(tasks))
 
 
 def _address(options: Options, membership: Membership | None) -> tuple[str, str]:

@@ -3,13 +3,13 @@ check``.
 
 The comparing is done by the passes that keep everything in order. This module runs a second pass to see whether
 the repairs lasted, and sends probes: a packet to each other host through the tunnel, which the kernel there
-answers, and questions to containers there (`overlay/checks/pathcheck.py`).
+answers, questions to containers there (`overlay/checks/pathcheck.py`), and name lookups from inside this host's
+tasks (`overlay/dns/probe.py`).
 """
 
 import asyncio
 import random
-import socket
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
 import msgspec
 
@@ -19,9 +19,9 @@ from pyswarm.common.types import Finding, NodeReport, Reached, Unanswered
 from pyswarm.overlay.checks.findings import FAILED
 from pyswarm.overlay.checks.pathcheck import PathCheck
 from pyswarm.overlay.checks.repairs import Repairs
-from pyswarm.overlay.dns.probe import ask_resolver
+from pyswarm.overlay.dns.probe import RunningContainer, ask_resolver, failed_lookups
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.etcd.model import OverlayState
+from pyswarm.overlay.etcd.model import OverlayState, endpoint_name
 from pyswarm.overlay.forwarding.service import PassFindings
 from pyswarm.overlay.linux.ping import Echo, ping
 from pyswarm.overlay.mesh.names import DEVICE
@@ -43,7 +43,8 @@ LookElsewhere = Callable[[], Awaitable[tuple[int, list[Finding]]]]
 class SelfCheck:
     """``look`` compares and repairs networks and published ports. Each of ``look_elsewhere`` does so for another
     part of the overlay, and returns how much was compared and what cannot be repaired. ``state`` returns the
-    newest desired state, ``idle`` the addresses of this host's containers that do not run."""
+    newest desired state, ``idle`` the addresses of this host's containers that do not run, and ``pids`` a process
+    of each one that does, by the id of its task."""
 
     def __init__(
         self,
@@ -56,6 +57,7 @@ class SelfCheck:
         state: Callable[[], OverlayState | None],
         paths: PathCheck,
         idle: Callable[[], tuple[str, ...]],
+        pids: Callable[[], Mapping[str, int]],
         look: Callable[[], Awaitable[PassFindings]],
         look_elsewhere: Sequence[LookElsewhere],
     ) -> None:
@@ -67,6 +69,7 @@ class SelfCheck:
         self._state = state
         self._paths = paths
         self._idle = idle
+        self._pids = pids
         self._look = look
         self._look_elsewhere = look_elsewhere
         self._unreachable: set[str] = set()
@@ -121,12 +124,14 @@ class SelfCheck:
             first = await self._look()
             second = await self._look()
             elsewhere = [await look() for look in self._look_elsewhere]
-            failed = [*second.failed, *(f for _, found in elsewhere for f in found), *await self._names()]
+            failed = [*second.failed, *(f for _, found in elsewhere for f in found)]
             reached = await probing
         finally:
             probing.cancel()
-        asked, silent, unable = await self._ask_containers(reached, networks)
-        failed += unable
+        (asked, silent, unable), unresolved = await asyncio.gather(
+            self._ask_containers(reached, networks), self._names(networks)
+        )
+        failed += [*unresolved, *unable]
         failed += [msgspec.structs.replace(f, repaired=False) for f in second.repaired]
         if not failed:
             self._repairs.all_in_order()
@@ -160,17 +165,29 @@ class SelfCheck:
         known = state.networks if (state := self._state()) is not None else {}
         return {"", *(known[network_id].name for network_id in wanted if network_id in known)}
 
-    async def _names(self) -> list[Finding]:
-        networks = state.networks.values() if (state := self._state()) is not None else ()
-        subnet = next((n.subnet for n in networks if ":" not in n.subnet), "")
-        if not subnet:
+    async def _names(self, networks: tuple[str, ...]) -> list[Finding]:
+        """Checks the resolver itself, and then whether the containers on ``networks`` (all if empty) reach it."""
+        state = self._state()
+        if state is None or not state.networks:
             return []  # without a network there are no names
         try:
-            await asyncio.to_thread(ask_resolver, *self._resolver, subnet)
-        except (OSError, socket.gaierror) as exc:
+            await ask_resolver(*self._resolver)
+        except OSError as exc:
             text = f"the resolver at {self._resolver[0]} does not answer: {exc.strerror or exc}"
             return [Finding("names", FAILED, text, repaired=False)]
-        return []
+        running = _running_containers(state, self._pids())
+        failures = await failed_lookups(c for c in running if not networks or not c.networks.isdisjoint(networks))
+        advice = "a firewall may drop its queries; 'pyswarm doctor' on this host says what to allow"
+        return [Finding("names", FAILED, f"{failure}: {advice}", repaired=False) for failure in failures]
+
+
+def _running_containers(state: OverlayState, pids: Mapping[str, int]) -> list[RunningContainer]:
+    """Returns the tasks that run on this host. Users' own containers may have other name servers."""
+    networks: dict[tuple[str, int], set[str]] = {}
+    for endpoint in state.endpoints.values():
+        if endpoint.service_name and (pid := pids.get(endpoint.endpoint_id)):
+            networks.setdefault((endpoint_name(endpoint), pid), set()).add(endpoint.network_id)
+    return [RunningContainer(name, pid, frozenset(ids)) for (name, pid), ids in networks.items()]
 
 
 def _reachable(reached: Iterable[Reached]) -> frozenset[str]:

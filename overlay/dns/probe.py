@@ -1,35 +1,91 @@
-"""Sends one question to this host's own resolver, to check that it answers. Blocking."""
+"""Checks that names resolve by looking up the resolver's own name: from the host, and from inside containers.
 
-import ipaddress
+Only a query from a container's network namespace takes the path of the container's own queries: through the
+engine's embedded resolver, a bridge and the host's firewall.
+"""
+
+import asyncio
 import os
 import socket
+from collections.abc import Iterable
+from typing import NamedTuple
 
-from dnslib import QTYPE, DNSRecord
+from dnslib import RCODE, DNSError, DNSRecord
+
+from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.linux.netns import entered
+from pyswarm.overlay.objects import RESOLVER_NAME
 
 _TIMEOUT_S = 1.0
-_TRIES = 2
+_TRIES = 3
+#: The name server in the ``resolv.conf`` of a container on an overlay network.
+_EMBEDDED_RESOLVER = ("127.0.0.11", 53)
+#: One container alone may be stopping, or have a firewall of its own.
+_CONTAINERS_PER_GROUP = 2
+#: Each container that is tried needs a socket.
+_MAX_GROUPS = 50
 
 
-def ask_resolver(addr: str, port: int, subnet: str) -> None:
-    """Asks for the name of a network's own address, which no container has: the resolver answers that without
-    asking others. Raises OSError when no answer comes."""
-    name = ipaddress.ip_network(subnet, strict=False).network_address.reverse_pointer
+class RunningContainer(NamedTuple):
+    """A container on this host: its name for users, one of its processes, and its networks."""
+
+    name: str
+    pid: int
+    networks: frozenset[str]
+
+
+async def ask_resolver(addr: str, port: int) -> None:
+    """Queries the resolver from the host. Raises OSError when it does not answer."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
-        # From the resolver's own address: it knows who asks, and does not wait to find out.
-        sock.bind((addr, 0))
-        sock.connect((addr, port))
-        sock.settimeout(_TIMEOUT_S)
-        # The same question each time, as the answer to the first may come late.
-        question = DNSRecord.question(name, "PTR")
-        question.header.id = int.from_bytes(os.urandom(2), "big")
-        for attempt in range(_TRIES):
-            sock.send(question.pack())
-            try:
-                answer = DNSRecord.parse(sock.recv(2048))
-            except TimeoutError:
-                if attempt + 1 == _TRIES:
-                    raise
-                continue
-            if answer.header.id == question.header.id and answer.q.qtype == QTYPE.PTR:
-                return
-        raise OSError("its reply is no answer to the question")
+        await _resolve(sock, (addr, port))
+
+
+async def failed_lookups(containers: Iterable[RunningContainer]) -> list[str]:
+    """Resolves a name from inside some containers, and describes the failures.
+
+    Containers with the same networks share a path to the resolver. There is one failure for each such group in
+    which no container that was tried succeeded.
+    """
+    groups: dict[frozenset[str], list[RunningContainer]] = {}
+    for container in containers:
+        groups.setdefault(container.networks, []).append(container)
+    failures = await asyncio.gather(*map(_group_failure, list(groups.values())[:_MAX_GROUPS]))
+    return [failure for failure in failures if failure]
+
+
+async def _group_failure(containers: list[RunningContainer]) -> str:
+    failures = await asyncio.gather(*map(_failure, containers[:_CONTAINERS_PER_GROUP]))
+    return failures[0] if all(failures) else ""
+
+
+async def _failure(container: RunningContainer) -> str:
+    namespace = f"/proc/{container.pid}/ns/net"
+    try:
+        with entered(namespace):
+            sock = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+        with sock:
+            await _resolve(sock, _EMBEDDED_RESOLVER)
+    except (OSError, OverlayError) as exc:
+        if os.path.exists(namespace):  # otherwise the container has ended meanwhile
+            return f"{container.name} cannot resolve names ({getattr(exc, 'strerror', None) or exc})"
+    return ""
+
+
+async def _resolve(sock: socket.socket, server: tuple[str, int]) -> None:
+    """Raises OSError unless ``server`` returns an address for the resolver's name."""
+    loop = asyncio.get_running_loop()
+    sock.setblocking(False)
+    sock.connect(server)
+    # The same query each time, as the response to the first may come late.
+    query = DNSRecord.question(RESOLVER_NAME)
+    for _ in range(_TRIES):
+        sock.send(query.pack())
+        try:
+            async with asyncio.timeout(_TIMEOUT_S):
+                response = DNSRecord.parse(await loop.sock_recv(sock, 4096))
+        except (TimeoutError, DNSError):
+            continue
+        if response.rr:
+            return
+        raise OSError(f"{RCODE.get(response.header.rcode)} without an address")
+    raise OSError(f"no response within {_TRIES * _TIMEOUT_S:g} s")

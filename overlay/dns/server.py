@@ -8,10 +8,12 @@ from pathlib import Path
 from pyswarm.common.log import get_logger
 from pyswarm.common.tasks import TaskGroupOwner
 from pyswarm.overlay.dns import messages
+from pyswarm.overlay.dns.answers import A, Answer
 from pyswarm.overlay.dns.messages import DnsQuestion, DnsRefusal
 from pyswarm.overlay.dns.metrics import DnsMetrics
 from pyswarm.overlay.dns.resolver import Resolver
 from pyswarm.overlay.dns.sockets import ResolverSockets, take_sockets
+from pyswarm.overlay.objects import RESOLVER_NAME
 
 log = get_logger("dns")
 
@@ -21,6 +23,7 @@ MAX_OPEN_EACH = 64
 MAX_CONNECTIONS = 128
 MAX_CONNECTIONS_EACH = 16
 IDLE_S = 5.0
+_OWN_LABELS = tuple(RESOLVER_NAME.split("."))
 
 
 class DnsServer:
@@ -73,7 +76,7 @@ class DnsServer:
         if isinstance(question, DnsRefusal):
             self._send(transport, question.packet, peer)
             return
-        reply = self._resolver.answer_now(question, peer[0])
+        reply = self._answer_now(question, peer[0])
         if reply is None and not self._room(peer[0]):
             reply = messages.failure(question)
         if reply is not None:
@@ -132,10 +135,16 @@ class DnsServer:
         question = self._read(packet, tcp=True)
         if isinstance(question, DnsRefusal):
             return question.packet
-        reply = self._resolver.answer_now(question, source)
+        reply = self._answer_now(question, source)
         return reply if reply is not None else await self._resolver.answer(question, source, tcp=True)
 
     # --- both ---
+
+    def _answer_now(self, question: DnsQuestion, source: str) -> bytes | None:
+        """Answers the server's own name, whoever asks, and what the resolver can answer without waiting."""
+        if question.labels == _OWN_LABELS:
+            return messages.write(question, Answer(), [self.addr] if question.qtype == A else [])
+        return self._resolver.answer_now(question, source)
 
     def _read(self, packet: bytes, *, tcp: bool) -> DnsQuestion | DnsRefusal:
         self._metrics.queries.labels("tcp" if tcp else "udp").inc()

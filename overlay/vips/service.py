@@ -246,6 +246,10 @@ class VipService:
             if client.complaint
         ]
 
+    def pids(self) -> dict[str, int]:
+        """Returns a process of each container that runs, by the container's client id."""
+        return {client_id: client.pid for client_id, client in self._clients.items() if client.pid}
+
     def idle_addrs(self) -> tuple[str, ...]:
         """Returns the addresses of containers that do not run."""
         return tuple(sorted(addr for client in self._clients.values() if not client.pid for addr in client.addrs))

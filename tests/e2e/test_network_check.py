@@ -76,6 +76,19 @@ def test_network_check_reports_repaired_damage_and_a_host_that_is_cut_off(cluste
     assert float(re.findall(r'pyswarm_overlay_repaired_total\{kind="fdb"\} (\S+)', metrics)[0]) >= 1
     assert float(re.findall(r"^pyswarm_overlay_check_age_seconds (\S+)", metrics, re.MULTILINE)[0]) < 60
 
+    # As ufw does by default, on the egress bridge only.
+    drop = ("INPUT", "-i", "pswgw", "-j", "DROP")
+    cluster.lab.sh("h4", "iptables", "-I", *drop)
+    try:
+        with cluster.lab.popen("h4", "pyswarm", "doctor") as doctor:
+            status, out, _ = check(cluster, network)
+            advice = doctor.communicate(timeout=60)[0]
+    finally:
+        cluster.lab.sh("h4", "iptables", "-D", *drop)
+    assert status == 1
+    assert re.search(r"\nh4:\n  BROKEN: names failed: everywhere\S+ cannot resolve names", out), out
+    assert re.search(r"broken: everywhere\S+ cannot resolve names .* 169.254.53.53 port 53", advice), advice
+
     cluster.lab.cut("h4")
     status, out, err = check(cluster)
     assert status == 1

@@ -73,6 +73,11 @@ BROKEN = {
         member(managers=(ManagerFacts(addr="192.0.2.2:2377", error="refused", is_refused=True),)),
         "if it is locked, run 'pyswarm swarm unlock'",
     ),
+    "names": (member(failed_lookups=("web.1 cannot",)), "web.1 cannot: the host's firewall must accept"),
+    "names with ufw": (
+        member(failed_lookups=("web.1 cannot",), firewalls=(Firewall("ufw", ("any",)),)),
+        "run 'ufw allow in on psw+ to 169.254.53.53 port 53; ufw allow in on docker_gwbridge to",
+    ),
     "clocks": (member(managers=(ManagerFacts(addr="m", clock_ahead_s=-7200.0),)), "are 7200 s apart"),
     "narrow way": (member(managers=(ManagerFacts(addr="m", room_bytes=1400),)), "set mtu = 1350"),
     "disk": (without(disks=(DiskSpace("/var", 10**6, 100 * GB),)), "the disk with /var has room for 0 MB"),
@@ -92,8 +97,12 @@ DOUBTFUL = {
     "clock": (without(clock_is_kept=False), "nothing keeps this host's clock right"),
     "clocks a little": (member(managers=(ManagerFacts(addr="m", clock_ahead_s=30.0),)), "are 30 s apart"),
     "ufw": (
-        without(firewalls=(Firewall("ufw", ("22/tcp", "2377-2378/tcp")),)),
+        without(firewalls=(Firewall("ufw", ("22/tcp", "2377-2378/tcp"), ("+",)),)),
         "on 2379/tcp, 2380/tcp, 4789/udp: run 'ufw allow 2379/tcp; ufw allow 2380/tcp; ufw allow 4789/udp'",
+    ),
+    "ufw and names": (
+        without(firewalls=(Firewall("ufw", ("any",), ("pswgw", "docker+")),)),
+        "run 'ufw allow in on psw+ to 169.254.53.53 port 53'",
     ),
     "firewalld": (
         member(role="worker", firewalls=(Firewall("firewalld"),)),
@@ -156,11 +165,15 @@ Anywhere                   ALLOW       198.51.100.7
 2379/tcp on lo             ALLOW       Anywhere
 53                         ALLOW OUT   Anywhere
 Anywhere                   ALLOW FWD   Anywhere
+169.254.53.53 53 on psw+   ALLOW       Anywhere
+Anywhere on docker0        ALLOW       Anywhere
+169.254.53.53 53 on docker_gwbridge ALLOW       Anywhere                   # names
 """
     found = ufw_in(text)
     assert found is not None
     ports = ("22/tcp", "2377-2380/tcp", "80/tcp", "443/tcp", "4789/udp", "any", "22/tcp", "7946/tcp")
     assert found.lets_in == ports
+    assert found.dns_interfaces == ("psw+", "docker0", "docker_gwbridge")
     assert ufw_in("Status: inactive\n") is None
 
 
