@@ -8,13 +8,16 @@ import base64
 import json
 import os
 import posixpath
+import stat
 import tarfile
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from pyswarm.cli.client import Client
+from pyswarm.cli.container_tmpfs import TmpfsMounts
 from pyswarm.cli.errors import CliError, DaemonError
 from pyswarm.cli.localhttp import Reply
 from pyswarm.cli.running_tasks import RunningTask
@@ -98,15 +101,17 @@ def unpack(client: Client, reply: Reply, path: str, *, content_only: bool, keep_
             first = files.next()
             if first is None:
                 return
-            target = target_of(path, _here, first.isdir(), content_only)
-
+            # A link that an earlier copy made is replaced, even if it leads to a directory.
+            replaces_link = first.issym() and os.path.islink(path)
+            is_directory = (lambda each: each != path and _here(each)) if replaces_link else _here
+            target = target_of(path, is_directory, first.isdir(), content_only)
             _extract(files, _fitting(files, target, keep_owner=keep_owner), target.folder)
     except (tarfile.TarError, OSError) as exc:
         raise CliError(f"cannot copy to {path}: {getattr(exc, 'strerror', None) or exc}") from exc
 
 
 def _fitting(files: Iterable[tarfile.TarInfo], target: Target, *, keep_owner: bool) -> Iterator[tarfile.TarInfo]:
-    """The files with the names that they get on this host.
+    """The files with the names that they get on this host. What is in a file's way is removed just before.
 
     Raises ``TarError`` for one that would be written, or is linked to a file, outside the target's folder, as the
     container may not be trusted.
@@ -118,22 +123,53 @@ def _fitting(files: Iterable[tarfile.TarInfo], target: Target, *, keep_owner: bo
             continue
         if file.islnk():
             file.linkname = renamed(file.linkname, target).lstrip("/")
-        for name in (file.name, file.linkname) if file.islnk() else (file.name,):
-            # Links that were unpacked before are followed, so none of them leads out either.
-            if os.path.commonpath((folder, os.path.realpath(os.path.join(folder, name)))) != folder:
-                raise tarfile.ExtractError(f"{name} is outside")
-        file.mode &= 0o755
+            _inside(folder, file.linkname)
+        if file.name == target.name and not file.issym():
+            # As with cp, a link that the user has named is followed.
+            file.name = os.path.relpath(_inside(folder, file.name), folder)
+        parent, name = posixpath.split(posixpath.normpath(file.name))
+        if name == "..":
+            raise tarfile.ExtractError(f"{file.name} is outside")
+        file.name = os.path.relpath(os.path.join(_inside(folder, parent), name), folder)
+        _make_room(os.path.join(folder, file.name), is_directory=file.isdir())
         if not keep_owner:
-            file.uid, file.gid, file.uname, file.gname = os.getuid(), os.getgid(), "", ""
+            file.uid, file.gid = os.getuid(), os.getgid()
+            if not file.isdir():
+                # The program would run as the user who made the copy.
+                file.mode &= ~(stat.S_ISUID | stat.S_ISGID)
         yield file
+
+
+def _inside(directory: str, name: str) -> str:
+    """Resolves a path below a directory. Raises ``TarError`` if it, or a link on the way, leads outside."""
+    path = os.path.realpath(os.path.join(directory, name))
+    if os.path.commonpath((directory, path)) != directory:
+        raise tarfile.ExtractError(f"{name} is outside")
+    return path
+
+
+def _make_room(path: str, *, is_directory: bool) -> None:
+    """Removes an earlier file, so that it is not written through if it is a link. A directory stays."""
+    try:
+        mode = os.lstat(path).st_mode
+    except FileNotFoundError:
+        return
+    if is_directory and stat.S_ISLNK(mode):
+        raise tarfile.ExtractError(f"cannot overwrite the link {path} with a directory")
+    if is_directory != stat.S_ISDIR(mode):
+        old, new = ("file", "directory") if is_directory else ("directory", "file")
+        raise tarfile.ExtractError(f"cannot overwrite the {old} {path} with a {new}")
+    if not is_directory:
+        os.unlink(path)
+    elif not os.access(path, os.W_OK):
+        # It gets the archive's mode when its files are written.
+        os.chmod(path, stat.S_IMODE(mode) | stat.S_IRWXU)
 
 
 def _extract(files: tarfile.TarFile, checked: Iterable[tarfile.TarInfo], folder: str) -> None:
     # The filters of tarfile are missing in Debian 12's Python. Where they exist, one has to be named.
-    if hasattr(tarfile, "fully_trusted_filter"):
-        files.extractall(folder, checked, filter="fully_trusted")  # noqa: S202 - all names were checked
-    else:
-        files.extractall(folder, checked)  # noqa: S202 - all names were checked
+    trusted: dict[str, Any] = {"filter": "fully_trusted"} if hasattr(tarfile, "fully_trusted_filter") else {}
+    files.extractall(folder, checked, numeric_owner=True, **trusted)  # noqa: S202 - all names were checked
 
 
 def _here(path: str) -> bool | None:
@@ -155,10 +191,19 @@ class _Writer:
         return len(data)
 
 
-def pack(source: str, target: Target, send: Callable[[bytes], None], *, keep_owner: bool) -> None:
-    """Makes the archive of a file or folder of this host. Raises CliError for a file that cannot be read, and the
-    errors of ``send``."""
+def pack(
+    source: str,
+    target: Target,
+    send: Callable[[bytes], None],
+    *,
+    keep_owner: bool,
+    check: Callable[[str], None] = lambda _name: None,
+) -> None:
+    """Makes the archive of a file or folder of this host. ``check`` gets all names before anything is sent. Raises
+    CliError for a file that cannot be read, and the errors of ``check`` and ``send``."""
     try:
+        for _, name in _entries(source, target):
+            check(name)
         _pack(source, target, send, keep_owner=keep_owner)
     except (ConnectionError, TimeoutError):
         raise
@@ -169,10 +214,8 @@ def pack(source: str, target: Target, send: Callable[[bytes], None], *, keep_own
 
 def _pack(source: str, target: Target, send: Callable[[bytes], None], *, keep_owner: bool) -> None:
     out: Any = _Writer(send)
-    root = target.name or os.path.basename(os.path.abspath(source))
     with tarfile.open(fileobj=out, mode="w|", bufsize=_PIECE_BYTES) as files:
-        for path in _with_all_below(source):
-            name = os.path.normpath(os.path.join(root, os.path.relpath(path, source)))
+        for path, name in _entries(source, target):
             file = files.gettarinfo(path, name)
             if file is None:
                 continue  # a socket, which no archive has
@@ -185,6 +228,13 @@ def _pack(source: str, target: Target, send: Callable[[bytes], None], *, keep_ow
                 files.addfile(file)
 
 
+def _entries(source: str, target: Target) -> Iterator[tuple[str, str]]:
+    """The path of each file to copy, and its name in the archive."""
+    root = target.name or os.path.basename(os.path.abspath(source))
+    for path in _with_all_below(source):
+        yield path, os.path.normpath(os.path.join(root, os.path.relpath(path, source)))
+
+
 def _with_all_below(source: str) -> Iterator[str]:
     yield source
     if os.path.isdir(source) and not os.path.islink(source):
@@ -192,17 +242,67 @@ def _with_all_below(source: str) -> Iterator[str]:
             yield from _with_all_below(os.path.join(source, name))
 
 
+class _Relay:
+    """Lets ``tarfile`` read an archive while it is sent on unchanged."""
+
+    def __init__(self, read: Callable[[int], bytes], send: Callable[[bytes], None]) -> None:
+        self._read = read
+        self._send = send
+
+    def read(self, size: int) -> bytes:
+        """At most ``size`` bytes."""
+        if data := self._read(size):
+            self._send(data)
+        return data
+
+
+def relay(read: Callable[[int], bytes], send: Callable[[bytes], None], check: Callable[[str], None]) -> None:
+    """Sends an archive that somebody else has made, and calls ``check`` with each name in it."""
+    stream: Any = _Relay(read, send)
+    # Whether the archive is valid is for the engine to say, which knows more compressions than tarfile.
+    with suppress(tarfile.TarError), tarfile.open(fileobj=stream, mode="r|*", bufsize=_PIECE_BYTES) as files:
+        for file in files:
+            check(file.name.lstrip("/"))
+    while stream.read(_PIECE_BYTES):
+        pass
+
+
+# --- what a container has ---
+
+
+def _stat(client: Client, task: RunningTask, path: str) -> Any:
+    """What the engine says about a path in a container; None if it does not exist."""
+    try:
+        headers = client.head(f"/containers/{quote(task.container)}/archive", {"path": path})
+    except DaemonError as exc:
+        if exc.status == 404:
+            return None
+        raise
+    return json.loads(base64.b64decode(headers[_STAT_HEADER]))
+
+
 def there(client: Client, task: RunningTask) -> Callable[[str], bool | None]:
     """Says of a path in a container whether it is a folder; None: it does not exist."""
 
     def is_folder(path: str) -> bool | None:
-        try:
-            headers = client.head(f"/containers/{quote(task.container)}/archive", {"path": path})
-        except DaemonError as exc:
-            if exc.status == 404:
-                return None
-            raise
-        found = json.loads(base64.b64decode(headers[_STAT_HEADER]))
+        found = _stat(client, task, path)
+        if found is None:
+            return None
         return is_folder(found["linkTarget"]) if found["linkTarget"] else bool(found["mode"] & _FOLDER)
 
     return is_folder
+
+
+def resolved(client: Client, task: RunningTask, path: str) -> str:
+    """The absolute path in a container without symbolic links, such as /run/app for /var/run/app."""
+    real = "/"
+    for name in filter(None, posixpath.normpath(f"/{path}").split("/")):
+        real = posixpath.join(real, name)
+        found = _stat(client, task, real)
+        real = found["linkTarget"] if found and found["linkTarget"] else real
+    return real
+
+
+def tmpfs_mounts(client: Client, task: RunningTask) -> TmpfsMounts:
+    """The mounts of a container that hide what the engine copies."""
+    return TmpfsMounts(task.name, client.get(f"/containers/{quote(task.container)}/json")["Mounts"] or ())

@@ -1,6 +1,7 @@
 """``pyswarm service cp``."""
 
 import os
+import posixpath
 import sys
 from collections.abc import Callable
 from functools import partial
@@ -12,10 +13,8 @@ from pyswarm.cli import containerfiles as files
 from pyswarm.cli.base import command, pass_client
 from pyswarm.cli.client import Client
 from pyswarm.cli.errors import CliError, UsageError
-from pyswarm.cli.output import fail_with
+from pyswarm.cli.output import fail_with, warn
 from pyswarm.cli.running_tasks import RunningTask, ask_each, running_tasks
-
-_PIECE_BYTES = 1 << 16
 
 
 @command(
@@ -58,12 +57,25 @@ def _out(client: Client, ref: str, path: str, target: str, *, keep_owner: bool) 
     if len(tasks) > 1:
         raise CliError(f"service {ref} has {len(tasks)} running tasks; name one, such as {tasks[0].name}:{path}")
     _, content_only = files.split_name(path)
+    _check_source(client, tasks[0], path)
     reply = files.archive(client, tasks[0], path.removesuffix("/.") or "/")
     if target != "-":
         files.unpack(client, reply, target, content_only=content_only, keep_owner=keep_owner)
         return
     while sys.stdout is not None and (data := client.received(reply.read_some)):
         sys.stdout.buffer.write(data)
+
+
+def _check_source(client: Client, task: RunningTask, path: str) -> None:
+    """Raises CliError if the path is on a tmpfs, and warns of those below it."""
+    mounts = files.tmpfs_mounts(client, task)
+    # A link at the end of the path is copied as a link.
+    parent, name = posixpath.split(path)
+    real = posixpath.normpath(posixpath.join(files.resolved(client, task, parent), name))
+    mounts.check_read(real)
+    warn(
+        None, [f"{mount} is a file system in memory, so its files are not copied" for mount in mounts.below(real)]
+    )
 
 
 def _into(client: Client, source: str, ref: str, target: str, *, keep_owner: bool) -> None:
@@ -74,23 +86,29 @@ def _into(client: Client, source: str, ref: str, target: str, *, keep_owner: boo
         raise CliError(f"no such file or folder: {source}")
 
     def copy(own: Client, task: RunningTask) -> None:
-        is_folder = files.there(own, task)
-        write: Callable[[Callable[[bytes], None]], None]
+        is_folder, mounts = files.there(own, task), files.tmpfs_mounts(own, task)
+        # First, as the engine would call a directory on a tmpfs missing.
+        mounts.check_write(files.resolved(own, task, target))
         if source == "-":
             if not is_folder(target):
                 raise CliError(f"an archive needs a folder to be unpacked in: {target}")
-            folder, write = target, _send_stdin
+            place = files.Target(target, "")
         else:
             _, content_only = files.split_name(source)
             place = files.target_of(target, is_folder, os.path.isdir(source), content_only)
-            folder, write = place.folder, partial(files.pack, source, place, keep_owner=keep_owner)
-        query = {"path": folder, "noOverwriteDirNonDir": "true"}
+        directory = files.resolved(own, task, place.folder)
+
+        def check(name: str) -> None:
+            mounts.check_write(posixpath.join(directory, name))
+
+        def write(send: Callable[[bytes], None]) -> None:
+            if source == "-":
+                files.relay(partial(os.read, 0), send, check)
+            else:
+                files.pack(source, place, send, keep_owner=keep_owner, check=check)
+
+        query = {"path": place.folder, "noOverwriteDirNonDir": "true"}
         own.upload(f"/containers/{quote(task.container)}/archive", query, write)
 
     _, errors = ask_each(client, tasks, copy)
     fail_with(errors)
-
-
-def _send_stdin(send: Callable[[bytes], None]) -> None:
-    while data := os.read(0, _PIECE_BYTES):
-        send(data)

@@ -166,6 +166,9 @@ def test_files_processes_and_use_of_tasks_on_all_hosts(
         assert back.read_bytes() == (site / "sub" / "page").read_bytes()
     cluster.lab.sh("h1", "docker", "cp", f"{web['h4'].container}:/srv/sub", str(tmp_path / "copy"))
     assert (tmp_path / "copy" / "page").read_bytes() == (site / "sub" / "page").read_bytes()
+    cluster.inside("h4", web["h4"].container, "ln", "-s", "/dev/shm", "/memory")
+    hidden = cluster.lab.sh("h1", "pyswarm", "service", "cp", str(site), "web.h4:/memory", check=False)
+    assert (hidden.returncode, "is a file system in memory" in hidden.stderr) == (1, True)
     processes = cluster.lab.sh("h1", "pyswarm", "service", "top", "web").stdout.splitlines()
     assert {line.split()[1] for line in processes[1:]} == set(cluster.hosts)
     form = "{{.Name}} {{.Node}} {{.CPUPerc}} {{.PIDs}}"

@@ -15,6 +15,7 @@ from hypothesis import strategies as st
 from pyswarm.cli import attached, service_exec
 from pyswarm.cli import containerfiles as files
 from pyswarm.cli.attached import OutputSplitter
+from pyswarm.cli.container_tmpfs import TmpfsMounts
 from pyswarm.cli.containerfiles import Target
 from pyswarm.cli.errors import CliError, DaemonError, NoDaemon, UsageError
 from pyswarm.cli.service_cp import _parse
@@ -153,6 +154,72 @@ def entry(name: str, kind: bytes = tarfile.REGTYPE, link: str = "") -> tarfile.T
     info = tarfile.TarInfo(name)
     info.type, info.linkname = kind, link
     return info
+
+
+def test_a_copy_keeps_modes_and_can_be_repeated(tmp_path: Path) -> None:
+    site, to, other = tmp_path / "site", tmp_path / "to", tmp_path / "other"
+    (site / "uploads").mkdir(parents=True)
+    to.mkdir()
+    other.write_text("untouched")
+    for name in ("shared", "program"):
+        (site / name).write_text(name)
+    for name, mode in (("shared", 0o664), ("uploads", 0o3777), ("program", 0o4755)):
+        (site / name).chmod(mode)
+    (site / "link").symlink_to(other)
+    (site / "twin").hardlink_to(site / "shared")
+    os.mkfifo(site / "pipe")
+
+    def copy(source: Path, target: Path, *, keep_owner: bool = False) -> None:
+        archive = packed(source, Target("", ""))
+        files.unpack(archive, archive, str(target), content_only=False, keep_owner=keep_owner)
+
+    for keep_owner, program_mode in ((False, 0o755), (True, 0o4755)):
+        copy(site, to, keep_owner=keep_owner)
+        modes = [(to / "site" / name).stat().st_mode & 0o7777 for name in ("shared", "uploads", "program")]
+        assert modes == [0o664, 0o3777, program_mode]
+        assert (to / "site/twin").samefile(to / "site/shared")
+    (site / "link").unlink()
+    (site / "link").write_text("a file now")
+    copy(site, to)
+    assert ((to / "site/link").read_text(), other.read_text()) == ("a file now", "untouched")
+
+    (tmp_path / "current").symlink_to(site)
+    for _ in range(2):
+        copy(tmp_path / "current", to / "current")
+    assert not (site / "current").exists()
+
+    (site / "uploads").rmdir()
+    (site / "uploads").touch()
+    with pytest.raises(CliError, match=r"cannot overwrite the directory .*/uploads with a file"):
+        copy(site, to)
+
+
+MOUNTS = TmpfsMounts(
+    "web.1", [{"Type": "tmpfs", "Destination": "/run"}, {"Type": "volume", "Destination": "/run/data"}]
+)
+
+
+@pytest.mark.parametrize(
+    ("path", "mount"),
+    [("/run/a", "/run"), ("/run/a/b", "/run"), ("/dev/shm/a", "/dev"), ("/run/data/a", ""), ("/runs/a", "")],
+)
+def test_copies_from_and_to_a_tmpfs_are_refused(path: str, mount: str) -> None:
+    for check in (MOUNTS.check_read, MOUNTS.check_write):
+        with pytest.raises(CliError, match=f"^{mount} is a file system in memory") if mount else nullcontext():
+            check(path)
+    assert (MOUNTS.below("/"), MOUNTS.below("/run")) == (["/run"], [])
+
+
+@pytest.mark.parametrize("mode", ["w", "w:gz"])
+def test_an_archive_from_stdin_is_sent_unchanged_and_its_names_are_checked(mode: Any) -> None:
+    data = io.BytesIO()
+    with tarfile.open(fileobj=data, mode=mode) as made:
+        made.addfile(entry("/run/a"))
+    for given_bytes, expected in ((data.getvalue(), ["run/a"]), (b"unknown format" * 10_000, [])):
+        sent: list[bytes] = []
+        names: list[str] = []
+        files.relay(io.BytesIO(given_bytes).read, sent.append, names.append)
+        assert (b"".join(sent), names) == (given_bytes, expected)
 
 
 @pytest.mark.parametrize(
