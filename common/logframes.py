@@ -20,7 +20,9 @@ from pyswarm.common.errors import InvalidArgument
 STDOUT, STDERR, SYSTEM = 1, 2, 3
 HEADER_BYTES = 8
 TIME_CHARS = 30
-#: The engine splits lines at 16 KiB; details and custom log drivers add to that.
+#: The engine cuts lines here; the parts of one line have no line feed between them.
+PART_BYTES = 16 * 1024
+#: The limit of one frame's text. Details and custom log drivers add to the size of a part.
 MAX_TEXT_BYTES = 1024 * 1024
 _HEADER = struct.Struct(">BxxxI")
 _SPACE = 0x20

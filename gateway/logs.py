@@ -4,13 +4,13 @@ The position in each task's log is remembered, as a line's time and its number a
 a break the leader is told these positions, so that no line is lost or repeated.
 """
 
-from collections.abc import AsyncGenerator, Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Container
 from contextlib import aclosing
 
 from pyswarm.common.clock import Clock, SystemClock
 from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError
 from pyswarm.common.log import get_logger
-from pyswarm.common.logframes import STDERR, STDOUT, SYSTEM, Cursor, frame, lines
+from pyswarm.common.logframes import PART_BYTES, STDERR, STDOUT, SYSTEM, Cursor, frame, lines
 from pyswarm.manager.control.client import ControlClient
 from pyswarm.proto.logs import cursor_of, position_of
 from pyswarm.proto.v1 import logs_pb2 as pb
@@ -22,6 +22,8 @@ FIRST_PATIENCE_S = 5.0
 #: For managers that are elected, restarted or cut off while a client follows.
 PATIENCE_S = 120.0
 RETRY_S = 0.2
+#: How much of unfinished lines is kept for one client. A longer line is sent in pieces.
+MAX_UNFINISHED_BYTES = 8 * 1024 * 1024
 _NODE, _SERVICE, _TASK = "com.docker.swarm.node.id", "com.docker.swarm.service.id", "com.docker.swarm.task.id"
 
 
@@ -43,6 +45,9 @@ class LogStream:
         self._tty = tty
         self._clock = clock or SystemClock()
         self._cursors: dict[str, Cursor] = {}
+        #: The parts so far of lines that the engine has split, by task and stream, and their total size.
+        self._unfinished: dict[tuple[str, int], list[bytes]] = {}
+        self._unfinished_bytes = 0
         options = request.options
         self._details = options.details
         self._wanted = {s for s, asked in ((STDOUT, options.stdout), (STDERR, options.stderr)) if asked}
@@ -54,12 +59,20 @@ class LogStream:
             async with aclosing(self._messages()) as messages:
                 async for message in messages:
                     yield b"".join([self._shown(chunk) for chunk in message.chunks])
+                    if self._unfinished:
+                        yield self.flush(None if message.notice else message.gone)
                     if message.notice:
                         yield self._message(message.notice)
+            yield self.flush()
         except PyswarmError as exc:
             if not self._request.began_ns:
                 raise
-            yield self._message(str(exc))
+            yield self.flush() + self._message(str(exc))
+
+    def flush(self, task_ids: Container[str] | None = None) -> bytes:
+        """Returns the unfinished lines of these tasks, or of all, when no more of them will come."""
+        keys = [key for key in self._unfinished if task_ids is None or key[0] in task_ids]
+        return b"".join(map(self._finish, keys))
 
     async def _messages(self) -> AsyncGenerator[pb.ReadLogsMessage, None]:
         """The managers' messages, continued after breaks."""
@@ -117,19 +130,34 @@ class LogStream:
                 cursor.read(line.stream, line.time)
                 if line.stream not in self._wanted:
                     continue
-                text = line.text
+                head, text = line.time + b" " if self._timestamps else b"", line.text
                 if self._details:
                     attributes, _, text = text.partition(b" ")
-                    if attributes:
-                        text = _details(attributes.decode(errors="replace"), context) + b" " + text
-                    else:
-                        text = prefix + text
-                if self._timestamps:
-                    text = line.time + b" " + text
-                shown.append(text if self._tty else frame(line.stream, text))
+                    head += _details(attributes.decode(errors="replace"), context) + b" " if attributes else prefix
+                if self._unfinished or len(text) >= PART_BYTES:
+                    shown.append(self._joined((chunk.task_id, line.stream), head, text))
+                else:
+                    shown.append(self._framed(line.stream, head + text))
         except InvalidArgument as exc:
             log.warning("a log cannot be read", task=chunk.task_id, reason=str(exc))
         return b"".join(shown)
+
+    def _joined(self, key: tuple[str, int], head: bytes, text: bytes) -> bytes:
+        """Returns a line once its last part has come. Clients put the task's name before each frame, and the lines
+        of other tasks may come between the parts, so a line has to be one frame."""
+        part = text if key in self._unfinished else head + text
+        self._unfinished.setdefault(key, []).append(part)
+        self._unfinished_bytes += len(part)
+        continues = len(text) >= PART_BYTES and not text.endswith(b"\n")
+        return b"" if continues and self._unfinished_bytes <= MAX_UNFINISHED_BYTES else self._finish(key)
+
+    def _finish(self, key: tuple[str, int]) -> bytes:
+        text = b"".join(self._unfinished.pop(key))
+        self._unfinished_bytes -= len(text)
+        return self._framed(key[1], text)
+
+    def _framed(self, stream: int, text: bytes) -> bytes:
+        return text if self._tty else frame(stream, text)
 
 
 def _details(attributes: str, context: dict[str, str]) -> bytes:

@@ -80,7 +80,7 @@ async def _stream(request: web.Request, wanted: pb.ReadLogsRequest, *, tty: bool
                     if part:
                         await response.write(part)
         except TimeoutError:
-            pass
+            await response.write(logs.flush())
     await response.write_eof()
     return response
 

@@ -14,12 +14,19 @@ import aiohttp
 from pyswarm.agent.engine.api import LogQuery
 from pyswarm.agent.engine.client import CONNECT_LIMIT_S, EngineClient, EngineRefusal, cannot_connect, error_text
 from pyswarm.agent.engine.errors import EngineError, EngineUnavailable, LogsUnreadable, NoSuchContainer
-from pyswarm.common.logframes import HEADER_BYTES, MAX_TEXT_BYTES, STDERR, STDOUT, SYSTEM, TIME_CHARS, frame
+from pyswarm.common.logframes import (
+    HEADER_BYTES,
+    MAX_TEXT_BYTES,
+    PART_BYTES,
+    STDERR,
+    STDOUT,
+    SYSTEM,
+    TIME_CHARS,
+    frame,
+)
 
 #: Lines that exist already come without a pause, unless the engine searches through many that were not asked for.
 SILENCE_LIMIT_S = 60.0
-#: The engine cuts lines here; the parts of one line have no line feed between them.
-PART_BYTES = 16 * 1024
 _TIME = re.compile(rb"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{9}(Z|[+-]\d\d:\d\d) ")
 
 
@@ -128,8 +135,7 @@ class FramedLogParser:
 class TtyLogParser:
     """Parses the log of a container with a terminal: lines, each with its time, without frames.
 
-    The engine splits long lines into parts of equal size, each with a time of its own. Only that size tells such a
-    time from text that looks like one.
+    The engine splits long lines into parts, and puts a time before each.
     """
 
     def __init__(self) -> None:
@@ -147,12 +153,8 @@ class TtyLogParser:
     def _first_line(self) -> int:
         """The length of the first line; 0 while it is not known yet."""
         newline = self._rest.find(b"\n") + 1
-        begun = _TIME.match(self._rest)
-        part = begun.end() + PART_BYTES if begun else 0
-        if part and (not newline or newline > part) and _TIME.match(self._rest, part):
+        if part := _next_part(self._rest, newline or len(self._rest)):
             return part
-        if part and len(self._rest) < part + TIME_CHARS + 6 and (not newline or newline > part):
-            return 0
         if not newline and len(self._rest) > MAX_TEXT_BYTES:
             raise EngineError(f"a line of the log has more than {MAX_TEXT_BYTES} bytes")
         return newline
@@ -160,11 +162,19 @@ class TtyLogParser:
     def end(self) -> bytes:
         """Returns what is left at the end of the log: a line without its line feed."""
         text, self._rest = self._rest, b""
-        parts = []
-        while (begun := _TIME.match(text)) and _TIME.match(text, part := begun.end() + PART_BYTES):
-            parts.append(frame(STDOUT, text[:part]))
-            text = text[part:]
-        return _in_utc(b"".join([*parts, frame(STDOUT, text)])) if text else b""
+        return _in_utc(frame(STDOUT, text)) if text else b""
+
+
+def _next_part(text: bytes, end: int) -> int:
+    """Where the second part of the line at the start of ``text`` begins, before ``end``; 0 if there is none.
+
+    Text that only looks like a time is not taken for one: a part's time is exactly one part further, or it is the
+    same as the first. A part is longer if it has details, or if the log driver has replaced invalid characters.
+    """
+    if (time := _TIME.match(text)) is None:
+        return 0
+    earliest = time.end() + PART_BYTES
+    return earliest if _TIME.match(text, earliest, end) else max(text.find(time.group(), earliest, end), 0)
 
 
 def _in_utc(frames: bytes) -> bytes:

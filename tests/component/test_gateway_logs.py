@@ -13,9 +13,9 @@ from support.gateway_fakes import Rig, run, running_gateway
 from support.virtual_clock import VirtualClock
 
 from pyswarm.common.errors import NotFound, NotLeader, PermissionDenied, Unavailable
-from pyswarm.common.logframes import STDERR, STDOUT, SYSTEM, Cursor, StreamMark, frame
+from pyswarm.common.logframes import PART_BYTES, STDERR, STDOUT, SYSTEM, Cursor, StreamMark, frame
 from pyswarm.common.types import ContainerSpec, ReplicatedMode, Service, ServiceMode, ServiceSpec, TaskSpec
-from pyswarm.gateway.logs import FIRST_PATIENCE_S, PATIENCE_S, LogStream
+from pyswarm.gateway.logs import FIRST_PATIENCE_S, MAX_UNFINISHED_BYTES, PATIENCE_S, LogStream
 from pyswarm.proto.logs import cursor_of, position_of
 from pyswarm.proto.v1 import logs_pb2 as pb
 
@@ -271,6 +271,28 @@ async def test_both_clients_print_log_lines_with_the_names_of_tasks_and_nodes(lo
     assert (await client(logs, program, "--raw", "--tail", "5", "--since", "10m", "web"))[1] == "one\n"
     assert (logs.requests[-1].options.tail, logs.requests[-1].options.details) == (5, False)
     assert float(logs.requests[-1].options.since) > 0
+
+
+@pytest.mark.parametrize("program", ["pyswarm", "docker"])
+async def test_both_clients_print_a_long_line_whole(logs: Logs, program: str) -> None:
+    """Other lines, and a broken stream, come between its parts. The last line of the log has no end."""
+    await logs.create()
+    part = "x" * PART_BYTES
+    logs.script(
+        [BEGAN, logs.chunk(1, (1, part), details=""), logs.chunk(2, (2, "other\n"), details=""), NotLeader("")],
+        [BEGAN, logs.chunk(1, (1, part), (1, "end\n"), (3, part), details="")],
+    )
+    code, out, _ = await client(logs, program, "-t", "web")
+    texts = [line.partition(" | ")[2] for line in out.split("\n")]
+    assert (code, texts) == (0, ["other", f"{part}{part}end", part])
+
+
+async def test_a_line_without_an_end_is_sent_in_pieces(logs: Logs) -> None:
+    await logs.create()
+    part, parts = "x" * PART_BYTES, MAX_UNFINISHED_BYTES // PART_BYTES + 1
+    logs.script([BEGAN, *[logs.chunk(1, (1, part))] * parts, logs.chunk(1, (1, "end\n"))])
+    _, body = await logs.get("/services/web/logs?stdout=1")
+    assert body == frame(STDOUT, part.encode() * parts) + frame(STDOUT, b"end\n")
 
 
 @pytest.mark.parametrize("program", ["pyswarm", "docker"])

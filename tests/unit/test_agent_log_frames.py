@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyswarm.agent.engine import EngineError
-from pyswarm.agent.engine.logs import PART_BYTES, FramedLogParser, TtyLogParser
-from pyswarm.common.logframes import STDERR, STDOUT, SYSTEM, frame, lines
+from pyswarm.agent.engine.logs import FramedLogParser, TtyLogParser
+from pyswarm.common.logframes import PART_BYTES, STDERR, STDOUT, SYSTEM, frame, lines
 
 
 def at(tick: int) -> bytes:
@@ -60,9 +60,9 @@ def test_a_frame_of_absurd_length_is_refused() -> None:
 
 @given(st.lists(st.integers(0, 60_000), max_size=12))
 def test_lines_of_a_terminal_are_parsed_with_their_times(cuts: list[int]) -> None:
-    """A long line comes in parts of equal size; only the time at the beginning of a part is the log's."""
+    """A long line comes in parts; only the time at the beginning of a part is the log's."""
     fake = b"I am " + at(9) + b" no time"
-    long = [b"x" * PART_BYTES, b"y" * PART_BYTES, b"z\r\n"]
+    long = [b"x" * PART_BYTES, b"y" * (PART_BYTES - 1) + "\N{REPLACEMENT CHARACTER}".encode(), b"z\r\n"]
     data = at(1) + b" " + fake + b"\r\n" + b"".join(at(2) + b" " + part for part in long) + at(3) + b" $ "
     assert in_pieces(TtyLogParser(), data, cuts) == [
         (STDOUT, at(1), fake + b"\r\n"),
