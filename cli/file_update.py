@@ -62,7 +62,7 @@ def _make_update(kind: str, example: str) -> click.Command:
 
 def _wait(client: Client, kind: str, file_id: str, number: int, quiet: bool) -> None:
     """Waits until all services that follow the secret or config have converged, or the user interrupts."""
-    errors = []
+    errors, is_watched = [], False
     for service in client.listed("services", {}):
         if _version_in(service, kind, file_id) is None:
             continue
@@ -75,9 +75,12 @@ def _wait(client: Client, kind: str, file_id: str, number: int, quiet: bool) -> 
             _wait_begun(client, service["ID"], kind, file_id, number)
             if not wait_converged(client, service["ID"], quiet=quiet):
                 return
+            is_watched = True
         except CliError as exc:
             errors.append(f"{name}: {exc}")
     fail_with(errors)
+    if is_watched and not quiet:
+        emit("A service is still rolled back if one of its new tasks crashes within a minute of its start")
 
 
 def _wait_begun(client: Client, service_id: str, kind: str, file_id: str, number: int) -> None:

@@ -2,6 +2,7 @@
 
 import base64
 import os
+import shlex
 from graphlib import TopologicalSorter
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import quote
@@ -25,10 +26,11 @@ if TYPE_CHECKING:
 
 
 class _StackFile(NamedTuple):
-    """A secret or config with its content. ``kind`` is ``secret`` or ``config``."""
+    """A secret or config with its content, which is from ``path``. ``kind`` is ``secret`` or ``config``."""
 
     kind: str
     spec: dict[str, Any]
+    path: str
 
 
 @command(
@@ -76,7 +78,7 @@ def deploy(
         support.check_supported(file)
     wanted = convert(stack, loaded.config, loaded.files)
     contents = [
-        _StackFile(kind.removesuffix("s"), {**one.spec, "Data": _content(loaded.files, kind, one)})
+        _StackFile(kind.removesuffix("s"), {**one.spec, "Data": _content(loaded.files, kind, one)}, one.path)
         for kind, objects in (("secrets", wanted.secrets), ("configs", wanted.configs))
         for one in objects
     ]
@@ -118,6 +120,19 @@ def _content(files: list["Value"], kind: str, one: "FileObject") -> str:
         text = wrong_size("secret" if kind == "secrets" else "config")
         raise ComposeError(where, f"{kind}.{one.key}.file", f"{one.path}: {text}")
     return base64.b64encode(data).decode()
+
+
+def _differs(file: _StackFile, stored: dict[str, Any]) -> str:
+    """The warning for a secret or config that keeps another content than its file has."""
+    name, driver = file.spec["Name"], file.spec.get("Templating")
+    options = (
+        ["--template-driver", driver["Name"] if driver else "none"] if driver != stored.get("Templating") else []
+    )
+    apply = shlex.join(["pyswarm", file.kind, "update", *options, name, file.path])
+    return (
+        f"{file.kind} {name} and its file differ. The {file.kind} was updated after the file was deployed, "
+        f"and stays as it is. To apply the file: {apply}"
+    )
 
 
 def _check_policy(client: Client, config: dict[str, Any], files: list["Value"]) -> None:
@@ -170,7 +185,7 @@ class _Deployment:
 
     def missing_files(self, files: list[_StackFile]) -> list[_StackFile]:
         """The secrets and configs that do not exist yet."""
-        for kind, spec in files:
+        for kind, spec, _ in files:
             found = self._found(f"{kind}s", spec["Name"])
             if found is not None:
                 self._files[kind, spec["Name"]] = found
@@ -195,7 +210,7 @@ class _Deployment:
     ) -> None:
         """Raises CliError for a part that the cluster would refuse, before anything is changed. Daemons of an
         earlier release cannot check this, and refuse the part when it is created."""
-        made = {(kind, spec["Name"]): f"new-{kind}-{spec['Name']}" for kind, spec in files}
+        made = {(kind, spec["Name"]): f"new-{kind}-{spec['Name']}" for kind, spec, _ in files}
         stack = {
             "Removed": [service["Spec"]["Name"] for service in gone],
             "Networks": networks,
@@ -212,7 +227,8 @@ class _Deployment:
     def update_files(self, files: list[_StackFile]) -> None:
         """Updates existing secrets and configs. This comes before any other change, as managers of an earlier
         release refuse changed content."""
-        for kind, spec in files:
+        for file in files:
+            kind, spec = file.kind, file.spec
             found = self._files.get((kind, spec["Name"]))
             if found is None:
                 continue
@@ -221,7 +237,10 @@ class _Deployment:
                 self._client.post(f"/{kind}s/{found['ID']}/update", spec, version=version)
             except DaemonError as exc:
                 raise failed(f"failed to update {kind} {spec['Name']}", exc) from exc
-            number = newest_version(self._client.one(f"{kind}s", found["ID"]))
+            updated = self._client.one(f"{kind}s", found["ID"])
+            if (updated.get("Pyswarm") or {}).get("ChangedSinceDeploy"):
+                warn(None, [_differs(file, updated["Spec"])])
+            number = newest_version(updated)
             if number != newest_version(found):
                 emit(f"Updating {kind} {spec['Name']} (version {number})")
 
@@ -236,7 +255,7 @@ class _Deployment:
 
     def create_files(self, files: list[_StackFile]) -> None:
         """Creates secrets and configs."""
-        for kind, spec in files:
+        for kind, spec, _ in files:
             emit(f"Creating {kind} {spec['Name']}")
             try:
                 self._file_ids[kind, spec["Name"]] = self._client.post(f"/{kind}s/create", spec)["ID"]

@@ -46,6 +46,8 @@ class Secret(Object, frozen=True):
     deployed_with: Annotated[str, Since(2)] = ""
     #: The services that went back from this version. They do not follow to it again by themselves.
     left: Annotated[tuple[LeftBy, ...], Since(2)] = ()
+    #: Stands for the older version that a stack last deployed, once that is removed. It stays on the managers.
+    deployed_digest: Annotated[bytes, Since(3)] = b""
 
 
 class ConfigSpec(Object, frozen=True):
@@ -71,6 +73,7 @@ class Config(Object, frozen=True):
     number: Annotated[int, Since(2)] = 1
     deployed_with: Annotated[str, Since(2)] = ""
     left: Annotated[tuple[LeftBy, ...], Since(2)] = ()
+    deployed_digest: Annotated[bytes, Since(3)] = b""
 
 
 class FileVersion(Object, frozen=True):

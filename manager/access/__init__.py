@@ -5,6 +5,21 @@ certificate of the users' own authority.
 """
 
 from pyswarm.manager.access.actions import UserActions
-from pyswarm.manager.access.rights import check_change, may_use_logins, require_caller, require_method, sees
+from pyswarm.manager.access.rights import (
+    check_change,
+    may_use_logins,
+    require_caller,
+    require_method,
+    require_owner,
+    sees,
+)
 
-__all__ = ["UserActions", "check_change", "may_use_logins", "require_caller", "require_method", "sees"]
+__all__ = [
+    "UserActions",
+    "check_change",
+    "may_use_logins",
+    "require_caller",
+    "require_method",
+    "require_owner",
+    "sees",
+]

@@ -12,7 +12,7 @@ from pyswarm.common.types import Config, Network, Object, Secret, Service, Task,
 from pyswarm.common.volumedrivers import lies_elsewhere
 from pyswarm.manager.fileversions.following import followed
 from pyswarm.manager.state import Stored, Transaction, View
-from pyswarm.manager.state.references import file_versions, users_of
+from pyswarm.manager.state.references import users_of
 
 #: What operators change. Everything else that changes something is for admins.
 _FOR_OPERATORS = frozenset(
@@ -56,6 +56,15 @@ def may_use_logins(user: User | None) -> bool:
     return user is None or user.role == "admin" or LOGINS in user.allowed
 
 
+def require_owner(user: User | None, obj: Stored) -> None:
+    """Raises PermissionDenied if the user is limited to stacks, and the object belongs to none of them."""
+    if user is not None and user.role != "admin" and user.stacks and _stack_of(obj) not in user.stacks:
+        raise PermissionDenied(
+            f"user {user.name} may only change what belongs to {_stacks(user)}: what has the label "
+            f"{STACK_LABEL} with that value"
+        )
+
+
 def check_change(user: User, tx: Transaction, kind: str) -> None:
     """Raises PermissionDenied if the transaction changes an object of ``kind`` that is not the user's to change,
     or gives a service more than the user's services may have. What follows from the request, such as the network
@@ -63,13 +72,9 @@ def check_change(user: User, tx: Transaction, kind: str) -> None:
     if user.role == "admin":
         return
     for old, new in tx.changed(kind):
-        # Whoever adds a version changes the secret or config that there is.
-        for obj in (old, new, _version_before(new, tx.view)):
-            if obj is not None and user.stacks and _stack_of(obj) not in user.stacks:
-                raise PermissionDenied(
-                    f"user {user.name} may only change what belongs to {_stacks(user)}: what has the label "
-                    f"{STACK_LABEL} with that value"
-                )
+        for obj in (old, new):
+            if obj is not None:
+                require_owner(user, obj)
         if isinstance(new, Service):
             former = old.spec.task_template if isinstance(old, Service) else None
             # As with the swarm's policy, a service may still be scaled when its user could not create it.
@@ -98,14 +103,6 @@ def sees(user: User, obj: Object, view: View) -> bool:
 
 def _stack_of(obj: Stored) -> str:
     return obj.spec.labels.get(STACK_LABEL, "") if isinstance(obj, Service | Network | Secret | Config) else ""
-
-
-def _version_before(obj: Stored | None, view: View) -> Secret | Config | None:
-    """The version of a secret or config that another one replaces."""
-    if not isinstance(obj, Secret | Config):
-        return None
-    versions = file_versions(view, key_of(obj)[0], file_of(obj.id))
-    return next((version for version in reversed(versions) if version.number < obj.number), None)
 
 
 def _stacks(user: User) -> str:

@@ -1,16 +1,21 @@
 """Creates, changes and removes secrets and configs, on the leader."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+
 from msgspec.structs import replace
 
 from pyswarm.common.errors import InUse, InvalidArgument, UpdateOutOfSequence
 from pyswarm.common.files import FileKind, key_of
 from pyswarm.common.fileversions import file_of, split_name, version_id, versioned
 from pyswarm.common.ids import new_id
+from pyswarm.common.origin import ORIGIN
 from pyswarm.common.types import Config, ConfigSpec, Secret, SecretSpec, Service, ServiceSpec, Version
+from pyswarm.manager.access import require_caller, require_owner
 from pyswarm.manager.control.file_checks import check_file_spec, check_file_update
-from pyswarm.manager.fileversions.keeping import drop, drop_old, needed_by
+from pyswarm.manager.fileversions.deployed import last_deployed, would_undo_update
+from pyswarm.manager.fileversions.keeping import drop, drop_old, services_needing
 from pyswarm.manager.fileversions.present import find_file, newest_of
-from pyswarm.manager.orchestrator.plan_rollback import is_active, is_halted
 from pyswarm.manager.state import Store, Transaction, View
 from pyswarm.manager.state.references import (
     file_object,
@@ -18,6 +23,8 @@ from pyswarm.manager.state.references import (
     missing_files,
     users_of,
 )
+
+_UNTIL_UPDATED = "; a rollback needs it until the update is complete"
 
 
 def require_files(view: View, spec: ServiceSpec) -> None:
@@ -30,12 +37,12 @@ def require_files(view: View, spec: ServiceSpec) -> None:
             raise InvalidArgument(f"{kind if len(names) == 1 else kind + 's'} not found: {', '.join(names)}")
 
 
-def _require_unused(obj: Secret | Config, users: list[Service]) -> None:
+def _require_unused(obj: Secret | Config, users: list[Service], why: str = "") -> None:
     """Raises InUse, with the names of the services, while any service uses the object."""
     if users:
         noun = "service" if len(users) == 1 else "services"
         names = ", ".join(sorted(service.spec.name for service in users))
-        raise InUse(f"{key_of(obj)[0]} '{obj.spec.name}' is in use by the following {noun}: {names}")
+        raise InUse(f"{key_of(obj)[0]} '{obj.spec.name}' is in use by the following {noun}: {names}{why}")
 
 
 class FileActions:
@@ -62,10 +69,13 @@ class FileActions:
         self, kind: FileKind, ref: str, version: int, spec: SecretSpec | ConfigSpec, stack: str = ""
     ) -> Secret | Config:
         """Changes labels, and makes a new version if the content differs. A spec without content keeps it.
-        ``stack`` is the one whose deployment this is part of (``Secret.deployed_with``)."""
+        ``stack`` is the one whose deployment this is part of (``Secret.deployed_with``). A deployment keeps
+        the content as well if its file has not changed since the last one."""
 
         def build(tx: Transaction) -> str:
             found = find_file(tx.view, kind, ref)
+            # Before any comparison, or the response would tell a user whether a guess at the content is right.
+            require_owner(require_caller(tx.view, ORIGIN.get()), found)
             newest = newest_of(tx.view, kind, found.id)
             name, pinned = split_name(found.spec.name)
             if newest is None or pinned:
@@ -73,8 +83,15 @@ class FileActions:
             check_file_update(found.spec, spec)
             if found.version.index != version:
                 raise UpdateOutOfSequence
+            relabelled = _with_spec(newest, replace(newest.spec, labels=spec.labels))
             if _has_same_content(newest.spec, spec):
-                tx.update(_with_spec(newest, replace(newest.spec, labels=spec.labels)))
+                if stack and spec.data and newest.number > 1:
+                    # The stack's file now has the content that `secret update` brought.
+                    relabelled = replace(relabelled, deployed_with=stack, deployed_digest=b"")
+                tx.update(relabelled)
+                return found.id
+            if stack and would_undo_update(tx.view, kind, found.id, stack, spec):
+                tx.update(relabelled)
                 return found.id
             number = newest.number + 1
             added = _with_spec(newest, replace(spec, name=versioned(found.spec.name, number)))
@@ -86,23 +103,27 @@ class FileActions:
                     number=number,
                     deployed_with=stack,
                     left=(),
+                    deployed_digest=b"",
                 )
             )
-            drop_old(tx, kind, found.id)
+            with self._keeping_deployed(tx, kind, found.id):
+                drop_old(tx, kind, found.id)
             return found.id
 
         file_id = await self._store.update(build, reason=f"{kind} update")
         return find_file(self._store.view, kind, file_id)
 
     async def remove(self, kind: FileKind, ref: str) -> None:
-        """Removes a secret or config that no service uses, or one of its older versions."""
+        """Removes a secret or config that no service needs, or one of its older versions."""
 
         def build(tx: Transaction) -> None:
             found = find_file(tx.view, kind, ref)
             if number := split_name(found.spec.name)[1]:
-                _remove_version(tx, found, number)
+                with self._keeping_deployed(tx, kind, file_of(found.id)):
+                    _remove_version(tx, found, number)
                 return
             _require_unused(found, users_of(tx.view, found))
+            _require_unused(found, services_needing(tx.view, found, any_version=True), _UNTIL_UPDATED)
             # The secret itself comes last, as versions are not left without it.
             for version in reversed(file_versions(tx.view, kind, found.id)):
                 if version.id != found.id:
@@ -111,17 +132,18 @@ class FileActions:
 
         await self._store.update(build, reason=f"{kind} remove")
 
+    @contextmanager
+    def _keeping_deployed(self, tx: Transaction, kind: FileKind, file_id: str) -> Iterator[None]:
+        """Surrounds the removal of versions, so that it stays known which content a stack last deployed."""
+        digest = last_deployed(tx.view, kind, file_id)
+        yield
+        if last_deployed(tx.view, kind, file_id) != digest and self._store.can_store(3):
+            tx.update(replace(file_versions(tx.view, kind, file_id)[-1], deployed_digest=digest))
+
 
 def _remove_version(tx: Transaction, file: Secret | Config, number: int) -> None:
-    kind, key = key_of(file)[0], key_of(file)
-    _require_unused(
-        file,
-        [
-            service
-            for service in users_of(tx.view, file)
-            if key in needed_by(tx.view, service, to_go_back=is_active(service) or is_halted(service))
-        ],
-    )
+    kind = key_of(file)[0]
+    _require_unused(file, services_needing(tx.view, file, any_version=False))
     versions = file_versions(tx.view, kind, file_of(file.id))
     if versions[-1].number == number:
         name = split_name(file.spec.name)[0]

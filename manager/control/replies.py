@@ -18,7 +18,7 @@ PAGE_BYTES = 8 * 1024 * 1024
 def encoded(obj: Object) -> bytes:
     """An object as clients get it: without a secret's payload, credentials and the keys of the CAs."""
     if isinstance(obj, Secret):
-        obj = replace(obj, spec=replace(obj.spec, data=b""))
+        obj = replace(obj, spec=replace(obj.spec, data=b""), deployed_digest=b"")
     elif isinstance(obj, Cluster):
         rotation = replace(obj.root_rotation, new_key=b"") if obj.root_rotation is not None else None
         obj = replace(obj, root_ca_key=b"", root_rotation=rotation, access=Access(), registries=())

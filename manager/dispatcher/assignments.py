@@ -8,6 +8,8 @@ itself reported is not echoed.
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
+from msgspec.structs import replace
+
 from pyswarm.common.files import FileKey, file_keys
 from pyswarm.common.nodeformats import read_by
 from pyswarm.common.types import Config, Network, Secret, Task, TaskState
@@ -113,7 +115,7 @@ class AssignmentSet:
         node = view.nodes.get(self.node_id)
         fills_in = node is not None and read_by(node.description) > 1
         stored = {
-            (kind, id): obj
+            (kind, id): replace(obj, deployed_digest=b"")
             for kind, id in needed
             # An agent that knows no templates would give its task the raw template: it does not get such files.
             if (obj := file_content(view, kind, id)) is not None and (fills_in or obj.spec.templating is None)

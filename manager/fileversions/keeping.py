@@ -3,7 +3,9 @@
 from msgspec.structs import replace
 
 from pyswarm.common.files import FileKey, FileKind, file_keys, key_of
+from pyswarm.common.fileversions import file_of
 from pyswarm.common.types import Config, ConfigSpec, Secret, SecretSpec, Service
+from pyswarm.manager.orchestrator.plan_rollback import is_active, is_halted
 from pyswarm.manager.state import Transaction, View
 from pyswarm.manager.state.references import file_versions, keys_in, users_of
 
@@ -22,14 +24,29 @@ def drop_old(tx: Transaction, kind: FileKind, file_id: str) -> None:
             drop(tx, version)
 
 
+def services_needing(view: View, file: Secret | Config, *, any_version: bool) -> list[Service]:
+    """The services for which a version, or with ``any_version`` the whole secret or config, has to stay. An update
+    that is in progress or paused needs what its old tasks and its rollback have."""
+    kind, wanted = key_of(file)
+    named = {service.id for service in users_of(view, file, previous=True)}
+    found = []
+    for service in view.services.values():
+        is_updating = is_active(service) or is_halted(service)
+        keys = needed_by(view, service, to_go_back=is_updating) if is_updating or service.id in named else ()
+        if any((of, file_of(version) if any_version else version) == (kind, wanted) for of, version in keys):
+            found.append(service)
+    return found
+
+
 def needed_by(view: View, service: Service, *, to_go_back: bool) -> set[FileKey]:
-    """The versions that a service needs for its spec, for tasks that have not ended and, ``to_go_back``, for its
-    previous spec."""
+    """The versions that a service needs for its spec, for tasks that are to run and, ``to_go_back``, for its
+    previous spec. A task that was told to stop has its files already, or will never start."""
     keys = set(keys_in(service.spec))
     if to_go_back and service.previous_spec is not None:
         keys |= keys_in(service.previous_spec)
     # Tasks share their specs, so there are few different ones.
-    specs = {id(t.spec): t.spec for t in view.tasks.by_service(service.id) if not t.status.state.ended}
+    tasks = view.tasks.by_service(service.id)
+    specs = {id(task.spec): task.spec for task in tasks if task.is_wanted and not task.status.state.ended}
     return keys.union(*(file_keys(spec.container_spec) for spec in specs.values()))
 
 

@@ -83,6 +83,11 @@ async def test_an_operator_changes_only_what_belongs_to_the_own_stacks(api: User
         ann._post_json, ann._url("/secrets/{0}/update", key), data=forged, params={"version": version}
     )
     assert answer.status_code == 403, "a new version is a change of the secret"
+    for guess in ("aHVzaA==", "d3Jvbmc="):
+        spec = {"Name": "blog_key", "Labels": BLOG, "Data": guess}
+        url = ann._url("/secrets/{0}/update", key)
+        guessed = await call(ann._post_json, url, data=spec, params={"version": version})
+        assert (guessed.status_code, guessed.text) == (403, answer.text), "a right guess looks like a wrong one"
     stolen = template(secrets=[SecretReference(key, "blog_key")])
     assert "may not use secret blog_key" in await refused(ann.create_service, stolen, name="x", labels=SHOP)
     other = template(networks=[{"Target": "blog_net"}])

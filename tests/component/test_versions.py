@@ -249,6 +249,24 @@ async def test_a_version_is_kept_while_an_update_may_go_back_to_it(swarm: Swarm,
     assert (owner.kept(), owner.versions("web")) == ([2], [2, 2])
 
 
+@pytest.mark.parametrize("image", ["busybox", "crash"], ids=["in-progress", "paused"])
+async def test_a_secret_stays_while_an_update_that_drops_it_can_be_rolled_back(
+    swarm: Swarm, owner: Owner, image: str
+) -> None:
+    await owner.start("web", 1)
+    await swarm.clock.advance(SETTLE_S)
+    await owner.send(service_spec("web", 1, image=image))
+    for wait_s in (0, 2):
+        await swarm.clock.advance(wait_s)
+        with pytest.raises(InUse, match=r"service: web; a rollback needs it until the update is complete$"):
+            await owner.files.remove("secret", "tok")
+        with pytest.raises(InUse, match=r"service: web$"):
+            await owner.files.remove("secret", "tok@1")
+    await owner.update("web", image="busybox:2")
+    await swarm.clock.advance(20)
+    await owner.files.remove("secret", "tok")
+
+
 async def test_the_second_of_two_updates_at_once_and_updates_of_a_version_are_refused(
     swarm: Swarm, owner: Owner
 ) -> None:

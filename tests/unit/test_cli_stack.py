@@ -267,6 +267,17 @@ def test_credentials_that_cannot_be_read_change_nothing(daemon: Daemon, monkeypa
     assert daemon.changes == []
 
 
+def test_a_secret_that_keeps_another_content_than_its_file_is_warned_of(daemon: Daemon, tmp_path: Path) -> None:
+    deploy = ("deploy", "-c", "s.yml", "--resolve-image", "never", "app")
+    run(*deploy)
+    assert "differ" not in run(*deploy).stderr
+    daemon.objects["secrets"]["app_token"]["Pyswarm"] = {"Version": 2, "ChangedSinceDeploy": True}
+    result = run(*deploy)
+    assert result.exit_code == 0
+    assert "WARNING: secret app_token and its file differ. " in result.stderr
+    assert f"To apply the file: pyswarm secret update app_token {tmp_path}/token.txt\n" in result.stderr
+
+
 def test_a_changed_secret_is_refused_before_anything_changes(daemon: Daemon) -> None:
     done("deploy", "-c", "s.yml", "app")
     text = "rpc error: code = InvalidArgument desc = only updates to Labels are allowed"

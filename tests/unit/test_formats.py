@@ -221,6 +221,13 @@ def test_the_encoding_of_logins_at_registries_has_not_changed() -> None:
     assert entry.decode_object("cluster", msgspec.Raw(bytes.fromhex(golden))) == cluster
 
 
+def test_the_encoding_of_the_digest_of_a_deployed_file_has_not_changed() -> None:
+    secret = Secret(id="s.2", spec=SecretSpec(name="tok@2", data=b"x"), number=2, deployed_digest=b"\x01\x02")
+    golden = (GOLDEN / "secret_digest_v3.hex").read_text().strip()
+    assert (bytes(entry.encode_object(secret)).hex(), format_of(secret)) == (golden, 3)
+    assert entry.decode_object("secret", msgspec.Raw(bytes.fromhex(golden))) == secret
+
+
 def test_the_encoding_of_versions_has_not_changed() -> None:
     """The secret comes first, as its second version needs it."""
     secret = Secret(id="s", spec=SecretSpec(name="tok", data=b"x"))
