@@ -11,6 +11,7 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from pyswarm.common.credentials import is_credentials, is_locked
+from pyswarm.common.labels import STACK_LABEL
 from pyswarm.common.types import (
     Cluster,
     ClusterSpec,
@@ -169,7 +170,10 @@ def _versions(obj: Secret | Config, history: FileHistory) -> Json:
         }
         for version in history.versions
     ]
-    return {EXTRAS: {"Version": obj.number, **({"Versions": shown} if shown else {})}}
+    extras: Json = {"Version": obj.number, **({"Versions": shown} if shown else {})}
+    if STACK_LABEL in obj.spec.labels and not obj.deployed_with:
+        extras["ChangedSinceDeploy"] = True
+    return {EXTRAS: extras}
 
 
 def _templating(spec: SecretSpec | ConfigSpec) -> Json:

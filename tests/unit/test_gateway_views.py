@@ -2,6 +2,7 @@
 
 from msgspec.structs import replace
 
+from pyswarm.common.labels import STACK_LABEL
 from pyswarm.common.types import (
     Cluster,
     ClusterExtras,
@@ -25,6 +26,8 @@ from pyswarm.common.types import (
     PluginDescription,
     Policy,
     Resources,
+    Secret,
+    SecretSpec,
     Version,
 )
 from pyswarm.gateway import filters, specs, views
@@ -141,3 +144,10 @@ def test_a_swarm_shows_its_policy_and_keeps_it_if_an_update_lacks_it() -> None:
     sent = {key: value for key, value in view.items() if key != "Pyswarm"}
     assert specs.cluster_spec(sent, spec) == spec
     assert specs.cluster_spec({**sent, "pyswarm": {}}, spec) == ClusterSpec()
+
+
+def test_a_secret_of_a_stack_says_if_its_newest_version_is_not_from_a_deployment() -> None:
+    updated = Secret(id="s", number=2, spec=SecretSpec(name="tok", labels={STACK_LABEL: "shop"}))
+    assert views.secret(updated)["Pyswarm"] == {"Version": 2, "ChangedSinceDeploy": True}
+    for other in (replace(updated, deployed_with="shop"), replace(updated, spec=SecretSpec(name="tok"))):
+        assert views.secret(other)["Pyswarm"] == {"Version": 2}
