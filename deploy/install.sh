@@ -9,6 +9,7 @@ readonly BACKUPS=/var/backups/pyswarm
 readonly BIN_DIR=/usr/local/bin
 readonly UNIT_DIR=/etc/systemd/system
 readonly TIMER=pyswarm-backup.timer
+readonly NETWORKD_CONF=/etc/systemd/networkd.conf.d/pyswarm.conf
 readonly PID_FILE=/run/pyswarm/pyswarmd.pid
 # Shell, the folder where it looks for completions, and the file's name there.
 readonly COMPLETIONS=(
@@ -189,6 +190,15 @@ check_folder_of_commands() {
     fail "$BIN_DIR, where pyswarm's commands belong, cannot be written: mount it read-write while this runs"
 }
 
+# systemd-networkd reads this at its next start. It is not restarted here, as that could end the user's SSH session.
+keep_routing_rules() {
+  mkdir -p "${NETWORKD_CONF%/*}" && cat >"$NETWORKD_CONF" <<'TEXT'
+# Otherwise systemd-networkd deletes the routing rules of pyswarm's published ports whenever it configures a link.
+[Network]
+ManageForeignRoutingPolicyRules=no
+TEXT
+}
+
 # Puts the environment $1 to use. Fails if its daemon does not start. (Callers use `if`, so Bash does not stop at other
 # failures in here.)
 switch_to() {
@@ -203,6 +213,7 @@ switch_to() {
     _PYSWARM_COMPLETE=${shell}_source "$BIN_DIR/pyswarm" >"$folder/$name"
   done
   has systemctl || return 0
+  keep_routing_rules || return
   install -m 644 "$1"/lib/systemd/system/* "$UNIT_DIR/" && systemctl enable -q pyswarmd || return
   # An upgrade leaves the timer as it is, because an operator may have disabled it.
   [[ -n $before ]] || systemctl enable -q "$TIMER"
@@ -316,7 +327,8 @@ uninstall_pyswarm() {
     rm -f "$folder/$name"
     rmdir --ignore-fail-on-non-empty "$folder" "${folder%/*}" 2>/dev/null || true
   done
-  rm -f "$BIN_DIR"/pyswarm{,d}
+  rm -f "$BIN_DIR"/pyswarm{,d} "$NETWORKD_CONF"
+  rmdir --ignore-fail-on-non-empty "${NETWORKD_CONF%/*}" 2>/dev/null || true
   [[ ! -s $PACKAGES ]] || say "These Debian packages came with pyswarm. If nothing else needs them:
   apt-get purge --autoremove $(sort -u "$PACKAGES" | tr '\n' ' ')"
   rm -rf "$HOME_DIR" /etc/pyswarm

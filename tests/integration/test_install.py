@@ -44,6 +44,7 @@ def test_install_sh_installs_upgrades_and_uninstalls_without_leaving_anything(
     assert machine.run("pyswarmd", "--version").stdout == "pyswarmd 1.0\n"
     assert machine.read("/etc/systemd/system/pyswarmd.service").endswith("Description=1.0\n")
     assert machine.read("/usr/local/share/zsh/site-functions/_pyswarm") == "zsh_source\n"
+    assert "ManageForeignRoutingPolicyRules=no" in machine.read("/etc/systemd/networkd.conf.d/pyswarm.conf")
 
     installed = machine.changed()
     for again in ((first,), ("--upgrade", first)):
