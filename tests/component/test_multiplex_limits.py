@@ -12,6 +12,7 @@ from support.managers import eventually, running_cluster
 from support.multiplex import SERVICE, EchoServer, raw_stream, refusal
 from support.pki import Pki
 
+from pyswarm.common import tls
 from pyswarm.common.errors import OutcomeUnknown
 from pyswarm.proto.errors import error_from_rpc
 from pyswarm.proto.multiplex import ACCEPTED_KEY, caller, peers, server
@@ -45,6 +46,14 @@ async def answers_alone(channel: grpc.aio.Channel) -> None:
 # -- memory and places ------------------------------------------------------------------------------------------
 
 
+@pytest.fixture
+def fixed_window(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keeps a client's flow-control window small. gRPC otherwise grows it with the throughput that it measures,
+    and then takes a varying number of answers off the server although nobody reads them."""
+    monkeypatch.setattr(tls, "CHANNEL_OPTIONS", (*tls.CHANNEL_OPTIONS, ("grpc.http2.bdp_probe", 0)))
+
+
+@pytest.mark.usefixtures("fixed_window")
 async def test_large_answers_to_one_message_wait_for_their_reader(
     echo: EchoServer, channel: grpc.aio.Channel
 ) -> None:
@@ -56,7 +65,7 @@ async def test_large_answers_to_one_message_wait_for_their_reader(
     await stream.write(calls_pb2.Calls(calls=much))
     await eventually(lambda: len(echo.shared) >= 16, "the first ones are served")
     await answers_alone(channel)
-    assert len(echo.shared) <= 2 * peers.MAX_UNREAD_BYTES // MIB
+    assert len(echo.shared) == peers.MAX_UNREAD_BYTES // MIB
     seen = 0
     while seen < number:
         seen += len((await stream.read()).answers)
