@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support import stock_client
 from support.env import require_binary
 from support.gateway_fakes import run
 from support.recorder import Recorder, recording_daemon, said
@@ -190,7 +191,7 @@ async def asked(daemon: Recorder, *argv: str) -> tuple[dict[str, str], Any]:
     await both(daemon, *argv)
     (_, theirs, _, by_docker), (_, ours, _, by_pyswarm) = daemon.posted
     assert said(by_pyswarm) == said(by_docker)
-    assert ours == theirs
+    assert ours == {name: value for name, value in theirs.items() if (name, value) != ("rollback", "none")}
     return ours, by_pyswarm
 
 
@@ -232,7 +233,10 @@ async def test_images_with_a_known_digest_are_sent_as_the_stock_client_sends_the
             "Platforms": platforms,
         }
     for name in (image, f"{image}@{digest}"):
-        for command in (("create", name), ("update", "--image", name, "--constraint-rm", "node.id!=x", "web")):
+        commands = [("create", name)]
+        if stock_client.major_version() < 29:  # from then on it asks no registry at an update
+            commands.append(("update", "--image", name, "--constraint-rm", "node.id!=x", "web"))
+        for command in commands:
             daemon.posted.clear()
             _, body = await asked(daemon, "service", command[0], "-d", *command[1:])
             assert body["TaskTemplate"]["ContainerSpec"]["Image"].endswith(f"@{digest}")

@@ -1,5 +1,6 @@
 """The stock clients drive real services: the docker CLI attached, docker-py, and a registry with credentials."""
 
+import json
 import re
 import signal
 import subprocess
@@ -11,6 +12,7 @@ from typing import Any
 import docker
 import pytest
 from docker import types
+from support import conda_forge
 from support.cluster import Cluster
 from support.env import wait_until
 from support.image_registry import ADDRESS, PASSWORD, client_folder, image_registries
@@ -87,6 +89,38 @@ def test_attached_docker_commands_wait_for_services_of_every_mode(cluster: Clust
         *("web", "everywhere", "batch", "sweep")
     ]
     wait_until(lambda: not any(cluster.containers(h) for h in cluster.hosts), PATIENCE_S, "no container is left")
+
+
+def test_the_newest_client_deploys_updates_and_inspects_a_stack(cluster: Cluster, tmp_path: Path) -> None:
+    program, stack = str(conda_forge.program("docker")), tmp_path / "stack.yml"
+
+    def newest(*argv: str) -> str:
+        return cluster.lab.sh("h1", program, *argv, timeout_s=PATIENCE_S).stdout
+
+    soon = {"monitor": "300ms"}
+    web = {
+        "image": IMAGE,
+        "command": RUNS,
+        "ports": ["8087:80"],
+        "dns": ["10.0.0.53"],
+        "deploy": {"update_config": soon, "rollback_config": soon},
+    }
+    stack.write_text(json.dumps({"services": {"web": web}}))
+    newest("stack", "deploy", "--detach=false", "--resolve-image", "never", "-c", str(stack), "new")
+    assert "converged" in newest("service", "update", "--env-add", "A=1", "new_web")
+    (task,) = cluster.running("new_web")
+    assert "A=1" in cluster.containers(task.node)[task.container]["Config"]["Env"]
+    # Unlike earlier clients, it refuses a whole response in which an address or a subnet is malformed.
+    (network,) = json.loads(newest("network", "inspect", "--verbose", "new_default"))
+    (attachment,) = (
+        each
+        for each in json.loads(newest("inspect", task.id))[0]["NetworksAttachments"]
+        if each["Network"]["ID"] == network["Id"]
+    )
+    assert attachment["Addresses"][0].startswith(network["Services"]["new_web"]["Tasks"][0]["EndpointIP"])
+    assert "rollback: manually requested rollback" in newest("service", "update", "--rollback", "new_web")
+    assert "Env" not in json.loads(newest("inspect", "new_web"))[0]["Spec"]["TaskTemplate"]["ContainerSpec"]
+    newest("stack", "rm", "new")
 
 
 def interrupt(process: subprocess.Popen[str], after: str) -> None:
