@@ -92,7 +92,9 @@ class Agent:
         # The journal's writer has an owner of its own, as it goes on until all who use the journal have stopped.
         self._tasks = TaskGroupOwner("agent")
         self._writing = TaskGroupOwner("agent")
-        self._journal = TaskJournal(TaskDB(Path(data_dir) / DATABASE), clock, self._writing)
+        self._journal = TaskJournal(
+            TaskDB(Path(data_dir) / DATABASE), clock, self._writing, self._description_changed
+        )
         self._reports = StatusReports()
         self._applied = AppliedFence()
         self._images = SwarmImages(
@@ -309,7 +311,13 @@ class Agent:
         """What this node says about itself."""
         description = with_format(self._host.added_to(self._health.description), NEWEST_FORMAT)
         description = with_credentials(description, self._credentials)
-        return msgspec.structs.replace(description, role_error=self._role_error)
+        engine_error = description.engine_error or self.disk_error
+        return msgspec.structs.replace(description, engine_error=engine_error, role_error=self._role_error)
+
+    @property
+    def disk_error(self) -> str:
+        """Why this node cannot record its tasks, and so starts none; otherwise empty."""
+        return self._journal.error
 
     @property
     def statuses(self) -> dict[str, TaskStatus]:

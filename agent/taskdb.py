@@ -1,18 +1,22 @@
 """What the agent knows of its tasks across a restart, stored before anything is done about it.
 
 SQLite with a write-ahead log, each transaction flushed. A file that cannot be read is moved aside: what it held
-comes back with the leader's first full set and from the labels of the containers.
+comes back with the leader's first full set and from the labels of the containers. On a full disk the file is
+only read, and changes are kept in memory until there is space.
 """
 
 import asyncio
+import os
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 from pathlib import Path
 
 import msgspec
 
 from pyswarm.common.clock import Clock
+from pyswarm.common.disk_error import disk_error
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.log import get_logger
 from pyswarm.common.tasks import TaskGroupOwner
@@ -22,6 +26,7 @@ log = get_logger("agent")
 
 SCHEMA_VERSION = 1
 _RETRY_S = 1.0
+_FULL_BELOW_BYTES = 1024 * 1024
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS tasks (
   id TEXT PRIMARY KEY, task BLOB NOT NULL, status BLOB NOT NULL, reported INTEGER NOT NULL
@@ -78,46 +83,59 @@ class TaskDB:
     def __init__(self, path: Path) -> None:
         self._path = path
         self._connection: sqlite3.Connection | None = None
+        #: Whether the file could only be read. Each ``write`` then tries to open it for writing.
+        self.is_read_only = False
 
     def open(self) -> Contents:
         """Opens the file and reads everything. A damaged file is moved aside, and an empty one takes its place."""
-        self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         try:
-            return self._open()
+            return self._open_or_read()
         except sqlite3.OperationalError as exc:
             raise FailedPrecondition(f"cannot open the task database {self._path}: {exc}") from exc
         except (sqlite3.DatabaseError, msgspec.DecodeError, UnicodeDecodeError) as exc:
             self.close()
             aside = self._move_aside()
             log.error("the task database was damaged and is moved aside", moved_to=str(aside), reason=str(exc))
-            return self._open()
+            return self._open_or_read()
 
-    def _open(self) -> Contents:
+    def _open_or_read(self) -> Contents:
+        try:
+            return _contents(self._connect())
+        except (sqlite3.OperationalError, OSError):
+            self.close()
+        contents = self._read_without_writing()
+        self.is_read_only = True
+        return contents
+
+    def _connect(self) -> sqlite3.Connection:
+        self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         connection = sqlite3.connect(self._path, isolation_level=None, check_same_thread=False)
         self._connection = connection
         connection.execute("PRAGMA journal_mode=WAL")
         connection.execute("PRAGMA synchronous=FULL")
-        (version,) = connection.execute("PRAGMA user_version").fetchone()
-        if version not in (0, SCHEMA_VERSION):
-            raise sqlite3.DatabaseError(f"schema version {version} is not known")
-        (verdict,) = connection.execute("PRAGMA quick_check(1)").fetchone()
-        if verdict != "ok":
-            raise sqlite3.DatabaseError(verdict)
+        _check(connection)
         connection.executescript(_SCHEMA)
         connection.execute(f"PRAGMA user_version={SCHEMA_VERSION}")
-        records = tuple(
-            TaskRecord(
-                task=msgspec.msgpack.decode(task, type=Task),
-                status=msgspec.msgpack.decode(status, type=TaskStatus),
-                reported=bool(reported),
-            )
-            for task, status, reported in connection.execute("SELECT task, status, reported FROM tasks")
-        )
-        networks = tuple(
-            msgspec.msgpack.decode(network, type=Network)
-            for (network,) in connection.execute("SELECT network FROM networks")
-        )
-        return Contents(records, networks)
+        return connection
+
+    def _read_without_writing(self) -> Contents:
+        """Even for reading, SQLite creates a log and an index of it. An exclusive connection needs no index file.
+        An immutable one needs neither, but would miss the changes in a log that a killed agent has left."""
+        if not self._path.exists():
+            return Contents()
+        has_log = self._path.with_name(f"{self._path.name}-wal").exists()
+        uri = self._path.absolute().as_uri() + ("" if has_log else "?immutable=1")
+        with closing(sqlite3.connect(uri, uri=True)) as connection:
+            connection.execute("PRAGMA locking_mode=EXCLUSIVE")
+            return _contents(connection) if _check(connection) else Contents()
+
+    def explain(self, error: Exception) -> str:
+        """Why a write has failed. On a full disk, SQLite often says no more than "disk I/O error"."""
+        with suppress(OSError):
+            disk = os.statvfs(next(path for path in self._path.parents if path.exists()))
+            if disk.f_bavail * disk.f_frsize < _FULL_BELOW_BYTES or (disk.f_files and not disk.f_favail):
+                return f"the file system of {self._path.parent} is full"
+        return f"{self._path}: {error}"
 
     def _move_aside(self) -> Path:
         number = 1
@@ -130,6 +148,10 @@ class TaskDB:
 
     def write(self, changes: Sequence[Change]) -> None:
         """Writes all changes or none; they are on disk when this returns."""
+        if self.is_read_only:
+            self.close()
+            self._connect()
+            self.is_read_only = False
         connection = self._connection
         if connection is None:
             raise sqlite3.ProgrammingError("the task database is closed")
@@ -139,7 +161,8 @@ class TaskDB:
                 _apply(connection, change)
             connection.execute("COMMIT")
         except BaseException:
-            connection.execute("ROLLBACK")
+            if connection.in_transaction:  # SQLite rolls back by itself after some errors
+                connection.execute("ROLLBACK")
             raise
 
     def close(self) -> None:
@@ -147,6 +170,33 @@ class TaskDB:
         if self._connection is not None:
             self._connection.close()
             self._connection = None
+
+
+def _check(connection: sqlite3.Connection) -> bool:
+    """Returns whether the database has its tables. Raises DatabaseError if it is damaged."""
+    (version,) = connection.execute("PRAGMA user_version").fetchone()
+    if version not in (0, SCHEMA_VERSION):
+        raise sqlite3.DatabaseError(f"schema version {version} is not known")
+    (verdict,) = connection.execute("PRAGMA quick_check(1)").fetchone()
+    if verdict != "ok":
+        raise sqlite3.DatabaseError(verdict)
+    return bool(version)
+
+
+def _contents(connection: sqlite3.Connection) -> Contents:
+    records = tuple(
+        TaskRecord(
+            task=msgspec.msgpack.decode(task, type=Task),
+            status=msgspec.msgpack.decode(status, type=TaskStatus),
+            reported=bool(reported),
+        )
+        for task, status, reported in connection.execute("SELECT task, status, reported FROM tasks")
+    )
+    networks = tuple(
+        msgspec.msgpack.decode(network, type=Network)
+        for (network,) in connection.execute("SELECT network FROM networks")
+    )
+    return Contents(records, networks)
 
 
 def _kept(task: Task) -> Task:
@@ -177,9 +227,16 @@ def _apply(connection: sqlite3.Connection, change: Change) -> None:
 
 
 class TaskJournal:
-    """The database for use in the event loop: a thread of its own writes changes in order, many to a flush."""
+    """The database for use in the event loop: a thread of its own writes changes in order, many to a flush.
 
-    def __init__(self, db: TaskDB, clock: Clock, tasks: TaskGroupOwner) -> None:
+    ``error`` is why changes cannot be written at the moment, or empty. ``on_error`` is called when it changes.
+    """
+
+    def __init__(
+        self, db: TaskDB, clock: Clock, tasks: TaskGroupOwner, on_error: Callable[[], None] = lambda: None
+    ) -> None:
+        self.error = ""
+        self._on_error = on_error
         self._db = db
         self._clock = clock
         self._tasks = tasks
@@ -193,6 +250,8 @@ class TaskJournal:
     async def open(self) -> Contents:
         """Reads what an earlier agent left, and starts to write."""
         contents = await asyncio.get_running_loop().run_in_executor(self._executor, self._db.open)
+        if self._db.is_read_only:
+            self._work.set()
         self._tasks.spawn(self._run(), "journal")
         return contents
 
@@ -208,27 +267,41 @@ class TaskJournal:
         async with self._progress:
             await self._progress.wait_for(lambda: self._written >= mark)
 
+    async def durable_or_failing(self, mark: int) -> None:
+        """Like ``durable``, but also returns while nothing can be written."""
+        async with self._progress:
+            await self._progress.wait_for(lambda: self._written >= mark or bool(self.error))
+
     async def _run(self) -> None:
         loop = asyncio.get_running_loop()
         while True:
             await self._work.wait()
             self._work.clear()
             batch, self._queue = self._queue, []
-            while batch:
+            while batch or self._db.is_read_only:
                 try:
                     await loop.run_in_executor(self._executor, self._db.write, batch)
                     break
                 except asyncio.CancelledError:
                     self._queue[:0] = batch  # close() writes it; a second time does no harm
                     raise
-                except sqlite3.Error as exc:
-                    # For example a full disk. Nothing is begun before it is stored, so the node's tasks wait as
-                    # well.
-                    log.error("cannot write the task database; trying again", reason=str(exc))
+                except (sqlite3.Error, OSError) as exc:
+                    await self._report(disk_error(self._db.explain(exc)))
                     await self._clock.sleep(_RETRY_S)
-            async with self._progress:
-                self._written += len(batch)
-                self._progress.notify_all()
+            self._written += len(batch)
+            await self._report("")
+
+    async def _report(self, error: str) -> None:
+        """Publishes the result of a write."""
+        if error != self.error:
+            self.error = error
+            if error:
+                log.error("cannot write the task database; trying again", reason=error)
+            else:
+                log.info("the task database can be written again")
+            self._on_error()
+        async with self._progress:
+            self._progress.notify_all()
 
     async def close(self) -> None:
         """Writes what is still queued, with one try, and closes. The writing task was stopped before."""
@@ -237,7 +310,7 @@ class TaskJournal:
         try:
             if batch:
                 await loop.run_in_executor(self._executor, self._db.write, batch)
-        except sqlite3.Error as exc:
+        except (sqlite3.Error, OSError) as exc:
             log.error("the last changes to the task database are lost", reason=str(exc))
         await loop.run_in_executor(self._executor, self._db.close)
         self._executor.shutdown(wait=True)

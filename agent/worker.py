@@ -178,8 +178,9 @@ class Worker:
                     self._files.forget(kind, object_id)
                 case Removal():
                     log.warning("unknown kind of assignment", kind=item.kind)
-        # Stored before anything is done about it, so that the agent knows of every container it creates.
-        await self._journal.durable(mark)
+        # Stored before anything is done about it, so that the agent knows of every container it creates. A full
+        # disk must not hold up later assignments: those that remove tasks free space.
+        await self._journal.durable_or_failing(mark)
         for record in new:
             self._manage(record)
 

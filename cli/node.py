@@ -10,8 +10,9 @@ from pyswarm.cli.client import Client
 from pyswarm.cli.errors import CliError, DaemonError
 from pyswarm.cli.output import Row, each, emit, fail_with, list_rows, natural, parse_filters
 from pyswarm.cli.output import inspect as print_inspected
-from pyswarm.cli.task_table import engine_down, print_tasks, task_options
+from pyswarm.cli.task_table import disk_not_writable, engine_down, print_tasks, task_options
 from pyswarm.cli.units import human_bytes, shown_time
+from pyswarm.common.disk_error import DISK_NOT_WRITABLE
 
 _COLUMNS = {
     "ID": "ID", "Self": "SELF", "Hostname": "HOSTNAME", "Status": "STATUS", "Availability": "AVAILABILITY",
@@ -35,6 +36,8 @@ def found_node(client: Client, ref: str) -> Any:
 def shown_state(node: Any, *, in_table: bool) -> str:
     """The state as Docker shows it; a table adds when a node is up but cannot do its work."""
     state = str(node["Status"]["State"]).capitalize()
+    if in_table and disk_not_writable(node):
+        return f"{state} ({DISK_NOT_WRITABLE})"
     if in_table and engine_down(node):
         return f"{state} (engine down)"
     if in_table and node["Status"].get("RoleError"):

@@ -12,6 +12,7 @@ from pyswarm.cli.client import Client
 from pyswarm.cli.output import Row, emit, list_rows, natural, truncated_id
 from pyswarm.cli.ports import host_ports
 from pyswarm.cli.units import ago, parse_time
+from pyswarm.common.disk_error import DISK_NOT_WRITABLE
 
 COLUMNS = {
     "ID": "ID", "Name": "NAME", "Image": "IMAGE", "Node": "NODE", "DesiredState": "DESIRED STATE",
@@ -43,7 +44,13 @@ def short_image(image: str) -> str:
 def engine_down(node: Any) -> bool:
     """Whether the node is up but its engine cannot be used; its message then says why."""
     status = node["Status"]
-    return bool(status["State"] == "ready" and status.get("Message", "") != status.get("RoleError", ""))
+    has_error = status.get("Message", "") != status.get("RoleError", "")
+    return bool(status["State"] == "ready" and has_error and not disk_not_writable(node))
+
+
+def disk_not_writable(node: Any) -> bool:
+    """Whether the node starts no tasks because it cannot record them."""
+    return str(node["Status"].get("Message", "")).startswith(DISK_NOT_WRITABLE)
 
 
 def extras_of(task: Any) -> dict[str, Any]:

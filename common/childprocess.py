@@ -13,6 +13,14 @@ from pyswarm.common.log import get_logger
 log = get_logger("children")
 
 
+def write_pid_file(path: Path, pid: int) -> None:
+    """Writes a pid file. A failure is only logged, as only people and scripts need the file."""
+    try:
+        path.write_text(f"{pid}\n")
+    except OSError as exc:
+        log.warning("cannot write the pid file", file=str(path), reason=exc.strerror)
+
+
 class ChildProcess:
     """One process, from its start to its end."""
 
@@ -36,11 +44,7 @@ class ChildProcess:
             pass_fds=fds,
             start_new_session=True,
         )
-        try:
-            pid_file.write_text(f"{process.pid}\n")
-        except OSError as exc:
-            # Only people and scripts need the file.
-            log.warning("cannot write the pid file", file=str(pid_file), reason=exc.strerror)
+        write_pid_file(pid_file, process.pid)
         return cls(process, pid_file)
 
     @property

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 
 import uvloop
 
+from pyswarm.common.childprocess import write_pid_file
 from pyswarm.common.clock import SystemClock
 from pyswarm.common.coredumps import forbid_core_dumps
 from pyswarm.common.errors import PyswarmError
@@ -62,7 +63,7 @@ async def run(options: Options) -> None:
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
     pid_file = folders.run / "pyswarmd.pid"
-    pid_file.write_text(f"{os.getpid()}\n")
+    write_pid_file(pid_file, os.getpid())
     collectors = new_collectors("daemon")
     failures: list[str] = []
 

@@ -144,7 +144,14 @@ class NodeService:
         membership, error = current.present, current.error
         trouble = current.trouble and f"the manager does not run: {current.trouble}"
         locked = str(SwarmLocked()) if current.is_locked else ""
-        troubles = (locked, trouble, current.role_error, current.lost_managers, current.etcd_trouble)
+        troubles = (
+            locked,
+            current.disk_error,
+            trouble,
+            current.role_error,
+            current.lost_managers,
+            current.etcd_trouble,
+        )
         state = "pending" if self._pending else "inactive"
         if membership is None and self._lock.is_closed:
             state = "locked"

@@ -123,6 +123,11 @@ class RunningMembership:
         """Why this manager runs no etcd though it should; otherwise empty."""
         return self._member.etcd_trouble if self._member is not None else ""
 
+    @property
+    def disk_error(self) -> str:
+        """Why this node cannot record its tasks; otherwise empty."""
+        return self._member.agent.disk_error if self._member is not None else ""
+
     def set_role_error(self, reason: str) -> None:
         """Reports the reason to those who ask this node, and to the managers."""
         self._role_error = reason

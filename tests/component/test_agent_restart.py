@@ -1,5 +1,6 @@
 """The agent when it restarts, when its engine does, and when its database is lost."""
 
+import asyncio
 import sqlite3
 from collections.abc import Sequence
 from pathlib import Path
@@ -149,6 +150,19 @@ async def test_a_container_is_not_started_before_that_is_stored(
         assert b.engine.count("start") == 0
         monkeypatch.setattr(TaskDB, "write", write)
         await b.reaches(task, S.RUNNING)
+
+
+async def test_tasks_are_removed_while_the_disk_is_full(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    task, engine = a_task(NODE), FakeEngine()
+    async with bench(tmp_path, engine, assigned=[task]) as b:
+        await b.reaches(task, S.RUNNING)
+
+    def full(_self: TaskDB, _changes: Sequence[Change]) -> None:
+        raise sqlite3.OperationalError("database or disk is full")
+
+    monkeypatch.setattr(TaskDB, "write", full)
+    async with asyncio.timeout(30), bench(tmp_path, engine, assigned=[wanted(task, S.REMOVE)]):
+        await until(lambda: not engine.found, "its container to be removed")
 
 
 async def test_a_running_orphan_is_stopped(tmp_path: Path) -> None:

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from support.clients import docker, pyswarm, read_to_end
 from support.gateway_fakes import PATH, FakeControl, Rig, run, running_gateway
 
+from pyswarm.common.disk_error import disk_error
 from pyswarm.common.errors import Leaderless, PyswarmError, Unavailable
 from pyswarm.common.types import UpdateStatus
 
@@ -131,6 +132,13 @@ async def test_node_commands_list_inspect_update_and_remove_nodes(manager: Rig) 
     )
     assert "is not down" in await pyswarm(manager, "node", "rm", "h2", code=1)
     assert await pyswarm(manager, "node", "rm", "--force", "h2") == "h2\n"
+
+
+async def test_a_full_disk_is_not_shown_as_a_failed_engine(manager: Rig) -> None:
+    worker = next(n for n in manager.control.nodes.values() if n.description.hostname == "h2")
+    description = replace(worker.description, engine_error=disk_error("it is full"))
+    manager.control.nodes[worker.id] = replace(worker, description=description)
+    assert "Ready (disk not writable)" in await pyswarm(manager, "node", "ls")
 
 
 async def test_a_node_without_its_engine_is_shown_as_such(manager: Rig) -> None:
