@@ -40,9 +40,9 @@ test-vm:
 	@deploy/setup.sh vm
 	@$(PY) tests/systemd/run.py vm
 
-# Hosts of the first release are upgraded one after the other, under load.
+# make test-upgrade [FROM=0.2]: hosts of each earlier release are upgraded one after the other, under load.
 test-upgrade: setup
-	@$(PY) tests/upgrade/run.py
+	@$(PY) tests/upgrade/run.py $(FROM)
 
 # make fuzz [INPUTS=1000000] [SEED=1] [ONLY=dns,service]: damaged inputs for all parsers.
 fuzz: setup

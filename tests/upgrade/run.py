@@ -1,95 +1,144 @@
-"""``make test-upgrade``: three managers of the first release are upgraded one after the other, while a service
-there answers requests without a break; meanwhile one goes back to the first release. Workers of both releases
+"""``make test-upgrade``: three managers of an earlier release are upgraded one after the other, while a service
+there answers requests without a break; meanwhile one goes back to the earlier release. Workers of both releases
 learn of each new service, whatever the managers are.
 
-The first release is made from this clone's history, with an environment of its own.
+The arguments are the releases to upgrade from; without any, all are.
 """
 
-import os
-import shutil
-import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy")]
 
+from releases import RELEASES, Release  # noqa: E402
 from support.env import wait_until  # noqa: E402
 from support.lab import Lab  # noqa: E402
 from support.requester import Requester  # noqa: E402
 from support.steps import step  # noqa: E402
 
-FIRST_RELEASE = "a93a4be"
-FOLDER = Path("/var/tmp") / f"pyswarm-{FIRST_RELEASE}"
+from pyswarm.common.backupfile import decode_backup  # noqa: E402
+from pyswarm.common.formats import NEWEST_FORMAT  # noqa: E402
+from pyswarm.manager.state.entry import schema_of  # noqa: E402
+
 HOSTS = ("h1", "h2", "h3")
 OLD_WORKER, NEW_WORKER = WORKERS = "h4", "h5"
 LIMIT_S = 60.0
 #: A web server, and on each host a client that asks it by its name.
 WEB = "mkdir -p /www && hostname >/www/index.html && exec httpd -f -h /www"
 CLIENT = "while usleep 10000; do timeout 20 wget -qO /dev/null http://web/ && echo good || echo failed; done"
+#: Features that are first stored in each format. Managers that do not read it yet refuse them.
+NEW_IN_FORMAT = {2: ("pyswarm", "config", "create", "--template-driver", "golang", "new", "/etc/hostname")}
+STACK = """
+services:
+  app: {image: busybox, command: sleep 9999, stop_grace_period: 1s, secrets: [key], deploy: {mode: global}}
+secrets:
+  key: {file: /etc/hostname}
+"""
 
 
-def main() -> int:
+def main(versions: list[str]) -> int:
     """Prints each step and what came of it; 1 if a request failed."""
-    make_first_release()
+    if unknown := set(versions) - RELEASES.keys():
+        sys.exit(f"there is no release {', '.join(sorted(unknown))}: choose from {', '.join(RELEASES)}")
     failed = 0
-    with Lab("upgr") as lab:
-        with step("three managers and a worker of the first release"), release(FOLDER):
-            lab.up(len(HOSTS) + len(WORKERS))
-            lab.sh("h1", "pyswarm", "swarm", "init", "--advertise-addr", lab.ip("h1"))
-            for host in HOSTS[1:]:
-                join(lab, host, "manager")
-            join(lab, OLD_WORKER, "worker")
-        with step("a worker of this release joins them"):
-            lab.kill(NEW_WORKER, "daemon", "TERM")
-            lab.start(NEW_WORKER, "daemon")
-            join(lab, NEW_WORKER, "worker")
-            lab.sh("h1", "pyswarm", "network", "create", "-d", "overlay", "inner")
-            create = ("pyswarm", "service", "create", "-q", "--network", "inner")
-            lab.sh("h1", *create, "--name", "web", "--replicas", "6", "-p", "8080:80", "busybox", "sh", "-c", WEB)
-            lab.sh("h1", *create, "--name", "client", "--mode", "global", "busybox", "sh", "-c", CLIENT)
-            learn(lab, "h5")
-        for host in HOSTS[:2]:
-            with step(f"{host} is upgraded"):
-                failed += replace(lab, host)
-                learn(lab, host)
-        with step("h2 goes back, as nothing is stored that the first release cannot read"), release(FOLDER):
-            failed += replace(lab, "h2")
-            learn(lab, "back")
-        with step("h2 is upgraded again"):
-            failed += replace(lab, "h2")
-        new = ("pyswarm", "config", "create", "--template-driver", "golang", "new", "/etc/hostname")
-        with step("what the first release cannot store is refused"):
-            refused = lab.sh("h1", *new, check=False)
+    for version in versions or RELEASES:
+        RELEASES[version].install()
+        with Lab("upgr") as lab:
+            form(lab, RELEASES[version])
+            failed += upgrade(lab, RELEASES[version])
+    return int(failed > 0)
+
+
+def form(lab: Lab, old: Release) -> None:
+    """Makes a swarm of an earlier release with one worker of this release, and its services."""
+    with step(f"three managers and a worker of release {old.version}"), old.daemons():
+        lab.up(len(HOSTS) + len(WORKERS))
+        lab.sh("h1", "pyswarm", "swarm", "init", "--advertise-addr", lab.ip("h1"))
+        for host in HOSTS[1:]:
+            join(lab, host, "manager")
+        join(lab, OLD_WORKER, "worker")
+    with step("a worker of this release joins them"):
+        lab.kill(NEW_WORKER, "daemon", "TERM")
+        lab.start(NEW_WORKER, "daemon")
+        join(lab, NEW_WORKER, "worker")
+        lab.sh("h1", "pyswarm", "network", "create", "-d", "overlay", "inner")
+        lab.sh("h1", "pyswarm", "secret", "create", "word", "/etc/hostname")
+        create = ("pyswarm", "service", "create", "-q", "--network", "inner", "--secret", "word")
+        lab.sh("h1", *create, "--name", "web", "--replicas", "6", "-p", "8080:80", "busybox", "sh", "-c", WEB)
+        lab.sh("h1", *create, "--name", "client", "--mode", "global", "busybox", "sh", "-c", CLIENT)
+        learn(lab, "h5")
+
+
+def upgrade(lab: Lab, old: Release) -> int:
+    """Upgrades all hosts. Returns how many requests failed."""
+    failed = 0
+    for host in HOSTS[:2]:
+        with step(f"{host} is upgraded"):
+            failed += replace(lab, host)
+            learn(lab, host)
+    with step(f"a stack is deployed twice, without anything that {old.version} cannot read"):
+        deploy_twice(lab, "mixed")
+    with step("h2 goes back"), old.daemons():
+        failed += replace(lab, "h2")
+        learn(lab, "back")
+    with step("h2 is upgraded again"):
+        failed += replace(lab, "h2")
+    too_new = [command for number, command in NEW_IN_FORMAT.items() if number > old.format]
+    for command in too_new:
+        with step(f"what {old.version} cannot store is refused"):
+            refused = lab.sh("h1", *command, check=False)
             print(f"    {refused.stderr.strip()}")
             assert refused.returncode == 1
             # The one that leads is named by its address.
             assert "h3" in refused.stderr or lab.ip("h3") in refused.stderr
-        with step("h3 is upgraded, and the same is stored"):
-            failed += replace(lab, "h3")
-            lab.sh("h1", *new)
-            learn(lab, "h3")
-        with step("all managers encrypt their disks"):
-            wait_until(lambda: all(map(encrypted, (lab.datadir / host for host in HOSTS))), LIMIT_S, "they do")
-        with step("h3 goes back, and its manager stops"):
-            with release(FOLDER):
-                lab.kill("h3", "daemon", "TERM")
-                lab.verb("start", "h3", "daemon", check=False)
-            wait_until(lambda: state_of(lab, "h3")[1:] == ["unreachable"], LIMIT_S, "its manager is gone")
-            print(lab.sh("h3", "pyswarm", "node", "ls", check=False).stderr)
-        with step("it is upgraded, and goes on"):
-            failed += replace(lab, "h3")
-            lab.sh("h3", "pyswarm", "config", "inspect", "new")
-        # While the first release is replaced, its host refuses names. That of the new one does not.
-        before = failed_lookups(lab)
-        with step("all hosts get the next release, which is the same"):
-            failed += sum(replace(lab, host) for host in HOSTS)
-        failed += failed_lookups(lab) - before
-    return int(failed > 0)
+    with step(f"h3 is upgraded, and the managers store format {NEWEST_FORMAT} and encrypt their disks"):
+        failed += replace(lab, "h3")
+        for command in too_new:
+            lab.sh("h1", *command)
+        wait_until(lambda: stored_format(lab) == NEWEST_FORMAT, LIMIT_S, "the upgrade is recorded")
+        wait_until(lambda: all(encrypted(lab.datadir / host) for host in HOSTS), LIMIT_S, "disks are encrypted")
+        learn(lab, "h3")
+    with step(f"the worker of {old.version} still gets new tasks, and is upgraded"):
+        deploy_twice(lab, "upgraded")
+        failed += replace(lab, OLD_WORKER)
+        lab.sh("h1", "pyswarm", "network", "check")
+    # While release 0.1 is replaced, its host refuses names. Later ones do not.
+    if old.version != "0.1":
+        failed += failed_lookups(lab)
+    with step("h3 goes back, and its manager stops"):
+        with old.daemons():
+            lab.kill("h3", "daemon", "TERM")
+            lab.verb("start", "h3", "daemon", check=False)
+        wait_until(lambda: state_of(lab, "h3")[1:] == ["unreachable"], LIMIT_S, "its manager is gone")
+        print(lab.sh("h3", "pyswarm", "node", "ls", check=False).stderr)
+    with step("it is upgraded, and continues"):
+        failed += replace(lab, "h3")
+        lab.sh("h3", "pyswarm", "secret", "inspect", "upgraded_key")
+    before = failed_lookups(lab)
+    with step("all managers get the next release, which is the same"):
+        failed += sum(replace(lab, host) for host in HOSTS)
+    return failed + failed_lookups(lab) - before
+
+
+def deploy_twice(lab: Lab, name: str) -> None:
+    """Deploys a stack with a secret and a task on every host. Raises if a deployment is refused."""
+    file = lab.datadir / "stack.yml"
+    file.write_text(STACK)
+    for _ in range(2):
+        lab.sh("h1", "pyswarm", "stack", "deploy", "--resolve-image", "never", "-d", "-c", str(file), name)
+    for host in (*HOSTS, *WORKERS):
+        listed = ("ps", "-q", "--filter", f"name={name}_app")
+        wait_until(lambda host=host, listed=listed: lab.docker(host, *listed).stdout, LIMIT_S, f"{host} runs it")
+
+
+def stored_format(lab: Lab) -> int:
+    """The format of the managers' store, as a backup shows it."""
+    file = lab.datadir / "swarm.backup"
+    lab.sh("h1", "pyswarm", "swarm", "backup", str(file))
+    return schema_of(decode_backup(file.read_bytes()).state)
 
 
 def join(lab: Lab, host: str, role: str) -> None:
@@ -116,30 +165,6 @@ def encrypted(host: Path) -> bool:
     return not any(b"BEGIN PRIVATE KEY" in path.read_bytes() for path in files)
 
 
-def make_first_release() -> None:
-    """Makes the first release's files and environment, unless they exist."""
-    if (FOLDER / "made").exists():
-        return
-    with step("the first release is installed, once"):
-        shutil.rmtree(FOLDER, ignore_errors=True)
-        FOLDER.mkdir()
-        archive = subprocess.run(["git", "archive", FIRST_RELEASE], cwd=ROOT, capture_output=True, check=True)
-        subprocess.run(["tar", "-x", "-C", str(FOLDER)], input=archive.stdout, check=True)
-        subprocess.run([sys.executable, "-m", "venv", str(FOLDER / ".venv")], check=True)
-        subprocess.run([str(FOLDER / ".venv/bin/pip"), "install", "-q", "-e", str(FOLDER)], check=True)
-        (FOLDER / "made").touch()
-
-
-@contextmanager
-def release(folder: Path) -> Iterator[None]:
-    """Daemons that are started meanwhile are of that release."""
-    os.environ["PYSWARM_LAB_DAEMON"] = str(folder / ".venv" / "bin" / "pyswarmd")
-    try:
-        yield
-    finally:
-        del os.environ["PYSWARM_LAB_DAEMON"]
-
-
 def replace(lab: Lab, host: str) -> int:
     """Starts a host's daemon anew, from the release that daemons are of now, while requests go to another host's
     published port. Returns how many of them failed."""
@@ -148,10 +173,12 @@ def replace(lab: Lab, host: str) -> int:
     with Requester(f"/run/netns/{lab.netns(other)}", lab.ip(other), 8080, dense=4) as requester:
         lab.kill(host, "daemon", "TERM")
         lab.start(host, "daemon")
-        wait_until(lambda: state_of(lab, host, other) == ["ready", "reachable"], LIMIT_S, f"{host} is back")
+        wanted = ["ready", "reachable"] if host in HOSTS else ["ready"]
+        wait_until(lambda: state_of(lab, host, other) == wanted, LIMIT_S, f"{host} is back")
         time.sleep(5)  # requests go on for a while after it
     print(f"    to a published port: {requester.tally}")
     assert tasks(lab, other) == before, "tasks were replaced"
+    assert lab.docker(host, "exec", client(lab, host), "cat", "/run/secrets/word").stdout, "a secret is gone"
     return requester.tally.failed
 
 
@@ -177,9 +204,9 @@ def client(lab: Lab, host: str) -> str:
 
 def state_of(lab: Lab, host: str, asked: str = "h1") -> list[str]:
     """Returns the state of a host and of its manager, as another host shows them."""
-    shown = "{{.Status.State}} {{.ManagerStatus.Reachability}}"
+    shown = "{{.Status.State}} {{if .ManagerStatus}}{{.ManagerStatus.Reachability}}{{end}}"
     return lab.sh(asked, "pyswarm", "node", "inspect", host, "-f", shown, check=False).stdout.split()
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(sys.argv[1:]))

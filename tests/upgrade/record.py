@@ -1,0 +1,94 @@
+"""``record.py VERSION``: runs a release on one host, and saves its data as ``tests/golden/release_*.tar.gz``.
+
+The archive also has ``contents.json``, which is what that release itself reads from the files.
+All keys and secrets in it belong to a swarm that existed only for this.
+"""
+
+import json
+import shutil
+import subprocess
+import sys
+import tarfile
+import tempfile
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy")]
+
+from releases import RELEASES, Release  # noqa: E402
+from support import stored_data  # noqa: E402
+from support.lab import Lab  # noqa: E402
+
+STACK = """
+services:
+  migrate:
+    image: busybox
+    command: ["true"]
+    deploy: {mode: replicated-job}
+  db:
+    image: busybox
+    command: httpd -f
+    stop_grace_period: 1s
+    volumes: ["data:/data"]
+    secrets: [password]
+    healthcheck: {test: ["CMD", "true"], interval: 1s}
+  web:
+    image: busybox
+    command: httpd -f
+    stop_grace_period: 1s
+    depends_on: [db]
+    environment: {GREETING: "Grüße"}
+    ports: ["8080:80", {target: 81, published: 8081, mode: host}]
+    configs: [page]
+    deploy: {resources: {limits: {memory: 64M}}, update_config: {monitor: 1s}}
+volumes: {data: {}}
+secrets: {password: {file: first}}
+configs: {page: {file: first, template_driver: golang}}
+"""
+#: Snapshots are frequent at first, so that the later changes are only in the journal.
+COMMANDS = """
+pyswarm swarm init --snapshot-interval 10
+pyswarm stack deploy --detach=false --resolve-image never -c stack.yml shop
+pyswarm user create ann --role operator --stack shop
+pyswarm node update --label-add zone=a h1
+pyswarm network create -d overlay --attachable --subnet 10.9.0.0/24 open
+docker run -d --name own --network open busybox httpd -f
+pyswarm secret update shop_password second
+pyswarm swarm update --snapshot-interval 10000
+pyswarm service update -q --env-add A=1 --limit-egress 10mbit shop_web
+pyswarm config update shop_page second
+pyswarm swarm backup --passphrase-file passphrase data/swarm.backup
+"""
+
+
+def record(release: Release, work: Path) -> None:
+    """Writes the release's files into ``work/data``."""
+    data = work / "data"
+    data.mkdir()
+    files = {"stack.yml": STACK, "first": "one", "second": "two", "passphrase": stored_data.PASSPHRASE}
+    for name, text in files.items():
+        (work / name).write_text(text)
+    with Lab("reco") as lab, release.daemons():
+        lab.up(1)
+        lab.sh("h1", "sh", "-ec", f"cd {work}; PATH={release.program('')}:$PATH\n{COMMANDS}")
+        lab.kill("h1", "daemon", "TERM")
+        stored = lab.datadir / "h1" / "pyswarm"
+        shutil.copytree(stored / "manager" / "raft", data / "raft")
+        shutil.copy(next(stored.rglob("tasks.db")), data)
+    # From a copy, as opening the files may change them.
+    script = [release.program("python"), "-P", stored_data.__file__, str(shutil.copytree(data, work / "copy"))]
+    (data / "contents.json").write_text(json.dumps(json.loads(subprocess.check_output(script)), indent=1))
+
+
+def main(version: str) -> None:
+    """Records a release."""
+    release = RELEASES[version]
+    release.install()
+    with tempfile.TemporaryDirectory() as work:
+        record(release, Path(work))
+        with tarfile.open(ROOT / "tests" / "golden" / f"release_{version}.tar.gz", "w:gz") as archive:
+            archive.add(Path(work, "data"), ".")
+
+
+if __name__ == "__main__":
+    main(sys.argv[1])
