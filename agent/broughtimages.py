@@ -1,24 +1,33 @@
-"""Which images of this host came from the swarm. Only these are replaced when their names mean others by now: what
-somebody made or loaded here stays."""
+"""Which images of this host came from the swarm. Only these lose their names to other builds: what somebody made
+or loaded here keeps its name."""
 
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
 
 from pyswarm.common.durable import read_struct, write_durably
 from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.imagecontent import ImageContent, content_described
 from pyswarm.common.log import get_logger
 
 log = get_logger("images")
 
 _MEANING = "the images on this host count as its own"
+#: For how many images the content is remembered.
+MOST_CONTENTS = 1000
 
 
 class BroughtImages:
-    """The names of these images, with the keys of what came, in a file."""
+    """The names of these images, with the keys of what came, in a file.
+
+    A second file has the contents of those that this host's engine shows otherwise than the sender's did. Engines
+    drop settings that they do not know, so the key of such an image cannot be computed here.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path
+        self._contents_path = path.with_name(f"{path.name}-contents")
         self._keys: dict[str, str] | None = None
 
     def key(self, name: str) -> str:
@@ -33,17 +42,38 @@ class BroughtImages:
         known.pop(name, None)
         if key:
             known[name] = key
-        try:
-            self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            write_durably(self._path, msgspec.msgpack.encode(known))
-        except OSError as exc:
-            log.warning("after a restart an image counts as this host's own", image=name, reason=exc.strerror)
+        _write(self._path, known)
+
+    def contents(self) -> dict[str, ImageContent]:
+        """The remembered contents, by the engine's ids of their images."""
+        found = {}
+        for image_id, text in _read(self._contents_path).items():
+            with suppress(ValueError):
+                found[image_id] = content_described(text.encode())
+        return found
+
+    def put_content(self, image_id: str, content: ImageContent) -> None:
+        """Remembers the content of an image that came."""
+        texts = _read(self._contents_path) | {image_id: content.text.decode()}
+        _write(self._contents_path, dict(list(texts.items())[-MOST_CONTENTS:]))
 
     def _known(self) -> dict[str, str]:
         if self._keys is None:
-            try:
-                self._keys = read_struct(self._path, dict[str, str], _MEANING) or {}
-            except FailedPrecondition as exc:
-                log.warning("it is not known which images came from the swarm", reason=str(exc))
-                self._keys = {}
+            self._keys = _read(self._path)
         return self._keys
+
+
+def _read(path: Path) -> dict[str, str]:
+    try:
+        return read_struct(path, dict[str, str], _MEANING) or {}
+    except FailedPrecondition as exc:
+        log.warning("it is not known which images came from the swarm", reason=str(exc))
+        return {}
+
+
+def _write(path: Path, values: dict[str, str]) -> None:
+    try:
+        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        write_durably(path, msgspec.msgpack.encode(values))
+    except OSError as exc:
+        log.warning("after a restart an image counts as this host's own", reason=exc.strerror)

@@ -7,10 +7,10 @@ import msgspec
 from pyswarm.agent.binds import BindSources
 from pyswarm.agent.engine import Engine
 from pyswarm.agent.files import TaskFiles
-from pyswarm.agent.images import SwarmImages
 from pyswarm.agent.logs import LogFeed
 from pyswarm.agent.metrics import AgentMetrics
 from pyswarm.agent.networks import NetworkKeeper
+from pyswarm.agent.task_images import TaskImages
 from pyswarm.agent.taskdb import TaskJournal
 from pyswarm.common.clock import Clock
 from pyswarm.common.types import NodeDescription
@@ -20,7 +20,7 @@ class NodeContext(msgspec.Struct, frozen=True, kw_only=True):
     """The parts of the agent that they work with."""
 
     engine: Engine
-    images: SwarmImages
+    images: TaskImages
     networks: NetworkKeeper
     files: TaskFiles
     logs: LogFeed

@@ -17,6 +17,7 @@ from typing import Any, NamedTuple, Self
 
 import grpc
 import grpc.aio
+from msgspec.structs import replace
 
 from pyswarm.agent.broughtimages import BroughtImages
 from pyswarm.agent.engine import ImageStore, LocalImage, NoSuchImage
@@ -25,6 +26,7 @@ from pyswarm.common.architecture import architecture
 from pyswarm.common.clock import Clock
 from pyswarm.common.errors import FailedPrecondition, NotFound, PyswarmError, Unavailable
 from pyswarm.common.image import name_in_store, with_tag
+from pyswarm.common.imagecontent import content_configured
 from pyswarm.common.log import get_logger
 from pyswarm.common.tasks import TaskGroupOwner
 from pyswarm.common.tls import TLSIdentity
@@ -54,11 +56,14 @@ Managers = Callable[[str], Sequence[str]]
 
 
 class Brought(NamedTuple):
-    """An image that came from the host ``giver``. ``image_id`` is the engine's, if the image could not get its
-    name, as that has a registry's digest."""
+    """An image that came from the host ``giver``."""
 
     giver: str
-    image_id: str
+    image: LocalImage
+
+
+class OtherArchitecture(FailedPrecondition):
+    """The image is made for other processors than this host's."""
 
 
 class SwarmImages:
@@ -79,7 +84,8 @@ class SwarmImages:
         self._folder = folder
         self._tasks = TaskGroupOwner("images")
         self.brought = BroughtImages(folder / "brought")
-        self._renewing: dict[str, asyncio.Lock] = {}
+        for image_id, content in self.brought.contents().items():
+            store.assume(image_id, content)
         #: One image at a time: managers let no node read several, and images often have layers in common.
         self._taking = asyncio.Lock()
         #: Why there was no image lately for a version of a service, and until when that holds.
@@ -93,50 +99,28 @@ class SwarmImages:
         """Ends what is being sent."""
         await self._tasks.stop()
 
-    async def bring(self, task: Task, refused: NoSuchImage) -> "Brought":
-        """Gets the image of a task from the swarm, after registries ``refused`` it. Raises NoSuchImage with both
-        reasons, and errors that may pass as they are."""
+    async def bring(self, task: Task, refused: NoSuchImage, *, named: bool = True) -> Brought:
+        """Gets the image of a task from the swarm, after registries ``refused`` it. Unless it is to be ``named``,
+        the host's image of that name keeps the name. Raises NoSuchImage with both reasons, and errors that may
+        pass as they are."""
         name = task.spec.container_spec.image
         try:
             async with self._taking:
-                if image_id := await self._pinned(name):
-                    return Brought("the swarm", image_id)
-                return await self._take_for(task)
+                if image := await self._pinned(name):
+                    return Brought("the swarm", image)
+                return await self._take_for(task, named)
         except PyswarmError as exc:
             if exc.retryable:
                 raise
             raise NoSuchImage(name, f"{refused.reason}; and not from the swarm: {exc}") from exc
 
-    async def renew(self, task: Task) -> str:
-        """Replaces the image of a task if it came from the swarm and its name means another one for this task. If
-        no host has that any more, the image that is here stays; returns what to tell the user then. Raises
-        NoSuchImage if it cannot be had for another reason, and errors that may pass."""
+    async def key_of(self, task: Task) -> str:
+        """The key of the content that a task has to run. Empty if any image of that name will do, or no manager
+        can tell now."""
         name = task.spec.container_spec.image
-        if "@" in name or not self.brought.key(with_tag(name)):
-            return ""
-        async with self._renewing.setdefault(name, asyncio.Lock()):
-            wanted = await self._key(task)
-            present = self.brought.key(with_tag(name))
-            if not present or wanted in ("", present):
-                return ""
-            image = await self._store.find(name)
-            if image is not None and image.content.key != present:
-                # Somebody has made or loaded another one here since.
-                self.brought.put(with_tag(name), "")
-                return ""
-            log.info("an image has changed in the swarm", image=name)
-            try:
-                await self.bring(task, NoSuchImage(name, "it was built again"))
-            except NoSuchImage as exc:
-                if image is None or not isinstance(exc.__cause__, NotFound):
-                    raise
-                return f"this is another image {name} than the service was made with, which no host has any more"
-            return ""
-
-    async def _key(self, task: Task) -> str:
-        """What the image's name means for a task; empty if no manager can tell now."""
+        if task.image_key or "@" in name:
+            return task.image_key
         version = task.service_id, task.spec_version
-        name = task.spec.container_spec.image
         if version not in self._keys:
             for addr in self._managers(name):
                 async with self._identity().channel(addr) as channel:
@@ -150,21 +134,24 @@ class SwarmImages:
                         log.info("a manager does not say what an image is", reason=str(error_from_rpc(exc, addr)))
         return self._keys.get(version, "")
 
-    async def _take_for(self, task: Task) -> "Brought":
+    async def _take_for(self, task: Task, named: bool) -> Brought:
         version = task.service_id, task.spec_version
         until_s, reason = self._absent.get(version, (0.0, ""))
         if self._clock.monotonic() < until_s:
             raise NotFound(reason)
         name = task.spec.container_spec.image
         try:
-            return await self._take(pb.DescribeImageRequest(image=name, task_id=task.id), _Progress())
+            wanted = pb.DescribeImageRequest(image=name, task_id=task.id, key=task.image_key)
+            return await self._take(wanted, _Progress(), named=named)
         except NotFound as exc:
             now_s = self._clock.monotonic()
             self._absent = {known: why for known, why in self._absent.items() if now_s < why[0]}
             self._absent[version] = now_s + ABSENT_S, str(exc)
             raise
 
-    async def _take(self, wanted: pb.DescribeImageRequest, progress: "_Progress") -> "Brought":
+    async def _take(
+        self, wanted: pb.DescribeImageRequest, progress: "_Progress", *, named: bool = True
+    ) -> Brought:
         """Gets an image from a manager. Whoever calls it holds ``_taking``."""
         managers = self._managers(wanted.image)
         async with _Supplier(self._identity(), managers, wanted, self._clock, progress) as supplier:
@@ -174,16 +161,21 @@ class SwarmImages:
             present = await self._store.present([layer.digest for layer in layers])
             progress.total_bytes = sum(layer.size for layer in layers[present:])
             log.info("taking an image from the swarm", image=wanted.image, layers=len(layers) - present)
-            name = name_in_store(wanted.image)
-            await self._store.load(loadable(name, image.configuration, layers, present, supplier.read))
-            self.brought.put(with_tag(wanted.image), image.key)
-            return Brought(image.giver, await self._pinned(wanted.image))
+            name = name_in_store(wanted.image) if named else ""
+            archive = loadable(name, image.configuration, layers, present, supplier.read)
+            loaded = await self._store.load(archive, name)
+            if loaded.content.key != image.key:
+                loaded = replace(loaded, content=content_configured(image.configuration))
+                self._store.assume(loaded.id, loaded.content)
+                self.brought.put_content(loaded.id, loaded.content)
+            if named:
+                self.brought.put(with_tag(wanted.image), image.key)
+            return Brought(image.giver, loaded)
 
-    async def _pinned(self, name: str) -> str:
-        """The engine's id of an image with a registry's digest that came from the swarm; empty for others."""
+    async def _pinned(self, name: str) -> LocalImage | None:
+        """The image with a registry's digest, if it came from the swarm."""
         key = self.brought.key(with_tag(name)) if "@" in name else ""
-        image = await self._store.find(name_in_store(name), key) if key else None
-        return image.id if image is not None else ""
+        return await self._store.find(name_in_store(name), key) if key else None
 
     # --- what users push ---
 
@@ -357,10 +349,10 @@ class _Supplier:
 
 
 def require_architecture(configuration: bytes, machine: str) -> None:
-    """Raises FailedPrecondition for an image that is made for other processors than this host's."""
+    """Raises OtherArchitecture for an image that is made for other processors than this host's."""
     made_for, here = json.loads(configuration).get("architecture"), architecture(machine)
     if made_for and made_for != here:
-        raise FailedPrecondition(f"the image is made for {made_for}, and this host has {here}")
+        raise OtherArchitecture(f"the image is made for {made_for}, and this host has {here}")
 
 
 def _meant(exc: grpc.aio.AioRpcError, addr: str) -> PyswarmError:

@@ -165,12 +165,14 @@ class QueryFeed:
 
     async def _find_image(self, body: bytes) -> bytes:
         query = _decoded(body, ImageQuery)
-        image = await self._engine.image_store.find(query.name, query.key)
+        store = self._engine.image_store
+        image = await store.find(query.name, query.key)
         if image is None:
-            return msgspec.msgpack.encode(ImageCopy())
+            return msgspec.msgpack.encode(ImageCopy(is_incomplete=await store.is_incomplete(query.name)))
         key = image.content.key
         from_swarm = self._images is not None and self._images.brought.key(with_tag(query.name)) == key
-        copy = ImageCopy(key=key, size_bytes=image.size_bytes, from_swarm=from_swarm)
+        changed_s = image.created_s if from_swarm else max(image.created_s, image.tagged_s)
+        copy = ImageCopy(key=key, size_bytes=image.size_bytes, from_swarm=from_swarm, changed_s=changed_s)
         return msgspec.msgpack.encode(copy)
 
     async def _image_volumes(self, body: bytes) -> bytes:

@@ -16,7 +16,6 @@ from pyswarm.agent.engine import (
     EngineUnavailable,
     NetworkBusy,
     NoSuchContainer,
-    NoSuchImage,
 )
 from pyswarm.agent.expand import expanded
 from pyswarm.agent.taskdb import DropTask, TaskRecord
@@ -153,7 +152,7 @@ class TaskManager(Driven):
         await self._context.clock.sleep(self._retry.next_s())
         await self._context.wait_engine()
 
-    async def _unless_ended(self, work: Awaitable[None]) -> bool:
+    async def _unless_ended(self, work: Awaitable[object]) -> bool:
         """Awaits ``work``, unless the task has to end before it was started. Returns whether the work was
         finished."""
         working = asyncio.ensure_future(work)
@@ -201,37 +200,25 @@ class TaskManager(Driven):
     async def _prepare(self) -> None:
         task, context = self.task, self._context
         context.networks.use(task)
-        if not await self._unless_ended(self._get_image()):
+        providing = asyncio.ensure_future(context.images.provide(task, self._note))
+        if not await self._unless_ended(providing):
             return
         await self._bring_up(task)
         filled = with_swarm_socket(expanded(task, context.describe()), context.swarm_socket)
         await context.binds.require(filled.spec.container_spec.mounts)
         mounts = await context.files.place(task, context.describe())
         container = await context.engine.create(
-            filled, context.networks.attachments(task), egress=context.networks.needs_egress(task), mounts=mounts
+            filled,
+            context.networks.attachments(task),
+            egress=context.networks.needs_egress(task),
+            mounts=mounts,
+            image=providing.result(),
         )
         self._made, self._look = container, False
         self._enter(TaskState.READY, container)
 
-    async def _get_image(self) -> None:
-        task, context = self.task, self._context
-        if said := await context.images.renew(task):
-            self._set(transitions.noted(self.record.status, said))
-        await context.engine.ensure_image(task.spec.container_spec.image, task.pull_auth, self._bring_image)
-
-    async def _bring_image(self, refused: NoSuchImage) -> str:
-        """Gets the image from the swarm, as no registry gives it, and says so in the task's status. Returns the
-        engine's id for it if it has no name."""
-        why = f"as no registry gave it: {refused.reason}"
-        self._set(transitions.noted(self.record.status, f"the image comes from the swarm, {why}"))
-        try:
-            brought = await self._context.images.bring(self.task, refused)
-        except PyswarmError as exc:
-            if exc.retryable:
-                self._set(transitions.noted(self.record.status, f"the image waits to come from the swarm: {exc}"))
-            raise
-        self._set(transitions.noted(self.record.status, f"the image came from {brought.giver}, {why}"))
-        return brought.image_id
+    def _note(self, remark: str) -> None:
+        self._set(transitions.noted(self.record.status, remark))
 
     async def _bring_up(self, task: Task) -> None:
         """Sets the task's networks up. The overlay may need a moment, such as right after the engine made a

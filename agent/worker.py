@@ -16,6 +16,7 @@ from pyswarm.agent.logs import LogFeed
 from pyswarm.agent.metrics import AgentMetrics
 from pyswarm.agent.networks import NetworkKeeper
 from pyswarm.agent.reports import Report, StatusReports
+from pyswarm.agent.task_images import TaskImages
 from pyswarm.agent.task_manager import TaskManager
 from pyswarm.agent.taskdb import Contents, DropNetwork, PutNetwork, PutTask, TaskJournal, TaskRecord
 from pyswarm.agent.transitions import may_be_outdated, stopped
@@ -88,7 +89,7 @@ class Worker:
         self._files = files
         self._context = NodeContext(
             engine=engine,
-            images=images,
+            images=TaskImages(engine, images),
             networks=self._networks,
             files=files,
             logs=logs,

@@ -58,6 +58,12 @@ class ImageResolver:
         return None
 
 
+def unless_spread(answer: Any, warnings: list[str]) -> list[str]:
+    """The warnings of ``ImageResolver.put``, or none if the daemon's answer says that the swarm spreads the image
+    itself. All nodes run the same version then."""
+    return [] if ((answer or {}).get("Pyswarm") or {}).get("ImageFromSwarm") else warnings
+
+
 def _platform(platform: dict[str, str]) -> dict[str, str]:
     # Hosts have other names for the variants of arm than images do.
     architecture = platform.get("architecture", "")

@@ -8,7 +8,7 @@ from pyswarm.cli.base import command, pass_client, refused
 from pyswarm.cli.client import Client
 from pyswarm.cli.errors import CliError
 from pyswarm.cli.file_options import CONFIG, SECRET, change
-from pyswarm.cli.images import ImageResolver
+from pyswarm.cli.images import ImageResolver, unless_spread
 from pyswarm.cli.key_values import environment, environment_files, pairs, without_doubles
 from pyswarm.cli.list_options import apply_created, create_options
 from pyswarm.cli.network_options import attachments
@@ -66,7 +66,7 @@ def create(client: Client, image: str, args: tuple[str, ...], **given: Any) -> N
     auth = registry_auth(image) if given["with_registry_auth"] else ""
     unresolved = ImageResolver(client).put(spec["TaskTemplate"], image, auth, ask=not given["no_resolve_image"])
     answer = client.post("/services/create", spec, registry_auth=auth)
-    warn(answer, unresolved)
+    warn(answer, unless_spread(answer, unresolved))
     service_id = answer["ID"]
     emit(service_id)
     if not given["detach"]:

@@ -8,7 +8,7 @@ from pyswarm.cli.base import command, pass_client, refused
 from pyswarm.cli.client import Client
 from pyswarm.cli.errors import CliError
 from pyswarm.cli.file_options import CONFIG, SECRET, change
-from pyswarm.cli.images import ImageResolver
+from pyswarm.cli.images import ImageResolver, unless_spread
 from pyswarm.cli.key_values import changed_environment, changed_labels
 from pyswarm.cli.list_options import apply_updated, update_options
 from pyswarm.cli.network_options import changed_attachments
@@ -83,7 +83,9 @@ def update(client: Client, service: str, **given: Any) -> None:
         query["registryAuthFrom"] = "previous-spec" if given["rollback"] else "spec"
     if given["image"] is not None:
         unresolved = ImageResolver(client).put(template, given["image"], auth, ask=not given["no_resolve_image"])
-    warn(client.post(f"/services/{found['ID']}/update", spec, registry_auth=auth, **query), unresolved)
+    query["resolveImage"] = "0" if given["image"] is None else "1"
+    answer = client.post(f"/services/{found['ID']}/update", spec, registry_auth=auth, **query)
+    warn(answer, unless_spread(answer, unresolved))
     emit(service)
     if not given["detach"]:
         wait_converged(client, found["ID"], quiet=given["quiet"], asked_back=given["rollback"])

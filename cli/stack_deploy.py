@@ -13,7 +13,7 @@ from pyswarm.cli.base import command, pass_client
 from pyswarm.cli.client import Client
 from pyswarm.cli.errors import CliError, DaemonError
 from pyswarm.cli.files import MAX_READ_BYTES, newest_version
-from pyswarm.cli.images import ImageResolver
+from pyswarm.cli.images import ImageResolver, unless_spread
 from pyswarm.cli.output import emit, fail_with, warn
 from pyswarm.cli.progress import wait_all_converged
 from pyswarm.cli.registry import registry_auth
@@ -314,6 +314,7 @@ class _Deployment:
             emit(f"Updating service {name} (id: {present['ID']})")
             step, path = "update", f"/services/{quote(present['ID'])}/update"
             query = {"version": str(present["Version"]["Index"])}
+            query["resolveImage"] = "0" if resolve_image == "changed" else "1"
             spec = _kept(spec, present["Spec"])
         unresolved: list[str] = []
         if resolve_image == "always" or present is None or not _is_of(image, present["Spec"]):
@@ -322,7 +323,7 @@ class _Deployment:
             answer = self._client.post(path, spec, registry_auth=auth, **query)
         except DaemonError as exc:
             raise failed(f"failed to {step} service {name}", exc) from exc
-        warn(answer, unresolved)
+        warn(answer, unless_spread(answer, unresolved))
         self._service_ids.append(answer["ID"] if present is None else present["ID"])
 
 

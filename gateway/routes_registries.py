@@ -11,6 +11,7 @@ from pyswarm.common.registryauth import AUTH_HEADER, address_of, encoded_auth, i
 from pyswarm.gateway.backend import BACKEND, Backend, Route, json_response
 from pyswarm.gateway.engine import NotAnswered
 from pyswarm.gateway.fields import convert, decode_json
+from pyswarm.gateway.image_requests import note_lookup
 
 #: An engine tries several ways to reach a registry, and waits 15 s for each.
 ANSWER_LIMIT_S = 30.0
@@ -85,6 +86,7 @@ async def distribution(request: web.Request) -> web.StreamResponse:
     """Has the engine ask a registry which version of an image a tag means. Without credentials in the request, it
     uses the swarm's."""
     backend = request.app[BACKEND]
+    note_lookup(request, request.match_info["image"])
     if is_blank(request.headers.get(AUTH_HEADER, "")):
         auth = await _login_for(backend, request.match_info["image"])
         if auth:

@@ -14,9 +14,10 @@ from pyswarm.gateway import filters
 from pyswarm.gateway import service_views as views
 from pyswarm.gateway.backend import ASKED, BACKEND, Route, flag, json_response, version_of
 from pyswarm.gateway.fields import decode_json
+from pyswarm.gateway.image_requests import names_image
 from pyswarm.gateway.longlists import Parts, list_response
 from pyswarm.gateway.service_networks import on_engine_networks
-from pyswarm.gateway.specs import needs_present, service_spec
+from pyswarm.gateway.specs import EXTRAS, needs_present, service_spec
 from pyswarm.gateway.views import Json
 from pyswarm.manager.control.client import ControlClient, Filters
 
@@ -53,7 +54,7 @@ async def create(request: web.Request) -> web.Response:
         return await control.create_service(spec, request.headers.get(AUTH_HEADER, ""), warnings.append)
 
     service = await on_engine_networks(backend, given, store)
-    return json_response({"ID": service.id, "Warnings": warnings or None}, 201)
+    return json_response({"ID": service.id, "Warnings": warnings or None, **_about_image(service)}, 201)
 
 
 async def inspect(request: web.Request) -> web.Response:
@@ -80,6 +81,9 @@ async def update(request: web.Request) -> web.Response:
     given = service_spec(raw, present.spec if present is not None else None)
     if rollback and present is not None and present.previous_spec is None:
         raise FailedPrecondition(f"service {present.spec.name} does not have a previous spec")
+    resolve_image = not rollback and names_image(
+        request, raw, given, present.spec if present is not None else None
+    )
     warnings: list[str] = []
 
     async def store(spec: ServiceSpec) -> Service:
@@ -91,10 +95,16 @@ async def update(request: web.Request) -> web.Response:
             registry_auth=request.headers.get(AUTH_HEADER, ""),
             registry_auth_from=auth_from,
             warn=warnings.append,
+            resolve_image=resolve_image,
         )
 
-    await on_engine_networks(backend, given, store)
-    return json_response({"Warnings": warnings or None})
+    service = await on_engine_networks(backend, given, store)
+    return json_response({"Warnings": warnings or None, **_about_image(service)})
+
+
+def _about_image(service: Service) -> Json:
+    """Tells the client if the swarm spreads the service's image itself."""
+    return {EXTRAS: {"ImageFromSwarm": True}} if service.spec.pyswarm.image_key else {}
 
 
 async def remove(request: web.Request) -> web.Response:

@@ -107,7 +107,7 @@ def service_spec(spec: ServiceSpec, defaults: bool = False) -> Json:
         template["ContainerSpec"]["Isolation"] = "default"
         template["RestartPolicy"].setdefault("Delay", 5 * SECOND_NS)
         template["RestartPolicy"].setdefault("MaxAttempts", 0)
-    return view | extras(replace(spec.pyswarm, image_key=""))
+    return view | extras(replace(spec.pyswarm, image_key="", image_rebuilt=False))
 
 
 def _mode(spec: ServiceSpec) -> Json:

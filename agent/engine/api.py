@@ -6,7 +6,7 @@ from typing import Protocol
 
 import msgspec
 
-from pyswarm.agent.engine.imagestore import ImageStore, Otherwise
+from pyswarm.agent.engine.imagestore import ImageStore, LocalImage, Otherwise
 from pyswarm.common.types import NodeDescription, PortConfig, RegistryAuth, Task, VolumeInfo
 from pyswarm.overlay.api import LocalNetwork
 
@@ -113,6 +113,10 @@ class Engine(Protocol):
         registry gives it, ``otherwise`` has to bring it. Raises NoSuchImage, and what ``otherwise`` raises."""
         ...
 
+    async def pull_image(self, image: str, auth: RegistryAuth) -> None:
+        """Pulls the image even if this host has one of that name. Raises NoSuchImage."""
+        ...
+
     async def ensure_network(self, network: LocalNetwork) -> None:
         """Makes sure that a cluster network has its local bridge network. Raises NameConflict."""
         ...
@@ -131,10 +135,17 @@ class Engine(Protocol):
         ...
 
     async def create(
-        self, task: Task, attachments: Sequence[Attachment], *, egress: bool, mounts: Sequence[FileMount] = ()
+        self,
+        task: Task,
+        attachments: Sequence[Attachment],
+        *,
+        egress: bool,
+        mounts: Sequence[FileMount] = (),
+        image: LocalImage | None = None,
     ) -> ContainerInfo:
         """Creates the task's container, attached to its networks and not started, or adopts that of an earlier
         try. ``egress``: also attach it to the network that leads out of the host, if it has overlay networks.
+        With ``image``, the container is made from that, whatever the name in the task means by now.
         Raises NameConflict when another container has the name.
         """
         ...

@@ -13,7 +13,7 @@ import sys
 import tarfile
 import tempfile
 import zlib
-from collections.abc import AsyncIterator, Callable, Container, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Container, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import IO, Any, NamedTuple
 
@@ -109,10 +109,10 @@ async def loadable(
     present: int,
     read: Callable[[ImageLayer], AsyncIterator[bytes]],
 ) -> AsyncIterator[bytes]:
-    """Yields an archive of the image for an engine, which is to call it ``name``. The first ``present`` layers are
-    left out, as the engine has them."""
+    """Yields an archive of the image for an engine, which is to call it ``name``, if that is given. The first
+    ``present`` layers are left out, as the engine has them."""
     paths = [f"{layer.digest.partition(':')[2]}/layer.tar" for layer in layers]
-    manifest = [{"Config": "config.json", "RepoTags": [name], "Layers": paths}]
+    manifest = [{"Config": "config.json", "RepoTags": [name] if name else None, "Layers": paths}]
     yield _packed("manifest.json", json.dumps(manifest).encode())
     yield _packed("config.json", configuration)
     written = set(paths[:present])
@@ -124,6 +124,14 @@ async def loadable(
         async for piece in read(layer):
             yield piece
         yield _padding(layer.size)
+    yield bytes(2 * _BLOCK_BYTES)
+
+
+async def reference_to(descriptor: Mapping[str, Any]) -> AsyncIterator[bytes]:
+    """Yields an archive that only refers to an image which containerd's image store has, and gives it no name."""
+    manifest = {field: descriptor[field] for field in ("mediaType", "digest", "size")}
+    yield _packed("oci-layout", b'{"imageLayoutVersion": "1.0.0"}')
+    yield _packed("index.json", json.dumps({"schemaVersion": 2, "manifests": [manifest]}).encode())
     yield bytes(2 * _BLOCK_BYTES)
 
 

@@ -43,7 +43,7 @@ from pyswarm.agent.engine.errors import (
 )
 from pyswarm.agent.engine.firewall import containers_of
 from pyswarm.agent.engine.images import EngineImages
-from pyswarm.agent.engine.imagestore import ImageStore, Otherwise
+from pyswarm.agent.engine.imagestore import ImageStore, LocalImage, Otherwise
 from pyswarm.agent.engine.interruptions import Interruptions
 from pyswarm.agent.engine.localimages import LocalImages
 from pyswarm.agent.engine.logs import EngineLogs
@@ -51,6 +51,7 @@ from pyswarm.agent.engine.pulls import PATIENCE, Patience
 from pyswarm.agent.engine.versions import check_engine
 from pyswarm.agent.engine.volumes import EngineVolumes
 from pyswarm.common.errors import NotFound, Unavailable
+from pyswarm.common.image import with_tag
 from pyswarm.common.types import NodeDescription, RegistryAuth, Task, VolumeInfo
 from pyswarm.overlay.api import EngineView, LocalNetwork
 
@@ -118,6 +119,10 @@ class DockerEngine:
         """Pulls the image, unless it is on this host."""
         await self._images.ensure(image, auth, otherwise)
 
+    async def pull_image(self, image: str, auth: RegistryAuth) -> None:
+        """Pulls the image."""
+        await self._images.pull(image, auth)
+
     # --- networks ---
 
     async def ensure_network(self, network: LocalNetwork) -> None:
@@ -139,7 +144,13 @@ class DockerEngine:
     # --- containers ---
 
     async def create(
-        self, task: Task, attachments: Sequence[Attachment], *, egress: bool, mounts: Sequence[FileMount] = ()
+        self,
+        task: Task,
+        attachments: Sequence[Attachment],
+        *,
+        egress: bool,
+        mounts: Sequence[FileMount] = (),
+        image: LocalImage | None = None,
     ) -> ContainerInfo:
         """Creates a container, then connects it to networks that the create call could not name, the egress bridge
         last."""
@@ -149,14 +160,18 @@ class DockerEngine:
         async with self._creating:
             if attachments and egress:
                 await self._networks.ensure_egress()
-            made = await self._create(name, config)
-            if made and not can_be_discarded(config["HostConfig"]):
+            made = await self._create(name, config, image)
+            if made and image is None and not can_be_discarded(config["HostConfig"]):
                 info, host = ContainerInfo(id=made, name=name, task_id=task.id), config["HostConfig"]
                 networks = set(endpoints(attachments, self._client.api, egress=egress))
             else:
                 shown = await self._show(name)
                 info, host = _info_of(shown), shown.get("HostConfig") or {}
                 networks = set(shown["NetworkSettings"]["Networks"])
+                if image is not None and made and shown["Image"] != image.id:
+                    # A new build has taken the name since the image was found.
+                    await self.remove(name)
+                    raise ImageGone(config["Image"])
             if info.task_id != task.id:
                 raise NameConflict(f"the container name {name} is taken by a container of something else")
             if info.started:
@@ -172,17 +187,22 @@ class DockerEngine:
                 raise
             return info
 
-    async def _create(self, name: str, config: Mapping[str, Any]) -> str:
+    async def _create(self, name: str, config: Mapping[str, Any], found: LocalImage | None) -> str:
         """The id of the new container; empty if there is one of that name. Raises ImageGone when the image was
         removed since it was last seen, and NoSuchImage."""
         image = str(config["Image"])
-        config = {**config, "Image": self._images.name_here(image)}
+        if found is None:
+            config = {**config, "Image": self._images.name_here(image)}
+        elif with_tag(image) not in found.names:
+            # The name is preferred, because 'docker ps' shows what the container was created with.
+            config = {**config, "Image": found.id}
         try:
             async with self._client.call("container_create"):
                 return (await self._client.docker.containers.create(config, name=name)).id
         except EngineRefusal as exc:
             if exc.status == 404 and "no such image" in str(exc).lower():
-                raise (ImageGone if await self._images.lost(image) else NoSuchImage)(image) from exc
+                is_gone = found is not None or await self._images.lost(image)
+                raise (ImageGone if is_gone else NoSuchImage)(image) from exc
             if exc.status != 409:
                 raise
             return ""

@@ -40,12 +40,11 @@ class EngineImages:
             if image in self._seen or await self._has(image):
                 return
             try:
-                await self._pull(image, auth)
-            except (EngineRefusal, NoSuchImage) as exc:
-                reason = exc if isinstance(exc, NoSuchImage) else NoSuchImage(image, str(exc))
+                await self.pull(image, auth)
+            except NoSuchImage as exc:
                 if otherwise is None:
-                    raise reason from exc
-                if image_id := await otherwise(reason):
+                    raise
+                if image_id := await otherwise(exc):
                     self._ids[image] = image_id
             if not await self._has(image):
                 raise NoSuchImage(image, "the registry gave something else")
@@ -71,7 +70,8 @@ class EngineImages:
         self._seen.add(image)
         return True
 
-    async def _pull(self, image: str, auth: RegistryAuth) -> None:
+    async def pull(self, image: str, auth: RegistryAuth) -> None:
+        """Pulls the image, whatever this host has. Raises NoSuchImage if the registry does not give it."""
         loop = asyncio.get_running_loop()
         pull = self._pulls.begin(loop.time())
         try:
@@ -82,8 +82,10 @@ class EngineImages:
                 while (line := await self._next(lines, pull, image)) is not None:
                     told = parsed(line)
                     if reason := str(told.get("error") or ""):
-                        raise EngineRefusal(error_text(reason), 500)
+                        raise NoSuchImage(image, error_text(reason))
                     pull.told(told, loop.time())
+        except EngineRefusal as exc:
+            raise NoSuchImage(image, str(exc)) from exc
         finally:
             self._pulls.end(pull, loop.time())
 

@@ -17,11 +17,14 @@ Otherwise = Callable[[NoSuchImage], Awaitable[str]]
 
 
 class LocalImage(msgspec.Struct, frozen=True):
-    """An image of this host. ``id`` is the engine's."""
+    """An image of this host. ``id`` is the engine's, ``names`` are its tags. Unknown times are 0."""
 
     id: str
     content: ImageContent
     size_bytes: int = 0
+    names: tuple[str, ...] = ()
+    created_s: float = 0.0
+    tagged_s: float = 0.0
 
 
 class ImageStore(Protocol):
@@ -30,6 +33,18 @@ class ImageStore(Protocol):
     async def find(self, name: str, key: str = "") -> LocalImage | None:
         """The image of that name, if this host has one. With a ``key`` it is the one with that content, which may
         have lost the name to another."""
+        ...
+
+    async def is_incomplete(self, name: str) -> bool:
+        """Whether the engine lists an image of that name but lacks parts of it, so that it cannot be saved."""
+        ...
+
+    async def retain(self, image: LocalImage) -> None:
+        """Makes sure that the image stays, without a name, when a new build takes its name."""
+        ...
+
+    def assume(self, image_id: str, content: ImageContent) -> None:
+        """Takes an image to have this content from now on, however the engine shows it."""
         ...
 
     def parts(
@@ -51,6 +66,7 @@ class ImageStore(Protocol):
         """Removes the images that pass the filters and that no container uses."""
         ...
 
-    async def load(self, archive: AsyncIterator[bytes]) -> None:
-        """Adds the image in an archive. Nothing of it stays if that fails."""
+    async def load(self, archive: AsyncIterator[bytes], name: str) -> LocalImage:
+        """Adds the image in an archive, which has this ``name`` there, or none. Nothing of it stays if that
+        fails."""
         ...

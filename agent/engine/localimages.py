@@ -6,11 +6,13 @@
 import asyncio
 import http.client
 import math
+import re
 import socket
 import tarfile
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Container, Generator, Iterator, Mapping, Sequence
 from contextlib import suppress
+from datetime import datetime
 from itertools import takewhile
 from pathlib import Path
 from typing import IO, Any, cast
@@ -18,7 +20,7 @@ from urllib.parse import quote
 
 import aiohttp
 
-from pyswarm.agent.engine.archives import SavedLayer, parts_of
+from pyswarm.agent.engine.archives import SavedLayer, parts_of, reference_to
 from pyswarm.agent.engine.client import CONNECT_LIMIT_S, EngineClient, EngineRefusal, error_text
 from pyswarm.agent.engine.errors import EngineError, EngineUnavailable
 from pyswarm.agent.engine.imagestore import LocalImage
@@ -40,6 +42,9 @@ _LOAD_LIMIT_S = 24 * 3600.0
 _REMOVE_LIMIT_S = 60.0
 #: How engines show images without a name.
 _NAMELESS = "<none>:<none>"
+_LOADED = re.compile(r"^Loaded image(?: ID)?: (\S+)", re.MULTILINE)
+#: Containerd's image store reports this as progress, not as an error, and keeps the image.
+_NOT_UNPACKED = re.compile(r"^Error unpacking image (\S+): (.*)", re.MULTILINE)
 
 
 class LocalImages:
@@ -49,6 +54,8 @@ class LocalImages:
         self._client = client
         #: By the ids of images, as of the last list.
         self._contents: dict[str, ImageContent] = {}
+        #: By the ids of images that the engine shows otherwise than the engine that they came from.
+        self._assumed: dict[str, ImageContent] = {}
 
     async def find(self, name: str, key: str = "") -> LocalImage | None:
         """The image of that name, if this host has one that can be passed on. With a ``key`` it is the one with
@@ -56,25 +63,61 @@ class LocalImages:
         image = await self._named(name)
         if not key or (image is not None and image.content.key == key):
             return image
-        async with self._client.call("image_list"):
-            listed: Any = await self._client.docker.images.list()
-        for each in listed:
+        for each in await self._every():
             content = await self._content(each["Id"])
             if content is not None and content.key == key:
                 return await self._named(each["Id"])
         return None
 
+    async def _every(self) -> list[Any]:
+        """Lists all images. An earlier build is an intermediate image if a later one only added steps to it."""
+        async with self._client.call("image_list"):
+            listed: Any = await self._client.docker.images.list(all="1", digests="1")
+        ids = {each["Id"] for each in listed}
+        self._contents = {image_id: content for image_id, content in self._contents.items() if image_id in ids}
+        return list(listed)
+
     async def _named(self, name: str) -> LocalImage | None:
+        shown = await self._inspect(name)
+        try:
+            content = self._assumed.get(shown.get("Id", "")) or content_shown(shown)
+        except ValueError:
+            return None
+        return _image_of(shown, content)
+
+    async def _inspect(self, name: str) -> Mapping[str, Any]:
+        """The image as the engine shows it; empty if there is none."""
         if not is_image_reference(name):
             # The name becomes a part of the request's path.
-            return None
+            return {}
         try:
             async with self._client.call("image_inspect"):
-                return _image_of(await self._client.docker.images.inspect(name))
+                return await self._client.docker.images.inspect(name)
         except EngineRefusal as exc:
             if exc.status == 404:
-                return None
+                return {}
             raise
+
+    async def is_incomplete(self, name: str) -> bool:
+        """Containerd's image store does not pull a layer that it has unpacked already, and then shows the image
+        without a root file system."""
+        shown = await self._inspect(name)
+        return bool(shown) and not (shown.get("RootFS") or {}).get("Type")
+
+    async def retain(self, image: LocalImage) -> None:
+        """With containerd's image store, BuildKit deletes the image whose name it takes, even while containers use
+        it. Loading a reference to the image gives it the hidden name that dangling images have."""
+        async with self._client.call("image_inspect"):
+            # Only that store has descriptors, and only newer versions of the API than ours show them.
+            shown: Any = await self._client.docker._query_json(f"images/{image.id}/json", versioned_api=False)
+        if descriptor := shown.get("Descriptor"):
+            async with self._client.call("image_load", limit_s=_REMOVE_LIMIT_S):
+                await self._load(reference_to(descriptor))
+
+    def assume(self, image_id: str, content: ImageContent) -> None:
+        """Takes an image to have this content from now on."""
+        self._assumed[image_id] = content
+        self._contents.pop(image_id, None)
 
     async def all(self, wanted: ImageFilter) -> Sequence[ImageInfo]:
         """The images that pass the filters. Those that are named in a filter need not be here."""
@@ -85,9 +128,7 @@ class LocalImages:
             if exc.status == 404:
                 return ()
             raise
-        contents = {each["Id"]: await self._content(each["Id"]) for each in listed}
-        self._contents = {image_id: content for image_id, content in contents.items() if content is not None}
-        return [_info_of(each, contents[each["Id"]]) for each in listed]
+        return [_info_of(each, await self._content(each["Id"])) for each in listed]
 
     async def _content(self, image_id: str) -> ImageContent | None:
         """The content of an image, which is what its id stands for."""
@@ -133,9 +174,7 @@ class LocalImages:
             info: Any = await self._client.docker.system.info()
         if ["driver-type", "io.containerd.snapshotter.v1"] in (info.get("DriverStatus") or ()):
             return 0
-        async with self._client.call("image_list"):
-            listed: Any = await self._client.docker.images.list()
-        contents = [await self._content(each["Id"]) for each in listed]
+        contents = [await self._content(each["Id"]) for each in await self._every()]
         return max((_in_common(content.layers, layers) for content in contents if content is not None), default=0)
 
     async def parts(
@@ -162,8 +201,9 @@ class LocalImages:
             found.close()
             sock.close()
 
-    async def load(self, archive: AsyncIterator[bytes]) -> None:
+    async def load(self, archive: AsyncIterator[bytes], name: str) -> LocalImage:
         """Sends the archive to the engine, which unpacks it once it has all of it."""
+        before = await self._inspect(name)
         failures: list[PyswarmError] = []
 
         async def sent() -> AsyncGenerator[bytes, None]:
@@ -176,11 +216,29 @@ class LocalImages:
 
         try:
             async with self._client.call("image_load", limit_s=_LOAD_LIMIT_S):
-                await self._load(sent())
+                said = await self._load(sent())
         except EngineUnavailable as exc:
             raise (failures[0] if failures else exc) from exc
+        if failed := _NOT_UNPACKED.search(said):
+            await self._remove(failed[1])
+            if before:
+                await self._tag(before["Id"], name)
+            raise EngineError(f"the image cannot be unpacked: {error_text(failed[2])}")
+        loaded = _LOADED.search(said)
+        image = await self._named(loaded[1] if loaded else name)
+        if image is None:
+            raise EngineError("the engine does not have the image that it has just loaded")
+        return image
 
-    async def _load(self, archive: AsyncIterator[bytes]) -> None:
+    async def _tag(self, image_id: str, name: str) -> None:
+        repository, _, tag = name.rpartition(":")
+        with suppress(EngineRefusal):
+            async with self._client.call("image_tag"):
+                await self._client.docker.images.tag(image_id, repository, tag=tag)
+
+    async def _load(self, archive: AsyncIterator[bytes]) -> str:
+        """Returns what the engine has printed."""
+        said = ""
         timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_LIMIT_S)
         async with (
             aiohttp.ClientSession(connector=self._client.connector(), timeout=timeout) as session,
@@ -194,8 +252,11 @@ class LocalImages:
             if reply.status >= 400:
                 raise EngineRefusal(error_text(await reply.text()), reply.status)
             async for line in reply.content:
-                if reason := str(parsed(line).get("error") or ""):
+                message = parsed(line)
+                if reason := str(message.get("error") or ""):
                     raise EngineRefusal(error_text(reason), 500)
+                said += str(message.get("stream") or "")
+        return said
 
 
 def _parts(
@@ -217,12 +278,23 @@ def _parts(
         raise EngineError(f"an image cannot be read from the engine: {exc.strerror or exc}") from exc
 
 
-def _image_of(shown: Mapping[str, Any]) -> LocalImage | None:
+def _image_of(shown: Mapping[str, Any], content: ImageContent) -> LocalImage:
+    return LocalImage(
+        id=str(shown.get("Id", "")),
+        content=content,
+        size_bytes=int(shown.get("Size") or 0),
+        names=tuple(shown.get("RepoTags") or ()),
+        created_s=_seconds(shown.get("Created")),
+        tagged_s=_seconds((shown.get("Metadata") or {}).get("LastTagTime")),
+    )
+
+
+def _seconds(time_text: object) -> float:
+    """An engine's time in seconds since 1970; 0 if it has none."""
     try:
-        content = content_shown(shown)
+        return max(datetime.fromisoformat(str(time_text)).timestamp(), 0.0)
     except ValueError:
-        return None
-    return LocalImage(str(shown.get("Id", "")), content, int(shown.get("Size") or 0))
+        return 0.0
 
 
 def prunable(

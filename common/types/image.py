@@ -22,6 +22,10 @@ class ImageCopy(Object, frozen=True):
     size_bytes: int = 0
     #: It came from the swarm, and is replaced when the name means another image.
     from_swarm: bool = False
+    #: When it was built or, unless it came from the swarm, last tagged; by the node's clock. 0 if unknown.
+    changed_s: float = 0.0
+    #: The engine lists an image of that name, but lacks parts of it. Such a copy has no key.
+    is_incomplete: bool = False
 
 
 class ImageOrder(Object, frozen=True):

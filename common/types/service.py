@@ -237,6 +237,8 @@ class ServiceExtras(Object, frozen=True):
     #: Filled in by managers, and not shown: the content that the image's name meant when the service got this
     #: spec, by its key (``common.imagecontent``). Empty if a registry's digest says that, or no node had it.
     image_key: Annotated[str, Since(2)] = ""
+    #: Likewise: the key has changed while the task template stayed, so tasks without a key have an older build.
+    image_rebuilt: Annotated[bool, Since(3)] = False
 
 
 class ServiceSpec(Object, frozen=True):
@@ -336,6 +338,12 @@ class Service(Object, frozen=True):
     pull_auth: GivenAuth = GivenAuth()
     previous_pull_auth: GivenAuth = GivenAuth()
     spec_after: int = 0
+
+    @property
+    def has_new_build(self) -> bool:
+        """Whether its spec has another build of the image than its previous spec."""
+        extras, before = self.spec.pyswarm, self.previous_spec
+        return extras.image_rebuilt and before is not None and before.pyswarm.image_key != extras.image_key
 
     @property
     def has_vips(self) -> bool:

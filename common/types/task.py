@@ -2,9 +2,9 @@
 
 from datetime import datetime
 from enum import StrEnum
-from typing import ClassVar
+from typing import Annotated, ClassVar, Final
 
-from pyswarm.common.types.base import EPOCH, Object, Version
+from pyswarm.common.types.base import EPOCH, Object, Since, Version
 from pyswarm.common.types.container import Driver
 from pyswarm.common.types.node import GenericResource
 from pyswarm.common.types.service import PortConfig, RegistryAuth, TaskSpec
@@ -40,6 +40,8 @@ class TaskState(StrEnum):
         self.ended = "RUNNING" in before
 
 
+#: The ``reason`` of a task that an update or a rollback made.
+MADE_BY_UPDATE: Final = "update"
 #: How much of a container's id engines' clients show.
 SHORT_ID_CHARS = 12
 
@@ -159,6 +161,8 @@ class Task(Object, frozen=True):
     restarts: int = 0
     #: The cluster's log driver when the task was created, for a spec that names none.
     log_driver: Driver | None = None
+    #: The service's ``image_key`` when the task was created. Empty also if not all managers could store it.
+    image_key: Annotated[str, Since(3)] = ""
 
     @property
     def is_wanted(self) -> bool:

@@ -129,9 +129,11 @@ class ControlClient:
         registry_auth: str = "",
         registry_auth_from: str = "",
         warn: Warn = _unheard,
+        resolve_image: bool = False,
     ) -> Service:
         """``version`` is the one that the spec was read with. With ``rollback`` the service gets its previous
-        spec. Without new credentials, ``registry_auth_from`` says whose to keep: ``spec`` or ``previous-spec``."""
+        spec. Without new credentials, ``registry_auth_from`` says whose to keep: ``spec`` or ``previous-spec``.
+        With ``resolve_image`` a new build of the same image is rolled out."""
         request = control_pb2.UpdateRequest(
             ref=ref,
             version=version,
@@ -139,6 +141,7 @@ class ControlClient:
             rollback=rollback,
             registry_auth=registry_auth,
             registry_auth_from=registry_auth_from,
+            resolve_image=resolve_image,
         )
         return _heard(await self._call("UpdateService", request), warn)
 

@@ -23,7 +23,7 @@ from pyswarm.common.types import (
 from pyswarm.common.types.image import FAILED
 from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
 from pyswarm.manager.images import ImageCopies
-from pyswarm.manager.images.copies import difference
+from pyswarm.manager.images.choice import difference
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.nodequery import Answers, QueryBroker
 from pyswarm.manager.state import Store, View
@@ -79,9 +79,9 @@ class ImageActions:
             raise InvalidArgument(f'"{excerpt(name)}" is no name of an image, such as shop:1')
         name = with_tag(name)
         await self._raft.read_barrier()
-        copies = await self._copies.everywhere(name, typed_at)
+        copies, problem = await self._copies.everywhere(name, typed_at)
         if not copies:
-            raise NotFound(f"No such image: {name}")
+            raise NotFound(problem or f"No such image: {name}")
         push = await self.follow(ImagePush(key=copies[0].key, push_id=new_id()), name, node_ref)
         said = difference(name, copies)
         return replace(push, warnings=(f"{said}; all get that of {copies[0].hostname} now",) if said else ())

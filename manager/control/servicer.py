@@ -159,7 +159,8 @@ class ControlServicer(control_pb2_grpc.ControlServicer):
             spec = _decode(request.spec, ServiceSpec)
             present = self._store.view.services.find(request.ref)
             await self._mounted.require(spec, present)
-            spec, warnings = await self._copies.settle(spec, present, forwarded_by(context) or self._node_id)
+            typed_at = forwarded_by(context) or self._node_id
+            spec, warnings = await self._copies.settle(spec, present, typed_at, resolve=request.resolve_image)
             stored = await self._services.update(*place, spec, *auth)
             return _service(stored, [*warnings, *await self._volume_warnings.of(stored.service, present)])
 

@@ -60,7 +60,7 @@ def newer_versions(service: Service) -> dict[FileKey, str]:
 
 def only_brings_versions(service: Service) -> bool:
     """Whether the service's present spec differs from the previous one in versions of secrets and configs."""
-    if service.previous_spec is None:
+    if service.previous_spec is None or service.has_new_build:
         return False
     before, present = service.previous_spec.task_template, service.spec.task_template
     return before != present and with_versions(before, followed(present)) == present

@@ -1,19 +1,20 @@
-"""Which nodes have an image, and which of them counts if they have different ones of the same name."""
+"""Asks nodes which of them have an image, and settles which content the image of a service has."""
 
 import asyncio
 import math
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.decoding import UNREADABLE_DATA
-from pyswarm.common.errors import PyswarmError, Unavailable
+from pyswarm.common.errors import NotFound, PyswarmError, Unavailable
 from pyswarm.common.image import is_image_reference
 from pyswarm.common.imagecontent import is_key
 from pyswarm.common.types import ImageCopy, ImageOrder, ImageQuery, Node, Service, ServiceSpec
+from pyswarm.manager.images.choice import difference, in_order, is_decided, is_newer_than_tasks, is_outdated
 from pyswarm.manager.nodequery import QueryBroker
 from pyswarm.manager.nodequery.broker import Silent
 from pyswarm.manager.state import Store
@@ -24,7 +25,9 @@ from pyswarm.manager.state.tables import Table
 REMEMBERING_FORMAT, READERS_S = 2, 0.3
 #: In a larger swarm, workers are asked only for what no manager has.
 MOST_ASKED = 50
-_WHAT_FOLLOWS = "and will run it; nodes without one get the other. 'pyswarm image push {}' gives that to all"
+#: The format of tasks that know their image's content. Only then does a new build replace them by itself.
+REBUILDS_FORMAT = 3
+_STAYS = "the service keeps the build of {name} that it has, as {why}; 'pyswarm service update --force' {remedy}"
 _STAYS_ON_WORKERS = (
     "only workers have the image {}, and other nodes do not get it, as a manager is away or of the first release; "
     "run 'pyswarm service update --force' for this service when that has changed"
@@ -40,6 +43,14 @@ class Settled(NamedTuple):
     warnings: Sequence[str] = ()
 
 
+class Found(NamedTuple):
+    """The nodes' images of one name, the one that counts first. ``problem`` says why a node's image may be missing
+    among them."""
+
+    copies: list[ImageCopy]
+    problem: str = ""
+
+
 class ImageCopies:
     """Runs on the leader only; every method may raise NotLeader."""
 
@@ -47,30 +58,48 @@ class ImageCopies:
         self._store = store
         self._queries = queries
 
-    async def settle(self, spec: ServiceSpec, present: Service | None, typed_at: str) -> Settled:
+    async def settle(
+        self, spec: ServiceSpec, present: Service | None, typed_at: str, *, resolve: bool = False
+    ) -> Settled:
         """Finds out what the image of a service means, when the service is created or may get a new image.
-        ``typed_at`` is the manager that the user talks to."""
+        ``typed_at`` is the manager that the user talks to. With ``resolve`` the user has named the image again."""
         image = spec.image
-        if present is not None and not _may_be_new(spec, present.spec):
-            return Settled(_with_key(spec, present.spec.pyswarm.image_key))
         if "@" in image or not is_image_reference(image):
             # A registry's digest says it already; an invalid name is refused later.
             return Settled(_with_key(spec, ""))
-        copies = await self.everywhere(image, typed_at)
+        if present is not None and not _may_be_new(spec, present.spec):
+            kept = _with_key(spec, present.spec.pyswarm.image_key, rebuilt=present.spec.pyswarm.image_rebuilt)
+            return await self._with_newest_build(kept, present.id, typed_at) if resolve else Settled(kept)
+        copies, problem = await self.everywhere(image, typed_at)
         key = copies[0].key if copies and await self._can_be_stored() else ""
-        said = difference(image, copies)
-        warnings = [f"{said}, {_WHAT_FOLLOWS.format(image)}"] if said else []
-        if copies and not key and self._is_worker(copies[0].node_id):
+        warnings = [problem] if problem else _differences(image, copies)
+        if copies and not key and copies[0].node_id not in self._managers():
             warnings.append(_STAYS_ON_WORKERS.format(image))
         return Settled(_with_key(spec, key), warnings)
 
-    def _is_worker(self, node_id: str) -> bool:
-        node = self._store.view.nodes.get(node_id)
-        return node is not None and node.manager_status is None
+    async def _with_newest_build(self, spec: ServiceSpec, service_id: str, typed_at: str) -> Settled:
+        """Gives the spec another key if its image was built again. Otherwise no task is replaced for the image."""
+        name, key = spec.image, spec.pyswarm.image_key
+        copies, problem = await self.everywhere(name, typed_at)
+        if problem or not copies or copies[0].key == key:
+            return Settled(spec, [problem] if problem else _differences(name, copies))
+        first = copies[0]
+        if not key and not is_newer_than_tasks(copies, self._store.view.tasks.by_service(service_id)):
+            return Settled(_with_key(spec, first.key) if await self._can_be_stored() else spec)
+        if key and is_outdated(copies, key, self._managers(), typed_at):
+            said = _STAYS.format(name=name, why=f"that of {first.hostname} is older", remedy="takes that one")
+            return Settled(spec, [] if first.from_swarm else [said])
+        if not self._store.can_store(REBUILDS_FORMAT):
+            why = "a manager has an earlier release or does not answer"
+            return Settled(spec, [_STAYS.format(name=name, why=why, remedy="takes the new one")])
+        return Settled(_with_key(spec, first.key, rebuilt=True), _differences(name, copies))
 
-    async def everywhere(self, name: str, typed_at: str) -> list[ImageCopy]:
-        """The nodes with an image of that name, the one that counts first. Nodes that are between two sessions are
-        waited for until ``is_decided``."""
+    def _managers(self) -> set[str]:
+        return {node.id for node in self._store.view.nodes.values() if node.manager_status is not None}
+
+    async def everywhere(self, name: str, typed_at: str) -> Found:
+        """The nodes with an image of that name. Nodes that are between two sessions are waited for until
+        ``is_decided``."""
         search = _Search(self._store, self._queries, name, SETTLE_S)
         while True:
             managers, workers = search.listening()
@@ -79,7 +108,15 @@ class ImageCopies:
             if not copies and not few:
                 copies = await search.ask(workers)
             if is_decided(copies, managers, typed_at) or not await search.more_listen():
-                return in_order(copies, managers, typed_at)
+                break
+        problem = "" if copies else search.incomplete()
+        if typed_at in managers and not search.has_answered(typed_at):
+            # A new build is mostly there, and an engine is slow while it builds. So it gets the full timeout.
+            again = _Search(self._store, self._queries, name)
+            copies += await again.ask([typed_at])
+            if not again.has_answered(typed_at):
+                problem = f"the engine of this host did not say whether it has a new image {name}; try again"
+        return Found(in_order(copies, managers, typed_at), problem)
 
     async def _can_be_stored(self) -> bool:
         try:
@@ -93,7 +130,7 @@ class ImageCopies:
         """The nodes with an image of that name, those to take it from first at the beginning. Workers are only
         asked for the image with a certain ``key`` that no manager has. If it has lost its name everywhere, as
         another one was built, all are asked for it by its key. If none has it, the search waits for nodes that
-        it would ask and that are between two sessions."""
+        it would ask and that are between two sessions. Raises NotFound if all copies are incomplete."""
         search = _Search(self._store, self._queries, name)
         while True:
             managers, workers = search.listening()
@@ -104,7 +141,10 @@ class ImageCopies:
                 copies += await search.ask(managers + workers, key)
             found = any(key in ("", copy.key) for copy in copies)
             if found or not await search.more_listen(managers_only=not key):
-                return in_order(copies, managers)
+                break
+        if not copies and (problem := search.incomplete()):
+            raise NotFound(problem)
+        return in_order(copies, managers)
 
     async def give(self, node_id: str, manager_id: str, order_id: str, name: str, key: str) -> None:
         """Has a node send an image to a manager. Raises its error, or Unavailable."""
@@ -156,7 +196,21 @@ class _Search:
             answered = (node_id for node_id in unasked if not isinstance(answers.failed.get(node_id), Unavailable))
             known.update(dict.fromkeys(answered))
             known.update((copy.node_id, copy) for copy in _copies(answers.bodies, self._store.view.nodes))
-        return [copy for node_id in node_ids if (copy := known.get(node_id)) is not None]
+        return [copy for node_id in node_ids if (copy := known.get(node_id)) is not None and copy.key]
+
+    def has_answered(self, node_id: str) -> bool:
+        """Whether a node has said what it has under the name."""
+        return node_id in self._answers[""]
+
+    def incomplete(self) -> str:
+        """Says which nodes have only parts of the image, and what to do; empty if none."""
+        hosts = sorted(copy.hostname for copy in self._answers[""].values() if copy and copy.is_incomplete)
+        if not hosts:
+            return ""
+        return (
+            f"the engine of {', '.join(hosts)} lacks parts of the image {self._name}, so it cannot pass it on; "
+            "pull or load the image on another host"
+        )
 
 
 def _copies(bodies: Mapping[str, bytes], nodes: Table[Node]) -> Iterable[ImageCopy]:
@@ -166,12 +220,12 @@ def _copies(bodies: Mapping[str, bytes], nodes: Table[Node]) -> Iterable[ImageCo
         except UNREADABLE_DATA:
             continue
         node = nodes.get(node_id)
-        if node is not None and is_key(copy.key):
+        if node is not None and (is_key(copy.key) or (copy.is_incomplete and not copy.key)):
             yield replace(copy, node_id=node_id, hostname=node.description.hostname or node_id)
 
 
-def _with_key(spec: ServiceSpec, key: str) -> ServiceSpec:
-    return replace(spec, pyswarm=replace(spec.pyswarm, image_key=key))
+def _with_key(spec: ServiceSpec, key: str, *, rebuilt: bool = False) -> ServiceSpec:
+    return replace(spec, pyswarm=replace(spec.pyswarm, image_key=key, image_rebuilt=rebuilt))
 
 
 def _may_be_new(spec: ServiceSpec, present: ServiceSpec) -> bool:
@@ -180,25 +234,6 @@ def _may_be_new(spec: ServiceSpec, present: ServiceSpec) -> bool:
     return (new.container_spec.image, new.force_update) != (old.container_spec.image, old.force_update)
 
 
-def in_order(copies: Iterable[ImageCopy], managers: Collection[str], first: str = "") -> list[ImageCopy]:
-    """Sorts copies by how much they count. A worker cannot replace what a manager has. Among managers, those where
-    the image was made or loaded come before those that got it from the swarm, and then the manager ``first``."""
-
-    def rank(copy: ImageCopy) -> tuple[bool, bool, bool, str, str]:
-        return copy.node_id not in managers, copy.from_swarm, copy.node_id != first, copy.hostname, copy.node_id
-
-    return sorted(copies, key=rank)
-
-
-def is_decided(copies: Iterable[ImageCopy], managers: Collection[str], first: str) -> bool:
-    """Whether the answers of these managers are enough: ``first`` is among them, and one has an image of its own.
-    No worker's image could count then, and a further manager's only by the order of their names."""
-    return first in managers and any(copy.node_id in managers and not copy.from_swarm for copy in copies)
-
-
-def difference(name: str, copies: Sequence[ImageCopy]) -> str:
-    """Says which copies are not the same as the first one, which counts; empty if all are. Those that came from
-    the swarm are replaced anyway."""
-    others = [copy.hostname for copy in copies if copy.key != copies[0].key and not copy.from_swarm]
-    have = "has" if len(others) == 1 else "have"
-    return f"{', '.join(others)} {have} another image {name} than {copies[0].hostname}" if others else ""
+def _differences(name: str, copies: Sequence[ImageCopy]) -> list[str]:
+    said = difference(name, copies)
+    return [f"{said}; the service runs that of {copies[0].hostname}, unless a registry has it"] if said else []

@@ -111,6 +111,9 @@ def key_for(view: View, node_id: str, task_id: str, name: str) -> str:
         raise Unavailable("this manager does not know the task yet, or no longer")
     if task.node_id != node_id or task.spec.container_spec.image != name:
         raise PermissionDenied(f"no task of node {node_id} needs the image {name}")
+    if task.image_key:
+        return task.image_key
+    # The task was made while a manager had an earlier release, or before any node had the image.
     service = view.services.get(task.service_id)
     specs = (service.spec, service.previous_spec) if service is not None else ()
     keys = (spec.pyswarm.image_key for spec in specs if spec is not None and spec.image == name)

@@ -7,11 +7,12 @@ import msgspec
 from pyswarm.common import stopreasons
 from pyswarm.common.files import FileKey
 from pyswarm.common.types import Service, Task, TaskState, UpdateStatus
+from pyswarm.common.types.task import MADE_BY_UPDATE
 
 # Why a task was made.
 SCALE: Final = "scale"
 RESTART: Final = "restart"
-UPDATE: Final = "update"
+UPDATE: Final = MADE_BY_UPDATE
 NODE_FITS: Final = "node fits"
 # What a task's history says, for people, when its slot had no task before.
 CREATED: Final = "service created"
@@ -49,6 +50,7 @@ class CreateTask(msgspec.Struct, frozen=True):
     held_for: str = ""
     waiting_for: str = ""
     restarts: int = 0
+    image_key: str = ""
 
 
 class ChangeTask(msgspec.Struct, frozen=True):

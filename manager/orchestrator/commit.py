@@ -164,6 +164,7 @@ def _new_task(tx: Transaction, service: Service, action: CreateTask) -> Task:
         job_iteration=_iteration(service),
         waiting_for=action.waiting_for,
         restarts=action.restarts,
+        image_key=action.image_key,
         history=(made,),
     )
     if service.pull_auth.value:

@@ -5,6 +5,7 @@ import msgspec
 from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.common.types.base import docker_name
 from pyswarm.manager.orchestrator import actions as act
+from pyswarm.manager.orchestrator.dirty import has_other_build
 
 #: Details are stored with every task, so they are kept short.
 MAX_DETAIL_CHARS = 200
@@ -17,6 +18,8 @@ def changes_of(task: Task, service: Service) -> str:
     before, after = old.container_spec.image, new.container_spec.image
     if before != after:
         changed.append(f"image {before} -> {after}")
+    elif has_other_build(service, task):
+        changed.append(f"another build of image {after}")
     changed += [name for name in _differing(old.container_spec, new.container_spec) if name != "Image"]
     changed += [name for name in _differing(old, new) if name != "ContainerSpec"]
     if task.published != service.endpoint.published:

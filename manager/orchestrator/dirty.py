@@ -7,12 +7,18 @@ from pyswarm.manager.orchestrator.meaning import means_same
 from pyswarm.manager.scheduler import constraints
 
 
+def has_other_build(service: Service, task: Task) -> bool:
+    """Whether the task was made for an image with another content than the service has now."""
+    extras = service.spec.pyswarm
+    return extras.image_key not in ("", task.image_key) and (bool(task.image_key) or extras.image_rebuilt)
+
+
 def is_clean(service: Service, task: Task, node: Node | None) -> bool:
     """Whether a task was made from a spec that means the same as the present one, and publishes the same ports. If
     only the placement differs, the task may stay when its ``node`` meets the present constraints, or when a newer
     release stored constraints that this one cannot read."""
     template = service.spec.task_template
-    if task.published != service.endpoint.published:
+    if task.published != service.endpoint.published or has_other_build(service, task):
         return False
     # The store lets tasks share their service's spec, so mostly it is the same object.
     if task.spec is template or task.spec == template or means_same(task.spec, template):

@@ -6,6 +6,7 @@ that one failed task out of ten thousand costs as little as one out of ten.
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 
 from pyswarm.common.clock import Clock
 from pyswarm.common.types import Node, NodeState, Service, Task, TaskState, timestamp
@@ -160,10 +161,13 @@ class Orchestrator(StoreLoop):
         waiting = waits_for(service, self._find)
         if not waiting and not is_gated(service):
             waiting = waits_for_versions(view, service)
+        plan = partial(
+            plan_service, service, tasks, nodes, now_s, waiting, evicted, since_s, is_upgraded=self._is_upgraded()
+        )
         if max(len(tasks), service.spec.replicas, service.spec.completions) <= LARGE_SERVICE_TASKS:
-            return plan_service(service, tasks, nodes, now_s, waiting, evicted, since_s)
+            return plan()
         # The function is pure, and is given immutable objects and private copies, so any thread may run it.
-        return await asyncio.to_thread(plan_service, service, tasks, nodes, now_s, waiting, evicted, since_s)
+        return await asyncio.to_thread(plan)
 
     def _plan_slots(self, service_id: str, slots: Iterable[int | str]) -> Plan | None:
         """The plan for these slots alone; None if the whole service has to be planned."""
@@ -178,7 +182,12 @@ class Orchestrator(StoreLoop):
             if isinstance(key, str) and (node := view.nodes.get(key)) is not None:
                 nodes[key] = node
         now_s, since_s = self._times()
-        return plan_touched(service, keys, tasks, nodes, now_s, self._evicted(), since_s)
+        return plan_touched(
+            service, keys, tasks, nodes, now_s, self._evicted(), since_s, is_upgraded=self._is_upgraded()
+        )
+
+    def _is_upgraded(self) -> bool:
+        return self.store.can_store(3)
 
     def _times(self) -> tuple[float, float]:
         """The time, and when this manager began to lead. If its clock was set back, it counts as leading since

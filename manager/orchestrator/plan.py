@@ -21,16 +21,19 @@ def plan_service(
     waits_for: str = "",
     overbooked: Collection[str] = frozenset(),
     leading_since_s: float = 0.0,
+    *,
+    is_upgraded: bool = False,
 ) -> Plan:
     """The steps that bring the service closer to its spec; none when it is as it should be.
 
     ``nodes`` are the nodes of its tasks, or all nodes for a global service and for one with a maximum per node.
     ``waits_for`` says for which other services its new tasks, or only its update, are held. ``overbooked`` are
     tasks whose node became too small. ``leading_since_s`` is when this leader took over, by its own clock.
+    ``is_upgraded`` says that all managers can store format 3.
     """
     if is_gated(service) and not waits_for:
         return Plan((Step(service, (act.MeetDependencies(),)),))
-    planning = Planning(service, nodes, now_s, waits_for, overbooked, leading_since_s)
+    planning = Planning(service, nodes, now_s, waits_for, overbooked, leading_since_s, is_upgraded)
     if planning.is_job:
         return plan_job(planning, tasks)
     return plan_global(planning, tasks) if service.spec.mode.is_global else plan_replicated(planning, tasks)
@@ -44,12 +47,14 @@ def plan_touched(
     now_s: float,
     overbooked: Collection[str] = frozenset(),
     leading_since_s: float = 0.0,
+    *,
+    is_upgraded: bool = False,
 ) -> Plan | None:
     """The plan for a service whose last plan was calm. ``touched`` are the slots in which something happened
     since, ``tasks`` all of their tasks. Returns None if the whole service has to be planned."""
     if service.spec.mode.is_job or is_gated(service):
         return None
-    planning = Planning(service, nodes, now_s, "", overbooked, leading_since_s)
+    planning = Planning(service, nodes, now_s, "", overbooked, leading_since_s, is_upgraded)
     if has_new_crash(planning, tasks):
         return None
     if service.spec.mode.is_global:

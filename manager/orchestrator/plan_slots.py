@@ -44,8 +44,11 @@ class Planning:
         waits_for: str = "",
         overbooked: Collection[str] = frozenset(),
         leading_since_s: float = 0.0,
+        is_upgraded: bool = False,
     ) -> None:
         self.service = service
+        #: Whether all managers can store format 3.
+        self.is_upgraded = is_upgraded
         self.fitness = Fitness(service, nodes, overbooked)
         self.is_job = service.spec.mode.is_job
         #: The desired state of a task that is not held.
@@ -205,8 +208,9 @@ class Slot:
             held_for = f"the restart delay of {go_duration(int(delay_s * SECOND_NS))}"
         desired = TaskState.READY if held_for else self._planning.goal
         restarts = self._restarts() + (reason == act.RESTART)
+        image_key = self._planning.service.spec.pyswarm.image_key if self._planning.is_upgraded else ""
         self.created = act.CreateTask(
-            self.number, desired, reason, self.node_id, detail, held_for, waits_for, restarts
+            self.number, desired, reason, self.node_id, detail, held_for, waits_for, restarts, image_key
         )
         self.actions.append(self.created)
         self.settled = False

@@ -25,7 +25,8 @@ def is_on_trial(
         return False
     if service.update_status is not None:
         return service.update_status.state in (UPDATING, PAUSED)
-    if (before.task_template, before.endpoint_spec) == (present.task_template, present.endpoint_spec):
+    is_same = (before.task_template, before.endpoint_spec) == (present.task_template, present.endpoint_spec)
+    if is_same and not service.has_new_build:
         return False  # it was only scaled or relabelled
     watched_s = monitor_s(config_of(service))
     return not any(

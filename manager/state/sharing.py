@@ -66,6 +66,8 @@ class SharedParts:
             parts["node_id"] = old.node_id
         if task.reason == old.reason:
             parts["reason"] = old.reason
+        if task.image_key == old.image_key:
+            parts["image_key"] = old.image_key
         if task.networks == old.networks:
             parts["networks"] = old.networks
         if task.spec == old.spec:
@@ -98,6 +100,8 @@ def _as_in_service(task: Task, service: Service, parts: dict[str, Any]) -> None:
     parts["service_id"] = service.id
     if task.service_name == service.spec.name:
         parts["service_name"] = service.spec.name
+    if task.image_key == service.spec.pyswarm.image_key:
+        parts["image_key"] = service.spec.pyswarm.image_key
     for spec in (service.spec, service.previous_spec):
         if spec is not None and spec.task_template == task.spec:
             parts["spec"] = spec.task_template

@@ -340,13 +340,13 @@ class LiveTaskTable(LiveTable[Task], TaskTable):
         return found
 
     def _format_of(self, obj: Task) -> int:
-        """Returns the format of the task's spec and status: nothing else in a task can be new.
+        """Returns the format of the task without visiting all of its fields.
 
         The spec's format is cached, because the next task mostly has the same spec.
         """
         if obj.spec is not self._seen_spec:
             self._seen_spec, self._seen_format = obj.spec, format_of(obj.spec)
-        return max(self._seen_format, format_of(obj.status))
+        return max(self._seen_format, format_of(obj.status), 3 if obj.image_key else 1)
 
 
 class LiveServiceTable(LiveTable[Service], ServiceTable):

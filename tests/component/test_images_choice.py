@@ -16,7 +16,6 @@ from pyswarm.agent.images import SwarmImages
 from pyswarm.common.clock import SystemClock
 from pyswarm.common.errors import FailedPrecondition, NotLeader
 from pyswarm.common.types import NodeState, NodeStatus
-from pyswarm.manager.images import ShelfLimits
 from pyswarm.manager.images.copies import SETTLE_S, ImageCopies
 from pyswarm.manager.nodequery import broker
 
@@ -270,7 +269,7 @@ async def test_if_hosts_have_different_images_that_of_a_manager_counts_and_the_u
         hosts["w1"].store.add(APP, OTHER)
         key = hosts["m1"].store.add(APP, BASE)
         service, warnings = await hosts.service()
-        assert [warning.partition(",")[0] for warning in warnings] == ["w1 has another image app:1 than m1"]
+        assert [warning.partition(";")[0] for warning in warnings] == ["w1 has another image app:1 than m1"]
         assert await hosts["w2"].bring(service) == "m1"
         assert hosts["w2"].store.key(APP) == key
 
@@ -290,56 +289,6 @@ async def test_an_update_that_is_forced_takes_the_image_that_has_the_name_now(tm
         assert hosts["w1"].store.loaded == [digest_of(OTHER)]
         await client.update_service(service.id, updated.version.index, rollback=True)
         assert view().spec.pyswarm == service.spec.pyswarm
-
-
-async def test_an_image_from_the_swarm_is_replaced_when_it_was_built_again(tmp_path: Path) -> None:
-    async with running(tmp_path, workers=3) as hosts:
-        hosts["m1"].store.add(APP, BASE)
-        service, _ = await hosts.service()
-        own = hosts["w1"].store.add(APP, TOP)
-        await hosts["w2"].bring(service)
-        new = hosts["m1"].store.add(APP, OTHER)
-        client = hosts.cluster.client()
-        template, warnings = replace(service.spec.task_template, force_update=1), list[str]()
-        spec = replace(service.spec, task_template=template)
-        await client.update_service(service.id, service.version.index, spec, warn=warnings.append)
-        assert [warning.partition(",")[0] for warning in warnings] == ["w1 has another image app:1 than m1"]
-        for _ in range(2):
-            for host in ("w1", "w2"):
-                await hosts[host].images.renew(replace(await hosts[host].task(service), spec_version=1))
-        assert (hosts["w1"].store.key(APP), hosts["w2"].store.key(APP)) == (own, new)
-        assert hosts["w2"].store.loaded == [digest_of(BASE), digest_of(OTHER)]
-        # What somebody loads here in its place stays.
-        loaded = hosts["w2"].store.add(APP, TOP)
-        spec = replace(spec, task_template=replace(template, force_update=2))
-        hosts["m1"].store.add(APP, BASE)
-        (present,) = await client.list_services()
-        await client.update_service(service.id, present.version.index, spec)
-        await hosts["w2"].images.renew(replace(await hosts["w2"].task(service), spec_version=2))
-        assert hosts["w2"].store.key(APP) == loaded
-
-
-async def test_services_keep_their_images_when_another_one_gets_the_name(tmp_path: Path) -> None:
-    limits = ShelfLimits(free_bytes=0, free_share=0.0, unused_s=0.0)
-    async with running(tmp_path, workers=1, limits=limits) as hosts:
-        host, maker = hosts["w1"], hosts["m1"].store
-        old = maker.add(APP, BASE)
-        web, _ = await hosts.service(name="web")
-        await host.bring(web)
-        maker.images["nameless"] = maker.images[APP]
-        new = maker.add(APP, OTHER)
-        worker, _ = await hosts.service(name="worker")
-        for service, key in ((worker, new), (web, old), (worker, new)):
-            hosts.cluster.managers[0].shelf.tidy()
-            assert (await host.images.renew(await host.task(service)), host.store.key(APP)) == ("", key)
-        await asyncio.gather(*[host.images.renew(await host.task(service)) for service in (web, worker)])
-        assert host.images.brought.key(APP) == host.store.key(APP) == new
-        # Somebody has pruned the old one.
-        del maker.images["nameless"]
-        hosts.cluster.managers[0].shelf.tidy()
-        said = await host.images.renew(await host.task(web))
-        assert said == "this is another image app:1 than the service was made with, which no host has any more"
-        assert host.store.key(APP) == new
 
 
 async def test_without_a_record_only_the_images_of_managers_count(tmp_path: Path) -> None:
@@ -364,10 +313,10 @@ async def test_an_image_with_a_registrys_digest_comes_only_from_managers(tmp_pat
         key = hosts["m1"].store.add(pinned, BASE)
         host, task = hosts["w2"], await hosts["w2"].task(service)
         brought = await host.images.bring(task, REFUSED)
-        assert (brought.giver, host.store.key(brought.image_id)) == ("m1", key)
+        assert (brought.giver, brought.image.content.key) == ("m1", key)
         assert list(host.store.images) == ["app:from-swarm-aaaaaaaaaaaa"]
         # After a restart it is found without the managers.
         again = SwarmImages(
             host.store, SystemClock(), lambda: host.identity, lambda _: [], tmp_path / host.identity.node_id
         )
-        assert await again.bring(task, REFUSED) == ("the swarm", brought.image_id)
+        assert await again.bring(task, REFUSED) == ("the swarm", brought.image)

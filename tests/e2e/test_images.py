@@ -33,6 +33,16 @@ def said(cluster: Cluster, task: RunningTask) -> str:
     return cluster.lab.docker(task.node, "logs", task.container, check=False).stdout.strip()
 
 
+def wait_all_say(cluster: Cluster, word: str) -> None:
+    """Waits until the task on each host has printed the word."""
+    wanted = dict.fromkeys(cluster.hosts, word)
+    wait_until(
+        lambda: {task.node: said(cluster, task) for task in cluster.running("everywhere")} == wanted,
+        30,
+        f"all tasks run the image that says {word}",
+    )
+
+
 def removed(cluster: Cluster, host: str) -> bool:
     """Removes the image from a host, if its last container has gone."""
     cluster.lab.docker(host, "rmi", APP, check=False)
@@ -51,24 +61,21 @@ def app(cluster: Cluster, tmp_path: Path) -> Iterator[str]:
 def test_an_image_that_one_host_has_reaches_all_others(cluster: Cluster, app: str, tmp_path: Path) -> None:
     lab = cluster.lab
     create = ("service", "create", "-d", "--name", "everywhere", "--mode", "global", "--update-parallelism", "0")
-    lab.sh("h1", "pyswarm", *create, app)
+    assert lab.sh("h1", "pyswarm", *create, app).stderr == ""
     for task in cluster.wait_running("everywhere", len(cluster.hosts)):
         wait_until(lambda t=task: said(cluster, t) == "hello", 5, "its first words")  # type: ignore[misc]
         shown = lab.sh("h1", "pyswarm", "task", "inspect", "--pretty", task.id).stdout
         assert ("the image came from h4, as no registry gave it: " in shown) == (task.node != "h4")
 
-    # It is built again on a manager: hosts that got it from the swarm follow.
+    # It is built again on a manager. All hosts follow, also the one with an image of its own.
     make_image(cluster, "h1", APP, tmp_path, "goodbye")
     rows = ("pyswarm", "image", "ls", "--format", "{{.Repository}}:{{.Tag}} {{.Nodes}}", "only-*")
     assert lab.sh("h1", *rows).stdout == f"{APP} h1\n{APP} h2, h3, h4\n"
-    updated = lab.sh("h1", "pyswarm", "service", "update", "-d", "--force", "everywhere")
-    assert updated.stderr.startswith(f"WARNING: h4 has another image {APP} than h1, and will run it")
-    wanted = {"h1": "goodbye", "h2": "goodbye", "h3": "goodbye", "h4": "hello"}
-    wait_until(
-        lambda: {task.node: said(cluster, task) for task in cluster.running("everywhere")} == wanted,
-        30,
-        "new tasks run the new image",
-    )
+    updated = lab.sh("h1", "pyswarm", "service", "update", "-d", "--image", APP, "everywhere")
+    assert updated.stderr.startswith(f"WARNING: h4 has another image {APP} than h1; the service runs that of h1")
+    wait_all_say(cluster, "goodbye")
+    lab.sh("h1", "pyswarm", "service", "rollback", "-d", "everywhere")
+    wait_all_say(cluster, "hello")
 
     pushed = lab.sh("h1", "pyswarm", "image", "push", APP)
     assert pushed.stderr == f"WARNING: h4 has another image {APP} than h1; all get that of h1 now\n"

@@ -58,12 +58,12 @@ async def test_an_image_comes_back_as_it_was_and_without_the_layers_that_are_the
     dockerd.docker("rmi", app)
     assert await store.present(image.content.layers) == 1
     with pytest.raises(Unavailable, match="the manager has gone"):
-        await store.load(loadable(app, configuration, layers, 1, breaks))
+        await store.load(loadable(app, configuration, layers, 1, breaks), app)
     with pytest.raises(EngineError, match="invalid diffID"):
-        await store.load(loadable(app, configuration, layers, 1, damaged))
+        await store.load(loadable(app, configuration, layers, 1, damaged), app)
     assert await store.find(app) is None
     assert await store.present(image.content.layers) == 1
-    await store.load(loadable(app, configuration, layers, 1, read))
+    await store.load(loadable(app, configuration, layers, 1, read), app)
     again = await store.find(app)
     assert again is not None
     assert (again.id, again.content) == (image.id, image.content)

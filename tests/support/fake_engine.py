@@ -23,7 +23,7 @@ from pyswarm.agent.engine import (
     NoSuchImage,
 )
 from pyswarm.agent.engine.api import NO_AUTH
-from pyswarm.agent.engine.imagestore import Otherwise
+from pyswarm.agent.engine.imagestore import LocalImage, Otherwise
 from pyswarm.common.errors import NotFound, VolumeInUse
 from pyswarm.common.ids import new_id
 from pyswarm.common.logframes import STDERR, STDOUT, epoch_text, frame, time_text
@@ -47,6 +47,9 @@ class FakeEngine:
     def __init__(self) -> None:
         self.images = {"busybox:latest"}
         self.image_store = FakeImageStore()
+        #: What registries have.
+        self.registry = FakeImageStore()
+        self.created_from: dict[str, LocalImage | None] = {}
         self.found: dict[str, ContainerInfo] = {}
         self.networks: dict[str, LocalNetwork] = {}
         #: How often the removal of a network is refused, as if a container were still on it.
@@ -201,6 +204,12 @@ class FakeEngine:
             raise refused
         await otherwise(refused)
 
+    async def pull_image(self, image: str, auth: RegistryAuth) -> None:
+        await self._asked("pull", image)
+        if image not in self.registry.images:
+            raise NoSuchImage(image, "no route to the registry")
+        self.image_store.put(image, *self.registry.images[image])
+
     async def ensure_network(self, network: LocalNetwork) -> None:
         await self._asked("network", network.name)
         self.networks[network.network_id] = network
@@ -221,7 +230,13 @@ class FakeEngine:
         return list(self.networks)
 
     async def create(
-        self, task: Task, attachments: Sequence[Attachment], *, egress: bool, mounts: Sequence[FileMount] = ()
+        self,
+        task: Task,
+        attachments: Sequence[Attachment],
+        *,
+        egress: bool,
+        mounts: Sequence[FileMount] = (),
+        image: LocalImage | None = None,
     ) -> ContainerInfo:
         """Creates a container, or adopts one that exists."""
         name = task.container_name
@@ -231,6 +246,7 @@ class FakeEngine:
         elif self.found[name].task_id != task.id:
             raise NameConflict(f"the container name {name} is taken")
         self.created[name] = task
+        self.created_from[name] = image
         self.attachments[name], self.egress[name], self.mounts[name] = attachments, egress, mounts
         return self.found[name]
 

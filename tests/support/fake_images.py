@@ -5,6 +5,7 @@ import io
 import json
 import os
 import tarfile
+import time
 from collections.abc import AsyncGenerator, AsyncIterator, Container, Sequence
 from pathlib import Path
 from typing import Any
@@ -12,7 +13,7 @@ from typing import Any
 from pyswarm.agent.engine import EngineError, LocalImage
 from pyswarm.agent.engine.archives import SavedLayer, parts_of
 from pyswarm.common.architecture import architecture
-from pyswarm.common.imagecontent import content_configured
+from pyswarm.common.imagecontent import ImageContent, content_configured
 from pyswarm.common.types import ImageFilter, ImageInfo, ImagesPruned
 
 
@@ -46,22 +47,44 @@ def saved(configuration: bytes, layers: Sequence[bytes]) -> bytes:
 
 
 class FakeImageStore:
-    """The images of one engine, by name."""
+    """The images of one engine, by name. Those without a name are under their id."""
 
     def __init__(self) -> None:
         self.images: dict[str, tuple[bytes, list[bytes]]] = {}
         self.failure: EngineError | None = None
         #: The layers that came in archives, by digest.
         self.loaded: list[str] = []
+        self.incomplete: set[str] = set()
+        #: Settings that this engine does not show.
+        self.unknown: set[str] = set()
+        self._assumed: dict[str, ImageContent] = {}
+        self._tagged_s: dict[str, float] = {}
 
     def add(self, name: str, *layers: bytes, **config: Any) -> str:
         """Adds an image; returns the key of its content."""
         self.images[name] = a_configuration(*layers, **config), list(layers)
         return content_configured(self.images[name][0]).key
 
+    def rebuild(self, name: str, *layers: bytes) -> str:
+        """Adds an image, and leaves the one that had the name dangling; returns the key of the new content."""
+        self.put(name, a_configuration(*layers), list(layers))
+        return self.key(name)
+
+    def put(self, name: str, configuration: bytes, layers: list[bytes]) -> None:
+        if name in self.images:
+            self.images[digest_of(self.images[name][0])] = self.images[name]
+        self.images.pop(digest_of(configuration), None)
+        self.images[name or digest_of(configuration)] = configuration, layers
+        self._tagged_s[name] = time.time()
+
+    def _content(self, configuration: bytes) -> ImageContent:
+        shown = json.loads(configuration)
+        shown["config"] = {name: value for name, value in shown["config"].items() if name not in self.unknown}
+        return self._assumed.get(digest_of(configuration)) or content_configured(json.dumps(shown).encode())
+
     def key(self, name: str) -> str:
         """The key of an image's content; empty if there is none."""
-        return content_configured(self.images[name][0]).key if name in self.images else ""
+        return self._content(self.images[name][0]).key if name in self.images else ""
 
     # --- the protocol ---
 
@@ -71,13 +94,25 @@ class FakeImageStore:
         if name not in self.images:
             return None
         configuration, layers = self.images[name]
-        return LocalImage(name, content_configured(configuration), sum(map(len, layers)))
+        image_id = digest_of(configuration)
+        names = () if name == image_id else (name,)
+        content, size = self._content(configuration), sum(map(len, layers))
+        return LocalImage(image_id, content, size, names, tagged_s=self._tagged_s.get(name, 0.0))
+
+    async def is_incomplete(self, name: str) -> bool:
+        return name in self.incomplete
+
+    async def retain(self, image: LocalImage) -> None:
+        """Does nothing, as ``rebuild`` deletes no image."""
+
+    def assume(self, image_id: str, content: ImageContent) -> None:
+        self._assumed[image_id] = content
 
     async def parts(
         self, image: LocalImage, wanted: Container[str], folder: Path
     ) -> AsyncGenerator[SavedLayer | bytes, None]:
         """Raises ``failure`` after the first part."""
-        archive = saved(*self.images[image.id])
+        archive = saved(*self.images[image.names[0] if image.names else image.id])
         for part in parts_of(io.BytesIO(archive), image.content.layers, wanted, folder):
             yield part
             if self.failure is not None:
@@ -99,7 +134,7 @@ class FakeImageStore:
         own = {digest_of(layer) for _, present in self.images.values() for layer in present}
         return next((at for at, layer in enumerate(layers) if layer not in own), len(layers))
 
-    async def load(self, archive: AsyncIterator[bytes]) -> None:
+    async def load(self, archive: AsyncIterator[bytes], name: str) -> LocalImage:
         """Adds the image of an archive, if all of it arrives."""
         data = b"".join([piece async for piece in archive])
         if self.failure is not None:
@@ -112,5 +147,8 @@ class FakeImageStore:
         configuration = found[manifest["Config"]]
         layers = [(own | came)[digest] for digest in content_configured(configuration).layers]
         self.loaded += came
-        (name,) = manifest["RepoTags"]
-        self.images[name] = configuration, layers
+        assert manifest["RepoTags"] == ([name] if name else None)
+        self.put(name, configuration, layers)
+        loaded = await self.find(name or digest_of(configuration))
+        assert loaded is not None
+        return loaded

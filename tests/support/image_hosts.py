@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from pyswarm.agent.engine import NoSuchImage
 from pyswarm.agent.images import SwarmImages
 from pyswarm.agent.queries import QueryFeed
+from pyswarm.agent.task_images import TaskImages
 from pyswarm.common.clock import SystemClock
 from pyswarm.common.tls import TLSIdentity
 from pyswarm.common.types import Service, Task
@@ -38,6 +39,7 @@ class Host(FeedHost):
         self.images = SwarmImages(
             self.store, SystemClock(), lambda: identity, lambda _name: self.managers, folder / identity.node_id
         )
+        self._for_tasks = TaskImages(self.engine, self.images)
         super().__init__(identity, QueryFeed(self.engine, SystemClock(), images=self.images))
         self.connect(cluster.managers[0].addr)
 
@@ -54,6 +56,13 @@ class Host(FeedHost):
     async def bring(self, service: Service) -> str:
         """Starts a task there whose image no registry gives. Returns the host that had it."""
         return (await self.images.bring(await self.task(service), REFUSED)).giver
+
+    async def run(self, service: Service, *, keyed: bool = True, reason: str = "") -> tuple[str, str]:
+        """Gets the image for a task of the service. Returns its key, and the last remark for the task's status."""
+        key, remarks = service.spec.pyswarm.image_key if keyed else "", [""]
+        task = replace(await self.task(service), image_key=key, reason=reason)
+        image = await self._for_tasks.provide(task, remarks.append)
+        return image.content.key if image is not None else "", remarks[-1]
 
 
 class Hosts:

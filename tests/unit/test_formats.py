@@ -47,8 +47,10 @@ from pyswarm.common.types import (
     TaskSpec,
     User,
 )
+from pyswarm.common.types.service import ServiceExtras
 from pyswarm.manager.state import Store, entry
 from pyswarm.manager.state.machine import Machine
+from pyswarm.manager.state.tables import LiveTaskTable
 
 GOLDEN = Path(__file__).parent.parent / "golden" / "state"
 GO = Driver(name="golang")
@@ -125,14 +127,17 @@ def test_every_field_newer_than_release_0_2_is_marked_with_its_format() -> None:
     assert dict(fields_of_format(2)) == released_fields(2)
 
 
-def test_new_fields_of_tasks_are_in_their_spec_and_status_only() -> None:
-    """``LiveTaskTable`` relies on it: it looks for new fields in spec and status only."""
+def test_new_fields_of_tasks_are_where_their_table_looks_for_them() -> None:
+    """``LiveTaskTable`` looks only at spec and status, and at the fields that are named here."""
     hints = get_type_hints(Task, include_extras=True)
     del hints["spec"], hints["status"]
-    others = {part for hint in hints.values() for part in structs_in(hint)}
-    for kind in (Task, *others):
-        for hint in get_type_hints(kind, include_extras=True).values():
-            assert not any(isinstance(mark, Since) for mark in getattr(hint, "__metadata__", ()))
+    for name in ("image_key",):
+        del hints[name]
+        assert LiveTaskTable()._format_of(replace(Task(id="t"), **{name: "x"})) == 3
+    parts = {part for hint in hints.values() for part in structs_in(hint)}
+    of_parts = (hint for part in parts for hint in get_type_hints(part, include_extras=True).values())
+    for hint in (*hints.values(), *of_parts):
+        assert not any(isinstance(mark, Since) for mark in getattr(hint, "__metadata__", ()))
 
 
 @pytest.mark.parametrize(
@@ -226,6 +231,13 @@ def test_the_encoding_of_the_digest_of_a_deployed_file_has_not_changed() -> None
     golden = (GOLDEN / "secret_digest_v3.hex").read_text().strip()
     assert (bytes(entry.encode_object(secret)).hex(), format_of(secret)) == (golden, 3)
     assert entry.decode_object("secret", msgspec.Raw(bytes.fromhex(golden))) == secret
+
+
+def test_the_encoding_of_the_build_of_an_image_has_not_changed() -> None:
+    spec = ServiceSpec(pyswarm=ServiceExtras(image_key="ab", image_rebuilt=True))
+    stored = (Service(id="s", spec=spec), Task(id="t", image_key="ab"))
+    golden = (GOLDEN / "image_build_v3.hex").read_text().split()
+    assert [(bytes(entry.encode_object(obj)).hex(), format_of(obj)) for obj in stored] == [(x, 3) for x in golden]
 
 
 def test_the_encoding_of_versions_has_not_changed() -> None:

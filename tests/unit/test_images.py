@@ -25,7 +25,7 @@ from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
 from pyswarm.common.image import name_in_store
 from pyswarm.common.imagecontent import configuration_for, content_configured, content_described, content_shown
 from pyswarm.common.types import ImageCopy, ImageFilter, ImageInfo
-from pyswarm.manager.images.copies import difference, in_order
+from pyswarm.manager.images.choice import difference, in_order
 from pyswarm.manager.images.supply import sources
 
 BASE, TOP = b"base" * 5000, b"top" * 5000
