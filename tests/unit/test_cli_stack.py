@@ -177,7 +177,7 @@ def test_deploying_again_keeps_settings_that_the_file_does_not_mention(daemon: D
         "POST /services/services-app_web/update", "POST /services/services-app_back/update",
     ]  # fmt: skip
     assert daemon.queries["POST /services/services-app_web/update"] == {"version": "7", "resolveImage": "1"}
-    assert daemon.queries["POST /secrets/secrets-app_token/update"] == {"version": "7", "resolveImage": "1"}
+    assert daemon.queries["POST /secrets/secrets-app_token/update"] == {"version": "7"}
     back = daemon.objects["services"]["app_back"]["Spec"]["TaskTemplate"]
     assert back.pop("ForceUpdate") == 0
     assert json.dumps(daemon.objects) == before
