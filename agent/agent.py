@@ -33,6 +33,7 @@ from pyswarm.common.formats import NEWEST_FORMAT
 from pyswarm.common.log import get_logger
 from pyswarm.common.nodecontrol import AttachOptions, NetworkPlace
 from pyswarm.common.nodeformats import with_format
+from pyswarm.common.nodeproof import NodeProof
 from pyswarm.common.tasks import TaskGroupOwner, until_first_ends
 from pyswarm.common.tls import TLSIdentity
 from pyswarm.common.types import NodeDescription, Platform, TaskStatus
@@ -56,7 +57,7 @@ class Agent:
 
     When the leader says that this node was removed from the cluster, its tasks are stopped and no manager is asked
     any more; ``on_removed`` is awaited first, with the leader's reason. ``etcd_version`` returns the version of
-    this node's etcd, if it is a manager with one.
+    this node's etcd, if it is a manager with one. ``proofs`` show which nodes of this swarm the host was before.
     """
 
     def __init__(
@@ -74,6 +75,7 @@ class Agent:
         underlay_addr: str,
         manager_port: int = 2377,
         mtu: int = 0,
+        proofs: Sequence[NodeProof] = (),
         on_session: Callable[[dispatcher_pb2.SessionMessage], None],
         on_removed: Callable[[str], Awaitable[None]],
         etcd_version: Callable[[], Awaitable[str]] | None = None,
@@ -121,7 +123,7 @@ class Agent:
             swarm_socket=swarm_socket,
         )
         self._links = ManagerLinks(engine, lambda: self._identity)
-        self._queries = QueryFeed(engine, clock, overlay, self._links, self._images)
+        self._queries = QueryFeed(engine, clock, overlay, self._links, self._images, proofs=proofs)
         self._health = EngineHealth(
             engine,
             clock,

@@ -2,7 +2,7 @@
 whether its part of the data plane is in order, and having it listen to another manager or send an image there."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, TypeVar
 
 import grpc.aio
@@ -22,6 +22,7 @@ from pyswarm.common.image import with_tag
 from pyswarm.common.imagecontent import declared_volumes
 from pyswarm.common.labels import has_label
 from pyswarm.common.log import get_logger
+from pyswarm.common.nodeproof import NodeProof
 from pyswarm.common.tasks import TaskGroupOwner
 from pyswarm.common.tls import TLSIdentity
 from pyswarm.common.types import (
@@ -63,8 +64,11 @@ class QueryFeed:
         overlay: DataPlane | None = None,
         links: ManagerLinks | None = None,
         images: SwarmImages | None = None,
+        *,
+        proofs: Sequence[NodeProof] = (),
     ) -> None:
         self._engine = engine
+        self._proofs = proofs
         self._overlay = overlay
         self._links = links
         self._images = images
@@ -78,6 +82,7 @@ class QueryFeed:
             "volume.inspect": self._list_volumes,
             "volume.remove": self._remove_volume,
             "volume.prune": self._prune_volumes,
+            "node.proofs": self._show_proofs,
             "network.check": self._check_networks,
             "engine.link": self._link_engine,
             "exec.signal": self._signal_exec,
@@ -197,6 +202,9 @@ class QueryFeed:
         return msgspec.msgpack.encode(await self._engine.image_store.prune(_decoded(body, ImageFilter)))
 
     # --- volumes ---
+
+    async def _show_proofs(self, _body: bytes) -> bytes:
+        return msgspec.msgpack.encode(list(self._proofs))
 
     async def _list_volumes(self, body: bytes) -> bytes:
         query = _decoded(body, VolumeQuery)

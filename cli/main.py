@@ -84,6 +84,7 @@ _CONFIG = {
     "update": Entry("file_update", "config_update", "Give a config a new version"),
 }
 _VOLUME = {
+    "adopt": Entry("volume", "adopt", "Make a slot use another node's copy of its volume"),
     "inspect": Entry("volume", "inspect", "Display detailed information on one or more volumes"),
     "ls": Entry("volume", "ls", "List volumes of all nodes", "list"),
     "prune": Entry("volume", "prune", "Remove unused volumes"),

@@ -8,7 +8,7 @@ import click
 from pyswarm.cli.base import command, may_be_stale, pass_client
 from pyswarm.cli.client import Client
 from pyswarm.cli.errors import CliError, DaemonError
-from pyswarm.cli.output import Row, each, emit, fail_with, list_rows, natural, parse_filters
+from pyswarm.cli.output import Row, each, emit, fail_with, list_rows, natural, parse_filters, warn
 from pyswarm.cli.output import inspect as print_inspected
 from pyswarm.cli.task_table import disk_not_writable, engine_down, print_tasks, task_options
 from pyswarm.cli.units import human_bytes, shown_time
@@ -195,7 +195,8 @@ def _tls(info: Any) -> list[str]:
 @pass_client
 def rm(client: Client, nodes: tuple[str, ...], force: bool) -> None:
     """Remove one or more nodes from the swarm."""
-    each(nodes, lambda ref: client.delete(f"/nodes/{quote(ref, safe='')}", **({"force": "1"} if force else {})))
+    flags = {"force": "1"} if force else {}
+    each(nodes, lambda ref: warn(client.delete(f"/nodes/{quote(ref, safe='')}", **flags)))
 
 
 @command("ps", "pyswarm node ps\npyswarm node ps h1 h2 --no-trunc")

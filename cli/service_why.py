@@ -1,6 +1,7 @@
 """``pyswarm service why``: why a service's tasks do not run, and what would help."""
 
 from datetime import UTC, datetime, timedelta
+from itertools import groupby
 from typing import Any
 from urllib.parse import quote
 
@@ -18,7 +19,7 @@ from pyswarm.cli.units import go_duration, parse_time
 @pass_client
 def why(client: Client, service: str, form: str | None) -> None:
     """Show why tasks of a service do not run: how many nodes each rule excludes and what would help, why earlier
-    attempts failed, and when the next one is due."""
+    attempts failed, and when the next one is due. Also list other copies of the service's volumes."""
     name, _, slot = service.partition(".")
     query = {"task": slot} if slot else {}
     found = client.get(f"/pyswarm/services/{quote(name, safe='')}/why", **query)
@@ -32,13 +33,22 @@ def why_lines(found: Any, asked: str, now: datetime) -> list[str]:
     """The tasks that do not run, each followed by the rules that prevent it. ``asked``: the user's argument."""
     tasks, text = found.get("Tasks") or [], found.get("Text", "")
     lines = [f"{found.get('ServiceName', '')}: {text}"] if text else []
-    if not tasks:
-        return lines or [f"{asked}: no task waits"]
+    if not tasks and not lines:
+        lines.append(f"{asked}: no task waits")
     for task in tasks:
         lines.append(f"{task.get('Name', '')}: {_obstacle(task, now)}")
         lines += _rejections(task.get("Rejections") or [])
     if found.get("More"):
         lines.append(f"and {found['More']} more tasks")
+    return lines + _copies(found.get("Copies") or [])
+
+
+def _copies(copies: list[Any]) -> list[str]:
+    """For each volume of a slot, the hosts that have one of that name, and the commands that choose."""
+    lines = []
+    for (slot, name), group in groupby(copies, lambda copy: (copy["Slot"], copy["Name"])):
+        rows = [(copy.get("Hostname", ""), copy.get("Text", ""), copy.get("Hint", "")) for copy in group]
+        lines += [f"{slot}: copies of volume {name}", *_columns(rows)]
     return lines
 
 
@@ -66,6 +76,10 @@ def _rejections(rejections: list[Any]) -> list[str]:
         more = ["..."] if len(names) < count else []
         text = f"{count} node{'' if count == 1 else 's'}" + (f": {', '.join(names + more)}" if names else "")
         rows.append((one.get("Filter", ""), text, one.get("Hint", "")))
+    return _columns(rows)
+
+
+def _columns(rows: list[tuple[str, str, str]]) -> list[str]:
     widths = [max((len(row[column]) for row in rows), default=0) for column in (0, 1)]
     return [
         f"  {rule:<{widths[0]}}  " + (f"{text:<{widths[1]}}   -> {hint}" if hint else text)

@@ -8,8 +8,8 @@ import click
 
 from pyswarm.cli.base import command, pass_client
 from pyswarm.cli.client import Client
-from pyswarm.cli.errors import DaemonError
-from pyswarm.cli.output import Row, each, emit, list_rows, natural, parse_filters
+from pyswarm.cli.errors import DaemonError, UsageError
+from pyswarm.cli.output import Row, each, emit, list_rows, natural, parse_filters, warn
 from pyswarm.cli.output import inspect as print_inspected
 from pyswarm.cli.units import human_bytes
 
@@ -23,13 +23,8 @@ _DEFAULT = ("Driver", "Name", "Node", "UsedBy")
 def _found(client: Client, **query: str) -> list[Any]:
     """The volumes, after warnings about nodes that did not answer."""
     answer = client.get("/pyswarm/volumes", **query)
-    _warn(answer)
+    warn(answer)
     return list(answer["Volumes"])
-
-
-def _warn(answer: Any) -> None:
-    for warning in answer.get("Warnings") or ():
-        click.echo(f"WARNING: {warning}", err=True)
 
 
 def _node_and_name(ref: str) -> tuple[str, str]:
@@ -133,6 +128,22 @@ def rm(client: Client, refs: tuple[str, ...], force: bool, all_nodes: bool) -> N
     each(refs, remove)
 
 
+@command("adopt", "pyswarm volume adopt h3/data db.1")
+@click.argument("ref", metavar="[NODE/]VOLUME")
+@click.argument("slot", metavar="SERVICE[.SLOT]")
+@pass_client
+def adopt(client: Client, ref: str, slot: str) -> None:
+    """Make a slot use another node's copy of its volume, as listed by 'service why'.
+
+    The slot's task restarts on that node. No data is copied or deleted.
+    """
+    node, name = _node_and_name(ref)
+    if not name or not slot:
+        raise UsageError("a volume and a service are needed, as in 'pyswarm volume adopt h3/data db.1'")
+    warn(client.post(f"/pyswarm/volumes/{quote(name, safe='')}/adopt", None, node=node, slot=slot))
+    emit(ref)
+
+
 @command(
     "prune",
     "pyswarm volume prune\npyswarm volume prune --all --force --filter label=tier=test",
@@ -153,7 +164,7 @@ def prune(client: Client, every: bool, force: bool, filters: tuple[str, ...], no
         if not click.confirm("Are you sure you want to continue?"):
             return
     answer = client.post("/pyswarm/volumes/prune", None, filters=json.dumps(wanted), node=node)
-    _warn(answer)
+    warn(answer)
     if answer["VolumesDeleted"]:
         emit("Deleted Volumes:")
         for name in answer["VolumesDeleted"]:

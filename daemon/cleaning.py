@@ -34,6 +34,7 @@ async def clean(folders: Folders, engine_url: str, *, force: bool) -> None:
         await give_back_host()
         end_keeper(folders.containers_socket)
         folders.forget_membership()
+        folders.former_nodes.unlink(missing_ok=True)
         shutil.rmtree(folders.run, ignore_errors=True)
         (folders.data / "lock").unlink(missing_ok=True)
         with contextlib.suppress(OSError):  # keeps what others put there

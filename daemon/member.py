@@ -12,6 +12,7 @@ from pyswarm.common.log import get_logger
 from pyswarm.common.tls import TLSIdentity
 from pyswarm.common.types import Node
 from pyswarm.daemon.addresses import port_of
+from pyswarm.daemon.former_nodes import proofs_for
 from pyswarm.daemon.hostsettings import HostSettings
 from pyswarm.daemon.state import Folders, Membership
 from pyswarm.overlay.api import Overlay
@@ -83,6 +84,7 @@ class MemberServices:
             collectors=collectors,
             underlay_addr=membership.advertise_addr,
             manager_port=port_of(membership.listen_addr),
+            proofs=proofs_for(folders, membership.cluster_id),
             on_session=self._session,
             on_removed=self._removed,
             etcd_version=self._etcd_version if membership.role == "manager" else None,

@@ -27,6 +27,7 @@ from pyswarm.daemon.addresses import (
     port_of,
 )
 from pyswarm.daemon.firstcertificate import with_external_root
+from pyswarm.daemon.former_nodes import save_proof
 from pyswarm.daemon.hostsettings import Defaults, HostSettings
 from pyswarm.daemon.initoptions import (
     check_availability,
@@ -318,6 +319,7 @@ class NodeService:
             if membership is None:
                 raise WrongMembership("This node is not part of a swarm")
             warnings = [await self._leave_managers(membership, force) if membership.role == "manager" else ""]
+            warnings.append(save_proof(self._folders, timestamp(self._clock.now())))
             warnings.append(await self._end_tasks_and_forget())
             log.info("left the swarm", node=membership.node_id, cluster=membership.cluster_id)
             return tuple(warning for warning in warnings if warning)

@@ -88,6 +88,11 @@ class Folders:
         return self.data / "node.msgpack"
 
     @property
+    def former_nodes(self) -> Path:
+        """The proofs of which nodes this host was. They stay when it leaves a swarm."""
+        return self.data / "former-nodes.msgpack"
+
+    @property
     def api_socket(self) -> Path:
         """Where Docker's API is served."""
         return self.run / "docker.sock"

@@ -71,6 +71,7 @@ LEAST_ROLES = {
             *("GET /volumes/{ref}", "DELETE /volumes/{ref}"),
             *("GET /pyswarm/images", "POST /pyswarm/images/prune", "POST /pyswarm/images/push"),
             *("GET /pyswarm/volumes", "POST /pyswarm/volumes/prune", "DELETE /pyswarm/volumes/{name}"),
+            "POST /pyswarm/volumes/{name}/adopt",
         ),
         "admin",
     ),

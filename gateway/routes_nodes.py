@@ -39,8 +39,8 @@ async def update(request: web.Request) -> web.Response:
 async def remove(request: web.Request) -> web.Response:
     """Removes a node from the cluster; its certificate is refused from then on."""
     control = await request.app[BACKEND].control()
-    await control.remove_node(request.match_info["ref"], flag(request, "force"))
-    return web.Response()
+    warnings = await control.remove_node(request.match_info["ref"], flag(request, "force"))
+    return json_response({"Warnings": warnings}) if warnings else web.Response()
 
 
 ROUTES = (

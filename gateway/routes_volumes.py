@@ -261,6 +261,13 @@ async def cluster_remove(request: web.Request) -> web.Response:
     return web.Response(status=204)
 
 
+async def cluster_adopt(request: web.Request) -> web.Response:
+    """Makes the ``slot`` of a service keep its data in the volume of that name on ``node``."""
+    control = await request.app[BACKEND].control()
+    node, slot = request.query.get("node", ""), request.query.get("slot", "")
+    return json_response({"Warnings": await control.adopt_volume(request.match_info["name"], node, slot)})
+
+
 async def cluster_prune(request: web.Request) -> web.Response:
     """Removes the volumes, on all hosts or on ``node``, that no container uses and in which no service keeps
     data."""
@@ -281,5 +288,6 @@ ROUTES = (
     Route("DELETE", "/volumes/{ref:.+}", remove),
     Route("GET", "/pyswarm/volumes", cluster_listing),
     Route("POST", "/pyswarm/volumes/prune", cluster_prune),
+    Route("POST", "/pyswarm/volumes/{name}/adopt", cluster_adopt),
     Route("DELETE", "/pyswarm/volumes/{name:.+}", cluster_remove),
 )

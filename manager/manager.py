@@ -54,6 +54,7 @@ from pyswarm.manager.raft.disk import Disk
 from pyswarm.manager.scheduler import Scheduler
 from pyswarm.manager.state import Store
 from pyswarm.manager.state.metrics import StoreMetrics
+from pyswarm.manager.volumes.rejoin import RejoinWatcher
 from pyswarm.overlay.etcd.relay import MapRelay
 from pyswarm.proto.callbudget import CallBudgetInterceptor
 from pyswarm.proto.open_calls import OpenCalls
@@ -296,6 +297,7 @@ class Manager:
             ("orchestrator", Orchestrator(store, clock)),
             ("versions", VersionFollower(store, clock)),
             ("reaper", TaskReaper(store, clock)),
+            ("rejoin", RejoinWatcher(store, clock, parts.queries)),
             ("etcd", parts.etcd),
             ("roles", RoleKeeper(store, parts.group, clock)),
             ("ca", replacement),

@@ -38,6 +38,7 @@ ROLES: dict[str, frozenset[str]] = {
     "/pyswarm.v1.Control/ListVolumes": _MANAGERS,
     "/pyswarm.v1.Control/RemoveVolume": _MANAGERS,
     "/pyswarm.v1.Control/PruneVolumes": _MANAGERS,
+    "/pyswarm.v1.Control/AdoptVolume": _MANAGERS,
     "/pyswarm.v1.Control/CheckNetworks": _MANAGERS,
     "/pyswarm.v1.Control/CheckStack": _MANAGERS,
     "/pyswarm.v1.Control/CreateUser": _MANAGERS,

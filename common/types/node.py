@@ -141,6 +141,10 @@ class NodeDescription(Object, frozen=True):
     mtu: int = 0
 
 
+#: The message of a node that is down because the swarm was restored without it.
+RESTORED_MESSAGE = "it was a manager before the swarm was restored"
+
+
 class NodeStatus(Object, frozen=True):
     """The managers' view of a node."""
 

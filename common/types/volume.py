@@ -3,8 +3,9 @@
 import re
 from collections.abc import Mapping
 from datetime import datetime
+from typing import Annotated
 
-from pyswarm.common.types.base import EPOCH, Object, Version
+from pyswarm.common.types.base import EPOCH, Object, Since, Version
 
 
 class VolumeClaim(Object, frozen=True):
@@ -28,6 +29,13 @@ class VolumeSpec(Object, frozen=True):
     labels: dict[str, str] = {}
 
 
+class RemovedNode(Object, frozen=True):
+    """What is remembered of a node that was removed while slots had data on it."""
+
+    hostname: str = ""
+    last_seen_at: datetime = EPOCH
+
+
 class Volume(Object, frozen=True):
     """A named volume on one node for which tasks were placed. As its data does not move, its tasks stay with
     it."""
@@ -39,6 +47,8 @@ class Volume(Object, frozen=True):
     spec: VolumeSpec = VolumeSpec()
     node_id: str = ""
     claims: tuple[VolumeClaim, ...] = ()
+    #: Set once the node was removed. The slots keep waiting, as its host may join again with the data.
+    removed_node: Annotated[RemovedNode | None, Since(3)] = None
 
 
 class VolumeInfo(Object, frozen=True):

@@ -28,15 +28,28 @@ class TaskWhy(Object, frozen=True):
     due: datetime = EPOCH
 
 
+class VolumeCopy(Object, frozen=True):
+    """A node's volume that has, or may have, the data of a slot such as ``db.1``. ``text`` says whether the slot
+    uses it, and ``hint`` is the command that changes that."""
+
+    slot: str = ""
+    name: str = ""
+    node_id: str = ""
+    hostname: str = ""
+    text: str = ""
+    hint: str = ""
+
+
 class Why(Object, frozen=True):
     """The tasks of one service that are wanted but do not run; ``more`` counts those left out. ``text`` is what
-    holds up the service as a whole."""
+    holds up the service as a whole. ``copies`` are listed for slots whose data may be in more than one place."""
 
     service_id: str = ""
     service_name: str = ""
     tasks: tuple[TaskWhy, ...] = ()
     more: int = 0
     text: str = ""
+    copies: tuple[VolumeCopy, ...] = ()
 
 
 class ServiceStatus(Object, frozen=True):

@@ -239,6 +239,11 @@ class ControlClient:
         request = control_pb2.VolumesRequest(name=name, node=node, force=force, all_nodes=all_nodes)
         await self._call("RemoveVolume", request, timeout_s=VOLUMES_TIMEOUT_S)
 
+    async def adopt_volume(self, name: str, node: str, slot: str) -> list[str]:
+        """Makes a slot, such as ``db.1``, keep its data in a node's volume. Returns warnings."""
+        request = control_pb2.AdoptVolumeRequest(name=name, node=node, slot=slot)
+        return list((await self._call("AdoptVolume", request, timeout_s=VOLUMES_TIMEOUT_S)).warnings)
+
     async def prune_volumes(
         self, filters: Filters | None = None, node: str = "", warn: Warn = _unheard
     ) -> list[VolumeInfo]:
@@ -295,9 +300,9 @@ class ControlClient:
         """Lets a node back in whose certificate is no longer accepted."""
         return _decode(await self._call("ReadmitNode", control_pb2.ReadmitRequest(ref=ref)), Node)
 
-    async def remove_node(self, ref: str, force: bool = False) -> None:
-        """Removes a node, which must be down unless ``force`` is set."""
-        await self._call("RemoveNode", control_pb2.RemoveRequest(ref=ref, force=force))
+    async def remove_node(self, ref: str, force: bool = False) -> list[str]:
+        """Removes a node, which must be down unless ``force`` is set. Returns warnings."""
+        return list((await self._call("RemoveNode", control_pb2.RemoveRequest(ref=ref, force=force))).warnings)
 
     async def get_secret(self, ref: str) -> Secret:
         """One secret, without its payload."""

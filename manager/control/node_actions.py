@@ -19,16 +19,20 @@ from pyswarm.common.types import (
     Service,
     timestamp,
 )
+from pyswarm.common.types.volume import RemovedNode
 from pyswarm.manager.ca.returning import READMISSION
 from pyswarm.manager.control import validate
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.state import Store, Transaction, View
 from pyswarm.manager.volumes import forget_node, kept_on
+from pyswarm.manager.volumes.stranded import down_since
 
 #: How many slots an error names.
 MAX_SLOTS_SHOWN = 5
 #: At least so many removals are remembered, however old they are. They take some 30 KB in the cluster object.
 REMOVALS_KEPT = 1000
+#: The format in which volumes outlast their node.
+_KEPT_VOLUMES_FORMAT = 3
 
 
 class Managers(Protocol):
@@ -129,29 +133,34 @@ class NodeActions:
             await self._managers.remove(node.id)
         return node.id
 
-    async def remove(self, ref: str, *, force: bool) -> None:
-        """Removes a node. Its certificate is refused from then on.
+    async def remove(self, ref: str, *, force: bool) -> list[str]:
+        """Removes a node. Its certificate is refused from then on. Returns warnings for the user.
 
         The leader's loops give up the node's tasks and replace them, as they may be too many for one change. A
-        node that is not down, or that has the data of services, is removed only with ``force``.
+        node that is not down, or that has the data of services, is removed only with ``force``. The slots that
+        have data there keep waiting for it.
         """
         now = timestamp(self._clock.now())
         counted_out = await self._count_out_lost_manager(ref, force=force)
 
-        def build(tx: Transaction) -> None:
+        def build(tx: Transaction) -> list[str]:
             node = tx.view.nodes.find(ref)
             if _is_manager(node) and node.id != counted_out:
                 raise FailedPrecondition(_still_a_manager(node))
             if node.status.state is not NodeState.DOWN and not force:
                 raise FailedPrecondition(f"node {node.id} is not down and can't be removed")
-            if not force and (slots := kept_on(tx.view, node.id)):
-                raise FailedPrecondition(_data_lost(node, slots))
+            slots = kept_on(tx.view, node.id)
+            keeps_data = bool(slots) and self._store.can_store(_KEPT_VOLUMES_FORMAT)
+            if slots and not force:
+                raise FailedPrecondition(f"{_has_data(node, slots)}. After --force, {_outlook(node, keeps_data)}")
             cluster = cluster_of(tx.view)
             tx.update(replace(cluster, removed_nodes={**removals_to_keep(cluster, now), node.id: now}))
-            forget_node(tx, node.id)
+            seen_at = down_since(tx.view, node) if node.status.is_away else now
+            forget_node(tx, node.id, RemovedNode(node.description.hostname, seen_at) if keeps_data else None)
             tx.delete(node)
+            return [f"{_has_data(node, slots)}: {_outlook(node, keeps_data)}"] if slots else []
 
-        await self._store.update(build, reason="node remove")
+        return await self._store.update(build, reason="node remove")
 
     async def readmit(self, ref: str) -> Node:
         """Lets a node that is away back in for a while, although its certificate is no longer accepted."""
@@ -200,12 +209,19 @@ def _still_a_manager(node: Node) -> str:
     )
 
 
-def _data_lost(node: Node, slots: Mapping[str, Sequence[str]]) -> str:
+def _has_data(node: Node, slots: Mapping[str, Sequence[str]]) -> str:
     shown = [f"{slot} (volume {', '.join(names)})" for slot, names in list(slots.items())[:MAX_SLOTS_SHOWN]]
     rest = len(slots) - len(shown)
+    return f"node {node.id} has the data of {', '.join(shown)}{f' and {rest} more' if rest else ''}"
+
+
+def _outlook(node: Node, keeps_data: bool) -> str:
+    """What becomes of the slots that have data on a node that is removed."""
+    if not keeps_data:
+        return "these slots start on other nodes without their data, as not all managers are known to be upgraded"
     return (
-        f"node {node.id} has the data of {', '.join(shown)}{f' and {rest} more' if rest else ''}: "
-        "they wait for it, and would start without their data on other nodes once it is removed, as with --force"
+        "these slots wait until its host joins again. To start them without their data, run "
+        f"'pyswarm volume rm --force {node.id}/VOLUME'"
     )
 
 

@@ -45,6 +45,7 @@ from pyswarm.manager.control.service_actions import ServiceActions, StoredServic
 from pyswarm.manager.control.stack_check import StackCheck
 from pyswarm.manager.control.streams import ALONE
 from pyswarm.manager.control.volume_actions import VolumeActions
+from pyswarm.manager.control.volume_copies import VolumeCopies
 from pyswarm.manager.control.volume_warnings import VolumeWarnings
 from pyswarm.manager.control.why_actions import WhyActions
 from pyswarm.manager.enginelinks import EngineSockets
@@ -86,7 +87,8 @@ class ControlServicer(control_pb2_grpc.ControlServicer):
         self._copies = ImageCopies(store, queries)
         self._images = ImageActions(store, raft, queries, self._copies)
         self._node_id = identity.node_id
-        self._why = WhyActions(store, raft, clock)
+        self._volume_copies = VolumeCopies(store, raft, queries)
+        self._why = WhyActions(store, raft, clock, self._volume_copies)
         self._services = ServiceActions(store, clock)
         self._mounted = MountedVolumes(store, queries)
         self._volume_warnings = VolumeWarnings(store, queries)
@@ -218,8 +220,7 @@ class ControlServicer(control_pb2_grpc.ControlServicer):
         """Removes a node."""
 
         async def act(_timeout_s: float) -> Any:
-            await self._nodes.remove(request.ref, force=request.force)
-            return control_pb2.Empty()
+            return control_pb2.WarningsReply(warnings=await self._nodes.remove(request.ref, force=request.force))
 
         return await self._serve("RemoveNode", request, context, act)
 
@@ -303,6 +304,15 @@ class ControlServicer(control_pb2_grpc.ControlServicer):
             return control_pb2.Empty()
 
         return await self._serve("RemoveVolume", request, context, act)
+
+    async def AdoptVolume(self, request: control_pb2.AdoptVolumeRequest, context: Any) -> Any:
+        """Makes a slot use another copy of its volume."""
+
+        async def act(_timeout_s: float) -> Any:
+            warnings = await self._volume_copies.adopt(request.name, request.node, request.slot)
+            return control_pb2.WarningsReply(warnings=warnings)
+
+        return await self._serve("AdoptVolume", request, context, act, repeat=Repeat.CHANGE)
 
     async def PruneVolumes(self, request: control_pb2.VolumesRequest, context: Any) -> Any:
         """Removes all volumes that no container or service needs."""

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError, Unavailable
-from pyswarm.common.types import Node, Volume, VolumeClaim, VolumeInfo, VolumePrune, VolumeQuery
+from pyswarm.common.types import Node, NodeDescription, Volume, VolumeClaim, VolumeInfo, VolumePrune, VolumeQuery
 from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
 from pyswarm.manager.control.volume_filters import Filters, check_filters, passes, prune_order
 from pyswarm.manager.leading.leadership import RaftLeadership
@@ -16,6 +16,7 @@ from pyswarm.manager.nodequery import Answers, QueryBroker
 from pyswarm.manager.nodequery.broker import Silent
 from pyswarm.manager.state import Store, Transaction, View
 from pyswarm.manager.volumes import give_up_volume, release_volume, volume_id
+from pyswarm.manager.volumes.stranded import stranded_volumes
 
 _MAX_SHOWN = 10
 #: The time for a removal in addition to that of a question. Callers wait longer.
@@ -44,7 +45,7 @@ class VolumeActions:
 
     async def _ask(self, node_ref: str, name: str) -> tuple[list[VolumeInfo], Mapping[str, Node], Answers]:
         await self._raft.read_barrier()
-        nodes = asked_nodes(self._store.view, node_ref)
+        nodes = _with_removed_nodes(self._store.view, node_ref)
         query = msgspec.msgpack.encode(VolumeQuery(name=name))
         answers = await self._queries.ask_all("volume.list", dict.fromkeys(nodes, query))
         found = self._shown(self._store.view, nodes, answers, name)
@@ -82,7 +83,7 @@ class VolumeActions:
             shown = ", ".join(hosts[:_MAX_SHOWN]) + (", ..." if len(hosts) > _MAX_SHOWN else "")
             raise InvalidArgument(
                 f"volume {name} is on {len(hosts)} nodes ({shown}): "
-                f"name one as {hosts[0]}/{name}, or say --all-nodes"
+                f"name one as {hosts[0] if hosts.count(hosts[0]) == 1 else 'NODE_ID'}/{name}, or say --all-nodes"
             )
         failures = []
         for volume in found:
@@ -144,7 +145,24 @@ class VolumeActions:
     def _order_for(self, node_id: str, order: VolumePrune) -> VolumePrune:
         view = self._store.view
         kept = (v for v in view.volumes.values() if v.node_id == node_id and _claims(view, node_id, v.spec.name))
-        return replace(order, keep=tuple(v.spec.name for v in kept))
+        # A host that has joined again may have the only copy of the data that a slot waits for.
+        awaited = (v for v in stranded_volumes(view) if _claims(view, v.node_id, v.spec.name))
+        return replace(order, keep=tuple(dict.fromkeys(v.spec.name for v in (*kept, *awaited))))
+
+
+def _with_removed_nodes(view: View, ref: str) -> dict[str, Node]:
+    """The nodes that ``ref`` means, including removed ones whose volumes slots still wait for."""
+    removed = {
+        volume.node_id: Node(id=volume.node_id, description=NodeDescription(hostname=former.hostname))
+        for volume in view.volumes.values()
+        if (former := volume.removed_node) is not None and ref in ("", volume.node_id, former.hostname)
+    }
+    try:
+        return asked_nodes(view, ref) | removed
+    except NotFound:
+        if not removed:
+            raise
+        return removed
 
 
 def _claims(view: View, node_id: str, name: str) -> tuple[VolumeClaim, ...]:

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from pyswarm.common.clock import Clock
 from pyswarm.common.types import EPOCH, Service, Task, TaskWhy, Why, timestamp
 from pyswarm.manager.control.task_names import tasks_in
+from pyswarm.manager.control.volume_copies import VolumeCopies
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.orchestrator.why import last_failures, why_service, why_slot
 from pyswarm.manager.scheduler.nodes import ClusterLoad
@@ -24,10 +25,11 @@ MAX_EXPLAINED = 50
 class WhyActions:
     """Rebuilds what the scheduler knows of the cluster for each question, as this is seldom asked."""
 
-    def __init__(self, store: Store, raft: RaftLeadership, clock: Clock) -> None:
+    def __init__(self, store: Store, raft: RaftLeadership, clock: Clock, copies: VolumeCopies) -> None:
         self._store = store
         self._raft = raft
         self._clock = clock
+        self._copies = copies
 
     async def why(self, ref: str, slot: str = "") -> Why:
         """Explains the slots of a service in which no task runs, or the newest does not. ``slot`` limits this to
@@ -64,6 +66,7 @@ class WhyActions:
             tasks=tuple(found),
             more=more,
             text=why_service(service, view.nodes.values()),
+            copies=tuple(await self._copies.of(service, asked[0].slot if slot else None)),
         )
 
     async def _snapshot(self) -> Snapshot:

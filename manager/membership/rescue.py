@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from pyswarm.common.durable import read_struct, remove_durably
 from pyswarm.common.log import get_logger
 from pyswarm.common.types import ManagerStatus, Node, NodeRole, NodeState
+from pyswarm.common.types.node import RESTORED_MESSAGE
 from pyswarm.manager.allocator.meshindex import free_mesh_index
 from pyswarm.manager.raft import RaftStorageError
 from pyswarm.manager.raft.disk import Disk
@@ -85,9 +86,7 @@ async def carry_out(store: Store, path: Path, node_id: str, manager_addr: str) -
             else:
                 changed = replace(node, spec=replace(node.spec, role=NodeRole.WORKER), manager_status=None)
                 if order.restored and node.manager_status is not None:
-                    gone = node.status.turned(
-                        NodeState.DOWN, "it was a manager before the swarm was restored", tx.now
-                    )
+                    gone = node.status.turned(NodeState.DOWN, RESTORED_MESSAGE, tx.now)
                     changed = replace(changed, status=gone)
                 elif order.newcomer is not None and node.underlay_addr == order.addr:
                     # The node that had this address is gone. It is marked at once, so that the new one does not

@@ -33,7 +33,7 @@ async def commit_steps(store: Store, steps: Sequence[Step], reason: str) -> Sequ
     """Carries out the steps that still hold; returns the others."""
     void: list[Step] = []
     for batch in _batches(steps):
-        void += await store.update_each(batch, _carry_out, reason=reason, instead=_smaller)
+        void += await store.update_each(batch, carry_out, reason=reason, instead=_smaller)
     return void
 
 
@@ -72,7 +72,8 @@ def _smaller(step: Step) -> Sequence[Step]:
     return [Step(service, half) for half in halves] if middle else []
 
 
-def _carry_out(tx: Transaction, step: Step) -> bool:
+def carry_out(tx: Transaction, step: Step) -> bool:
+    """Puts a step into a transaction. Returns False, and does nothing, if what it builds on has changed."""
     service = None
     if step.service is not None:
         service = tx.view.services.get(step.service.id)

@@ -15,7 +15,7 @@ from pyswarm.manager.scheduler.nodes import ClusterLoad
 from pyswarm.manager.scheduler.plan import Snapshot, TaskPlacement, is_waiting, plan_placements
 from pyswarm.manager.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.state.taskhistory import MAX_EVENTS, PLACED
-from pyswarm.manager.volumes import VolumeIndex, keep
+from pyswarm.manager.volumes import VolumeIndex, has_data_elsewhere, keep
 
 #: Tasks that are placed together are spread better than one by one, so the scheduler waits this long for more,
 DEBOUNCE_S = 0.05
@@ -159,6 +159,8 @@ def _carry_out(tx: Transaction, placement: TaskPlacement) -> bool:
     node = tx.view.nodes.get(placement.node_id)
     if node is not placement.node and facts_of(node) != facts_of(placement.node):
         return False
+    if has_data_elsewhere(tx.view, task, placement.node_id):
+        return False  # its claims were moved after the plan was made
     confirmed = "scheduler confirmed task can run on preassigned node"
     message = confirmed if task.node_id else "scheduler assigned task to node"
     status = replace(task.status, timestamp=tx.now, state=TaskState.ASSIGNED, message=message, err="")

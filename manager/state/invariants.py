@@ -42,7 +42,7 @@ def clash_of(view: LiveView, obj: Stored) -> Outcome | None:
             return _network_clash(view, obj)
     elif isinstance(obj, Node):
         return mesh_index_clash(view, obj)
-    elif isinstance(obj, Volume) and obj.node_id not in view.nodes:
+    elif isinstance(obj, Volume) and obj.node_id not in view.nodes and obj.removed_node is None:
         return Outcome("conflict", message=f"node {obj.node_id} of volume {obj.spec.name} is gone")
     elif isinstance(obj, (Secret, Config)):
         return _version_clash(view, obj)
@@ -76,7 +76,7 @@ def _service_clash(view: LiveView, service: Service) -> Outcome | None:
 def removal_clash_of(view: LiveView, obj: Stored) -> Outcome | None:
     """Says why ``obj`` cannot be removed; None when it can.
 
-    A service that began to use it at the same moment wins, and volumes are removed before their node.
+    A service that began to use it at the same moment wins, and volumes are removed or marked before their node.
     """
     if isinstance(obj, (Secret, Config)):
         if obj.number > 1:
@@ -86,7 +86,7 @@ def removal_clash_of(view: LiveView, obj: Stored) -> Outcome | None:
         return _in_use(obj, users_of(view, obj))
     if isinstance(obj, Node):
         for volume in view.volumes.values():
-            if volume.node_id == obj.id:
+            if volume.node_id == obj.id and volume.removed_node is None:
                 return Outcome("conflict", message=f"node {obj.id} has volume {volume.spec.name}")
     return None
 
@@ -203,8 +203,10 @@ def _volume_problems(view: View) -> Iterator[str]:
     found: set[tuple[str, str]] = set()
     for volume in view.volumes.values():
         name = volume.spec.name
-        if volume.node_id not in view.nodes:
+        if volume.node_id not in view.nodes and volume.removed_node is None:
             yield f"volume {name} is on node {volume.node_id}, which is not there"
+        if volume.removed_node is not None and (volume.node_id in view.nodes or not volume.claims):
+            yield f"volume {name} is kept for the removed node {volume.node_id} without a reason"
         if (volume.node_id, name) in found:
             yield f"node {volume.node_id} has volume {name} twice"
         found.add((volume.node_id, name))

@@ -105,7 +105,8 @@ class Transaction:
             table.stage(obj.id, None)
 
     def record(self, request_id: str) -> TransactionRecord | None:
-        """Returns what to propose; None when nothing changes. Deletes come first, so that their names are free."""
+        """Returns what to propose; None when nothing changes. Deletes come first, so that their names are free.
+        Nodes are deleted last, after the volumes that outlast them were marked."""
         deletes: list[ObjectChange] = []
         puts: list[ObjectChange] = []
         for kind, table in self._view.tables.items():
@@ -117,7 +118,7 @@ class Transaction:
                     puts.append(ObjectChange("create", kind, object_id, 0, encode_object(obj)))
                 else:
                     puts.append(ObjectChange("update", kind, object_id, replaced, encode_object(obj)))
-        changes = (*deletes, *puts)
+        changes = tuple(sorted((*deletes, *puts), key=_deletes_node))
         return TransactionRecord(request_id, changes) if changes else None
 
     def _live_version(self, kind: str, object_id: str) -> int | None:
@@ -130,6 +131,10 @@ class Transaction:
         holders = self._view.tables[kind_of(obj)].named(name_of(obj))
         if any(holder.id != obj.id for holder in holders):
             raise AlreadyExists(taken_message(obj))
+
+
+def _deletes_node(change: ObjectChange) -> bool:
+    return change.kind == "node" and change.op == "delete"
 
 
 def _check_task(old: Task, new: Task) -> None:

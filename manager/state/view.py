@@ -73,7 +73,6 @@ class LiveView(View):
             {
                 t.kind: t
                 for t in (
-                    # In this order they are deleted: a node after its volumes.
                     *(self.volumes, self.clusters, self.nodes, self.networks, self.secrets, self.configs),
                     *(self.services, self.tasks),
                 )
@@ -115,7 +114,6 @@ class StagedView(View):
             {
                 t.kind: t
                 for t in (
-                    # In this order they are deleted: a node after its volumes.
                     *(self.volumes, self.clusters, self.nodes, self.networks, self.secrets, self.configs),
                     *(self.services, self.tasks),
                 )

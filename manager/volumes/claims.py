@@ -2,16 +2,18 @@
 or the service is gone.
 
 A claim outlives its task, so that a service finds its data again after it was scaled down, or after its node was
-away. When the service is removed, its claims stay without the service's id. They hold no task, but a later service
-of the same name prefers these nodes.
+away or removed. When the service is removed, its claims stay without the service's id. They hold no task, but a
+later service of the same name prefers these nodes.
 """
 
 from msgspec.structs import replace
 
 from pyswarm.common.types import Service, Task, Volume, VolumeClaim
+from pyswarm.common.types.volume import RemovedNode
 from pyswarm.manager.state import Transaction, View
 from pyswarm.manager.state.taskhistory import given_up
 from pyswarm.manager.volumes.mounts import claim_of, follows, named_volumes, volume_id
+from pyswarm.manager.volumes.stranded import is_gone
 
 
 def claims_for(view: View, task: Task, node_id: str) -> list[Volume]:
@@ -32,7 +34,9 @@ def claims_for(view: View, task: Task, node_id: str) -> list[Volume]:
         mine = next((c for c in volume.claims if replace(c, first_task="") == claim), None)
         kept = tuple(c for c in volume.claims if not _same_place(c, claim))
         if mine is None or len(kept) + 1 != len(volume.claims):
-            changed.append(replace(volume, claims=(*kept, mine or replace(claim, first_task=task.id))))
+            # The data of an earlier service of this name stays known even if the task is rejected.
+            first_task = task.id if len(kept) == len(volume.claims) else ""
+            changed.append(replace(volume, claims=(*kept, mine or replace(claim, first_task=first_task))))
     return changed
 
 
@@ -56,10 +60,49 @@ def _same_place(other: VolumeClaim, claim: VolumeClaim) -> bool:
 def keep(tx: Transaction, task: Task, node_id: str) -> None:
     """Records where a task's slot keeps its data, in the transaction that places the task on ``node_id``."""
     for volume in claims_for(tx.view, task, node_id):
-        if volume.id in tx.view.volumes:
-            tx.update(volume)
-        else:
-            tx.create(volume)
+        _put(tx, volume)
+
+
+def _put(tx: Transaction, volume: Volume) -> None:
+    """Stores a volume. That of a removed node is kept only as long as a slot waits for it."""
+    if volume.removed_node is not None:
+        volume = replace(volume, claims=tuple(claim for claim in volume.claims if claim.service_id))
+    if volume.removed_node is not None and not volume.claims:
+        tx.delete(volume)
+    elif volume.id in tx.view.volumes:
+        tx.update(volume)
+    else:
+        tx.create(volume)
+
+
+def has_data_elsewhere(view: View, task: Task, node_id: str) -> bool:
+    """Whether the task has to follow data that is on another node than ``node_id``."""
+    claim = claim_of(task)
+    claimed = (volume for spec in named_volumes(task) for volume in view.volumes.claimed_by(claim, spec.name))
+    return any(
+        other.service_id == task.service_id and other.slot == task.slot and _binds(view, other)
+        for volume in claimed
+        if volume.node_id != node_id
+        for other in volume.claims
+    )
+
+
+def move_claims(tx: Transaction, volume: Volume, node_id: str) -> None:
+    """Makes the slots that keep data in ``volume`` use the volume of that name on another node. If the former node
+    is gone, its tasks are given up, so that the next ones need not wait for them."""
+    name = volume.spec.name
+    moved = tuple(replace(claim, first_task="") for claim in volume.claims if claim.slot)
+    if is_gone(tx.view, volume.node_id):
+        for task in [task for claim in moved for task in _users(tx.view, claim, volume.node_id)]:
+            tx.update(given_up(task, tx.now, f"the data of volume {name} is on another node now"))
+    if staying := tuple(claim for claim in volume.claims if not claim.slot):
+        tx.update(replace(volume, claims=staying))
+    else:
+        tx.delete(volume)
+    object_id = volume_id(node_id, name)
+    target = tx.view.volumes.get(object_id) or Volume(id=object_id, spec=volume.spec, node_id=node_id)
+    kept = (other for other in target.claims if not any(_same_place(other, claim) for claim in moved))
+    _put(tx, replace(target, claims=(*kept, *moved)))
 
 
 def release_service(tx: Transaction, service: Service) -> None:
@@ -70,7 +113,7 @@ def release_service(tx: Transaction, service: Service) -> None:
                 replace(c, service_id="", first_task="") if c.service_id == service.id else c
                 for c in volume.claims
             )
-            tx.update(replace(volume, claims=tuple(dict.fromkeys(claims))))
+            _put(tx, replace(volume, claims=tuple(dict.fromkeys(claims))))
 
 
 def kept_on(view: View, node_id: str) -> dict[str, list[str]]:
@@ -79,16 +122,24 @@ def kept_on(view: View, node_id: str) -> dict[str, list[str]]:
     found: dict[tuple[str, int], list[str]] = {}
     for volume in view.volumes.values():
         for claim in volume.claims if volume.node_id == node_id else ():
-            service = view.services.get(claim.service_id)
-            if claim.slot and service is not None and follows(service.spec.pyswarm):
-                found.setdefault((service.spec.name, claim.slot), []).append(volume.spec.name)
+            if _binds(view, claim):
+                found.setdefault((claim.service_name, claim.slot), []).append(volume.spec.name)
     return {f"{name}.{slot}": sorted(found[name, slot]) for name, slot in sorted(found)}
 
 
-def forget_node(tx: Transaction, node_id: str) -> None:
-    """Deletes the volumes of a node that is removed."""
-    for volume in list(tx.view.volumes.values()):
-        if volume.node_id == node_id:
+def _binds(view: View, claim: VolumeClaim) -> bool:
+    """Whether the claim keeps the tasks of a slot on its node."""
+    service = view.services.get(claim.service_id)
+    return bool(claim.slot) and service is not None and follows(service.spec.pyswarm)
+
+
+def forget_node(tx: Transaction, node_id: str, removed: RemovedNode | None = None) -> None:
+    """Deletes the volumes of a node that is removed. With ``removed``, those that slots wait for stay."""
+    for volume in [volume for volume in tx.view.volumes.values() if volume.node_id == node_id]:
+        binding = tuple(claim for claim in volume.claims if _binds(tx.view, claim))
+        if removed is not None and binding:
+            tx.update(replace(volume, claims=binding, removed_node=removed))
+        else:
             tx.delete(volume)
 
 
@@ -108,10 +159,10 @@ def release_volume(tx: Transaction, node_id: str, name: str) -> None:
 def give_up_volume(tx: Transaction, node_id: str, name: str) -> None:
     """Gives up a volume whose node does not answer, and the tasks that may still use it there, so that nothing
     waits for them any more."""
-    volume, node = tx.view.volumes.get(volume_id(node_id, name)), tx.view.nodes.get(node_id)
+    volume = tx.view.volumes.get(volume_id(node_id, name))
     for claim in volume.claims if volume is not None else ():
         for task in _users(tx.view, claim, node_id):
-            if not task.is_wanted or (node is not None and node.status.is_away):
+            if not task.is_wanted or is_gone(tx.view, node_id):
                 tx.update(given_up(task, tx.now, f"the data of volume {name} was given up"))
     release_volume(tx, node_id, name)
 

@@ -134,12 +134,19 @@ class VolumeIndex:
         if not places:
             return ""
         if len({node_id for _, node_id in places}) > 1:
-            where = ", ".join(f"{name} on {_called(node_id, find(node_id))}" for name, node_id in places)
+            where = ", ".join(f"{name} on {self._host(name, node_id, find)}" for name, node_id in places)
             return f"the data of slot {task.slot_name} is on different nodes: {where}"
         name, node_id = places[0]
-        text = f"the data of volume {name} (slot {task.slot_name}) is on {_called(node_id, find(node_id))}"
+        text = f"the data of volume {name} (slot {task.slot_name}) is on {self._host(name, node_id, find)}"
         state = _state(find(node_id))
         return f"{text}, which is {state}" if state else text
+
+    def _host(self, name: str, node_id: str, find: Callable[[str], Node | None]) -> str:
+        """The host name of a volume's node, or else its id."""
+        if (node := find(node_id)) is not None:
+            return node.description.hostname or node_id
+        removed = self._volumes[name, node_id].removed_node
+        return (removed.hostname if removed is not None else "") or node_id
 
 
 def _key(volume: Volume) -> tuple[str, str]:
@@ -152,10 +159,6 @@ def _drop(index: dict[K, dict[V, None]], key: K, value: V) -> None:
         values.pop(value, None)
         if not values:
             del index[key]
-
-
-def _called(node_id: str, node: Node | None) -> str:
-    return (node.description.hostname or node_id) if node is not None else node_id
 
 
 def _state(node: Node | None) -> str:

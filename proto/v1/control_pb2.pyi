@@ -189,6 +189,22 @@ class VolumesRequest(_message.Message):
     filters: _containers.MessageMap[str, Values]
     def __init__(self, name: _Optional[str] = ..., node: _Optional[str] = ..., force: _Optional[bool] = ..., all_nodes: _Optional[bool] = ..., filters: _Optional[_Mapping[str, Values]] = ...) -> None: ...
 
+class AdoptVolumeRequest(_message.Message):
+    __slots__ = ("name", "node", "slot")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    SLOT_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    node: str
+    slot: str
+    def __init__(self, name: _Optional[str] = ..., node: _Optional[str] = ..., slot: _Optional[str] = ...) -> None: ...
+
+class WarningsReply(_message.Message):
+    __slots__ = ("warnings",)
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, warnings: _Optional[_Iterable[str]] = ...) -> None: ...
+
 class UserRequest(_message.Message):
     __slots__ = ("spec", "csr_pem")
     SPEC_FIELD_NUMBER: _ClassVar[int]

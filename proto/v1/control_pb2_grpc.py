@@ -81,7 +81,7 @@ class ControlStub:
         self.RemoveNode = channel.unary_unary(
                 '/pyswarm.v1.Control/RemoveNode',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RemoveRequest.SerializeToString,
-                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.FromString,
                 _registered_method=True)
         self.ReadmitNode = channel.unary_unary(
                 '/pyswarm.v1.Control/ReadmitNode',
@@ -142,6 +142,11 @@ class ControlStub:
                 '/pyswarm.v1.Control/PruneVolumes',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.VolumesRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.FromString,
+                _registered_method=True)
+        self.AdoptVolume = channel.unary_unary(
+                '/pyswarm.v1.Control/AdoptVolume',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.AdoptVolumeRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.FromString,
                 _registered_method=True)
         self.CheckNetworks = channel.unary_unary(
                 '/pyswarm.v1.Control/CheckNetworks',
@@ -367,6 +372,13 @@ class ControlServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def AdoptVolume(self, request, context):
+        """Makes a slot keep its data in another node's copy of its volume.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def CheckNetworks(self, request, context):
         """Every host compares, repairs and probes its part of the data plane.
         """
@@ -526,7 +538,7 @@ def add_ControlServicer_to_server(servicer, server):
             'RemoveNode': grpc.unary_unary_rpc_method_handler(
                     servicer.RemoveNode,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RemoveRequest.FromString,
-                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.SerializeToString,
             ),
             'ReadmitNode': grpc.unary_unary_rpc_method_handler(
                     servicer.ReadmitNode,
@@ -587,6 +599,11 @@ def add_ControlServicer_to_server(servicer, server):
                     servicer.PruneVolumes,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.VolumesRequest.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.SerializeToString,
+            ),
+            'AdoptVolume': grpc.unary_unary_rpc_method_handler(
+                    servicer.AdoptVolume,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.AdoptVolumeRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.SerializeToString,
             ),
             'CheckNetworks': grpc.unary_unary_rpc_method_handler(
                     servicer.CheckNetworks,
@@ -919,7 +936,7 @@ class Control:
             target,
             '/pyswarm.v1.Control/RemoveNode',
             pyswarm_dot_proto_dot_v1_dot_control__pb2.RemoveRequest.SerializeToString,
-            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.FromString,
             options,
             channel_credentials,
             insecure,
@@ -1244,6 +1261,33 @@ class Control:
             '/pyswarm.v1.Control/PruneVolumes',
             pyswarm_dot_proto_dot_v1_dot_control__pb2.VolumesRequest.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AdoptVolume(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/AdoptVolume',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.AdoptVolumeRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -43,6 +43,7 @@ from pyswarm.manager.control.node_actions import NodeActions
 from pyswarm.manager.orchestrator import Orchestrator
 from pyswarm.manager.orchestrator import plan_rollback as rollback
 from pyswarm.manager.orchestrator.actions import NOT_RESTARTED
+from pyswarm.manager.volumes import give_up_volume
 
 replace = msgspec.structs.replace
 NODES = 3
@@ -250,7 +251,7 @@ class Services(RuleBasedStateMachine):
 
     @rule(choose=st.integers(0, 9), zone=st.sampled_from(["a", "b"]))
     def remove_node(self, choose: int, zone: str) -> None:
-        """Destroys a host, removes its node, and lets another one join."""
+        """Destroys a host, removes its node, gives up its data, and lets another one join."""
         node_id = self.node(choose)
         self.node_count += 1
         name = f"h{self.node_count}"
@@ -260,6 +261,7 @@ class Services(RuleBasedStateMachine):
             await self.swarm.agents.set_state(node_id, NodeState.DOWN)
             actions = NodeActions(self.swarm.store, Leads(), self.swarm.clock)
             await actions.remove(node_id, force=True)  # force is needed if slots keep data there
+            await self.swarm.store.update(lambda tx: give_up_volume(tx, node_id, "data"))
             node = await self.swarm.agents.add_node(name, PLENTY)
             await self.swarm.agents.set_labels(node.id, zone=zone)
 

@@ -182,14 +182,30 @@ async def test_a_node_with_data_of_services_is_removed_only_by_force() -> None:
         with pytest.raises(FailedPrecondition) as caught:
             await client.remove_node(one.identity.node_id)
         assert str(caught.value) == (
-            f"node {one.identity.node_id} has the data of db.1 (volume data, logs), db.12 (volume data): "
-            "they wait for it, and would start without their data on other nodes once it is removed, "
-            "as with --force"
+            f"node {one.identity.node_id} has the data of db.1 (volume data, logs), db.12 (volume data). "
+            "After --force, these slots wait until its host joins again. To start them without their data, run "
+            f"'pyswarm volume rm --force {one.identity.node_id}/VOLUME'"
         )
         # A global service has its data on each node, so none of its tasks has to wait.
         await client.remove_node(two.identity.node_id)
-        await client.remove_node(one.identity.node_id, force=True)
+        assert len(await client.remove_node(one.identity.node_id, force=True)) == 1
+        assert await listed(cluster) == ["h1/data", "h1/logs"]
+        await client.remove_volume("data", one.identity.node_id, force=True)
         assert not stored(cluster, one, "data")
+
+
+async def test_a_copy_that_why_names_is_adopted_through_any_manager() -> None:
+    async with running(2, managers=2) as (cluster, (one, two)):
+        for host in (one, two):
+            host.has("data")
+        await claim(cluster, one, "data")
+        client = cluster.client(1)
+        assert [(c.slot, c.hostname, c.text) for c in (await client.why("db")).copies] == [
+            ("db.1", "h1", "current"), ("db.1", "h2", "not in use"),
+        ]  # fmt: skip
+        assert len(await client.adopt_volume("data", "h2", "db.1")) == 1
+        assert (stored(cluster, one, "data"), stored(cluster, two, "data")) == (False, True)
+        assert "data" in one.engine.stored
 
 
 async def test_data_that_no_service_follows_does_not_prevent_the_removal_of_a_node() -> None:

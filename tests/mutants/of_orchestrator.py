@@ -46,8 +46,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "large-step-undivided",
         "a step that is too large for one transaction is carried out in several",
         "manager/orchestrator/commit.py",
-        "_carry_out, reason=reason, instead=_smaller)",
-        "_carry_out, reason=reason)",
+        "carry_out, reason=reason, instead=_smaller)",
+        "carry_out, reason=reason)",
         f"{LARGE_SPECS}::test_slots_with_large_records_are_removed",
     ),
     safeguard(

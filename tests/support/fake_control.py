@@ -111,13 +111,14 @@ class FakeControl(FakeServices, FakeVolumes):
         self.readmitted.append(node.id)
         return node
 
-    async def remove_node(self, ref: str, force: bool = False) -> None:
+    async def remove_node(self, ref: str, force: bool = False) -> list[str]:
         node = await self.get_node(ref)
         if not force and node.status.state is not NodeState.DOWN:
             raise FailedPrecondition(
                 f"rpc error: code = FailedPrecondition desc = node {node.id} is not down and can't be removed"
             )
         del self.nodes[node.id]
+        return []
 
     async def signal_exec(self, node_id: str, exec_id: str, number: int) -> None:
         self.signals.append((node_id, exec_id, number))

@@ -383,6 +383,16 @@ async def test_a_rejected_task_s_claim_stays_while_another_of_its_slot_is_there(
     assert index(store).nodes_for(other) == {"h1"}
 
 
+async def test_a_rejected_task_does_not_lose_the_data_of_an_earlier_service() -> None:
+    store = await a_store("h1")
+    await placed(store, task(mount("data")), "h1")
+    await store.update(lambda tx: release_service(tx, SERVICE))
+    again = task(mount("data"), id="t2", node="h1", service=replace(SERVICE, id="s2"))
+    await placed(store, again, "h1")
+    await store.update(lambda tx: release_rejected(tx, again))
+    assert index(store).nodes_for(again) == {"h1"}
+
+
 async def test_the_volumes_of_a_node_are_deleted_with_it() -> None:
     store = await a_store("h1")
     await placed(store, task(mount("data")), "h1")

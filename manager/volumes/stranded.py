@@ -1,0 +1,34 @@
+"""Finds the volumes whose node is gone: it is down, has left, or was removed. Pure."""
+
+from datetime import datetime
+
+from pyswarm.common.types import Node, Volume
+from pyswarm.common.types.node import RESTORED_MESSAGE
+from pyswarm.manager.state import View
+
+
+def is_gone(view: View, node_id: str) -> bool:
+    """Whether the node was removed, or its agent does not report."""
+    node = view.nodes.get(node_id)
+    return node is None or node.status.is_away
+
+
+def stranded_volumes(view: View) -> list[Volume]:
+    """The volumes on such nodes that hold the data of a slot."""
+    return [v for v in view.volumes.values() if any(c.slot for c in v.claims) and is_gone(view, v.node_id)]
+
+
+def last_seen_at(view: View, volume: Volume) -> datetime:
+    """Until when the node of a stranded volume is known to have run."""
+    if volume.removed_node is not None:
+        return volume.removed_node.last_seen_at
+    return down_since(view, view.nodes.find(volume.node_id))
+
+
+def down_since(view: View, node: Node) -> datetime:
+    """Until when a node that is away is known to have run."""
+    if node.status.message == RESTORED_MESSAGE:
+        # Its status has the time of the restore, and its host may have left long before that.
+        started = (task.status.running_since for task in view.tasks.by_node(node.id))
+        return max(filter(None, started), default=node.created_at)
+    return node.status.since or node.updated_at
