@@ -65,8 +65,8 @@ Filters = Mapping[str, Sequence[str]]
 Warn = Callable[[str], None]
 
 TIMEOUT_S = 10.0
-#: Removing a network waits for tasks that are stopping.
-REMOVE_NETWORK_TIMEOUT_S = 30.0
+#: Removing a network waits for tasks that are stopping, and removing a secret or config for an update's end.
+REMOVE_TIMEOUT_S = 30.0
 #: All nodes are asked for their volumes, and some may be slow.
 VOLUMES_TIMEOUT_S = 30.0
 
@@ -282,7 +282,7 @@ class ControlClient:
     async def remove_network(self, ref: str) -> None:
         """Removes a network; waits for tasks that are stopping. Raises InUse while a service uses it."""
         request = control_pb2.RemoveRequest(ref=ref)
-        await self._call("RemoveNetwork", request, timeout_s=REMOVE_NETWORK_TIMEOUT_S)
+        await self._call("RemoveNetwork", request, timeout_s=REMOVE_TIMEOUT_S)
 
     async def get_node(self, ref: str) -> Node:
         """One node, with its present reachability and whether it leads."""
@@ -325,7 +325,7 @@ class ControlClient:
 
     async def remove_secret(self, ref: str) -> None:
         """Removes a secret. Raises InUse while a service refers to it."""
-        await self._call("RemoveSecret", control_pb2.RemoveRequest(ref=ref))
+        await self._call("RemoveSecret", control_pb2.RemoveRequest(ref=ref), timeout_s=REMOVE_TIMEOUT_S)
 
     async def get_config(self, ref: str) -> Config:
         """One config."""
@@ -345,7 +345,7 @@ class ControlClient:
 
     async def remove_config(self, ref: str) -> None:
         """Removes a config. Raises InUse while a service refers to it."""
-        await self._call("RemoveConfig", control_pb2.RemoveRequest(ref=ref))
+        await self._call("RemoveConfig", control_pb2.RemoveRequest(ref=ref), timeout_s=REMOVE_TIMEOUT_S)
 
     async def file_history(self, kind: FileKind, ref: str) -> FileHistory:
         """The versions of a secret or config that are kept."""

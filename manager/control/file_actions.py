@@ -5,8 +5,9 @@ from contextlib import contextmanager
 
 from msgspec.structs import replace
 
-from pyswarm.common.errors import InUse, InvalidArgument, UpdateOutOfSequence
-from pyswarm.common.files import FileKind, key_of
+from pyswarm.common.clock import Clock
+from pyswarm.common.errors import InUse, InvalidArgument, NotFound, UpdateOutOfSequence
+from pyswarm.common.files import FileKind, file_keys, key_of
 from pyswarm.common.fileversions import file_of, split_name, version_id, versioned
 from pyswarm.common.ids import new_id
 from pyswarm.common.origin import ORIGIN
@@ -16,6 +17,7 @@ from pyswarm.manager.control.file_checks import check_file_spec, check_file_upda
 from pyswarm.manager.fileversions.deployed import last_deployed, would_undo_update
 from pyswarm.manager.fileversions.keeping import drop, drop_old, services_needing
 from pyswarm.manager.fileversions.present import find_file, newest_of
+from pyswarm.manager.orchestrator.plan_rollback import is_active
 from pyswarm.manager.state import Store, Transaction, View
 from pyswarm.manager.state.references import (
     file_object,
@@ -25,6 +27,9 @@ from pyswarm.manager.state.references import (
 )
 
 _UNTIL_UPDATED = "; a rollback needs it until the update is complete"
+#: How long a removal waits for an update of which only the monitor period is left.
+MONITOR_WAIT_S = 20.0
+_POLL_S = 0.25
 
 
 def require_files(view: View, spec: ServiceSpec) -> None:
@@ -132,6 +137,15 @@ class FileActions:
 
         await self._store.update(build, reason=f"{kind} remove")
 
+    async def wait_for_updates(self, kind: FileKind, ref: str, clock: Clock, limit_s: float) -> None:
+        """Waits briefly while a secret or config is needed only by updates that have replaced all their tasks.
+
+        Scripts remove the old secret as soon as the new tasks run, which is before the update is complete.
+        """
+        until_s = clock.monotonic() + min(MONITOR_WAIT_S, limit_s)
+        while clock.monotonic() < until_s and _is_almost_free(self._store.view, kind, ref):
+            await clock.sleep(_POLL_S)
+
     @contextmanager
     def _keeping_deployed(self, tx: Transaction, kind: FileKind, file_id: str) -> Iterator[None]:
         """Surrounds the removal of versions, so that it stays known which content a stack last deployed."""
@@ -139,6 +153,21 @@ class FileActions:
         yield
         if last_deployed(tx.view, kind, file_id) != digest and self._store.can_store(3):
             tx.update(replace(file_versions(tx.view, kind, file_id)[-1], deployed_digest=digest))
+
+
+def _is_almost_free(view: View, kind: FileKind, ref: str) -> bool:
+    try:
+        file = find_file(view, kind, ref)
+    except NotFound:
+        return False  # the removal reports it
+    services = services_needing(view, file, any_version=True)
+    if not services or users_of(view, file) or not all(is_active(service) for service in services):
+        return False
+    tasks = (task for service in services for task in view.tasks.by_service(service.id) if task.is_wanted)
+    return all(
+        task.is_serving and file.id not in {file_of(version) for _, version in file_keys(task.spec.container_spec)}
+        for task in tasks
+    )
 
 
 def _remove_version(tx: Transaction, file: Secret | Config, number: int) -> None:

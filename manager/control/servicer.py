@@ -29,7 +29,7 @@ from pyswarm.common.types import (
 from pyswarm.manager.access import UserActions, require_caller, sees
 from pyswarm.manager.audit import Auditor, AuditTrail
 from pyswarm.manager.ca.changes import CAChanges
-from pyswarm.manager.control.actions import Actions
+from pyswarm.manager.control.actions import COMMIT_RESERVE_S, Actions
 from pyswarm.manager.control.audited_calls import AuditedCalls
 from pyswarm.manager.control.engine_reach import EngineReach
 from pyswarm.manager.control.file_actions import FileActions
@@ -80,6 +80,7 @@ class ControlServicer(control_pb2_grpc.ControlServicer):
     ) -> None:
         self._nodes = NodeActions(store, raft, clock, managers)
         self._actions = Actions(store, raft, clock, CAChanges(identity, clock))
+        self._clock = clock
         self._files = FileActions(store)
         self._volumes = VolumeActions(store, raft, queries)
         self._checks = NetworkCheckActions(store, raft, queries)
@@ -484,7 +485,8 @@ class ControlServicer(control_pb2_grpc.ControlServicer):
         return await self._serve(method, request, context, act)
 
     async def _remove_file(self, method: str, kind: FileKind, request: Any, context: Any) -> Any:
-        async def act(_timeout_s: float) -> Any:
+        async def act(timeout_s: float) -> Any:
+            await self._files.wait_for_updates(kind, request.ref, self._clock, timeout_s - COMMIT_RESERVE_S)
             await self._files.remove(kind, request.ref)
             return control_pb2.Empty()
 

@@ -1,5 +1,7 @@
 """Secrets that change while services use them, with a leader's loops and agents in memory, in virtual time."""
 
+import asyncio
+
 import pytest
 from msgspec.structs import replace
 from support.secret_owner import AT_ONCE, Owner, secret_owner
@@ -265,6 +267,21 @@ async def test_a_secret_stays_while_an_update_that_drops_it_can_be_rolled_back(
     await owner.update("web", image="busybox:2")
     await swarm.clock.advance(20)
     await owner.files.remove("secret", "tok")
+
+
+@pytest.mark.parametrize(("image", "waits"), [("busybox", True), ("unhealthy", False)])
+async def test_a_removal_waits_for_an_update_only_if_all_its_tasks_run(
+    swarm: Swarm, owner: Owner, image: str, waits: bool
+) -> None:
+    await owner.start("web", 1)
+    await swarm.clock.advance(SETTLE_S)
+    await owner.send(service_spec("web", 1, image=image))
+    await swarm.clock.advance(1)
+    waiting = asyncio.ensure_future(owner.files.wait_for_updates("secret", "tok", swarm.clock, 30))
+    await swarm.clock.advance(0.5)
+    assert waiting.done() is not waits
+    await swarm.clock.advance(5)
+    assert waiting.done()
 
 
 async def test_the_second_of_two_updates_at_once_and_updates_of_a_version_are_refused(
