@@ -6,11 +6,11 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 packages=(docker.io etcd-server etcd-client iproute2 nftables iptables busybox-static iperf3 tcpdump procps
-  util-linux python3-venv docker-registry vagrant)
+  util-linux python3-venv docker-registry vagrant mmdebstrap openssl)
 case ${1:-} in
   python) packages=() ;;
-  systemd) packages+=(mmdebstrap dpkg-dev) ;;
-  vm) packages+=(mmdebstrap dpkg-dev qemu-system-x86) ;;
+  systemd) packages+=(dpkg-dev) ;;
+  vm) packages+=(dpkg-dev qemu-system-x86) ;;
 esac
 missing=()
 for package in "${packages[@]}"; do

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-_OUTSIDE_DOCS = ("README.md", "CONTRIBUTING.md", "vagrant/README.md")
+_OUTSIDE_DOCS = ("README.md", "CONTRIBUTING.md", "vagrant/README.md", "examples/shop/README.md")
 PAGES = sorted([*(ROOT / name for name in _OUTSIDE_DOCS), *(ROOT / "docs").rglob("*.md")])
 _BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 

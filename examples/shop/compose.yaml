@@ -1,0 +1,58 @@
+services:
+  db:
+    build: db
+    image: shop-db
+    secrets: [postgres_password]
+    volumes: ["data:/var/lib/postgresql"]
+    healthcheck:
+      test: [CMD, pg_isready, --quiet, --host=127.0.0.1]
+      interval: 2s
+      start_period: 2m # for the recovery after a crash
+    stop_grace_period: 1m
+
+  migrate:
+    build: app # web and worker run the same image
+    image: shop-app
+    command: [python3, -m, shop.migrate]
+    secrets: [postgres_password, db_login]
+    depends_on:
+      db: {condition: service_healthy}
+    deploy:
+      mode: replicated-job
+      restart_policy: {condition: on-failure}
+
+  worker:
+    image: shop-app
+    command: [python3, -m, shop.worker]
+    secrets: [db_login]
+    depends_on:
+      migrate: {condition: service_completed_successfully}
+    healthcheck:
+      test: find /tmp/alive -mmin -1 | grep -q .
+      interval: 2s
+      start_period: 30s
+    deploy:
+      update_config: {order: start-first, failure_action: rollback}
+
+  web:
+    image: shop-app
+    ports: ["8080:8000"]
+    secrets: [db_login]
+    depends_on:
+      migrate: {condition: service_completed_successfully}
+      # The worker tries a new password first, so that a wrong one never reaches the web servers.
+      worker: {condition: service_healthy}
+    healthcheck:
+      test: [CMD, curl, --fail, --silent, "http://127.0.0.1:8000/health"]
+      interval: 2s
+      start_period: 30s
+    deploy:
+      mode: global # one on each host
+      update_config: {order: start-first, failure_action: rollback}
+
+volumes:
+  data: {}
+
+secrets:
+  postgres_password: {file: ./postgres_password.txt}
+  db_login: {file: ./db_login.txt}

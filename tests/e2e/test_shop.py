@@ -1,0 +1,57 @@
+"""The example shop, with gunicorn and PostgreSQL, keeps its orders through what happens to a real application."""
+
+from pathlib import Path
+
+import pytest
+from support.cluster import Cluster
+from support.env import wait_until
+from support.shop import Shop
+from support.steps import step
+
+pytestmark = pytest.mark.e2e
+
+#: The shop runs on the three managers. Its database is not on h1, where the images are built.
+PLACEMENT = """
+services:
+  db: {deploy: {placement: {constraints: [node.role == manager, node.hostname != h1]}}}
+  migrate: &on_managers {deploy: {placement: {constraints: [node.role == manager]}}}
+  worker: *on_managers
+  web: *on_managers
+"""
+
+
+def test_the_shop_keeps_every_order_through_an_update_a_new_password_and_a_reboot(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    hosts = cluster.managers
+    with Shop(cluster, tmp_path) as shop:
+        with step("build and deploy"):
+            shop.build()
+            shop.deploy(PLACEMENT)
+        assert sorted(task.node for task in cluster.running("shop_web")) == hosts
+        database = cluster.starts_of("shop_db")
+
+        with step("rebuild and roll out"), shop.taking_orders(hosts) as orders:
+            shop.set_version("2.0")
+            shop.build()
+            shop.deploy(PLACEMENT)
+        assert (orders.failures, orders.versions) == ([], {"1.0", "2.0"})
+
+        old_login = (tmp_path / "db_login.txt").read_text().strip()
+        with step("change the password"), shop.taking_orders(hosts) as orders:
+            shop.change_password()
+        assert (orders.failures, orders.versions) == ([], {"2.0"})
+        assert cluster.starts_of("shop_db") == database
+        connect = ("pyswarm", "service", "exec", "shop_db", "psql", f"postgresql://{old_login}@127.0.0.1/shop")
+        assert "password authentication failed" in cluster.lab.sh("h1", *connect, check=False).stderr
+
+        host = shop.database_host()
+        cluster.wait_etcd()
+        with step("reboot the database's host"), shop.taking_orders([h for h in hosts if h != host]) as orders:
+            cluster.lab.off(host)
+            wait_until(lambda: cluster.leader() and cluster.node_state(host) == "down", 60, f"{host} is down")
+            cluster.lab.up(len(cluster.hosts))
+            orders.wait_for_more(timeout_s=120)
+        assert shop.database_host() == host
+        cluster.wait_running("shop_web", len(hosts))
+        shop.check_orders()
