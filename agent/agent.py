@@ -17,6 +17,7 @@ from pyswarm.agent.files import FOLDER, FolderDoor, TaskFiles
 from pyswarm.agent.goodbye import say_goodbye
 from pyswarm.agent.health import PATIENCE_S, EngineHealth
 from pyswarm.agent.hostfacts import HostFacts
+from pyswarm.agent.image_removal import ImageRemoval
 from pyswarm.agent.images import SwarmImages
 from pyswarm.agent.logs import LogFeed
 from pyswarm.agent.metrics import AgentMetrics
@@ -258,6 +259,11 @@ class Agent:
         except PyswarmError:
             self._worker.detach(task_id)
             raise
+
+    @property
+    def image_removal(self) -> ImageRemoval:
+        """Removes this host's images for users."""
+        return self._images.removal
 
     def detach(self, place_id: str) -> None:
         """Gives back a place for which no container was created."""

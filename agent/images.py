@@ -22,6 +22,7 @@ from msgspec.structs import replace
 from pyswarm.agent.broughtimages import BroughtImages
 from pyswarm.agent.engine import ImageStore, LocalImage, NoSuchImage
 from pyswarm.agent.engine.archives import ImageLayer, loadable
+from pyswarm.agent.image_removal import ImageRemoval
 from pyswarm.common.architecture import architecture
 from pyswarm.common.clock import Clock
 from pyswarm.common.errors import FailedPrecondition, NotFound, PyswarmError, Unavailable
@@ -51,7 +52,8 @@ ABSENT_S = 5.0
 #: When all managers are busy with images, they are asked again after this time.
 BUSY_S = 2.0
 
-#: Returns the addresses of the managers, those to ask first for the image of that name at the beginning.
+#: Returns the addresses of the managers, those to ask first for the image of that name at the beginning, and the
+#: leader at the end.
 Managers = Callable[[str], Sequence[str]]
 
 
@@ -83,6 +85,7 @@ class SwarmImages:
         self._managers = managers
         self._folder = folder
         self._tasks = TaskGroupOwner("images")
+        self.removal = ImageRemoval(store, identity, lambda: managers("")[::-1])
         self.brought = BroughtImages(folder / "brought")
         for image_id, content in self.brought.contents().items():
             store.assume(image_id, content)

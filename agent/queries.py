@@ -199,7 +199,9 @@ class QueryFeed:
         return msgspec.msgpack.encode(await self._engine.image_store.all(_decoded(body, ImageFilter)))
 
     async def _prune_images(self, body: bytes) -> bytes:
-        return msgspec.msgpack.encode(await self._engine.image_store.prune(_decoded(body, ImageFilter)))
+        if self._images is None:
+            raise Unavailable("this node prunes no images")
+        return msgspec.msgpack.encode(await self._images.removal.prune(_decoded(body, ImageFilter)))
 
     # --- volumes ---
 

@@ -166,7 +166,7 @@ def prune(client: Client, every: bool, force: bool, filters: tuple[str, ...], no
         which = "images without at least one container associated to them" if every else "dangling images"
         emit(f"WARNING! This will remove all {which} on {f'node {node}' if node else 'all nodes'}.")
         if every:
-            emit("Images of services stay, unless a registry's digest says which ones they are.")
+            emit("Images that services need stay, unless a registry is known to have them.")
         if not click.confirm("Are you sure you want to continue?"):
             return
     wanted = {**parse_filters(filters), "dangling": [str(not every).lower()]}

@@ -5,6 +5,7 @@ from typing import Protocol
 import msgspec
 
 from pyswarm.common.types import ClusterSpec, NetworkMap
+from pyswarm.common.types.image import ImageFilter, ImagesPruned, RemovalCheck
 
 
 class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
@@ -127,6 +128,15 @@ class NodeControl(Protocol):
 
     async def network_map(self, ref: str) -> NetworkMap:
         """The names and hosts behind the addresses of a network, as this host knows them."""
+        ...
+
+    async def prune_images(self, wanted: ImageFilter) -> ImagesPruned | None:
+        """Prunes this host's images, and spares those that services need. Returns None, having done nothing, if
+        they need none."""
+        ...
+
+    async def check_image_removal(self, ref: str) -> RemovalCheck:
+        """Says whether the image with this name or id may be removed from this host."""
         ...
 
     async def attach(self, options: AttachOptions) -> NetworkPlace:

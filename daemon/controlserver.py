@@ -9,7 +9,7 @@ import msgspec
 
 from pyswarm.common.nodecontrol import AttachOptions, InitOptions, JoinOptions, NodeControl
 from pyswarm.common.tasks import TaskGroupOwner
-from pyswarm.common.types import ClusterSpec
+from pyswarm.common.types import ClusterSpec, ImageFilter
 from pyswarm.proto.errors import errors_to_caller
 from pyswarm.proto.v1 import node_pb2, node_pb2_grpc
 
@@ -125,6 +125,24 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
         async def call() -> node_pb2.NetworkMapReply:
             found = await self._node.network_map(request.ref)
             return node_pb2.NetworkMapReply(map=msgspec.msgpack.encode(found))
+
+        return await self._guarded(context, call)
+
+    async def PruneImages(self, request: node_pb2.PruneHostImagesRequest, context: Any) -> Any:
+        """Prunes this host's images if services need any of them."""
+
+        async def call() -> node_pb2.PruneHostImagesReply:
+            pruned = await self._node.prune_images(msgspec.msgpack.decode(request.filter, type=ImageFilter))
+            return node_pb2.PruneHostImagesReply(pruned=msgspec.msgpack.encode(pruned))
+
+        return await self._guarded(context, call)
+
+    async def CheckImageRemoval(self, request: node_pb2.ImageRemovalRequest, context: Any) -> Any:
+        """Says whether an image may be removed from this host."""
+
+        async def call() -> node_pb2.ImageRemovalReply:
+            check = await self._node.check_image_removal(request.ref)
+            return node_pb2.ImageRemovalReply(needed_by=check.needed_by, keeps_parents=check.keeps_parents)
 
         return await self._guarded(context, call)
 

@@ -10,6 +10,7 @@ from prometheus_client import CollectorRegistry
 
 from pyswarm.agent.engine import DockerEngine, EngineError
 from pyswarm.agent.files import remove_leftover_files
+from pyswarm.agent.image_removal import ImageRemoval, cannot_tell
 from pyswarm.common.backupfile import decode_backup
 from pyswarm.common.clock import Clock
 from pyswarm.common.errors import FailedPrecondition, SwarmLocked, Unavailable, WrongMembership
@@ -18,6 +19,7 @@ from pyswarm.common.log import get_logger
 from pyswarm.common.nodecontrol import AttachOptions, InitOptions, JoinOptions, NetworkPlace, NodeInfo
 from pyswarm.common.tls import TLSIdentity
 from pyswarm.common.types import NetworkMap, timestamp
+from pyswarm.common.types.image import ImageFilter, ImagesPruned, RemovalCheck
 from pyswarm.common.version import VERSION
 from pyswarm.daemon.addresses import (
     check_data_path_addr,
@@ -179,6 +181,27 @@ class NodeService:
     async def network_map(self, ref: str) -> NetworkMap:
         """Returns who is behind the addresses of a network, as this host knows it."""
         return await self._current.overlay.network_map(ref)
+
+    async def prune_images(self, wanted: ImageFilter) -> ImagesPruned | None:
+        """Prunes this host's images if services need any of them."""
+        removal = self._image_removal()
+        return await removal.prune_if_any_is_needed(wanted) if removal is not None else None
+
+    async def check_image_removal(self, ref: str) -> RemovalCheck:
+        """Says whether an image may be removed from this host."""
+        removal = self._image_removal()
+        return await removal.check(ref) if removal is not None else RemovalCheck()
+
+    def _image_removal(self) -> ImageRemoval | None:
+        """None while this host is in no swarm."""
+        if self._current.membership is None or self._current.is_removed:
+            return None
+        try:
+            return self._current.agent.image_removal
+        except FailedPrecondition as exc:
+            raise cannot_tell(
+                "the swarm is locked" if self._current.is_locked else "this node has not started"
+            ) from exc
 
     async def init(self, options: InitOptions) -> str:
         """Starts a new cluster with this node as its first manager. Returns the node's id."""

@@ -9,6 +9,7 @@ import msgspec
 from pyswarm.common.errors import PyswarmError, Unavailable
 from pyswarm.common.nodecontrol import AttachOptions, InitOptions, JoinOptions, NetworkPlace, NodeInfo
 from pyswarm.common.types import NetworkMap
+from pyswarm.common.types.image import ImageFilter, ImagesPruned, RemovalCheck
 from pyswarm.proto.errors import answered, error_from_rpc
 from pyswarm.proto.v1 import node_pb2, node_pb2_grpc
 
@@ -17,6 +18,8 @@ INFO_TIMEOUT_S = 5.0
 CHANGE_TIMEOUT_S = 180.0
 #: The node has limits of its own here as well.
 ATTACH_TIMEOUT_S = 45.0
+#: Removing many large images takes long. The node limits each of its steps.
+IMAGES_TIMEOUT_S = 3600.0
 #: The size of the pieces of a backup, which can be longer than a message may be.
 PIECE_BYTES = 1024 * 1024
 
@@ -141,6 +144,26 @@ class NodeClient:
         except grpc.aio.AioRpcError as exc:
             raise _translated(exc) from exc
         return msgspec.msgpack.decode(reply.map, type=NetworkMap)
+
+    async def prune_images(self, wanted: ImageFilter) -> ImagesPruned | None:
+        """Prunes this host's images; returns None if services need none of them."""
+        request = node_pb2.PruneHostImagesRequest(filter=msgspec.msgpack.encode(wanted))
+        try:
+            reply = await self._stub.PruneImages(request, timeout=IMAGES_TIMEOUT_S)
+        except grpc.aio.AioRpcError as exc:
+            raise _translated(exc) from exc
+        pruned: ImagesPruned | None = msgspec.msgpack.decode(reply.pruned, type=ImagesPruned | None)
+        return pruned
+
+    async def check_image_removal(self, ref: str) -> RemovalCheck:
+        """Says whether an image may be removed from this host."""
+        try:
+            reply = await self._stub.CheckImageRemoval(
+                node_pb2.ImageRemovalRequest(ref=ref), timeout=IMAGES_TIMEOUT_S
+            )
+        except grpc.aio.AioRpcError as exc:
+            raise _translated(exc) from exc
+        return RemovalCheck(needed_by=reply.needed_by, keeps_parents=reply.keeps_parents)
 
     async def attach(self, options: AttachOptions) -> NetworkPlace:
         """Reserves a place on a cluster network for a container on this host."""

@@ -69,6 +69,7 @@ LEAST_ROLES = {
             *("POST /networks/{ref}/connect", "POST /networks/{ref}/disconnect"),
             *("GET /volumes", "POST /volumes/create", "PUT /volumes/{ref}", "POST /volumes/prune"),
             *("GET /volumes/{ref}", "DELETE /volumes/{ref}"),
+            *("POST /images/prune", "DELETE /images/{image}"),
             *("GET /pyswarm/images", "POST /pyswarm/images/prune", "POST /pyswarm/images/push"),
             *("GET /pyswarm/volumes", "POST /pyswarm/volumes/prune", "DELETE /pyswarm/volumes/{name}"),
             "POST /pyswarm/volumes/{name}/adopt",

@@ -1,12 +1,13 @@
-"""``/pyswarm/images``: the images of all hosts. ``/images`` is this host's engine."""
+"""``/pyswarm/images``: the images of all hosts. ``/images`` is this host's engine, which must not remove what
+services need."""
 
 from typing import Any
 
 from aiohttp import web
 
-from pyswarm.common.types import ImageArrival, ImageInfo
+from pyswarm.common.types import ImageArrival, ImageFilter, ImageInfo
 from pyswarm.gateway import filters
-from pyswarm.gateway.backend import BACKEND, Route, json_response
+from pyswarm.gateway.backend import BACKEND, Route, error_response, flag, json_response
 from pyswarm.gateway.specs import EXTRAS
 
 
@@ -76,7 +77,38 @@ def _arrival(arrival: ImageArrival) -> dict[str, Any]:
     }
 
 
+async def prune_here(request: web.Request) -> web.StreamResponse:
+    """Prunes this host's images. The engine cannot be told to spare some, so it only gets the request if no
+    service needs any."""
+    backend = request.app[BACKEND]
+    wanted = filters.parse(request.query.get("filters"), filters.IMAGES_PRUNE)
+    pruned = await backend.node.prune_images(ImageFilter(filters={k: tuple(v) for k, v in wanted.items()}))
+    if pruned is None:
+        return await backend.forward(request)
+    deleted = [{what.capitalize(): which} for what, _, which in (text.partition(": ") for text in pruned.removed)]
+    return json_response({"ImagesDeleted": deleted or None, "SpaceReclaimed": pruned.reclaimed_bytes})
+
+
+async def remove_here(request: web.Request) -> web.StreamResponse:
+    """Removes an image of this host. The last copy of a service's image needs ``force``."""
+    backend, ref = request.app[BACKEND], request.match_info["image"]
+    if flag(request, "force"):
+        return await backend.forward(request)
+    check = await backend.node.check_image_removal(ref)
+    if check.needed_by:
+        return error_response(
+            409,
+            f"conflict: unable to remove {ref} (must be forced) - service {check.needed_by} needs the image, and "
+            "no other node or registry is known to have it",
+        )
+    if check.keeps_parents:
+        request = request.clone(rel_url=request.rel_url.update_query(noprune="1"))
+    return await backend.forward(request)
+
+
 ROUTES = (
+    Route("POST", "/images/prune", prune_here),
+    Route("DELETE", "/images/{image:.+}", remove_here),
     Route("GET", "/pyswarm/images", listing),
     Route("POST", "/pyswarm/images/prune", prune),
     Route("POST", "/pyswarm/images/push", push),

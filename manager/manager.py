@@ -25,7 +25,7 @@ from pyswarm.manager.dispatcher import Dispatcher, DispatcherServicer
 from pyswarm.manager.dispatcher.withdrawals import Withdrawals
 from pyswarm.manager.enginelinks import EngineLinks, EngineLinksServicer, EngineSockets
 from pyswarm.manager.events import EventFeed, EventsServicer
-from pyswarm.manager.images import ImagesServicer, ImageSupply, Shelf
+from pyswarm.manager.images import ImageNeeds, ImagesServicer, ImageSupply, Shelf
 from pyswarm.manager.leading.components import Component, LeaderComponents
 from pyswarm.manager.locking.disklock import DiskLock
 from pyswarm.manager.locking.hostidentity import HostIdentity
@@ -363,7 +363,8 @@ class Manager:
         dispatcher = DispatcherServicer(parts.dispatcher, parts.etcd.installed)
         dispatcher_pb2_grpc.add_DispatcherServicer_to_server(dispatcher, server)
         enginelink_pb2_grpc.add_EngineLinksServicer_to_server(EngineLinksServicer(self._links), server)
-        images = ImagesServicer(self._supply, self._shelf, self._store, raft, self._identity.node_id)
+        needs = ImageNeeds(self._store, self._client.list_images, self._clock)
+        images = ImagesServicer(self._supply, self._shelf, needs, self._store, raft, self._identity.node_id)
         images_pb2_grpc.add_ImagesServicer_to_server(images, server)
         events_pb2_grpc.add_EventsServicer_to_server(EventsServicer(parts.events), server)
         logs_pb2_grpc.add_LogBrokerServicer_to_server(LogBrokerServicer(parts.logs), server)

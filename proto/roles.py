@@ -74,6 +74,7 @@ ROLES: dict[str, frozenset[str]] = {
     "/pyswarm.v1.Images/Key": _ALL,
     "/pyswarm.v1.Images/Read": _ALL,
     "/pyswarm.v1.Images/Give": _ALL,
+    "/pyswarm.v1.Images/Needed": _ALL,
     "/pyswarm.v1.Events/Watch": _MANAGERS,
     "/pyswarm.v1.Backups/Read": _MANAGERS,
     "/pyswarm.v1.CA/Renew": _ALL,

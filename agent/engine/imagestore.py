@@ -1,6 +1,6 @@
 """What the agent needs of an engine to exchange images with other hosts."""
 
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Container, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Container, Sequence
 from pathlib import Path
 from typing import Protocol
 
@@ -62,8 +62,12 @@ class ImageStore(Protocol):
         """The images that pass the filters."""
         ...
 
-    async def prune(self, wanted: ImageFilter) -> ImagesPruned:
-        """Removes the images that pass the filters and that no container uses."""
+    async def every(self) -> Sequence[ImageInfo]:
+        """All images, including intermediate ones."""
+        ...
+
+    async def prune(self, wanted: ImageFilter, needed: Collection[str] = ()) -> ImagesPruned:
+        """Removes the images that pass the filters and that no container uses, except the ``needed`` ids."""
         ...
 
     async def load(self, archive: AsyncIterator[bytes], name: str) -> LocalImage:

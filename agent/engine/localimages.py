@@ -10,7 +10,16 @@ import re
 import socket
 import tarfile
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Container, Generator, Iterator, Mapping, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Collection,
+    Container,
+    Generator,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from contextlib import suppress
 from datetime import datetime
 from itertools import takewhile
@@ -32,6 +41,7 @@ from pyswarm.common.imagecontent import ImageContent, content_shown
 from pyswarm.common.labels import has_label
 from pyswarm.common.log import get_logger
 from pyswarm.common.moments import parse_moment
+from pyswarm.common.text import excerpt
 from pyswarm.common.types import ImageFilter, ImageInfo, ImagesPruned
 
 log = get_logger("engine")
@@ -63,19 +73,16 @@ class LocalImages:
         image = await self._named(name)
         if not key or (image is not None and image.content.key == key):
             return image
-        for each in await self._every():
-            content = await self._content(each["Id"])
-            if content is not None and content.key == key:
-                return await self._named(each["Id"])
-        return None
+        other = next((each for each in await self.every() if each.key == key), None)
+        return await self._named(other.id) if other is not None else None
 
-    async def _every(self) -> list[Any]:
+    async def every(self) -> Sequence[ImageInfo]:
         """Lists all images. An earlier build is an intermediate image if a later one only added steps to it."""
         async with self._client.call("image_list"):
             listed: Any = await self._client.docker.images.list(all="1", digests="1")
         ids = {each["Id"] for each in listed}
         self._contents = {image_id: content for image_id, content in self._contents.items() if image_id in ids}
-        return list(listed)
+        return [_info_of(each, await self._content(each["Id"])) for each in listed]
 
     async def _named(self, name: str) -> LocalImage | None:
         shown = await self._inspect(name)
@@ -136,22 +143,31 @@ class LocalImages:
             self._contents[image_id] = image.content
         return self._contents.get(image_id)
 
-    async def prune(self, wanted: ImageFilter) -> ImagesPruned:
-        """Removes images one by one: an engine's own prune also takes names from images that are used."""
+    async def prune(self, wanted: ImageFilter, needed: Collection[str] = ()) -> ImagesPruned:
+        """Removes images one by one: an engine's own prune spares none, and also takes names from images that are
+        used."""
         async with self._client.call("container_list"):
             containers = await self._client.docker.containers.list(all=True)
-        used = {str(container["ImageID"]) for container in containers}
+        staying = {*needed, *(str(container["ImageID"]) for container in containers)}
+        every = await self.every()
         before, removed = await self._size(), list[str]()
-        for image in prunable(await self.all(ImageFilter()), used, wanted, time.time()):
-            for name in (*image.names, *image.digests) or (image.id,):
-                removed += await self._remove(name)
+        is_done = False
+        while not is_done:
+            is_done = True
+            for image in prunable(await self.all(ImageFilter()), staying, wanted, time.time()):
+                staying.add(image.id)
+                keeps_parents = not ancestors_of(image.id, every).isdisjoint(needed)
+                # Parents that nobody needs are dangling afterwards, and go in the next round.
+                is_done = is_done and not keeps_parents
+                for name in (*image.names, *image.digests) or (image.id,):
+                    removed += await self._remove(name, keeps_parents=keeps_parents)
         return ImagesPruned(removed=tuple(removed), reclaimed_bytes=max(before - await self._size(), 0))
 
-    async def _remove(self, name: str) -> list[str]:
+    async def _remove(self, name: str, *, keeps_parents: bool = False) -> list[str]:
         """Removes an image or one of its names; returns what was removed."""
         try:
             async with self._client.call("image_remove", limit_s=_REMOVE_LIMIT_S):
-                gone: Any = await self._client.docker.images.delete(name)
+                gone: Any = await self._client.docker.images.delete(name, noprune=keeps_parents)
         except EngineRefusal as exc:
             # A container has begun to use it since it was listed, or its last name has gone with it.
             log.info("an image was not pruned", image=name, reason=str(exc))
@@ -174,7 +190,7 @@ class LocalImages:
             info: Any = await self._client.docker.system.info()
         if ["driver-type", "io.containerd.snapshotter.v1"] in (info.get("DriverStatus") or ()):
             return 0
-        contents = [await self._content(each["Id"]) for each in await self._every()]
+        contents = [await self._content(each.id) for each in await self.every()]
         return max((_in_common(content.layers, layers) for content in contents if content is not None), default=0)
 
     async def parts(
@@ -303,7 +319,10 @@ def prunable(
     """The images that pass the filters, and that neither a container uses nor anybody wants to keep. The newest
     come first, as they may be built on older ones. Raises InvalidArgument for a filter that cannot be read."""
     filters = wanted.filters
-    only_dangling = filters.get("dangling", ("true",))[-1].lower() in ("1", "t", "true")
+    dangling = filters.get("dangling", ("true",))[-1].lower()
+    only_dangling = dangling in ("1", "t", "true")
+    if not only_dangling and dangling not in ("0", "f", "false"):
+        raise InvalidArgument(f"invalid filter 'dangling={excerpt(dangling)}'")
     try:
         until_s = min((float(parse_moment(text, now_s)) for text in filters.get("until", ())), default=math.inf)
     except ValueError as exc:
@@ -320,6 +339,14 @@ def prunable(
             yield image
 
 
+def ancestors_of(image_id: str, images: Sequence[ImageInfo]) -> set[str]:
+    """The ids of an image's parent, of that one's parent, and so on."""
+    parents, found = {image.id: image.parent for image in images}, set[str]()
+    while (image_id := parents.get(image_id, "")) and image_id not in found:
+        found.add(image_id)
+    return found
+
+
 def _lists(wanted: ImageFilter) -> dict[str, list[str]]:
     return {name: list(values) for name, values in wanted.filters.items()}
 
@@ -333,6 +360,7 @@ def _info_of(listed: Mapping[str, Any], content: ImageContent | None) -> ImageIn
         created_s=int(listed.get("Created") or 0),
         size_bytes=int(listed.get("Size") or 0),
         labels=dict(listed.get("Labels") or {}),
+        parent=str(listed.get("ParentId") or ""),
     )
 
 

@@ -65,7 +65,7 @@ class ImagePush(Object, frozen=True):
 
 class ImageInfo(Object, frozen=True):
     """An image as its host's engine shows it. ``names`` and ``digests`` are as in Docker's ``RepoTags`` and
-    ``RepoDigests``."""
+    ``RepoDigests``; ``parent`` is the id of the image that the classic builder made it from."""
 
     node_id: str = ""
     hostname: str = ""
@@ -76,6 +76,7 @@ class ImageInfo(Object, frozen=True):
     created_s: int = 0
     size_bytes: int = 0
     labels: dict[str, str] = {}
+    parent: str = ""
 
 
 class ImageFilter(Object, frozen=True):
@@ -92,3 +93,11 @@ class ImagesPruned(Object, frozen=True):
     hostname: str = ""
     removed: tuple[str, ...] = ()
     reclaimed_bytes: int = 0
+
+
+class RemovalCheck(Object, frozen=True):
+    """Whether an image may be removed from a host. ``needed_by`` is the service for which it is the last copy.
+    ``keeps_parents``: a service needs one of its nameless parents, which the engine would remove with it."""
+
+    needed_by: str = ""
+    keeps_parents: bool = False

@@ -69,7 +69,10 @@ class ImageCopies:
             return Settled(_with_key(spec, ""))
         if present is not None and not _may_be_new(spec, present.spec):
             kept = _with_key(spec, present.spec.pyswarm.image_key, rebuilt=present.spec.pyswarm.image_rebuilt)
-            return await self._with_newest_build(kept, present.id, typed_at) if resolve else Settled(kept)
+            if resolve:
+                return await self._with_newest_build(kept, present.id, typed_at)
+            replaces_tasks = spec.task_template != present.spec.task_template
+            return Settled(kept, await self._unused_build(kept, typed_at) if replaces_tasks else [])
         copies, problem = await self.everywhere(image, typed_at)
         key = copies[0].key if copies and await self._can_be_stored() else ""
         warnings = [problem] if problem else _differences(image, copies)
@@ -93,6 +96,14 @@ class ImageCopies:
             why = "a manager has an earlier release or does not answer"
             return Settled(spec, [_STAYS.format(name=name, why=why, remedy="takes the new one")])
         return Settled(_with_key(spec, first.key, rebuilt=True), _differences(name, copies))
+
+    async def _unused_build(self, spec: ServiceSpec, typed_at: str) -> list[str]:
+        """Warns if the user's host has a new build. Client 29 does not show whether an update names the image."""
+        name, key = spec.image, spec.pyswarm.image_key
+        copies = await _Search(self._store, self._queries, name, SETTLE_S).ask([typed_at]) if key else []
+        if not copies or copies[0].key == key or copies[0].from_swarm:
+            return []
+        return [_STAYS.format(name=name, why="this update is not for its image", remedy="takes that of this host")]
 
     def _managers(self) -> set[str]:
         return {node.id for node in self._store.view.nodes.values() if node.manager_status is not None}

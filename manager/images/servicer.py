@@ -10,6 +10,8 @@ from pyswarm.common.errors import InvalidArgument, PermissionDenied, Unavailable
 from pyswarm.common.image import is_image_reference
 from pyswarm.common.text import excerpt
 from pyswarm.common.tls import peer_identity
+from pyswarm.common.types import ImageInfo
+from pyswarm.manager.images.needs import ImageNeeds
 from pyswarm.manager.images.shelf import Shelf
 from pyswarm.manager.images.supply import ImageSupply
 from pyswarm.manager.leading.leadership import RaftLeadership
@@ -29,8 +31,15 @@ class ImagesServicer(images_pb2_grpc.ImagesServicer):
     """Agents call it. All nodes may (``proto.roles``)."""
 
     def __init__(
-        self, supply: ImageSupply, shelf: Shelf, store: Store, raft: RaftLeadership, node_id: str
+        self,
+        supply: ImageSupply,
+        shelf: Shelf,
+        needs: ImageNeeds,
+        store: Store,
+        raft: RaftLeadership,
+        node_id: str,
     ) -> None:
+        self._needs = needs
         self._supply = supply
         self._shelf = shelf
         self._store = store
@@ -75,6 +84,17 @@ class ImagesServicer(images_pb2_grpc.ImagesServicer):
         async with errors_to_caller(context):
             node_id = peer_identity(context).node_id
             return pb.ImageKey(key=key_for(self._store.view, node_id, request.task_id, request.image))
+
+    async def Needed(self, request: pb.NeededImagesRequest, context: Any) -> Any:
+        """Which of a node's images it must not remove."""
+        async with errors_to_caller(context):
+            images = [ImageInfo(id=held.id, key=held.key, names=tuple(held.names)) for held in request.images]
+            if not request.last_copy:
+                return pb.NeededImages(services=self._needs.needed(images))
+            if len(images) != 1:
+                raise InvalidArgument("a node removes one image at a time")
+            service = await self._needs.last_copy_of(peer_identity(context).node_id, images[0])
+            return pb.NeededImages(services={images[0].id: service} if service else {})
 
     async def Read(self, request: pb.ReadLayerRequest, context: Any) -> AsyncIterator[pb.LayerData]:
         """The bytes of a layer."""

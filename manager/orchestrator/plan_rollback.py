@@ -106,6 +106,9 @@ def updated(service: Service, spec: ServiceSpec, *, on_trial: bool) -> Service:
     before = service.previous_spec
     if before is None or not on_trial or not _wants_same_tasks(spec, present):
         return changed
+    if changed.has_new_build and not is_halted(service):
+        # A new build counts as another image, unless the present one is known to fail.
+        return changed
     # The present spec may be bad, so this change must not make it the one to go back to.
     if spec.mode != present.mode:
         before = replace(before, mode=spec.mode)

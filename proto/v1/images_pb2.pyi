@@ -81,3 +81,34 @@ class LackingLayers(_message.Message):
     DIGESTS_FIELD_NUMBER: _ClassVar[int]
     digests: _containers.RepeatedScalarFieldContainer[str]
     def __init__(self, digests: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class HeldImage(_message.Message):
+    __slots__ = ("id", "key", "names")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    NAMES_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    key: str
+    names: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, id: _Optional[str] = ..., key: _Optional[str] = ..., names: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class NeededImagesRequest(_message.Message):
+    __slots__ = ("images", "last_copy")
+    IMAGES_FIELD_NUMBER: _ClassVar[int]
+    LAST_COPY_FIELD_NUMBER: _ClassVar[int]
+    images: _containers.RepeatedCompositeFieldContainer[HeldImage]
+    last_copy: bool
+    def __init__(self, images: _Optional[_Iterable[_Union[HeldImage, _Mapping]]] = ..., last_copy: _Optional[bool] = ...) -> None: ...
+
+class NeededImages(_message.Message):
+    __slots__ = ("services",)
+    class ServicesEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    SERVICES_FIELD_NUMBER: _ClassVar[int]
+    services: _containers.ScalarMap[str, str]
+    def __init__(self, services: _Optional[_Mapping[str, str]] = ...) -> None: ...

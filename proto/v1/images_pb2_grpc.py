@@ -56,6 +56,11 @@ class ImagesStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_images__pb2.GivenData.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_images__pb2.LackingLayers.FromString,
                 _registered_method=True)
+        self.Needed = channel.unary_unary(
+                '/pyswarm.v1.Images/Needed',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_images__pb2.NeededImagesRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_images__pb2.NeededImages.FromString,
+                _registered_method=True)
 
 
 class ImagesServicer:
@@ -91,6 +96,13 @@ class ImagesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Needed(self, request, context):
+        """Which of the calling node's images services need. The node names them, so it learns of no others.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ImagesServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -113,6 +125,11 @@ def add_ImagesServicer_to_server(servicer, server):
                     servicer.Give,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_images__pb2.GivenData.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_images__pb2.LackingLayers.SerializeToString,
+            ),
+            'Needed': grpc.unary_unary_rpc_method_handler(
+                    servicer.Needed,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_images__pb2.NeededImagesRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_images__pb2.NeededImages.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -225,6 +242,33 @@ class Images:
             '/pyswarm.v1.Images/Give',
             pyswarm_dot_proto_dot_v1_dot_images__pb2.GivenData.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_images__pb2.LackingLayers.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Needed(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Images/Needed',
+            pyswarm_dot_proto_dot_v1_dot_images__pb2.NeededImagesRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_images__pb2.NeededImages.FromString,
             options,
             channel_credentials,
             insecure,

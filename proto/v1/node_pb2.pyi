@@ -193,3 +193,29 @@ class DetachNetworkRequest(_message.Message):
 class DetachNetworkReply(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
+
+class PruneHostImagesRequest(_message.Message):
+    __slots__ = ("filter",)
+    FILTER_FIELD_NUMBER: _ClassVar[int]
+    filter: bytes
+    def __init__(self, filter: _Optional[bytes] = ...) -> None: ...
+
+class PruneHostImagesReply(_message.Message):
+    __slots__ = ("pruned",)
+    PRUNED_FIELD_NUMBER: _ClassVar[int]
+    pruned: bytes
+    def __init__(self, pruned: _Optional[bytes] = ...) -> None: ...
+
+class ImageRemovalRequest(_message.Message):
+    __slots__ = ("ref",)
+    REF_FIELD_NUMBER: _ClassVar[int]
+    ref: str
+    def __init__(self, ref: _Optional[str] = ...) -> None: ...
+
+class ImageRemovalReply(_message.Message):
+    __slots__ = ("needed_by", "keeps_parents")
+    NEEDED_BY_FIELD_NUMBER: _ClassVar[int]
+    KEEPS_PARENTS_FIELD_NUMBER: _ClassVar[int]
+    needed_by: str
+    keeps_parents: bool
+    def __init__(self, needed_by: _Optional[str] = ..., keeps_parents: _Optional[bool] = ...) -> None: ...

@@ -85,6 +85,16 @@ class NodeControlStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.DetachNetworkRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.DetachNetworkReply.FromString,
                 _registered_method=True)
+        self.PruneImages = channel.unary_unary(
+                '/pyswarm.v1.NodeControl/PruneImages',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.PruneHostImagesRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.PruneHostImagesReply.FromString,
+                _registered_method=True)
+        self.CheckImageRemoval = channel.unary_unary(
+                '/pyswarm.v1.NodeControl/CheckImageRemoval',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.ImageRemovalRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.ImageRemovalReply.FromString,
+                _registered_method=True)
 
 
 class NodeControlServicer:
@@ -157,6 +167,19 @@ class NodeControlServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def PruneImages(self, request, context):
+        """Prunes this host's images, unless services need none of them. Then the engine can do it.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def CheckImageRemoval(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_NodeControlServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -209,6 +232,16 @@ def add_NodeControlServicer_to_server(servicer, server):
                     servicer.Detach,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.DetachNetworkRequest.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.DetachNetworkReply.SerializeToString,
+            ),
+            'PruneImages': grpc.unary_unary_rpc_method_handler(
+                    servicer.PruneImages,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.PruneHostImagesRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.PruneHostImagesReply.SerializeToString,
+            ),
+            'CheckImageRemoval': grpc.unary_unary_rpc_method_handler(
+                    servicer.CheckImageRemoval,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.ImageRemovalRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.ImageRemovalReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -482,6 +515,60 @@ class NodeControl:
             '/pyswarm.v1.NodeControl/Detach',
             pyswarm_dot_proto_dot_v1_dot_node__pb2.DetachNetworkRequest.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_node__pb2.DetachNetworkReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PruneImages(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.NodeControl/PruneImages',
+            pyswarm_dot_proto_dot_v1_dot_node__pb2.PruneHostImagesRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_node__pb2.PruneHostImagesReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CheckImageRemoval(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.NodeControl/CheckImageRemoval',
+            pyswarm_dot_proto_dot_v1_dot_node__pb2.ImageRemovalRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_node__pb2.ImageRemovalReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -7,6 +7,7 @@ import pytest
 from support.gateway_fakes import Rig, run, running_gateway
 
 from pyswarm.common.types import ImageArrival, ImageInfo, ImagePush, ImagesPruned
+from pyswarm.common.types.image import RemovalCheck
 
 NEW = 1_767_225_600
 
@@ -99,3 +100,23 @@ async def test_pruning_asks_first_and_says_what_went_where(rig: Rig) -> None:
     assert (code, images.asked) == (0, [({"until": ["24h"], "dangling": ["true"]}, "")])
     said = ["h2: untagged: shop:1", "h2: deleted: sha256:1", "", "Total reclaimed space: 5kB"]
     assert lines == ["Deleted Images:", *said]
+
+
+async def test_the_engine_gets_only_removals_that_spare_what_services_need(rig: Rig) -> None:
+    async def docker(*argv: str) -> tuple[str, list[str]]:
+        rig.engine.seen.clear()
+        _, out, err = await run("docker", "image", *argv, DOCKER_HOST=f"unix://{rig.socket}")
+        return out + err, [path.partition("/images/")[2] for method, path, _ in rig.engine.seen if method != "GET"]
+
+    assert [path.partition("?")[0] for path in (await docker("prune", "-f"))[1]] == ["prune"]
+    rig.node.pruned = ImagesPruned(removed=("untagged: old:1", "deleted: sha256:1"), reclaimed_bytes=5000)
+    said = "Deleted Images:\nuntagged: old:1\ndeleted: sha256:1\n\nTotal reclaimed space: 5kB\n"
+    assert await docker("prune", "-f") == (said, [])
+
+    rig.node.removal_check = RemovalCheck(needed_by="web")
+    said, passed_on = await docker("rm", "r.example/shop:1")
+    assert "unable to remove r.example/shop:1 (must be forced) - service web needs the image" in said
+    assert passed_on == []
+    assert (await docker("rm", "--force", "r.example/shop:1"))[1] == ["r.example/shop:1?force=1"]
+    rig.node.removal_check = RemovalCheck(keeps_parents=True)
+    assert (await docker("rm", "shop:2"))[1] == ["shop:2?noprune=1"]

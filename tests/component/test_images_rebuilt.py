@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 from support.fake_images import a_configuration, digest_of
 from support.image_hosts import APP, BASE, OTHER, TOP, Hosts, running
 
@@ -13,7 +14,7 @@ from pyswarm.agent.engine import NoSuchImage
 from pyswarm.agent.images import SwarmImages
 from pyswarm.common.clock import SystemClock
 from pyswarm.common.errors import NotFound
-from pyswarm.common.types import Service
+from pyswarm.common.types import Placement, Service
 from pyswarm.manager.images import ShelfLimits, copies
 
 FORGETFUL = ShelfLimits(free_bytes=0, free_share=0.0, unused_s=0.0)
@@ -36,6 +37,13 @@ async def test_a_new_build_is_taken_only_when_the_image_is_named_again(tmp_path:
         assert (unchanged.spec, warnings) == (service.spec, [])
         new = hosts["m1"].store.rebuild(APP, OTHER)
         assert (await deploy(hosts, service, resolve=False))[0].spec == service.spec
+        present = hosts.cluster.store.view.services.find(service.id)
+        template = replace(service.spec.task_template, placement=Placement(max_replicas=9))
+        service = await hosts.cluster.client().update_service(
+            service.id, present.version.index, replace(service.spec, task_template=template), warn=warnings.append
+        )
+        assert not service.has_new_build
+        assert warnings[0].startswith("the service keeps the build of app:1 that it has")
         rebuilt, warnings = await deploy(hosts, service)
         assert (rebuilt.spec.pyswarm.image_key, rebuilt.has_new_build, warnings) == (new, True, [])
         back = await hosts.cluster.client().update_service(service.id, rebuilt.version.index, rollback=True)

@@ -247,8 +247,8 @@ async def test_a_push_gives_all_nodes_the_image_of_the_users_host(tmp_path: Path
 async def test_the_last_image_of_a_service_is_not_pruned(tmp_path: Path) -> None:
     async with running(tmp_path, workers=1) as hosts:
         hosts["w1"].store.add(APP, BASE)
-        hosts["w1"].store.add("old:1", BASE)
-        hosts["m1"].store.add("old:1", BASE)
+        hosts["w1"].store.add("old:1", OTHER)
+        hosts["m1"].store.add("old:1", OTHER)
         await hosts.service()
         client = hosts.cluster.client()
         listed = await client.list_images()

@@ -84,7 +84,7 @@ FOR_WORKERS = {
     *("/pyswarm.v1.LogBroker/Listen", "/pyswarm.v1.LogBroker/Publish"),
     *("/pyswarm.v1.NodeQueries/Listen", "/pyswarm.v1.NodeQueries/Answer"),
     *("/pyswarm.v1.EngineLinks/Listen", "/pyswarm.v1.EngineLinks/Carry", "/pyswarm.v1.CA/Renew"),
-    *(f"/pyswarm.v1.Images/{name}" for name in ("Describe", "Key", "Read", "Give")),
+    *(f"/pyswarm.v1.Images/{name}" for name in ("Describe", "Key", "Read", "Give", "Needed")),
     *OF_ETCD,
 }
 DENIED = grpc.StatusCode.PERMISSION_DENIED

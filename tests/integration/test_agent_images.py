@@ -4,6 +4,7 @@ from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 from support.dockerd import IMAGE, Dockerd
 
 from pyswarm.agent.engine import DockerEngine, EngineError
@@ -88,3 +89,20 @@ async def test_pruning_removes_what_nobody_uses_or_wants_to_keep(
     assert {f"untagged: {app}", "untagged: other:1"} < set(pruned.removed)
     assert pruned.reclaimed_bytes > 0
     assert [image.names for image in await store.all(ImageFilter())] == [(IMAGE,)]
+
+
+async def test_a_build_that_is_only_the_parent_of_the_next_is_found_and_spared(
+    dockerd: Dockerd, engine: DockerEngine, app: str
+) -> None:
+    store = engine.image_store
+    first = await store.find(app)
+    assert first is not None
+    for step in ("2", "3"):
+        dockerd.docker("create", "--name", "making", app)
+        dockerd.docker("commit", "--change", f"ENV STEP={step}", "making", app)
+        dockerd.docker("rm", "making")
+    dockerd.docker("create", IMAGE, "true")
+    assert await store.find(app, first.content.key) == replace(first, names=())
+    await store.prune(ImageFilter(filters={"dangling": ("false",)}), {first.id})
+    assert {image.names or image.id for image in await store.every()} == {(IMAGE,), first.id}
+    dockerd.docker("rmi", first.id)

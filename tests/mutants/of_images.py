@@ -65,6 +65,22 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{_CHOICE}::test_without_a_record_only_the_images_of_managers_count",
     ),
     safeguard(
+        "worker-before-registry",
+        "a node takes another node's image only if no registry has one of that name",
+        "agent/task_images.py",
+        "            if named is not None and not is_own:\n",
+        "            if True:\n",
+        "component/test_images_rebuilt.py::test_a_registry_is_believed_before_another_node",
+    ),
+    safeguard(
+        "all-remove-their-copies",
+        "of nodes that remove an image at the same time, one keeps it",
+        "manager/images/needs.py",
+        " and (c.node_id, c.id) not in self._removing]",
+        "]",
+        "component/test_image_removal.py::test_of_nodes_that_remove_an_image_at_the_same_time_one_has_to_keep_it",
+    ),
+    safeguard(
         "nobody-asked-before-leading",
         "a leader that cannot ask nodes yet has the request repeated",
         "manager/nodequery/broker.py",

@@ -6,7 +6,7 @@ import json
 import os
 import tarfile
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Container, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Collection, Container, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -120,11 +120,16 @@ class FakeImageStore:
 
     async def all(self, wanted: ImageFilter) -> Sequence[ImageInfo]:
         """Returns all images, whatever the filters."""
-        return [ImageInfo(id=name, key=self.key(name), names=(name,)) for name in self.images]
+        found = [image for name in self.images if (image := await self.find(name)) is not None]
+        return [ImageInfo(id=image.id, key=image.content.key, names=image.names) for image in found]
 
-    async def prune(self, wanted: ImageFilter) -> ImagesPruned:
+    async def every(self) -> Sequence[ImageInfo]:
+        return await self.all(ImageFilter())
+
+    async def prune(self, wanted: ImageFilter, needed: Collection[str] = ()) -> ImagesPruned:
         """Removes all images but those to keep."""
-        gone = [name for name in self.images if name not in wanted.keep]
+        spared = {*wanted.keep, *needed}
+        gone = [name for name, (file, _) in self.images.items() if spared.isdisjoint({name, digest_of(file)})]
         for name in gone:
             del self.images[name]
         return ImagesPruned(removed=tuple(f"untagged: {name}" for name in gone), reclaimed_bytes=len(gone))

@@ -13,6 +13,7 @@ from pyswarm.common.errors import (
 from pyswarm.common.ids import new_id
 from pyswarm.common.nodecontrol import AttachOptions, InitOptions, JoinOptions, NetworkPlace, NodeInfo
 from pyswarm.common.types import NetworkMap
+from pyswarm.common.types.image import ImageFilter, ImagesPruned, RemovalCheck
 from pyswarm.common.unlockkey import parse_unlock_key
 from support.fake_control import MANAGER_TOKEN, WORKER_TOKEN, FakeControl
 
@@ -31,6 +32,8 @@ class FakeNode:
         self.leave_warnings: tuple[str, ...] = ()
         self.maps: dict[str, NetworkMap] = {}
         self.unlock_key = b""
+        self.pruned: ImagesPruned | None = None
+        self.removal_check = RemovalCheck()
 
     async def info(self) -> NodeInfo:
         return self.state
@@ -39,6 +42,12 @@ class FakeNode:
         if ref not in self.maps:
             raise NotFound(f"network {ref} not found")
         return self.maps[ref]
+
+    async def prune_images(self, wanted: ImageFilter) -> ImagesPruned | None:
+        return self.pruned
+
+    async def check_image_removal(self, ref: str) -> RemovalCheck:
+        return self.removal_check
 
     async def init(self, options: InitOptions) -> str:
         if self.state.local_state != "inactive":

@@ -37,7 +37,7 @@ from pyswarm.manager.dispatcher import Dispatcher, DispatcherServicer
 from pyswarm.manager.dispatcher.withdrawals import Withdrawals
 from pyswarm.manager.enginelinks import EngineLinks, EngineLinksServicer, EngineSockets
 from pyswarm.manager.events import EventFeed, EventsServicer
-from pyswarm.manager.images import ImagesServicer, ImageSupply, Shelf, ShelfLimits
+from pyswarm.manager.images import ImageNeeds, ImagesServicer, ImageSupply, Shelf, ShelfLimits
 from pyswarm.manager.logs import LogBroker, LogBrokerServicer, LogsServicer
 from pyswarm.manager.nodequery import NodeQueriesServicer, QueryBroker
 from pyswarm.manager.state import Store, Transaction
@@ -241,7 +241,8 @@ class TestCluster:
         nodequery_pb2_grpc.add_NodeQueriesServicer_to_server(NodeQueriesServicer(queries), server)
         shelf = Shelf(Path(tempfile.mkdtemp(prefix="pyswarm-images-")), SystemClock(), self.shelf_limits)
         supply = ImageSupply(shelf, ControlClient(identity), identity.node_id, SystemClock())
-        images = ImagesServicer(supply, shelf, store, raft, identity.node_id)
+        needs = ImageNeeds(store, lambda: supply._leader.list_images(), SystemClock())
+        images = ImagesServicer(supply, shelf, needs, store, raft, identity.node_id)
         images_pb2_grpc.add_ImagesServicer_to_server(images, server)
         port = server.add_secure_port("127.0.0.1:0", identity.server_credentials())
         await server.start()

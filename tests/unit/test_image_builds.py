@@ -3,11 +3,21 @@
 import pytest
 from msgspec.structs import replace
 
-from pyswarm.common.types import ImageCopy, Service, ServiceSpec, Task, TaskState, TaskStatus, timestamp
+from pyswarm.common.types import (
+    ImageCopy,
+    Service,
+    ServiceSpec,
+    Task,
+    TaskState,
+    TaskStatus,
+    UpdateStatus,
+    timestamp,
+)
 from pyswarm.common.types.service import ServiceExtras
 from pyswarm.manager.images.choice import in_order, is_newer_than_tasks, is_outdated
 from pyswarm.manager.orchestrator.details import changes_of
 from pyswarm.manager.orchestrator.dirty import is_clean
+from pyswarm.manager.orchestrator.plan_rollback import updated
 from pyswarm.manager.orchestrator.trial import is_on_trial
 
 MANAGERS = {"m1", "m2", "m3"}
@@ -71,3 +81,14 @@ def test_a_task_is_replaced_if_it_has_another_build(spec: ServiceSpec, task_key:
 def test_a_new_build_is_on_trial_until_a_task_has_run_it() -> None:
     service = Service(id="s", spec=spec_with("b", rebuilt=True), previous_spec=spec_with("a"))
     assert is_on_trial(service, [], lambda _: None, timestamp(100))
+
+
+@pytest.mark.parametrize(("state", "goes_back_to"), [("updating", "b"), ("paused", "a")])
+def test_a_rollback_skips_only_a_build_that_has_failed(state: str, goes_back_to: str) -> None:
+    status = UpdateStatus(state=state)
+    service = Service(
+        id="s", spec=spec_with("b", rebuilt=True), previous_spec=spec_with("a"), update_status=status
+    )
+    previous = updated(service, spec_with("c", rebuilt=True), on_trial=True).previous_spec
+    assert previous is not None
+    assert previous.pyswarm.image_key == goes_back_to

@@ -188,6 +188,8 @@ def test_pruning_takes_what_the_filters_say() -> None:
     assert pruned(dangling="false", **{"label!": "tier"}) == ["new", "dangling", "pulled"]
     with pytest.raises(InvalidArgument):
         pruned(until="never")
+    with pytest.raises(InvalidArgument, match="dangling=yes"):
+        pruned(dangling="yes")
 
 
 def a_copy(host: str, key: str = KEY) -> ImageCopy:

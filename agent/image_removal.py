@@ -1,0 +1,90 @@
+"""Removes images of this host, except those that services need and no registry is known to have."""
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import grpc
+import grpc.aio
+from msgspec.structs import replace
+
+from pyswarm.agent.engine import ImageStore
+from pyswarm.agent.engine.localimages import ancestors_of
+from pyswarm.common.errors import NodeRemoved, PyswarmError, Unavailable
+from pyswarm.common.image import with_tag
+from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.types import ImageFilter, ImageInfo, ImagesPruned
+from pyswarm.common.types.image import RemovalCheck
+from pyswarm.proto.errors import error_from_rpc
+from pyswarm.proto.v1 import images_pb2 as pb
+from pyswarm.proto.v1 import images_pb2_grpc
+
+#: How long a manager may take to answer from its store, and if it has to ask the other nodes.
+NEEDED_TIMEOUT_S, LAST_COPY_TIMEOUT_S = 5.0, 25.0
+
+
+class ImageRemoval:
+    """``managers`` returns the addresses of the managers, the leader's first: it has the newest services, and
+    knows which copies other nodes are removing. Every method raises Unavailable if no manager answers."""
+
+    def __init__(
+        self, store: ImageStore, identity: Callable[[], TLSIdentity], managers: Callable[[], Sequence[str]]
+    ) -> None:
+        self._store = store
+        self._identity = identity
+        self._managers = managers
+
+    async def prune(self, wanted: ImageFilter) -> ImagesPruned:
+        """Removes the images that pass the filters, and that no container and no service needs."""
+        return await self._store.prune(wanted, await self._needed(await self._store.every()))
+
+    async def prune_if_any_is_needed(self, wanted: ImageFilter) -> ImagesPruned | None:
+        """Does the same as ``prune``. Returns None instead if the engine's own prune would remove nothing that a
+        service needs."""
+        needed = await self._needed(await self._store.every())
+        return await self._store.prune(wanted, needed) if needed else None
+
+    async def check(self, ref: str) -> RemovalCheck:
+        """Says whether a user may remove the image with this name or id."""
+        found = await self._store.find(ref)
+        if found is None:
+            return RemovalCheck()
+        images = await self._store.every()
+        image = ImageInfo(id=found.id, key=found.content.key, names=found.names)
+        if with_tag(ref) in image.names and len(image.names) > 1:
+            # Only this name is removed, and the content stays.
+            image = replace(image, key="", names=(with_tag(ref),))
+        if service := (await self._needed([image], last_copy=True)).get(image.id):
+            return RemovalCheck(needed_by=service)
+        ancestors = ancestors_of(image.id, images)
+        nameless = [other for other in images if other.id in ancestors and not other.names]
+        return RemovalCheck(keeps_parents=bool(nameless and await self._needed(nameless)))
+
+    async def _needed(self, images: Sequence[ImageInfo], *, last_copy: bool = False) -> dict[str, str]:
+        """For the id of each image that has to stay, a service that needs it."""
+        held = [pb.HeldImage(id=image.id, key=image.key, names=image.names) for image in images]
+        request = pb.NeededImagesRequest(images=held, last_copy=last_copy)
+        failure: PyswarmError = Unavailable("no manager is known")
+        is_unprotected = False
+        for addr in self._managers():
+            async with self._identity().channel(addr) as channel:
+                stub: Any = images_pb2_grpc.ImagesStub(channel)
+                try:
+                    timeout_s = LAST_COPY_TIMEOUT_S if last_copy else NEEDED_TIMEOUT_S
+                    return dict((await stub.Needed(request, timeout=timeout_s)).services)
+                except grpc.aio.AioRpcError as exc:
+                    failure = error_from_rpc(exc, addr)
+                    # Managers of release 0.2 cannot tell, and a node that was removed has no services.
+                    is_unprotected |= exc.code() is grpc.StatusCode.UNIMPLEMENTED or isinstance(
+                        failure, NodeRemoved
+                    )
+        if is_unprotected:
+            return {}
+        raise cannot_tell(str(failure))
+
+
+def cannot_tell(reason: str) -> Unavailable:
+    """The error for a removal of images while no manager can be asked."""
+    return Unavailable(
+        f"cannot find out which images services need: {reason}; "
+        "try again later, or remove images with 'docker rmi --force'"
+    )
