@@ -141,6 +141,7 @@ class Overlay:
             door=dns_door,
             resolv_conf=resolv_conf,
             upstream_dns=upstream_dns,
+            network_names=lambda: (network.name for network in self.forwarding.attached),
             on_failure=on_failure,
         )
         self._vips = VipService(
@@ -236,7 +237,7 @@ class Overlay:
     async def leave_mesh(self) -> None:
         """Removes the published ports and the resolver for good, as this host leaves the swarm."""
         await self.forwarding.leave_mesh()
-        await self._name_service.stop()
+        await self._name_service.stop(for_good=True)
         await self._thread.run(lambda: remove_local_addr(self._dns_addr))
 
     async def until_withdrawn(self) -> None:
@@ -266,8 +267,9 @@ class Overlay:
         the cluster; without any, the host's.
         """
         addrs, network_ids = tuple(addrs), tuple(network_ids)
-        asking = (*addrs, egress_addr) if egress_addr else addrs
-        self._name_service.set_client(client_id, asking, network_ids, upstreams)
+        self._name_service.set_client(
+            client_id, addrs, network_ids, egress_addr=egress_addr, pid=pid, upstreams=upstreams
+        )
         self._vips.set_client(client_id, addrs, network_ids, pid)
         if egress_addr:
             self.forwarding.set_egress_addr(client_id, egress_addr)

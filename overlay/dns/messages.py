@@ -175,6 +175,19 @@ def rcode_of(packet: bytes) -> int:
     return packet[3] & 0x0F
 
 
+def has_records(packet: bytes) -> bool:
+    """Whether a response has anything in its answer section."""
+    return packet[6:8] != b"\0\0"
+
+
+def addresses_in(packet: bytes) -> list[str]:
+    """Returns the addresses in a response's answer section; none if it is malformed."""
+    try:
+        return [str(rr.rdata) for rr in DNSRecord.parse(packet).rr if rr.rtype in (QTYPE.A, QTYPE.AAAA)]
+    except _MALFORMED:
+        return []
+
+
 def rcode_name(packet: bytes) -> str:
     """Returns the result code's name, for metrics."""
     return str(RCODE.get(rcode_of(packet)))

@@ -13,13 +13,12 @@ from typing import NamedTuple
 from dnslib import RCODE, DNSError, DNSRecord
 
 from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.linux.dnsredirect import ENGINE_RESOLVER
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.objects import RESOLVER_NAME
 
 _TIMEOUT_S = 1.0
 _TRIES = 3
-#: The name server in the ``resolv.conf`` of a container on an overlay network.
-_EMBEDDED_RESOLVER = ("127.0.0.11", 53)
 #: One container alone may be stopping, or have a firewall of its own.
 _CONTAINERS_PER_GROUP = 2
 #: Each container that is tried needs a socket.
@@ -64,7 +63,7 @@ async def _failure(container: RunningContainer) -> str:
         with entered(namespace):
             sock = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         with sock:
-            await _resolve(sock, _EMBEDDED_RESOLVER)
+            await _resolve(sock, ENGINE_RESOLVER)
     except (OSError, OverlayError) as exc:
         if os.path.exists(namespace):  # otherwise the container has ended meanwhile
             return f"{container.name} cannot resolve names ({getattr(exc, 'strerror', None) or exc})"

@@ -1,12 +1,18 @@
-"""Answers questions: the cluster's names according to who asks, everything else by asking the host's name
-servers."""
+"""Answers queries: the cluster's names according to who asks, and all others by forwarding them.
+
+A query from a container's namespace is forwarded to the engine's resolver there, which knows the engine's own
+networks. The engine forwards the rest to this resolver's address on the host, and from there it goes to the
+host's name servers.
+"""
 
 import asyncio
+import ipaddress
 import itertools
 from collections.abc import Callable, Iterable
+from typing import NamedTuple
 
 from pyswarm.overlay.dns import messages
-from pyswarm.overlay.dns.answers import Answer, ClusterNames, may_be_ours, rotated
+from pyswarm.overlay.dns.answers import NXDOMAIN, Answer, ClusterNames, may_be_ours, rotated
 from pyswarm.overlay.dns.messages import DnsQuestion
 from pyswarm.overlay.dns.metrics import DnsMetrics
 from pyswarm.overlay.dns.upstream import Upstream
@@ -16,22 +22,38 @@ from pyswarm.overlay.etcd.model import OverlayState
 #: before its virtual IPs work.
 HOLD_S = 1.0
 
-#: The addresses that a container asks from, its networks, and its name servers outside the cluster.
-Client = tuple[tuple[str, ...], frozenset[str], tuple[str, ...]]
+
+class _Client(NamedTuple):
+    """A container: the addresses that it asks from, its networks, and its name servers outside the cluster."""
+
+    addrs: tuple[str, ...]
+    networks: frozenset[str]
+    upstreams: tuple[str, ...]
+    egress_addr: str
 
 
 class Resolver:
-    """Knows the names, the containers that ask, and the name servers to ask for the rest."""
+    """Knows the names, the containers that ask, and the name servers to ask for the rest. A query's ``source`` is
+    the address that it comes from, or a client's id. ``network_names`` returns those of this host's networks."""
 
-    def __init__(self, upstream: Upstream, metrics: DnsMetrics, *, own_addr: str, hold_s: float = HOLD_S) -> None:
+    def __init__(
+        self,
+        upstream: Upstream,
+        metrics: DnsMetrics,
+        *,
+        own_addr: str,
+        hold_s: float = HOLD_S,
+        network_names: Callable[[], Iterable[str]] = tuple,
+    ) -> None:
         self._upstream = upstream
         self._metrics = metrics
         self._own_addr = own_addr
         self._hold_s = hold_s
+        self._network_names = network_names
         self._state: OverlayState | None = None
         self._names = ClusterNames()
-        self._clients: dict[str, Client] = {}
-        self._networks_of: dict[str, tuple[str, frozenset[str]]] = {}
+        self._clients: dict[str, _Client] = {}
+        self._client_ids: dict[str, str] = {}  # by address, and by the name of a reverse lookup of the egress one
         self._loading: set[str] = set()
         self._news = asyncio.Event()
         self._turns = itertools.count()
@@ -42,12 +64,17 @@ class Resolver:
         self._tell()
 
     def set_client(
-        self, client_id: str, addrs: Iterable[str], network_ids: Iterable[str], upstreams: Iterable[str] = ()
+        self,
+        client_id: str,
+        addrs: Iterable[str],
+        network_ids: Iterable[str],
+        upstreams: Iterable[str] = (),
+        egress_addr: str = "",
     ) -> None:
-        """Registers a container of this host, with the addresses it asks from and its networks. It gets no virtual
-        IPs until ``tables_loaded`` says that they work. Other names are asked of its ``upstreams``, or of the
-        host's name servers if it has none."""
-        client = (tuple(addrs), frozenset(network_ids), tuple(upstreams))
+        """Registers a container of this host, with its addresses on its networks and on the egress bridge. It gets
+        no virtual IPs until ``tables_loaded`` says that they work. Other names are asked of its ``upstreams``, or
+        of the host's name servers if it has none."""
+        client = _Client(tuple(addrs), frozenset(network_ids), tuple(upstreams), egress_addr)
         if self._clients.get(client_id) == client:
             return
         loaded = client_id in self._clients and client_id not in self._loading
@@ -55,8 +82,7 @@ class Resolver:
         self._clients[client_id] = client
         if not loaded:
             self._loading.add(client_id)
-        for addr in client[0]:
-            self._networks_of[addr] = (client_id, client[1])
+        self._client_ids.update(dict.fromkeys(_keys(client), client_id))
         self._tell()
 
     def tables_loaded(self, client_id: str) -> None:
@@ -68,10 +94,10 @@ class Resolver:
     def forget_client(self, client_id: str) -> None:
         """Removes a container. An address that another one has by now stays registered for that one."""
         self._loading.discard(client_id)
-        addrs, _, _ = self._clients.pop(client_id, ((), frozenset(), ()))
-        for addr in addrs:
-            if self._networks_of.get(addr, ("",))[0] == client_id:
-                del self._networks_of[addr]
+        client = self._clients.pop(client_id, None)
+        for key in _keys(client) if client is not None else ():
+            if self._client_ids.get(key) == client_id:
+                del self._client_ids[key]
 
     def answer_now(self, question: DnsQuestion, source: str) -> bytes | None:
         """Returns the answer if the cluster has it and nothing has to be waited for."""
@@ -84,25 +110,56 @@ class Resolver:
         names, networks = self._current(), self._scope(source)
         if names is None or networks is None:
             return None
-        known = self._networks_of.get(source)
-        own_addrs = () if known is None else self._clients[known[0]][0]
-        return names.answer(question.labels, question.qtype, networks, own_addrs)
+        client = self._client(source)
+        return names.answer(question.labels, question.qtype, networks, client.addrs if client else ())
 
     def _write(self, question: DnsQuestion, answer: Answer) -> bytes:
         turn = next(self._turns) if answer.addrs else 0
         return messages.write(question, answer, rotated(answer.addrs, turn))
 
-    async def answer(self, question: DnsQuestion, source: str, *, tcp: bool) -> bytes:
-        """Returns the answer, after waiting or asking other name servers if necessary."""
-        if self._unsure(question, source):
+    async def answer(
+        self, question: DnsQuestion, source: str, *, tcp: bool, engine: Upstream | None = None
+    ) -> bytes:
+        """Returns the answer, after waiting or asking other name servers if necessary. ``engine`` asks the
+        engine's resolver, for a query that has not passed it."""
+        packet, has_state = None, self._state is not None
+        if engine is not None and self._answer(question, source) is None:
+            packet = await self._ask_engine(engine, question, tcp=tcp)
+            # Without a state, a name that the engine does not know may be the cluster's.
+            if packet is not None and (has_state or not self._may_be_missing(question, packet)):
+                return packet
+        if packet is not None and self._state is None:
+            await self._wait(lambda: self._state is not None)
+        elif self._unsure(question, source):
             await self._wait(lambda: not self._unsure(question, source))
         answer = self._answer(question, source)
         if answer is not None:
             return self._write(question, answer)
-        if self._state is None and may_be_ours(question.labels):
+        if self._state is None and (packet is not None or may_be_ours(question.labels)):
             return messages.failure(question)  # other servers would answer that there is no such name
+        return packet or await self._forward(question, source, tcp=tcp)
+
+    async def _ask_engine(self, engine: Upstream, question: DnsQuestion, *, tcp: bool) -> bytes | None:
+        """Returns the engine's response. Returns None if there is none, and in place of what the engine knows of
+        the egress bridge: containers of all networks are on it, but none reaches another there."""
+        if ".".join(question.labels) in self._client_ids:
+            return None
+        packet = await engine.ask(question, tcp=tcp)
+        addrs = messages.addresses_in(packet) if packet is not None else ()
+        is_egress = any((client := self._client(addr)) and client.egress_addr == addr for addr in addrs)
+        return None if is_egress else packet
+
+    def _may_be_missing(self, question: DnsQuestion, packet: bytes) -> bool:
+        """Whether a response may be negative only because the cluster's names are not known yet."""
+        if may_be_ours(question.labels):
+            return not messages.has_records(packet)
+        endings = tuple(f".{name.lower()}" for name in self._network_names())
+        return messages.rcode_of(packet) == NXDOMAIN and ".".join(question.labels).endswith(endings)
+
+    async def _forward(self, question: DnsQuestion, source: str, *, tcp: bool) -> bytes:
+        client = self._client(source)
         self._metrics.forwarded.inc()
-        packet: bytes | None = await self._upstream.ask(question, tcp=tcp, servers=self._upstreams_of(source))
+        packet = await self._upstream.ask(question, tcp=tcp, servers=client.upstreams if client else ())
         if packet is None:
             self._metrics.unanswered.inc()
             return messages.failure(question)
@@ -111,7 +168,7 @@ class Resolver:
     def _unsure(self, question: DnsQuestion, source: str) -> bool:
         """Whether it is not known yet what this asker may see."""
         names = self._current()
-        if self._scope(source) is None and any(upstreams for _, _, upstreams in self._clients.values()):
+        if self._scope(source) is None and any(client.upstreams for client in self._clients.values()):
             return True  # it may have name servers of its own
         if names is None:
             return may_be_ours(question.labels)
@@ -135,22 +192,24 @@ class Resolver:
         self._names.follow(self._state)
         return self._names
 
+    def _client(self, source: str) -> _Client | None:
+        return self._clients.get(self._client_ids.get(source, source))
+
     def _is_loading(self, source: str) -> bool:
-        known = self._networks_of.get(source)
-        return known is not None and known[0] in self._loading
+        return self._client_ids.get(source, source) in self._loading
 
     def _scope(self, source: str) -> frozenset[str] | None:
         """Returns the asker's networks; None when they are not known. The host itself is on none."""
-        known = self._networks_of.get(source)
-        if known is not None:
-            return known[1]
+        if (client := self._client(source)) is not None:
+            return client.networks
         return frozenset() if source == self._own_addr else None
-
-    def _upstreams_of(self, source: str) -> tuple[str, ...]:
-        """Returns the asker's own name servers; none if the host's are to be asked."""
-        known = self._networks_of.get(source)
-        return () if known is None else self._clients[known[0]][2]
 
     def _tell(self) -> None:
         self._news.set()
         self._news = asyncio.Event()
+
+
+def _keys(client: _Client) -> tuple[str, ...]:
+    if not client.egress_addr:
+        return client.addrs
+    return *client.addrs, client.egress_addr, ipaddress.ip_address(client.egress_addr).reverse_pointer

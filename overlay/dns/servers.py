@@ -1,5 +1,5 @@
-"""Chooses a container's name servers. From inside the container, the engine asks them for every name that is not
-of a container on this host. Pure.
+"""Chooses the name servers that the engine is given for a container. From inside the container, it asks them for
+every name that it does not know. Pure.
 
 Containers reach the resolver's address by their default route. Engines from 25.0 on give none to a container that
 is on internal networks only. The host's own address on the network's bridge is reached there, and questions to it

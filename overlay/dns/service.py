@@ -1,5 +1,5 @@
-"""Keeps the resolver listening on its address, also when the address is removed or the port is taken for a
-while."""
+"""Keeps the resolver listening in each container and on its address on the host, also when that address is
+removed or the port is taken for a while."""
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
@@ -9,6 +9,7 @@ from prometheus_client import CollectorRegistry
 from pyswarm.common.clock import Clock
 from pyswarm.common.log import get_logger
 from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.overlay.dns.containers import ContainerListeners
 from pyswarm.overlay.dns.metrics import DnsMetrics
 from pyswarm.overlay.dns.resolver import Resolver
 from pyswarm.overlay.dns.server import DnsServer
@@ -21,12 +22,14 @@ log = get_logger("dns")
 
 RESOLV_CONF = "/etc/resolv.conf"
 RETRY_S = 5.0
+_CONTAINERS_HOLDER = "dns.sock"
 
 
 class NameService:
     """The resolver of this host. ``put_addr`` adds the address to the host, and is called regularly.
     ``upstream_dns`` are asked instead of the name servers in ``resolv_conf``, if there are any.
-    ``door`` is where the sockets are held while the daemon is replaced."""
+    ``door`` is where the host's sockets are held while the daemon is replaced; those in containers are held beside
+    it. ``network_names`` returns the names of this host's networks."""
 
     def __init__(
         self,
@@ -39,6 +42,7 @@ class NameService:
         door: Path | None = None,
         resolv_conf: str = RESOLV_CONF,
         upstream_dns: Sequence[str] = (),
+        network_names: Callable[[], Iterable[str]] = tuple,
         on_failure: Callable[[str, BaseException], None] | None = None,
     ) -> None:
         metrics = DnsMetrics(collectors)
@@ -46,7 +50,9 @@ class NameService:
         self._put_addr = put_addr
         given = [(server, PORT) for server in upstream_dns]
         servers = (lambda: given) if given else ResolvConf(resolv_conf, addr)
-        self._resolver = Resolver(Upstream(servers), metrics, own_addr=addr)
+        self._resolver = Resolver(Upstream(servers), metrics, own_addr=addr, network_names=network_names)
+        holder_path = None if door is None else door.with_name(_CONTAINERS_HOLDER)
+        self._containers = ContainerListeners(self._resolver, metrics, clock, holder_path, on_failure)
         self._server = DnsServer(self._resolver, metrics, addr, port, door)
         self._tasks = TaskGroupOwner("names", on_failure)
         self._listening = False
@@ -54,12 +60,14 @@ class NameService:
 
     async def start(self) -> None:
         """Starts listening, or keeps trying to."""
+        await self._containers.start()
         await self._try()
         self._tasks.spawn(self._keep(), "keep")
 
-    async def stop(self) -> None:
-        """Stops listening."""
+    async def stop(self, *, for_good: bool = False) -> None:
+        """Stops listening. ``for_good``: no other daemon is going to answer."""
         await self._tasks.stop()
+        await self._containers.stop(for_good=for_good)
         if self._listening:
             self._listening = False
             await self._server.stop()
@@ -69,10 +77,18 @@ class NameService:
         self._resolver.update(state)
 
     def set_client(
-        self, client_id: str, addrs: Iterable[str], network_ids: Iterable[str], upstreams: Iterable[str] = ()
+        self,
+        client_id: str,
+        addrs: Sequence[str],
+        network_ids: Iterable[str],
+        *,
+        egress_addr: str = "",
+        pid: int = 0,
+        upstreams: Iterable[str] = (),
     ) -> None:
-        """See `Resolver.set_client`."""
-        self._resolver.set_client(client_id, addrs, network_ids, upstreams)
+        """See `Resolver.set_client` and `ContainerListeners.set_client`."""
+        self._resolver.set_client(client_id, addrs, network_ids, upstreams, egress_addr)
+        self._containers.set_client(client_id, addrs, pid)
 
     def tables_loaded(self, client_id: str) -> None:
         """See `Resolver.tables_loaded`."""
@@ -81,10 +97,12 @@ class NameService:
     def forget_client(self, client_id: str) -> None:
         """See `Resolver.forget_client`."""
         self._resolver.forget_client(client_id)
+        self._containers.forget_client(client_id)
 
     async def _keep(self) -> None:
         while True:
             await self._clock.sleep(RETRY_S)
+            self._containers.resync()
             await self._try()
 
     async def _try(self) -> None:

@@ -1,17 +1,19 @@
-"""Asks the host's own name servers for names outside the cluster."""
+"""Forwards queries for names outside the cluster to other name servers."""
 
 import asyncio
 import ipaddress
 import os
 import secrets
+import socket
 import struct
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
 from pyswarm.overlay.dns import messages
 from pyswarm.overlay.dns.messages import DnsQuestion
 
 Server = tuple[str, int]
+NewSocket = Callable[[socket.AddressFamily, socket.SocketKind], Awaitable[socket.socket]]
 
 TRY_S = 1.5
 MAX_SERVERS = 3
@@ -54,10 +56,23 @@ class ResolvConf:
         return tuple(servers[:MAX_SERVERS])
 
 
-class Upstream:
-    """Asks one server after the other, each for at most ``try_s``."""
+async def _host_socket(family: socket.AddressFamily, kind: socket.SocketKind) -> socket.socket:
+    return socket.socket(family, kind)
 
-    def __init__(self, servers: Callable[[], Sequence[Server]], *, try_s: float = TRY_S, port: int = PORT) -> None:
+
+class Upstream:
+    """Asks one server after the other, each for at most ``try_s``. ``new_socket`` decides from which network
+    namespace."""
+
+    def __init__(
+        self,
+        servers: Callable[[], Sequence[Server]],
+        *,
+        try_s: float = TRY_S,
+        port: int = PORT,
+        new_socket: NewSocket = _host_socket,
+    ) -> None:
+        self._new_socket = new_socket
         self._servers = servers
         self.try_s = try_s
         self.port = port
@@ -71,51 +86,37 @@ class Upstream:
             query = query_id + question.packet[2:]
             try:
                 async with asyncio.timeout(self.try_s):
-                    ask = _ask_tcp if tcp else _ask_udp
-                    packet = await ask(server, query, question)
-            except (OSError, TimeoutError, asyncio.IncompleteReadError):
+                    packet = await self._exchange(server, query, question, tcp=tcp)
+            except OSError:
                 continue
             last = question.packet[:2] + packet[2:]
             if messages.rcode_of(packet) not in _TRY_NEXT:
                 break
         return last
 
-
-class _Exchange(asyncio.DatagramProtocol):
-    def __init__(self, query_id: bytes, question: DnsQuestion) -> None:
-        self._query_id = query_id
-        self._question = question
-        self.answer: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
-
-    def datagram_received(self, data: bytes, addr: object) -> None:
-        if not self.answer.done() and messages.answers(data, self._query_id, self._question):
-            self.answer.set_result(data)
-
-    def error_received(self, exc: Exception) -> None:
-        if not self.answer.done():
-            self.answer.set_exception(OSError(str(exc)))
-
-
-async def _ask_udp(server: Server, query: bytes, question: DnsQuestion) -> bytes:
-    # A socket for each query: its random port makes answers hard to forge.
-    transport, exchange = await asyncio.get_running_loop().create_datagram_endpoint(
-        lambda: _Exchange(query[:2], question), remote_addr=server
-    )
-    try:
-        transport.sendto(query)
-        return await exchange.answer
-    finally:
-        transport.close()
+    async def _exchange(self, server: Server, query: bytes, question: DnsQuestion, *, tcp: bool) -> bytes:
+        loop = asyncio.get_running_loop()
+        family = socket.AF_INET6 if ":" in server[0] else socket.AF_INET
+        # A socket for each query: its random port makes answers hard to forge.
+        with await self._new_socket(family, socket.SOCK_STREAM if tcp else socket.SOCK_DGRAM) as sock:
+            sock.setblocking(False)
+            await loop.sock_connect(sock, server)
+            await loop.sock_sendall(sock, struct.pack("!H", len(query)) + query if tcp else query)
+            while True:
+                packet = await (_receive_tcp(sock) if tcp else loop.sock_recv(sock, messages.MAX_TCP_BYTES))
+                if messages.answers(packet, query[:2], question):
+                    return packet
+                if tcp:
+                    raise OSError("the server's reply does not match the question")
+                await asyncio.sleep(0)  # a flood of other packets must not keep the timeout from ending this
 
 
-async def _ask_tcp(server: Server, query: bytes, question: DnsQuestion) -> bytes:
-    reader, writer = await asyncio.open_connection(*server)
-    try:
-        writer.write(struct.pack("!H", len(query)) + query)
-        (size,) = struct.unpack("!H", await reader.readexactly(2))
-        packet = await reader.readexactly(size)
-    finally:
-        writer.close()
-    if not messages.answers(packet, query[:2], question):
-        raise OSError("the server's reply does not match the question")
-    return packet
+async def _receive_tcp(sock: socket.socket) -> bytes:
+    """Returns the next message of a connection, which has its length in the first two bytes."""
+    data = b""
+    while len(data) < 2 or len(data) < 2 + int.from_bytes(data[:2], "big"):
+        more = await asyncio.get_running_loop().sock_recv(sock, messages.MAX_TCP_BYTES)
+        if not more:
+            raise ConnectionError("the server closed the connection")
+        data += more
+    return data[2 : 2 + int.from_bytes(data[:2], "big")]

@@ -12,8 +12,8 @@ NESTED = 0x8000
 class NetfilterSocket(wire.RouteSocket):
     """For one thread, in the network namespace that the thread is in. Raises OSError."""
 
-    def __init__(self) -> None:
-        super().__init__(wire.NETLINK_NETFILTER)
+    def __init__(self, port_id: int = 0) -> None:
+        super().__init__(wire.NETLINK_NETFILTER, port_id)
 
     def attributes(self, request: int, reply: int, body: bytes) -> wire.Attrs:
         """Returns the attributes of the one message of kind ``reply`` with which the kernel answers."""

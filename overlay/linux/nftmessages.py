@@ -21,8 +21,10 @@ _BATCH_BEGIN, _BATCH_END, _BATCH_GENERATION = 0x10, 0x11, 1
 _NEW_GENERATION, _GET_GENERATION = 0xA0F, 0xA10  # with the subsystem
 REGISTER = BE32.pack(1)
 VERDICT_REGISTER = BE32.pack(0)
-_EQUAL = BE32.pack(0)
+_EQUAL, DIFFERENT = BE32.pack(0), BE32.pack(1)
+_OUTPUT, _ACCEPT = BE32.pack(3), BE32.pack(1)
 _PROTOCOL = BE32.pack(16)  # NFT_META_L4PROTO
+NETWORK_HEADER, TRANSPORT_HEADER = 1, 2
 #: An attribute holds 64 KiB, and an element takes up to 52 bytes.
 _ELEMENTS_AT_ONCE = 1000
 #: The kernel accepts no larger message from a socket with the default buffer.
@@ -40,6 +42,10 @@ class TableSocket(NetfilterSocket):
         """Returns the number of the last change to any table of the namespace. Raises OSError."""
         found = self.attributes(_GET_GENERATION, _NEW_GENERATION, NFGENMSG.pack(socket.AF_UNSPEC, 0, 0))
         return int(BE32.unpack(found[1])[0])
+
+    def duplicate(self) -> socket.socket:
+        """Returns another descriptor of this socket, which keeps the tables that it owns."""
+        return self._socket.dup()
 
     def commit(self, batch: bytes, nft_generation: int | None = None) -> None:
         """Applies the whole batch as one transaction, or nothing. If ``nft_generation`` is given, it fails when
@@ -111,6 +117,12 @@ def _elements(kind: int, flags: int, where: bytes, elements: Iterable[bytes]) ->
         yield kind, flags, where + attr(3 | NESTED, b"".join(listed[first : first + _ELEMENTS_AT_ONCE]))
 
 
+def output_nat_chain(chain: bytes, priority: int) -> Message:
+    """Makes a chain that sees the first packet of each flow that begins in the namespace."""
+    hook = attr(1, _OUTPUT) + attr(2, BE32.pack(priority & 0xFFFFFFFF))
+    return NEW_CHAIN, CREATE, attr(3, chain) + attr(7, name("nat")) + attr(5, _ACCEPT) + attr(4 | NESTED, hook)
+
+
 def rule(chain: bytes, *expressions: bytes) -> Message:
     """Appends a rule to a chain."""
     return NEW_RULE, CREATE | _APPEND, attr(2, chain) + attr(4 | NESTED, b"".join(expressions))
@@ -124,6 +136,12 @@ def expression(kind: str, data: bytes) -> bytes:
 def protocol() -> bytes:
     """Loads ``meta l4proto`` into the register."""
     return expression("meta", attr(2, _PROTOCOL) + attr(1, REGISTER))
+
+
+def payload(header: int, *, offset: int, size: int) -> bytes:
+    """Loads ``size`` bytes of one of the packet's headers into the register."""
+    where = attr(2, BE32.pack(header)) + attr(3, BE32.pack(offset)) + attr(4, BE32.pack(size))
+    return expression("payload", attr(1, REGISTER) + where)
 
 
 def compare(with_: bytes, operator: bytes = _EQUAL) -> bytes:

@@ -12,6 +12,7 @@ from pyswarm.overlay.linux.netfilter import BE32, NESTED, U32
 from pyswarm.overlay.linux.nftmessages import (
     CREATE,
     DEL_TABLE,
+    NETWORK_HEADER,
     NEW_CHAIN,
     NEW_OBJECT,
     NEW_SET,
@@ -23,6 +24,8 @@ from pyswarm.overlay.linux.nftmessages import (
     element,
     expression,
     name,
+    output_nat_chain,
+    payload,
     protocol,
     put_elements,
     rule,
@@ -33,8 +36,6 @@ from pyswarm.overlay.vips.plan import COUNTER, REFUSE
 
 VIPS = b"vips\0"
 _OUT, _REFUSE = b"out\0", name(REFUSE)
-_OUTPUT = 3
-_ACCEPT = BE32.pack(1)
 #: Before the engine's own rules, which do not know these addresses.
 _FIRST = -105
 #: Flags of sets, and the types of their elements, as libnftables numbers them.
@@ -83,17 +84,6 @@ def _protocols() -> list[Message]:
     return [made, *put_elements(_PROTOCOLS, (element(value(1, bytes([each]))) for each in _LED), attr(4, _NUMBER))]
 
 
-def _out() -> Message:
-    hook = attr(1, BE32.pack(_OUTPUT)) + attr(2, BE32.pack(_FIRST & 0xFFFFFFFF))
-    return NEW_CHAIN, CREATE, attr(3, _OUT) + attr(7, name("nat")) + attr(5, _ACCEPT) + attr(4 | NESTED, hook)
-
-
-def _destination() -> bytes:
-    """Loads ``ip daddr`` into the register."""
-    where = attr(2, BE32.pack(1)) + attr(3, BE32.pack(16)) + attr(4, BE32.pack(4))
-    return expression("payload", attr(1, REGISTER) + where)
-
-
 def _in(called: bytes, more: bytes = b"") -> bytes:
     return expression("lookup", attr(2, REGISTER) + attr(1, called) + more)
 
@@ -117,14 +107,14 @@ BASE: tuple[Message, ...] = (
     (NEW_TABLE, 0, _TABLE_FLAGS),
     _vips(),
     (NEW_OBJECT, CREATE, attr(2, name(COUNTER)) + attr(3, BE32.pack(1)) + attr(4 | NESTED, _COUNTED)),
-    _out(),
+    output_nat_chain(_OUT, _FIRST),
     *_protocols(),
     rule(
         _OUT,
         *_of_client(),
         protocol(),
         _in(_PROTOCOLS, attr(4, _NUMBER)),
-        _destination(),
+        payload(NETWORK_HEADER, offset=16, size=4),  # ip daddr
         _in(VIPS, attr(3, VERDICT_REGISTER)),
     ),
     (NEW_CHAIN, CREATE, attr(3, _REFUSE)),

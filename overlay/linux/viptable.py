@@ -12,6 +12,7 @@ from pyswarm.overlay.linux.nftmessages import (
     DEL_CHAIN,
     DEL_RULE,
     DEL_SET,
+    DIFFERENT,
     NEW_CHAIN,
     REGISTER,
     Message,
@@ -31,7 +32,6 @@ from pyswarm.overlay.linux.wire import attr
 from pyswarm.overlay.vips.plan import COUNTER, REFUSE, TABLE, VipAction, VipStep, VipTable, chain_of, map_of, steps
 
 _GOTO = BE32.pack(-4 & 0xFFFFFFFF)
-_DIFFERENT = BE32.pack(1)
 
 
 class VipMessages:
@@ -70,7 +70,7 @@ def _messages(step: VipStep) -> Iterator[Message]:
         case VipAction.FILL_CHAIN:
             # A nat chain sees only the first packet of a flow.
             count = expression("objref", attr(1, BE32.pack(1)) + attr(2, name(COUNTER)))
-            yield rule(chain, protocol(), compare(bytes([socket.IPPROTO_TCP]), _DIFFERENT), count)
+            yield rule(chain, protocol(), compare(bytes([socket.IPPROTO_TCP]), DIFFERENT), count)
             yield rule(chain, *_to_one_of(choices, step.count))
         case VipAction.MAP:
             yield from put_elements(VIPS, (_led_to(vip, chain_of(vip)) for vip in step.vips))

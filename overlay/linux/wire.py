@@ -191,13 +191,14 @@ def check(data: bytes, start: int, end: int) -> None:
 
 
 class RouteSocket:
-    """A blocking netlink socket for one thread; its protocol is rtnetlink by default."""
+    """A blocking netlink socket for one thread; its protocol is rtnetlink by default. Without a ``port_id``
+    the kernel chooses one."""
 
-    def __init__(self, family: int = socket.NETLINK_ROUTE) -> None:
+    def __init__(self, family: int = socket.NETLINK_ROUTE, port_id: int = 0) -> None:
         self._seq = 0
         self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, family)
         try:
-            self._socket.bind((0, 0))
+            self._socket.bind((port_id, 0))
             self._socket.settimeout(_PATIENCE_S)
             self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 20)
             self._socket.setsockopt(_SOL_NETLINK, _NETLINK_CAP_ACK, 1)

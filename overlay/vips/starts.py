@@ -6,7 +6,6 @@ which still has to start the runtime, and nearly always wins. Otherwise the tabl
 reports that the container runs; until then the resolver holds back answers with virtual IPs.
 """
 
-import os
 import threading
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -14,17 +13,10 @@ from contextlib import ExitStack
 
 import msgspec
 
-from pyswarm.common.log import get_logger
-from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.linux.sandboxes import Sandboxes
+from pyswarm.overlay.addresswatcher import AddressWatcher, FindNamespace
 from pyswarm.overlay.linux.vips import Namespace, NamespaceGone
 from pyswarm.overlay.linux.viptable import VipMessages
 from pyswarm.overlay.vips.plan import VipTable
-
-log = get_logger("vips")
-
-#: Above all ordinary processes: on a busy host the container would run first otherwise.
-_PRIORITY = 10
 
 
 class ExpectedStart(msgspec.Struct, frozen=True):
@@ -43,26 +35,19 @@ class EarlyLoader:
         self._expected: dict[str, ExpectedStart] = {}
         self._by_addr: dict[str, str] = {}
         self._loading = ""
-        self._sandboxes: Sandboxes | None = None
+        self._watcher = AddressWatcher("overlay-starts", self._address_added)
         # Closing the sockets takes as long as loading a table, so another thread does it while the next table is
         # loaded.
         self._closer = ThreadPoolExecutor(max_workers=1, thread_name_prefix="overlay-starts-close")
 
     def start(self) -> None:
         """Starts listening. If the kernel does not allow it, tables are loaded once containers run."""
-        try:
-            self._sandboxes = Sandboxes()
-        except OverlayError as exc:
-            log.warning("tables of virtual IPs come only once containers run", reason=str(exc))
-            return
-        threading.Thread(target=self._run, args=(self._sandboxes,), name="overlay-starts", daemon=True).start()
+        self._watcher.start()
 
     def stop(self) -> None:
         """Stops listening."""
         self.expect({})
-        sandboxes, self._sandboxes = self._sandboxes, None
-        if sandboxes is not None:
-            sandboxes.close()
+        self._watcher.stop()
         self._closer.shutdown(wait=False)
 
     def expect(self, starts: Mapping[str, ExpectedStart]) -> None:
@@ -77,15 +62,7 @@ class EarlyLoader:
             self._expected.pop(client_id, None)
             self._turn.wait_for(lambda: self._loading != client_id)
 
-    def _run(self, sandboxes: Sandboxes) -> None:
-        _hurry()
-        try:
-            for addr, number in sandboxes.given():
-                self._given(sandboxes, addr, number)
-        finally:
-            sandboxes.free()
-
-    def _given(self, sandboxes: Sandboxes, addr: str, number: int) -> None:
+    def _address_added(self, addr: str, find: FindNamespace) -> None:
         with self._turn:
             client_id = self._by_addr.get(addr, "")
             start = self._expected.pop(client_id, None)
@@ -94,16 +71,11 @@ class EarlyLoader:
             self._loading = client_id
         closing = ExitStack()
         try:
-            path = sandboxes.path_of(number)
+            path = find()
             if path is not None:
                 self._on_loaded(client_id, _load(path, start, closing), start.want)
         except NamespaceGone:
             pass  # the namespace was removed again
-        except OverlayError as exc:
-            log.info("no table of virtual IPs before a container's start", task=client_id, reason=str(exc))
-        except Exception:
-            # The table is loaded once the container runs, and the thread must go on for the next container.
-            log.exception("no table of virtual IPs before a container's start", task=client_id)
         finally:
             self._closer.submit(closing.close)
             with self._turn:
@@ -117,10 +89,3 @@ def _load(path: str, start: ExpectedStart, closing: ExitStack) -> Namespace:
     # If the container was faster, it may already have sent packets to virtual IPs, which were lost.
     namespace.forget_early(start.want, closing)
     return namespace
-
-
-def _hurry() -> None:
-    try:
-        os.sched_setscheduler(0, os.SCHED_FIFO | os.SCHED_RESET_ON_FORK, os.sched_param(_PRIORITY))
-    except OSError as exc:
-        log.info("tables for containers that start are loaded without priority", reason=exc.strerror)

@@ -13,9 +13,11 @@ import pytest
 from dnslib import RR, A, DNSRecord
 from prometheus_client import CollectorRegistry
 
+from pyswarm.overlay.dns import messages
+from pyswarm.overlay.dns.handler import MAX_OPEN_EACH
 from pyswarm.overlay.dns.metrics import DnsMetrics
 from pyswarm.overlay.dns.resolver import Resolver
-from pyswarm.overlay.dns.server import MAX_OPEN_EACH, DnsServer
+from pyswarm.overlay.dns.server import DnsServer
 from pyswarm.overlay.dns.upstream import Server, Upstream
 from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, OverlayState, ServiceEntry, ServiceNetwork
 
@@ -325,3 +327,25 @@ async def test_questions_are_answered_after_a_restart_of_the_daemon(bench: Bench
         bench.server = await daemon(bench.server.port)
         by_udp, (by_tcp,) = await asking
         assert len(addrs(by_udp)) == len(addrs(by_tcp)) == 2
+
+
+@pytest.mark.parametrize("name", ["web", "web.app"])
+async def test_before_the_first_state_the_engine_does_not_deny_a_name_of_the_cluster(
+    bench: Bench, name: str
+) -> None:
+    resolver = Resolver(
+        Upstream(tuple), DnsMetrics(None), own_addr=ADDR, network_names=lambda: ["App"], hold_s=5.0
+    )
+    resolver.set_client("task", [CLIENT], ["n1"])
+
+    async def ask(name: str) -> DNSRecord:
+        question = messages.read(DNSRecord.question(name).pack(), tcp=False)
+        assert isinstance(question, messages.DnsQuestion)
+        return DNSRecord.parse(await resolver.answer(question, "task", tcp=False, engine=bench.upstream))
+
+    asking = asyncio.ensure_future(ask(name))
+    assert addrs(await ask("example.com")) == ["192.0.2.1"]
+    assert (await ask("nothing.example.com")).header.rcode == 3
+    assert not asking.done()
+    resolver.update(state(1))
+    assert addrs(await asking) == ["10.0.0.2"]

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from component.test_overlay_dns import ADDR, CLIENT, STRANGER, Bench, addrs, bench
 from dnslib import EDNS0, DNSRecord
 
-from pyswarm.overlay.dns.server import MAX_CONNECTIONS_EACH, MAX_OPEN
+from pyswarm.overlay.dns.handler import MAX_CONNECTIONS_EACH, MAX_OPEN
 
 __all__ = ["bench"]
 

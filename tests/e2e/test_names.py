@@ -60,6 +60,23 @@ def test_a_name_resolves_to_tasks_on_all_hosts_but_only_within_its_network(
     assert cluster.lookup(other, "tasks.web") == set()
 
 
+def test_peers_find_each_other_by_hostname_before_they_are_healthy(cluster: Cluster, networks: None) -> None:
+    """Three tasks run on two hosts, and each is healthy only if it reaches all of them."""
+    check = "ping -c1 -W1 peer-1 && ping -c1 -W1 peer-2.front && ping -c1 -W1 peer-3"
+    cluster.lab.sh(
+        cluster.ask,
+        *("pyswarm", "service", "create", "-d", "--name", "peers", "--replicas", "3", "--network", "front"),
+        *("--hostname", "peer-{{.Task.Slot}}", "--dns-option", "ndots:2", "--stop-grace-period", "0s"),
+        *("--constraint", "node.hostname!=h1", "--constraint", "node.hostname!=h2"),
+        *("--health-cmd", check, "--health-interval", "500ms", "--health-start-period", "5m"),
+        *("busybox:latest", "sleep", "1000"),
+    )
+    tasks = cluster.wait_running("peers", 3)
+    assert len({task.node for task in tasks}) == 2
+    for task in tasks:
+        assert cluster.lookup(tasks[0], task.container[:12]) == {task.addr}
+
+
 def test_names_are_resolved_on_an_internal_network(cluster: Cluster, networks: None) -> None:
     tasks = create(cluster, "hidden", "inside", len(cluster.hosts))
     addrs = {t.addr for t in tasks}

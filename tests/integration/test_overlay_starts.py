@@ -1,4 +1,4 @@
-"""Tables of virtual IPs that are loaded before anything runs in a network namespace."""
+"""Tables of virtual IPs and of DNS that are loaded before anything runs in a network namespace."""
 
 import asyncio
 import os
@@ -12,7 +12,13 @@ from support.env import require_binary, require_root
 from support.managers import eventually
 from support.overlay_net import Space, run
 
+from pyswarm.common.clock import SystemClock
+from pyswarm.overlay.dns.containers import ContainerListeners
+from pyswarm.overlay.dns.metrics import DnsMetrics
+from pyswarm.overlay.dns.resolver import Resolver
+from pyswarm.overlay.dns.upstream import Upstream
 from pyswarm.overlay.etcd.model import EndpointEntry, OverlayState, ServiceEntry, ServiceNetwork
+from pyswarm.overlay.linux import dnsredirect
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.linux.sandboxes import Sandboxes
 from pyswarm.overlay.linux.vips import Namespace
@@ -116,6 +122,24 @@ async def test_a_table_that_was_loaded_early_is_not_read_when_the_container_runs
         process.kill()
         await process.wait()
         await service.stop()
+
+
+async def test_queries_are_redirected_before_a_container_has_a_process(sandboxes: tuple[Sandbox, Sandbox]) -> None:
+    def is_redirected(sandbox: Sandbox) -> bool:
+        return dnsredirect.TABLE in run("nsenter", f"--net={sandbox.path}", "nft", "list", "tables")
+
+    metrics = DnsMetrics(None)
+    listeners = ContainerListeners(Resolver(Upstream(tuple), metrics, own_addr=""), metrics, SystemClock())
+    await listeners.start()
+    try:
+        listeners.set_client("t1", [ADDR], 0)
+        for sandbox, addr in zip(sandboxes, (OTHER, ADDR), strict=True):
+            sandbox.ip("link", "set", "lo", "up")
+            sandbox.give(addr)
+        await eventually(lambda: is_redirected(sandboxes[1]), "its queries are redirected")
+        assert not is_redirected(sandboxes[0])
+    finally:
+        await listeners.stop()
 
 
 def test_a_namespace_that_is_gone_is_not_taken_for_its_file() -> None:

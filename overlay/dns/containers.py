@@ -1,0 +1,252 @@
+"""Makes the resolver listen in the network namespace of each container, so that it answers before the engine's.
+
+A namespace is entered as soon as the engine gives it a container's address, which is before the container's first
+process runs. If that report is missed, it is entered when the agent knows the process.
+"""
+
+import asyncio
+import socket
+import threading
+from collections.abc import Callable, Iterable
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from pyswarm.common.clock import Clock
+from pyswarm.common.log import get_logger
+from pyswarm.overlay.addresswatcher import AddressWatcher, FindNamespace
+from pyswarm.overlay.dns.handler import OpenQueries, QueryHandler
+from pyswarm.overlay.dns.held_redirects import HeldRedirects
+from pyswarm.overlay.dns.metrics import DnsMetrics
+from pyswarm.overlay.dns.resolver import Resolver
+from pyswarm.overlay.dns.upstream import Upstream
+from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.kernelthread import KernelThread
+from pyswarm.overlay.linux.dnsredirect import (
+    ENGINE_RESOLVER,
+    DnsRedirect,
+    allow_high_descriptors,
+    namespace_at,
+    redirect_queries,
+)
+from pyswarm.overlay.passloop import PassLoop
+
+log = get_logger("dns")
+
+#: How long sockets stay in a namespace in which no container is known to run: one may be starting, or the agent
+#: may not have seen it since the daemon's start.
+UNCONFIRMED_S = 10.0
+#: Longer than the engine waits for a name server.
+_ENGINE_TIMEOUT_S = 5.0
+
+
+class _Container(msgspec.Struct):
+    """``inode`` identifies the network namespace of the process ``pid``; it is 0 while there is none."""
+
+    addrs: frozenset[str]
+    pid: int
+    inode: int = 0
+
+    @property
+    def path(self) -> str:
+        return f"/proc/{self.pid}/ns/net"
+
+    def find_namespace(self) -> None:
+        self.inode = namespace_at(self.path) if self.pid else 0
+
+
+class _Listener(msgspec.Struct):
+    """The sockets in one namespace. ``client_id`` is empty for those of an earlier daemon. Unless a container is
+    known to run in the namespace, they are closed at ``expires_s``."""
+
+    redirect: DnsRedirect
+    client_id: str
+    expires_s: float
+    handler: QueryHandler | None = None
+
+
+class ContainerListeners:
+    """``holder_path`` is where the sockets are held while the daemon is replaced; without it they end with it."""
+
+    def __init__(
+        self,
+        resolver: Resolver,
+        metrics: DnsMetrics,
+        clock: Clock,
+        holder_path: Path | None = None,
+        on_failure: Callable[[str, BaseException], None] | None = None,
+    ) -> None:
+        self._resolver = resolver
+        self._metrics = metrics
+        self._clock = clock
+        self._holder = None if holder_path is None else HeldRedirects(holder_path)
+        self._open_queries = OpenQueries()
+        self._containers: dict[str, _Container] = {}
+        self._client_ids: dict[str, str] = {}  # by address
+        self._listeners: dict[int, _Listener] = {}  # by inode; both threads add to it while they hold the lock
+        self._opening = threading.Lock()
+        self._thread = KernelThread("overlay-dns")
+        # A query must not wait behind slow work. Nor may the main thread enter a namespace: /proc/self follows it.
+        self._query_thread = KernelThread("overlay-dns-queries")
+        self._passes = PassLoop("dns-containers", self._pass, on_failure)
+        self._watcher: AddressWatcher | None = None
+        self._complaints: set[str] = set()
+        self._is_resync_due = False
+
+    async def start(self) -> None:
+        """Takes over the sockets of an earlier daemon, and starts following the containers."""
+        allow_high_descriptors()
+        self._thread.start()
+        self._query_thread.start()
+        if self._holder is not None:
+            for inode, redirect in (await self._thread.run(self._holder.take_over)).items():
+                self._listeners[inode] = _Listener(redirect, "", self._clock.monotonic() + UNCONFIRMED_S)
+        self._watcher = AddressWatcher(
+            "overlay-dns-starts", partial(self._address_added, asyncio.get_running_loop())
+        )
+        self._watcher.start()
+        self._passes.start()
+
+    async def stop(self, *, for_good: bool = False) -> None:
+        """Stops answering. Queries wait for the next daemon; with ``for_good`` they go to the engine at once."""
+        if self._watcher is None:
+            return
+        self._watcher.stop()
+        self._watcher = None
+        await self._passes.stop()
+        await self._thread.run(self._stop_opening)
+        if not for_good:
+            await self._store()
+        await self._close(list(self._listeners))
+        if for_good:
+            await self._store()
+        if self._holder is not None:
+            self._holder.close()
+        self._thread.stop()
+        self._query_thread.stop()
+
+    def set_client(self, client_id: str, addrs: Iterable[str], pid: int) -> None:
+        """Registers a container. ``pid`` is one of its processes, 0 while it does not run."""
+        container = _Container(frozenset(addrs), pid)
+        container.find_namespace()
+        if self._containers.get(client_id) != container:
+            self.forget_client(client_id)
+            self._containers[client_id] = container
+            self._client_ids.update(dict.fromkeys(container.addrs, client_id))
+            self._passes.wake()
+
+    def forget_client(self, client_id: str) -> None:
+        """Removes a container. If it still runs, its queries go to the engine again."""
+        if container := self._containers.pop(client_id, None):
+            for addr in container.addrs:
+                if self._client_ids.get(addr) == client_id:
+                    del self._client_ids[addr]
+            self._passes.wake()
+
+    def resync(self) -> None:
+        """Repairs what is missing, tries again what has failed, and closes what has expired."""
+        self._is_resync_due = True
+        self._passes.wake()
+
+    async def _pass(self) -> None:
+        if self._is_resync_due:
+            self._is_resync_due = False
+            await self._compare()
+        await self._assign()
+        complaints = set()
+        for client_id, container in list(self._containers.items()):
+            path = container.path
+            if container.inode and container.inode not in self._listeners:
+                try:
+                    await self._thread.run(partial(self._open, client_id, path, container.inode, container.addrs))
+                except OverlayError as exc:
+                    if namespace_at(path) == container.inode and self._containers.get(client_id) is container:
+                        complaints.add(str(exc))
+                await self._assign()
+        complaints.add(await self._store())
+        for reason in complaints - self._complaints - {""}:
+            log.warning("the engine's resolver may answer containers before the swarm's", reason=reason)
+        self._complaints = complaints
+
+    async def _compare(self) -> None:
+        for container in self._containers.values():
+            if not container.inode:
+                container.find_namespace()
+        listeners = dict(self._listeners)
+        if listeners:
+            lost = await self._thread.run(
+                lambda: [i for i, each in listeners.items() if not each.redirect.has_table()]
+            )
+            for inode in lost:
+                log.warning("a container's DNS queries are redirected again", task=listeners[inode].client_id)
+            await self._close(lost)
+
+    async def _assign(self) -> None:
+        """Answers on each namespace's sockets as its container is to be answered, or closes them."""
+        running = {container.inode: client_id for client_id, container in self._containers.items()}
+        now_s, unused = self._clock.monotonic(), []
+        for inode, listener in list(self._listeners.items()):
+            if inode in running:
+                listener.client_id, listener.expires_s = running[inode], now_s
+            elif now_s >= listener.expires_s or (
+                listener.client_id and listener.client_id not in self._containers
+            ):
+                unused.append(inode)
+        await self._close(unused)
+        for listener in list(self._listeners.values()):
+            if listener.handler is not None:
+                listener.handler.client_id = listener.client_id
+            elif listener.client_id:
+                engine = self._engine_of(listener.redirect)
+                handler = QueryHandler(
+                    self._resolver, self._metrics, self._open_queries, listener.client_id, engine
+                )
+                listener.handler = handler
+                await handler.start(listener.redirect.udp, listener.redirect.tcp)
+
+    def _engine_of(self, redirect: DnsRedirect) -> Upstream:
+        async def new_socket(_family: socket.AddressFamily, kind: socket.SocketKind) -> socket.socket:
+            return await self._query_thread.run(partial(redirect.socket_to_engine, kind))
+
+        return Upstream(lambda: [ENGINE_RESOLVER], try_s=_ENGINE_TIMEOUT_S, new_socket=new_socket)
+
+    async def _close(self, inodes: Iterable[int]) -> None:
+        for inode in inodes:
+            listener = self._listeners[inode]
+            await self._thread.run(listener.redirect.table.close)
+            if listener.handler is not None:
+                await listener.handler.stop()
+            else:
+                listener.redirect.close()
+            del self._listeners[inode]
+
+    async def _store(self) -> str:
+        """Gives the holder the current sockets. Returns why that failed; empty if it did not."""
+        if self._holder is not None:
+            redirects = {inode: listener.redirect for inode, listener in list(self._listeners.items())}
+            try:
+                await self._thread.run(partial(self._holder.store, redirects))
+            except OSError as exc:
+                return f"containers' sockets will not be held while the daemon restarts: {exc}"
+        return ""
+
+    # --- in other threads ---
+
+    def _address_added(self, loop: asyncio.AbstractEventLoop, addr: str, find: FindNamespace) -> None:
+        client_id = self._client_ids.get(addr)
+        if client_id is not None and (path := find()) is not None and (inode := namespace_at(path)):
+            self._open(client_id, path, inode, [addr])
+            if not loop.is_closed():
+                loop.call_soon_threadsafe(self._passes.wake)
+
+    def _open(self, client_id: str, path: str, inode: int, addrs: Iterable[str]) -> None:
+        with self._opening:
+            if inode not in self._listeners and self._watcher is not None:
+                redirect = redirect_queries(path, inode, set(addrs))
+                self._listeners[inode] = _Listener(redirect, client_id, self._clock.monotonic() + UNCONFIRMED_S)
+
+    def _stop_opening(self) -> None:
+        """Waits for a namespace that the watcher's thread is entering."""
+        with self._opening:
+            pass

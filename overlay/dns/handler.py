@@ -1,0 +1,193 @@
+"""Serves DNS on a UDP and a TCP socket. No packet, however malformed, ends the server."""
+
+import asyncio
+import socket
+import struct
+from collections import Counter
+
+from pyswarm.common.log import get_logger
+from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.overlay.dns import messages
+from pyswarm.overlay.dns.answers import A, Answer
+from pyswarm.overlay.dns.messages import DnsQuestion, DnsRefusal
+from pyswarm.overlay.dns.metrics import DnsMetrics
+from pyswarm.overlay.dns.resolver import Resolver
+from pyswarm.overlay.dns.upstream import Upstream
+from pyswarm.overlay.objects import RESOLVER_NAME
+
+log = get_logger("dns")
+
+MAX_OPEN = 512
+#: For each client, so that one container that asks without end leaves room for the others.
+MAX_OPEN_EACH = 64
+MAX_CONNECTIONS = 128
+MAX_CONNECTIONS_EACH = 16
+IDLE_S = 5.0
+_OWN_LABELS = tuple(RESOLVER_NAME.split("."))
+
+
+class OpenQueries:
+    """Counts each client's unanswered queries and its TCP connections. Several handlers may share the limits."""
+
+    def __init__(self) -> None:
+        self.queries: Counter[str] = Counter()
+        self.connections: Counter[str] = Counter()
+
+
+class QueryHandler:
+    """Answers between ``start`` and ``stop``.
+
+    On the host's sockets a client is known by its address. In a container's namespace all queries are those of
+    ``client_id``, and ``engine`` asks the engine's resolver there.
+    """
+
+    def __init__(
+        self,
+        resolver: Resolver,
+        metrics: DnsMetrics,
+        counts: OpenQueries,
+        client_id: str = "",
+        engine: Upstream | None = None,
+    ) -> None:
+        self.client_id = client_id
+        self._resolver = resolver
+        self._metrics = metrics
+        self._engine = engine
+        self._addr = ""
+        self._tasks = TaskGroupOwner("dns")
+        self._open, self._connections = counts.queries, counts.connections
+        self._udp: asyncio.DatagramTransport | None = None
+        self._tcp: asyncio.Server | None = None
+
+    async def start(self, udp: socket.socket, tcp: socket.socket) -> None:
+        """Starts answering on these sockets, and owns them from now on."""
+        for listener in (udp, tcp):
+            listener.setblocking(False)
+        self._addr = udp.getsockname()[0]
+        self._tcp = await asyncio.start_server(self._connected, sock=tcp)
+        self._udp, _ = await asyncio.get_running_loop().create_datagram_endpoint(
+            lambda: _Datagrams(self), sock=udp
+        )
+
+    async def stop(self) -> None:
+        """Closes the sockets. Open queries stay unanswered."""
+        if self._udp is not None:
+            self._udp.close()
+        if self._tcp is not None:
+            self._tcp.close()
+        await self._tasks.stop()
+
+    # --- UDP ---
+
+    def datagram(self, transport: asyncio.DatagramTransport, packet: bytes, peer: tuple[str, int]) -> None:
+        """Answers at once if possible, and otherwise in a task of its own."""
+        question = self._read(packet, tcp=False)
+        if isinstance(question, DnsRefusal):
+            self._send(transport, question.packet, peer)
+            return
+        source = self.client_id or peer[0]
+        reply = self._answer_now(question, source)
+        if reply is None and not self._room(source):
+            reply = messages.failure(question)
+        if reply is not None:
+            self._send(transport, reply, peer)
+        else:
+            self._open[source] += 1
+            task = self._tasks.spawn(self._answer_later(transport, question, source, peer), "query")
+            # Also if the task is cancelled before its first step, as the counts outlive this handler.
+            task.add_done_callback(lambda _task: _less(self._open, source))
+
+    async def _answer_later(
+        self, transport: asyncio.DatagramTransport, question: DnsQuestion, source: str, peer: tuple[str, int]
+    ) -> None:
+        self._send(transport, await self._resolver.answer(question, source, tcp=False, engine=self._engine), peer)
+
+    def _send(self, transport: asyncio.DatagramTransport, reply: bytes | None, peer: tuple[str, int]) -> None:
+        if reply is not None and not transport.is_closing():
+            self._metrics.answers.labels(messages.rcode_name(reply)).inc()
+            transport.sendto(reply, peer)
+
+    # --- TCP ---
+
+    async def _connected(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        source = self.client_id or writer.get_extra_info("peername")[0]
+        full = self._connections.total() >= MAX_CONNECTIONS or self._connections[source] >= MAX_CONNECTIONS_EACH
+        if full:
+            self._metrics.refused.inc()
+            writer.close()
+            return
+        self._connections[source] += 1
+        # asyncio's task for this callback has no owner; this one ends with the server.
+        task = self._tasks.spawn(self._converse(reader, writer, source), "connection")
+        task.add_done_callback(lambda _task: _less(self._connections, source))
+
+    async def _converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, source: str) -> None:
+        """Answers one question after the other on a connection."""
+        try:
+            while True:
+                async with asyncio.timeout(IDLE_S):
+                    (size,) = struct.unpack("!H", await reader.readexactly(2))
+                    packet = await reader.readexactly(size)
+                reply = await self._answer(packet, source)
+                if reply is None:
+                    return
+                self._metrics.answers.labels(messages.rcode_name(reply)).inc()
+                writer.write(struct.pack("!H", len(reply)) + reply)
+                async with asyncio.timeout(IDLE_S):
+                    await writer.drain()
+        except (OSError, TimeoutError, asyncio.IncompleteReadError):
+            return
+        finally:
+            writer.close()
+
+    async def _answer(self, packet: bytes, source: str) -> bytes | None:
+        question = self._read(packet, tcp=True)
+        if isinstance(question, DnsRefusal):
+            return question.packet
+        reply = self._answer_now(question, source)
+        return reply or await self._resolver.answer(question, source, tcp=True, engine=self._engine)
+
+    # --- both ---
+
+    def _answer_now(self, question: DnsQuestion, source: str) -> bytes | None:
+        """Answers what the resolver can answer without waiting. The host's sockets also answer the resolver's own
+        name, so a container's query for it tests the whole path of names outside the cluster."""
+        if question.labels == _OWN_LABELS and not self.client_id:
+            return messages.write(question, Answer(), [self._addr] if question.qtype == A else [])
+        return self._resolver.answer_now(question, source)
+
+    def _read(self, packet: bytes, *, tcp: bool) -> DnsQuestion | DnsRefusal:
+        self._metrics.queries.labels("tcp" if tcp else "udp").inc()
+        question = messages.read(packet, tcp=tcp)
+        if isinstance(question, DnsRefusal):
+            self._metrics.malformed.inc()
+        return question
+
+    def _room(self, source: str) -> bool:
+        if self._open.total() < MAX_OPEN and self._open[source] < MAX_OPEN_EACH:
+            return True
+        self._metrics.refused.inc()
+        return False
+
+
+class _Datagrams(asyncio.DatagramProtocol):
+    def __init__(self, server: QueryHandler) -> None:
+        self._server = server
+        self._transport: asyncio.DatagramTransport | None = None
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = transport  # type: ignore[assignment]
+
+    def datagram_received(self, data: bytes, addr: tuple[str, int]) -> None:
+        if self._transport is None:
+            return
+        try:
+            self._server.datagram(self._transport, data, addr)
+        except Exception:
+            log.exception("cannot answer a packet", size_bytes=len(data), source=addr[0])
+
+
+def _less(counts: Counter[str], key: str) -> None:
+    counts[key] -= 1
+    if counts[key] <= 0:
+        del counts[key]

@@ -1,0 +1,163 @@
+"""Sockets in a container's network namespace that receive its DNS queries in place of the engine. Blocking.
+
+    table ip pswarm_dns { flags owner
+      chain out   (nat, output) ip daddr 127.0.0.11 ip saddr != 127.0.0.11 dport 53: dnat to the socket's port
+
+The flag ``owner`` ties the table to the netlink socket that made it. Nobody else can change the table. The kernel
+removes it when that socket is closed, and then the engine's resolver answers again.
+"""
+
+import fcntl
+import os
+import resource
+import secrets
+import socket
+from collections.abc import Collection, Iterator
+from contextlib import ExitStack
+from typing import NamedTuple
+
+from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.linux import wire
+from pyswarm.overlay.linux.netfilter import BE32, NFGENMSG
+from pyswarm.overlay.linux.netns import entered
+from pyswarm.overlay.linux.nftmessages import (
+    CREATE,
+    DIFFERENT,
+    NETWORK_HEADER,
+    NEW_TABLE,
+    REGISTER,
+    TRANSPORT_HEADER,
+    Message,
+    TableSocket,
+    compare,
+    expression,
+    name,
+    output_nat_chain,
+    packed,
+    payload,
+    protocol,
+    rule,
+    value,
+)
+from pyswarm.overlay.linux.wire import RouteSocket, addr_bytes, attr
+
+TABLE = "pswarm_dns"
+#: The name server that the engine writes into a container's resolv.conf, whichever IP versions the container has.
+ENGINE_RESOLVER = ("127.0.0.11", 53)
+
+_OWNER = 0x2
+_GET_TABLE, _REQUEST = 0xA01, 0x1
+_CHAIN = name("out")
+#: Before the engine's own rule, which has the priority -100.
+_PRIORITY = -106
+#: The kernel never chooses these by itself. It knows a table's owner by this number, and frees the number of a
+#: closed socket before it removes that socket's tables. With a reused number, it could remove the new table.
+_PORT_IDS = range(1 << 30, 1 << 31)
+_SIOCGSKNS = 0x894C
+_BACKLOG = 32
+#: libnftables works only with descriptors below this one, so those are left free.
+_FIRST_DESCRIPTOR = 1024
+_DESCRIPTOR_LIMIT = 65536
+
+
+class DnsRedirect(NamedTuple):
+    """The sockets of one namespace. ``table`` comes first, so that it is closed before the others."""
+
+    table: socket.socket
+    udp: socket.socket
+    tcp: socket.socket
+
+    def close(self) -> None:
+        """Closes this process's descriptors. Closing the last one of ``table`` takes some 15 ms."""
+        for each in self:
+            each.close()
+
+    def has_table(self) -> bool:
+        """Whether the table still exists."""
+        body = NFGENMSG.pack(socket.AF_INET, 0, 0) + attr(1, name(TABLE))
+        try:
+            self.table.send(wire.message(_GET_TABLE, _REQUEST, 0, body))
+            kind, *_ = next(wire.messages(self.table.recv(4096, socket.MSG_DONTWAIT)))
+        except OSError:
+            return False
+        return kind != wire.NLMSG_ERROR
+
+    def socket_to_engine(self, kind: socket.SocketKind) -> socket.socket:
+        """Returns a new socket in the namespace whose queries are not redirected. Raises OSError."""
+        namespace = fcntl.ioctl(self.udp.fileno(), _SIOCGSKNS) if self.udp.fileno() >= 0 else -1
+        try:
+            with entered(f"/proc/self/fd/{namespace}"):
+                return _bound(kind)
+        except OverlayError as exc:
+            raise OSError(str(exc)) from exc
+        finally:
+            if namespace >= 0:
+                os.close(namespace)
+
+
+def namespace_at(path: str) -> int:
+    """Returns the inode that identifies the network namespace at ``path``; 0 if there is none."""
+    try:
+        return os.stat(path).st_ino
+    except OSError:
+        return 0
+
+
+def redirect_queries(path: str, inode: int, addrs: Collection[str]) -> DnsRedirect:
+    """Redirects the queries of the namespace at ``path``. Raises OverlayError, also if it does not have this
+    inode and one of the container's ``addrs``: the path may be that of a process id which was used again."""
+    if inode == namespace_at("/proc/self/ns/net"):
+        raise OverlayError(f"{path} is no network namespace of its own")
+    try:
+        with entered(path), ExitStack() as undo:
+            with RouteSocket() as route:
+                is_containers = any(addr in addrs for _, addr, _ in route.held_addresses())
+            if not is_containers or namespace_at("/proc/thread-self/ns/net") != inode:
+                raise OverlayError(f"{path} is not the container's network namespace")
+            udp = undo.enter_context(with_high_descriptor(_bound(socket.SOCK_DGRAM)))
+            tcp = undo.enter_context(with_high_descriptor(_bound(socket.SOCK_STREAM)))
+            tcp.listen(_BACKLOG)
+            with TableSocket(secrets.choice(_PORT_IDS)) as tables:
+                tables.commit(packed(TABLE, list(_messages(udp.getsockname()[1], tcp.getsockname()[1]))))
+                table = with_high_descriptor(tables.duplicate())
+            undo.pop_all()
+            return DnsRedirect(table, udp, tcp)
+    except OSError as exc:
+        raise OverlayError(f"cannot redirect a container's DNS queries: {exc.strerror or exc}") from exc
+
+
+def allow_high_descriptors() -> None:
+    """Raises this process's limit of open files, which is 1024 outside the unit of systemd."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(hard, _DESCRIPTOR_LIMIT)), hard))
+
+
+def with_high_descriptor(low: socket.socket) -> socket.socket:
+    """Closes ``low``, and returns the same socket with a descriptor that libnftables could not use."""
+    with low:
+        return socket.socket(fileno=fcntl.fcntl(low.fileno(), fcntl.F_DUPFD_CLOEXEC, _FIRST_DESCRIPTOR))
+
+
+def _bound(kind: socket.SocketKind) -> socket.socket:
+    """Takes any free port, as the engine does: the container may run a name server on port 53."""
+    with ExitStack() as undo:
+        made = undo.enter_context(socket.socket(socket.AF_INET, kind))
+        made.bind((ENGINE_RESOLVER[0], 0))
+        undo.pop_all()
+        return made
+
+
+def _messages(udp_port: int, tcp_port: int) -> Iterator[Message]:
+    addr, port = addr_bytes(ENGINE_RESOLVER[0]), ENGINE_RESOLVER[1].to_bytes(2, "big")
+    yield NEW_TABLE, CREATE, attr(2, BE32.pack(_OWNER))
+    yield output_nat_chain(_CHAIN, _PRIORITY)
+    for transport, new_port in ((socket.IPPROTO_UDP, udp_port), (socket.IPPROTO_TCP, tcp_port)):
+        yield rule(
+            _CHAIN,
+            *(payload(NETWORK_HEADER, offset=16, size=4), compare(addr)),
+            *(payload(NETWORK_HEADER, offset=12, size=4), compare(addr, DIFFERENT)),
+            *(protocol(), compare(bytes([transport]))),
+            *(payload(TRANSPORT_HEADER, offset=2, size=2), compare(port)),
+            expression("immediate", attr(1, REGISTER) + value(2, new_port.to_bytes(2, "big"))),
+            expression("nat", attr(1, BE32.pack(1)) + attr(2, BE32.pack(socket.AF_INET)) + attr(5, REGISTER)),
+        )
