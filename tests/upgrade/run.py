@@ -2,7 +2,8 @@
 there answers requests without a break; meanwhile one goes back to the earlier release. Workers of both releases
 learn of each new service, whatever the managers are.
 
-The arguments are the releases to upgrade from; without any, all are.
+The arguments are the releases to upgrade from; without any, all are. It needs a quiet machine: lookups fail on a
+host whose daemon is down for more than some seconds, and its tasks are replaced after 15 s.
 """
 
 import sys
@@ -28,7 +29,7 @@ OLD_WORKER, NEW_WORKER = WORKERS = "h4", "h5"
 LIMIT_S = 60.0
 #: A web server, and on each host a client that asks it by its name.
 WEB = "mkdir -p /www && hostname >/www/index.html && exec httpd -f -h /www"
-CLIENT = "while usleep 10000; do timeout 20 wget -qO /dev/null http://web/ && echo good || echo failed; done"
+CLIENT = "while usleep 100000; do timeout 20 wget -qO /dev/null http://web/ && echo good || echo failed; done"
 #: Features that are first stored in each format. Managers that do not read it yet refuse them.
 NEW_IN_FORMAT = {2: ("pyswarm", "config", "create", "--template-driver", "golang", "new", "/etc/hostname")}
 STACK = """
@@ -171,8 +172,10 @@ def replace(lab: Lab, host: str) -> int:
     other = next(other for other in HOSTS if other != host)
     before = tasks(lab, other)
     with Requester(f"/run/netns/{lab.netns(other)}", lab.ip(other), 8080, dense=4) as requester:
+        stopped_s = time.monotonic()
         lab.kill(host, "daemon", "TERM")
         lab.start(host, "daemon")
+        print(f"    the daemon was down for {time.monotonic() - stopped_s:.0f} s")
         wanted = ["ready", "reachable"] if host in HOSTS else ["ready"]
         wait_until(lambda: state_of(lab, host, other) == wanted, LIMIT_S, f"{host} is back")
         time.sleep(5)  # requests go on for a while after it
