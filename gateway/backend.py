@@ -44,6 +44,8 @@ class Backend:
         self._stopping = False
         #: The nodes of the processes (``docker exec``) that were created in containers on other hosts, by id.
         self.execs_elsewhere: dict[str, str] = {}
+        #: For each engine, the id of the cluster's network behind each of its networks; empty for its own.
+        self.network_ids: dict[str, dict[str, str]] = {}
         self.engine = engine
         self.callers = Callers()
         #: Where this host serves the API to the swarm's users; 0: not at all.

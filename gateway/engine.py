@@ -1,7 +1,7 @@
 """The Docker Engine of this host: requests that the cluster does not serve are streamed to it and back."""
 
 import asyncio
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any
 
@@ -164,11 +164,13 @@ class EngineProxy:
         *,
         path: str = "",
         look_further: bool = False,
+        rewrite: Callable[[bytes], Awaitable[bytes]] | None = None,
     ) -> web.StreamResponse:
         """Passes the request on (with ``body`` if it was read already) and streams the answer back. The API
         version is only changed when the engine does not support it. When ``limit`` raises TimeoutError, the answer
         ends there. ``path`` replaces the request's own. With ``look_further``, the answer that there is no such
-        object is raised as NotAnswered, so that the caller can look for it elsewhere."""
+        object is raised as NotAnswered, so that the caller can look for it elsewhere. ``rewrite`` changes the
+        whole body of a successful answer."""
         asked, rest = versions.split(request.raw_path)
         rest = path or rest
         path = await self._prefix(engine, asked or versions.NEWEST_API) + rest
@@ -197,6 +199,8 @@ class EngineProxy:
         async with reply:
             if look_further and reply.status == 404:
                 raise _refusal(404, await reply.read())
+            if rewrite is not None and reply.status == 200:
+                return await _rewritten(engine, reply, rewrite)
             response = web.StreamResponse(status=reply.status, reason=reply.reason)
             for name, value in reply.headers.items():
                 if name.lower() not in _HOP_BY_HOP:
@@ -232,6 +236,17 @@ class EngineProxy:
         for session in self._sessions.values():
             await session.close()
         self._sessions.clear()
+
+
+async def _rewritten(
+    engine: str, reply: aiohttp.ClientResponse, rewrite: Callable[[bytes], Awaitable[bytes]]
+) -> web.Response:
+    try:
+        body = await reply.read()
+    except (aiohttp.ClientError, OSError) as exc:
+        raise _no_answer(engine, exc) from exc
+    headers = {k: v for k, v in reply.headers.items() if k.lower() not in (*_HOP_BY_HOP, "content-length")}
+    return web.Response(body=await rewrite(body), headers=headers)
 
 
 def _refusal(status: int, answer: bytes) -> NotAnswered:

@@ -55,7 +55,7 @@ LEAST_ROLES = {
             *("POST /pyswarm/users/{name}/update", "DELETE /pyswarm/users/{name}"),
             # Containers, volumes and networks of the hosts' engines. Whoever may start a process in a container
             # may start a privileged one.
-            *("GET /events", "POST /containers/create", "POST /networks/prune"),
+            *("GET /events", "GET /containers/json", "POST /containers/create", "POST /networks/prune"),
             *(
                 "POST /containers/{ref}/exec",
                 "POST /exec/{id}/start",

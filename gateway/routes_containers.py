@@ -6,6 +6,8 @@ host, as the cluster does that itself.
 """
 
 import signal
+from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import NamedTuple
 from urllib.parse import quote
 
@@ -15,6 +17,7 @@ from pyswarm.common.errors import InvalidArgument, Leaderless, NotFound, Unavail
 from pyswarm.common.nodecontrol import NodeInfo
 from pyswarm.common.types import ContainerStatus, Task
 from pyswarm.gateway.backend import ASKED, BACKEND, Backend, Route, json_response
+from pyswarm.gateway.container_networks import with_cluster_ids, with_engine_ids
 from pyswarm.gateway.engine import NotAnswered
 from pyswarm.gateway.fields import decode_json
 from pyswarm.manager.control.client import ControlClient
@@ -60,22 +63,41 @@ async def _task(control: ControlClient, ref: str) -> Task | None:
     return task if found else None
 
 
+async def listing(request: web.Request) -> web.StreamResponse:
+    """Lists the containers of this host."""
+    backend = request.app[BACKEND]
+    engine, path = (await backend.node.info()).engine, ""
+    given = request.query.get("filters", "")
+    if (translated := await with_engine_ids(backend, engine, given)) != given:
+        path = f"/containers/json?{request.rel_url.update_query(filters=translated).raw_query_string}"
+    return await backend.engine.forward(
+        request, engine, path=path, rewrite=partial(with_cluster_ids, backend, engine)
+    )
+
+
 async def enter(request: web.Request) -> web.StreamResponse:
     """Lets the engine that has the container answer."""
     backend, ref = request.app[BACKEND], request.match_info["ref"]
     info = await backend.node.info()
+
+    def rewrite(engine: str) -> Callable[[bytes], Awaitable[bytes]] | None:
+        return partial(with_cluster_ids, backend, engine) if request.path.endswith("/json") else None
+
     try:
         if info.is_manager and request.method == "PUT":
             # An upload is read only once, so the engine is asked first whether it has the container.
             await backend.engine.get_json(info.engine, f"/containers/{quote(ref, safe='')}/json")
             return await backend.engine.forward(request, info.engine)
-        return await backend.engine.forward(request, info.engine, look_further=info.is_manager)
+        return await backend.engine.forward(
+            request, info.engine, look_further=info.is_manager, rewrite=rewrite(info.engine)
+        )
     except NotAnswered as exc:
         place = await _elsewhere(backend, info, ref) if exc.http_status == 404 else None
         if place is None:
             raise
     action = request.raw_path.partition("/containers/")[2].partition("/")[2]
-    return await backend.engine.forward(request, place.engine, path=f"/containers/{place.container}/{action}")
+    path = f"/containers/{place.container}/{action}"
+    return await backend.engine.forward(request, place.engine, path=path, rewrite=rewrite(place.engine))
 
 
 async def create_exec(request: web.Request) -> web.StreamResponse:
@@ -126,6 +148,7 @@ async def signal_exec(request: web.Request) -> web.StreamResponse:
 
 
 ROUTES = (
+    Route("GET", "/containers/json", listing),
     Route("POST", "/pyswarm/exec/{id}/kill", signal_exec),
     Route("POST", "/containers/{ref}/exec", create_exec),
     Route("POST", "/exec/{id}/start", with_exec),

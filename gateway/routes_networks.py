@@ -45,7 +45,7 @@ def standing_for(local: dict[str, Any]) -> str:
 
 def behind(local: Iterable[dict[str, Any]], ref: str) -> str:
     """The id of the cluster network whose bridge has ``ref`` as its id in the engine, whole or shortened as
-    clients do; else empty. Containers show the engine's id as that of their network."""
+    clients do; else empty. The engine's events and its own socket show that id."""
     if len(ref) < _SHORT_ID_CHARS:
         return ""
     return next((standing_for(n) for n in local if n["Id"].startswith(ref) and standing_for(n)), "")

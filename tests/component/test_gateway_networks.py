@@ -2,7 +2,7 @@
 
 import json
 from typing import Any
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 
 import pytest
 from support.requests import SPEC, Api
@@ -281,3 +281,24 @@ async def test_a_container_on_an_attachable_network_has_its_address_from_the_clu
         "POST", "/containers/create", {**config, "NetworkingConfig": {"EndpointsConfig": ipv6}}
     )
     assert status == 400
+
+
+async def test_containers_show_the_ids_that_their_networks_have_in_the_api(swarm: Api) -> None:
+    """Docker Compose recreates a container if they differ."""
+
+    def container(network_id: str) -> dict[str, Any]:
+        return {
+            "NetworkSettings": {"Networks": {"app": {"NetworkID": network_id}, "bridge": {"NetworkID": "b" * 64}}}
+        }
+
+    engine = swarm.rig.engine
+    for bridge_id, cluster_id in (("a" * 64, "n" * 25), ("c" * 64, "m" * 25)):
+        engine.networks[1:] = [{"Name": "app", "Id": bridge_id, "Labels": {"com.pyswarm.network.id": cluster_id}}]
+        engine.answers = {"/containers/json": [container(bridge_id)], "/containers/c1/json": container(bridge_id)}
+        assert await swarm("GET", "/containers/json") == (200, [container(cluster_id)])
+        assert await swarm("GET", "/containers/c1/json") == (200, container(cluster_id))
+        for wanted in ([cluster_id, "bridge"], {cluster_id[:12]: True, "bridge": True}):
+            await swarm("GET", f"/containers/json?all=1&filters={quote(json.dumps({'network': wanted}))}")
+            path, _, sent = engine.seen[-1][1].partition("&filters=")
+            assert path.endswith("/containers/json?all=1")
+            assert list(json.loads(unquote(sent))["network"]) == [bridge_id, "bridge"]

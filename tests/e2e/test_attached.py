@@ -117,7 +117,9 @@ def test_a_running_container_can_be_connected_to_attachable_networks_only(own: C
     for host in ("h1", "h4"):
         lab.sh(host, "docker", "run", "-d", "--label", "own", "--name", "late", *SLEEPS)
         lab.sh(host, "docker", "network", "connect", "open", "late")
-        wait_until(lambda host=host: reaches(own, host, "late", peer), 5, f"{host} reaches it")  # type: ignore[misc]
+        wait_until(lambda host=host: reaches(own, host, "late", "peer"), 5, f"{host} reaches it")  # type: ignore[misc]
+        shown = own.get("/containers/late/json", host)["NetworkSettings"]["Networks"]["open"]
+        assert shown["NetworkID"] == own.get("/networks/open")["Id"]
         assert places(own)[-1]["EndpointIP"]
         lab.sh(host, "docker", "network", "disconnect", "open", "late")
         assert not reaches(own, host, "late", peer)

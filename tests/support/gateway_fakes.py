@@ -4,6 +4,7 @@ import asyncio
 import json
 from contextlib import asynccontextmanager
 from decimal import Decimal
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -47,6 +48,8 @@ class FakeEngineApi:
             },
         ]
         self.seen: list[tuple[str, str, bytes]] = []
+        #: Successful answers to other requests, by path without version.
+        self.answers: dict[str, Any] = {}
         self.oldest_api, self.newest_api = "1.12", "1.41"
         self.volumes: list[str] = []
         self.warnings: list[str] = []
@@ -149,6 +152,8 @@ class FakeEngineApi:
 
     async def _any(self, request: web.Request) -> web.Response:
         self.seen.append((request.method, request.raw_path, await request.read()))
+        if (path := "/" + request.path.split("/", 2)[-1]) in self.answers:
+            return web.json_response(self.answers[path], dumps=partial(json.dumps, separators=(",", ":")))
         return _json({"Id": "f" * 64, "Warnings": []}, status=201)
 
 
