@@ -163,11 +163,18 @@ class Task(Object, frozen=True):
     log_driver: Driver | None = None
     #: The service's ``image_key`` when the task was created. Empty also if not all managers could store it.
     image_key: Annotated[str, Since(3)] = ""
+    #: In a stop-first update: the id of the slot's running task, which is stopped once this one is prepared.
+    replaces: Annotated[str, Since(3)] = ""
 
     @property
     def is_wanted(self) -> bool:
         """Whether the task is to run or, for a job, to run to its end."""
         return self.desired_state.rank <= TaskState.COMPLETE.rank
+
+    @property
+    def is_successor(self) -> bool:
+        """Whether the task is held in order to take over from the one that it ``replaces``."""
+        return bool(self.replaces) and self.desired_state is TaskState.READY and not self.status.state.ended
 
     @property
     def is_serving(self) -> bool:

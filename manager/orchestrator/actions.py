@@ -52,6 +52,7 @@ class CreateTask(msgspec.Struct, frozen=True):
     waiting_for: str = ""
     restarts: int = 0
     image_key: str = ""
+    replaces: str = ""
 
 
 class ChangeTask(msgspec.Struct, frozen=True):

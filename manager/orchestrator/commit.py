@@ -166,6 +166,7 @@ def _new_task(tx: Transaction, service: Service, action: CreateTask) -> Task:
         waiting_for=action.waiting_for,
         restarts=action.restarts,
         image_key=action.image_key,
+        replaces=action.replaces,
         history=(made,),
     )
     if service.pull_auth.value:

@@ -153,7 +153,9 @@ def overbooked(node: Node, tasks: Iterable[Task]) -> frozenset[str]:
     load = NodeLoad(node)
     evicted: set[str] = set()
     placed = [t for t in tasks if t.is_wanted and t.is_placed and not t.status.state.ended]
-    for task in sorted(placed, key=lambda t: (t.created_at, t.id)):
+    ids = {task.id for task in placed}
+    # A successor may share the room of the task that it replaces.
+    for task in sorted((t for t in placed if t.replaces not in ids), key=lambda t: (t.created_at, t.id)):
         if load.still_has(task.generic_resources) and ResourceFilter(wants_of(task)).check(load):
             load.add(task)
         else:

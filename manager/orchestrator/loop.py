@@ -235,6 +235,9 @@ class Orchestrator(StoreLoop):
             # If the update told it to end, only a held task of its slot waits for that.
             is_awaited = any(t.desired_state is TaskState.READY for t in self._siblings(new))
             return new.is_wanted or is_awaited or not is_active(service)
+        if new.replaces and new.status.state in (TaskState.READY, TaskState.RUNNING):
+            # The task that it replaces waits until it is prepared, and those of other slots until it runs.
+            return old.status.state is not new.status.state
         if old.is_placed is not new.is_placed:
             # Its node may have changed while the placement was on its way.
             node = view.nodes.get(new.node_id)

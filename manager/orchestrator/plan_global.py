@@ -12,7 +12,7 @@ from pyswarm.manager.orchestrator import actions as act
 from pyswarm.manager.orchestrator.actions import Plan
 from pyswarm.manager.orchestrator.plan_replicated import is_calm
 from pyswarm.manager.orchestrator.plan_slots import Planning, Slot, steps_of
-from pyswarm.manager.orchestrator.plan_update import begin_update, conclude, plan_update
+from pyswarm.manager.orchestrator.plan_update import begin_update, conclude, hand_over, plan_update
 
 
 def plan_global(planning: Planning, tasks: Sequence[Task]) -> Plan:
@@ -23,6 +23,7 @@ def plan_global(planning: Planning, tasks: Sequence[Task]) -> Plan:
     open_slots = [slot for slot in slots if slot.alive and slot.is_open]
     closed = [slot for slot in slots if slot.alive and not slot.is_open]
     status = plan_update(planning, open_slots, closed) or failure
+    hand_over(planning, [*open_slots, *(slot for slot in closed if any(t.is_placed for t in slot.wanted))])
     for slot in slots:
         slot.promote()
     return conclude(planning, status, steps_of(planning.service, slots), calm=is_calm(planning, open_slots))

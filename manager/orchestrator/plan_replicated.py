@@ -13,7 +13,7 @@ from pyswarm.manager.orchestrator import actions as act
 from pyswarm.manager.orchestrator.actions import Plan
 from pyswarm.manager.orchestrator.plan_rollback import config_of, is_active
 from pyswarm.manager.orchestrator.plan_slots import NO_ROOM, Planning, Slot, grouped, steps_of
-from pyswarm.manager.orchestrator.plan_update import begin_update, conclude, plan_update
+from pyswarm.manager.orchestrator.plan_update import begin_update, conclude, hand_over, plan_update
 from pyswarm.manager.orchestrator.room import count_room
 
 
@@ -31,6 +31,7 @@ def plan_replicated(planning: Planning, tasks: Sequence[Task]) -> Plan:
     alive = [slot for slot in slots.values() if slot.alive]
     _make_room(planning, alive)
     status = plan_update(planning, alive) or failure
+    hand_over(planning, alive)
     _leave_drained(planning, alive)
     for slot in alive:
         slot.promote()
@@ -53,14 +54,15 @@ def is_calm(planning: Planning, slots: Sequence[Slot]) -> bool:
     """No update is under way or due, nothing waits for other services, and no task waits to leave its node."""
     if planning.waits_for or is_active(planning.service):
         return False
-    return not any(slot.is_dirty() or slot.leaving for slot in slots)
+    return not any(slot.is_dirty() or slot.leaving or slot.successor for slot in slots)
 
 
 def _make_room(planning: Planning, slots: Sequence[Slot]) -> None:
     """Counts the room on the nodes. If there is too little for new tasks to run beside those that they replace,
     some old tasks end first, as the new ones would wait for ever."""
-    wanted = [task for slot in slots for task in slot.wanted]
-    created = sum(1 for slot in slots if slot.created is not None)
+    # A successor needs no room of its own, as it can take that of the task that it replaces.
+    wanted = [task for slot in slots for task in slot.wanted if not task.replaces or task is not slot.successor]
+    created = sum(1 for slot in slots if slot.created is not None and not slot.created.replaces)
     planning.room = count_room(planning.service, planning.fitness, planning.nodes, wanted, created)
     for slot in slots:
         if planning.room.is_short and slot.let_go():

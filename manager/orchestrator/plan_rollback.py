@@ -18,6 +18,8 @@ ROLLBACK_STARTED: Final = "rollback_started"
 ROLLBACK_PAUSED: Final = "rollback_paused"
 ROLLBACK_COMPLETED: Final = "rollback_completed"
 MANUALLY: Final = "manually requested rollback"
+#: Begins the cause in the message of an update that has missed its deadline.
+NO_PROGRESS: Final = ": no task came up for "
 
 
 def is_active(service: Service) -> bool:
@@ -137,8 +139,10 @@ def completed(service: Service, at: datetime, failing: int = 0) -> UpdateStatus:
     back = _state(service) == ROLLBACK_STARTED
     message = "rollback completed" if back else "update completed"
     if back and service.update_status is not None:
-        # Which versions of secrets and configs it has stays known, and why.
-        message += "".join(service.update_status.message.partition(STAYS)[1:])
+        # What no task records stays known: why the update made no progress, and which versions of secrets and
+        # configs the service keeps.
+        said = service.update_status.message
+        message += "".join(said.partition(NO_PROGRESS if NO_PROGRESS in said else STAYS)[1:])
     if failing:
         message += f"; {failing} {'task fails' if failing == 1 else 'tasks fail'}"
     return UpdateStatus(

@@ -17,11 +17,12 @@ from pyswarm.common.types import (
     timestamp,
 )
 from pyswarm.manager.orchestrator import actions as act
-from pyswarm.manager.orchestrator.details import end_of
+from pyswarm.manager.orchestrator.details import changes_of, end_of
 from pyswarm.manager.orchestrator.dirty import is_clean
 from pyswarm.manager.orchestrator.fitness import Fitness
 from pyswarm.manager.orchestrator.plan_dependencies import is_gated
 from pyswarm.manager.orchestrator.room import Room
+from pyswarm.manager.scheduler.wants import host_ports
 from pyswarm.manager.state.taskhistory import told_to_end_at
 from pyswarm.manager.volumes.mounts import finds_data
 
@@ -188,6 +189,14 @@ class Slot:
         """Whether one of the wanted tasks runs."""
         return any(t.status.state is TaskState.RUNNING for t in self.wanted)
 
+    @property
+    def successor(self) -> Task | None:
+        """The task that a stop-first update has made, for as long as the one that it replaces goes on."""
+        if len(self.wanted) < 2:
+            return None
+        ids = {task.id for task in self.wanted}
+        return next((t for t in self.wanted if t.desired_state is TaskState.READY and t.replaces in ids), None)
+
     def stop(self, task: Task, why: str, detail: str = "") -> None:
         """Ends one of the wanted tasks."""
         self.actions.append(act.ChangeTask(task, TaskState.SHUTDOWN, why, detail))
@@ -195,13 +204,15 @@ class Slot:
         if task in self.leaving:
             self.leaving.remove(task)
 
-    def create(self, reason: str, delay_s: float = 0.0, *, detail: str = "") -> None:
+    def create(self, reason: str, delay_s: float = 0.0, *, detail: str = "", replaces: str = "") -> None:
         """Makes a task. It is held while the slot's former task still stops, for ``delay_s``, and for other
-        services."""
+        services. The task that it ``replaces`` is stopped only once it is prepared."""
         waits_for, stopping = self._planning.waits_for, self._stopping()
         held_for = waits_for
         if not held_for and self._away:
             held_for = f"another node to take it, as task {self._away[0].id} may still run"
+        elif not held_for and replaces:
+            held_for = f"the end of task {replaces}, which it replaces"
         elif not held_for and stopping is not None:
             held_for = f"task {stopping.id}, which stops"
         elif not held_for and delay_s > 0:
@@ -210,7 +221,7 @@ class Slot:
         restarts = self._restarts() + (reason == act.RESTART)
         image_key = self._planning.service.spec.pyswarm.image_key if self._planning.is_upgraded else ""
         self.created = act.CreateTask(
-            self.number, desired, reason, self.node_id, detail, held_for, waits_for, restarts, image_key
+            self.number, desired, reason, self.node_id, detail, held_for, waits_for, restarts, image_key, replaces
         )
         self.actions.append(self.created)
         self.settled = False
@@ -222,6 +233,8 @@ class Slot:
         held = [task for task in self.wanted if task.desired_state is TaskState.READY]
         if not held or self._away or self._stopping() is not None:
             return
+        if self.successor is not None:
+            return
         for task in held:
             due_s = self._due_s(task)
             if self._planning.waits_for:
@@ -230,6 +243,20 @@ class Slot:
                 self._planning.wake_at(due_s)
             else:
                 self.actions.append(act.ChangeTask(task, self._planning.goal))
+
+    def hand_over(self) -> bool:
+        """Stops the running task if its successor can start as soon as it has ended. Returns whether it did."""
+        successor = self.successor
+        if successor is None:
+            return False
+        if (due_s := self._due_s(successor)) > self._planning.now_s:
+            self._planning.wake_at(due_s)
+            return False
+        if successor.status.state is not TaskState.READY or self._stopping() is not None:
+            return False
+        for task in [task for task in self.wanted if task is not successor]:
+            self.stop(task, act.UPDATE, changes_of(task, self._planning.service))
+        return True
 
     def _go_on_waiting(self, task: Task) -> None:
         """Updates the text that says what a held task waits for. It changes often, so a large service does this
@@ -277,7 +304,18 @@ class Slot:
     def _stopping(self) -> Task | None:
         wanted = {t.id for t in self.wanted}
         known = (*self._former, *self.tasks)
-        return next((t for t in known if t.id not in wanted and not self._planning.has_stopped(t)), None)
+        ending = (task for task in known if task.id not in wanted)
+        return next((t for t in ending if not self._planning.has_stopped(t) or self._blocks_port(t)), None)
+
+    def _blocks_port(self, task: Task) -> bool:
+        """Whether the task still has a host port that its successor on the same node needs. The scheduler keeps
+        all other tasks away from such a port."""
+        return not task.status.state.ended and any(
+            new.replaces == task.id
+            and new.node_id == task.node_id
+            and set(host_ports(new)) & set(host_ports(task))
+            for new in self.wanted
+        )
 
     def _examine(self) -> None:
         if not self._planning.is_job and len(self.tasks) == 1 and self._is_at_rest(self.tasks[0]):
@@ -338,11 +376,15 @@ class Slot:
         If the new task ended, another one is made, unless the update is paused or the restart policy forbids it;
         then the old task goes on. It always has to leave a node that is being drained.
         """
+        if (successor := self.successor) is not None and not self._planning.is_clean(successor):
+            self.stop(successor, act.UPDATE)
         new = [t for t in self.wanted if self._is_new(t)]
         goes_on = not self._planning.paused or bool(self.leaving)
         if not new and goes_on and any(self._is_new(t) for t in ended):
             if not refusal:
-                self.create(act.RESTART, self._planning.policy.effective_delay_s, detail=end_of(ended[-1]))
+                replaces = next((t.id for t in self.wanted if t.id == ended[-1].replaces), "")
+                delay_s = self._planning.policy.effective_delay_s
+                self.create(act.RESTART, delay_s, detail=end_of(ended[-1]), replaces=replaces)
             elif self.leaving:
                 # The node has to become empty, even without a replacement.
                 for task in list(self.wanted):
@@ -376,7 +418,7 @@ class Slot:
         """Ends the running task if the one that should run beside it has no node to go to. Returns False if the
         slot has no two such tasks."""
         running = [task for task in self.wanted if task.status.state is TaskState.RUNNING]
-        if not running or all(task.node_id for task in self.wanted):
+        if not running or self.successor is not None or all(task.node_id for task in self.wanted):
             return False
         for task in running:
             self.stop(task, f"{act.NODE_DRAINED} ({NO_ROOM})" if task in self.leaving else act.UPDATE)

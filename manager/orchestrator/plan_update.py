@@ -79,6 +79,7 @@ def plan_update(planning: Planning, slots: Sequence[Slot], closed: Sequence[Slot
     config = rollback.config_of(service)
     begins = not rollback.is_active(service) or _waits_otherwise(planning)
     if not begins and (late := _late(planning, slots, config)):
+        planning.paused = True
         return rollback.when_failed(service, late)
     busy = sum(1 for slot in slots if _in_progress(planning, slot, config))
     elsewhere = sum(
@@ -135,15 +136,35 @@ def _needs_host_port(planning: Planning) -> bool:
 
 def _replace(planning: Planning, slot: Slot, *, start_first: bool) -> None:
     """Ends the slot's tasks and makes a new one. With ``start_first`` one running task goes on until the new one
-    runs. A second one, which an overtaken update started, is ended."""
+    runs, and otherwise until it is prepared. A second one, which an overtaken update started, is ended."""
     running = [task for task in slot.wanted if task.status.state is TaskState.RUNNING]
-    kept = running[:1] if start_first else []
+    # A leader of release 0.2 would start the prepared task beside the old one.
+    kept = running[:1] if start_first or planning.is_upgraded else []
     former = (running or slot.wanted or slot.tasks)[-1]
     detail = changes_of(former, planning.service)
     for task in list(slot.wanted):
         if task not in kept:
             slot.stop(task, act.UPDATE, detail)
-    slot.create(act.UPDATE, detail=detail)
+    slot.create(act.UPDATE, detail=detail, replaces=kept[0].id if kept and not start_first else "")
+
+
+def hand_over(planning: Planning, slots: Sequence[Slot]) -> None:
+    """Stops running tasks whose successors are prepared. An image can take minutes to arrive, so the update may
+    have been paused since it made them, or other slots may have become empty."""
+    waiting = [slot for slot in slots if slot.successor is not None]
+    if not waiting or planning.paused or planning.update_waits_for:
+        return
+    config = rollback.config_of(planning.service)
+    empty = sum(1 for slot in slots if not slot.is_running and _is_awaited(planning, slot, config))
+    capacity = config.parallelism - empty if config.parallelism else len(waiting)
+    for slot in sorted(waiting, key=lambda slot: slot.order):
+        if capacity > 0 and slot.hand_over():
+            capacity -= 1
+
+
+def _is_awaited(planning: Planning, slot: Slot, config: UpdateConfig) -> bool:
+    """Whether the update waits for the task of a slot in which none runs."""
+    return any(task.replaces for task in slot.wanted) or _in_progress(planning, slot, config)
 
 
 def _in_progress(planning: Planning, slot: Slot, config: UpdateConfig) -> bool:
@@ -152,6 +173,8 @@ def _in_progress(planning: Planning, slot: Slot, config: UpdateConfig) -> bool:
     more slots while others are empty."""
     if slot.created is not None and slot.created.reason not in _MORE and not slot.is_running:
         return not _was_judged(planning, slot, config)
+    if (successor := slot.successor) is not None and successor.reason == act.UPDATE:
+        return True  # also if it was made before the update was paused and resumed
     for task in _made_and_wanted(planning, slot):
         if task.reason != act.UPDATE:
             if not slot.is_running and not _was_judged(planning, slot, config):
@@ -236,7 +259,7 @@ def _late(planning: Planning, slots: Sequence[Slot], config: UpdateConfig) -> st
     if planning.now_s < due_s:
         planning.wake_at(due_s)
         return ""
-    return f": no task came up for {go_duration(deadline_ns)}{_obstacle(planning, (first, *waiting))}"
+    return f"{rollback.NO_PROGRESS}{go_duration(deadline_ns)}{_obstacle(planning, (first, *waiting))}"
 
 
 def _obstacle(planning: Planning, waiting: Iterable[Slot]) -> str:

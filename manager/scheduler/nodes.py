@@ -1,7 +1,8 @@
 """The load of every node, kept up to date change by change."""
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager, nullcontext
 
 from msgspec.structs import replace
 
@@ -94,6 +95,8 @@ class ClusterLoad:
         self._loads: dict[str, NodeLoad] = {}
         self._tasks: dict[str, dict[str, Task]] = {}
         self._of_service: dict[str, dict[str, int]] = {}
+        #: The successor of each running task that has one, and that task's node, by its id.
+        self._successors: dict[str, tuple[Task, str]] = {}
         self.failures = Failures()
         self.touched = Touched()
         for node in nodes:
@@ -153,6 +156,43 @@ class ClusterLoad:
         if failed and (counted is None or not counted.status.state.ended):
             self.failures.note(new, new.updated_at.timestamp())
 
+    def observe_successor(self, task: Task, predecessor: Task) -> None:
+        """Takes in that a task is held to take over from the one that it replaces."""
+        if self.predecessor_of(task) is None:
+            with self._recounted(predecessor.id, predecessor.node_id):
+                self._successors[predecessor.id] = task, predecessor.node_id
+
+    def forget_successor(self, task: Task) -> None:
+        """Takes in that a task is no longer held for that."""
+        successor, node_id = self._successors.get(task.replaces, (None, ""))
+        if successor is not None and successor.id == task.id:
+            with self._recounted(task.replaces, node_id):
+                del self._successors[task.replaces]
+
+    def predecessor_of(self, task: Task) -> Task | None:
+        """The task from which this one is to take over, as it is counted."""
+        successor, node_id = self._successors.get(task.replaces, (None, ""))
+        if successor is None or successor.id != task.id:
+            return None
+        return self._tasks.get(node_id, {}).get(task.replaces)
+
+    @contextmanager
+    def _recounted(self, task_id: str, node_id: str) -> Iterator[None]:
+        """Wraps a change of how a task counts."""
+        counted = self._tasks.get(node_id, {}).get(task_id)
+        with self.without(counted) if counted is not None else nullcontext():
+            yield
+        self.touched.note(node_id)
+
+    @contextmanager
+    def without(self, task: Task) -> Iterator[None]:
+        """Leaves a counted task out of the load of its node for a moment."""
+        self._add(task.node_id, task, -1)
+        try:
+            yield
+        finally:
+            self._add(task.node_id, task)
+
     def place(self, task: Task, node_id: str, claimed: tuple[GenericResource, ...] = ()) -> None:
         """Counts a task that is about to be assigned to a node, with the generic resources it is given."""
         if claimed:
@@ -179,6 +219,11 @@ class ClusterLoad:
         load = self._loads.get(node_id)
         if load is None:
             return
+        successor, _ = self._successors.get(task.id, (None, ""))
+        if successor is not None and not successor.spec.placement.max_replicas:
+            # Like a task that stops, it has its resources but no weight in the spread. It does count for a maximum
+            # per node, because it stays if its successor fails.
+            task = replace(task, desired_state=TaskState.SHUTDOWN)
         load.add(task, sign)
         if task.service_id and task.is_wanted and not task.status.state.ended:
             nodes = self._of_service.setdefault(task.service_id, {})

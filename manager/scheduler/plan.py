@@ -4,6 +4,8 @@ Tasks of one spec are placed one after the other, each on the node that ranks fi
 the spread over labels, if the service asks for one, then at the fewest tasks of the service, then at the fewest
 tasks. Nodes on which the service keeps failing come last. A task of a global service has its node already, and is
 only confirmed there.
+
+A task that is to take over from a running one, and fits on no node beside it, is given the room of that one.
 """
 
 import itertools
@@ -125,7 +127,7 @@ def _confirm(task: Task, snapshot: Snapshot) -> TaskPlacement | None:
     failed = filters.failed(load) if load is not None else None
     if load is not None and failed is None:
         return _placed(task, load, snapshot, wants, "a task of this service runs on each node that is fit")
-    return _held(task, explain({failed: 1} if failed is not None else {}))
+    return _in_place(task, snapshot) or _held(task, explain({failed: 1} if failed is not None else {}))
 
 
 def _place_group(tasks: list[Task], snapshot: Snapshot, now_s: float) -> Iterator[TaskPlacement | None]:
@@ -139,8 +141,12 @@ def _place_group(tasks: list[Task], snapshot: Snapshot, now_s: float) -> Iterato
         if nodes is not None:
             yield _follow_data(task, snapshot.wants_of(task, nodes), snapshot)
             continue
+        # A plugin may attach a volume to one node at a time, and engines mount it when they create a container.
+        if wants.volume_drivers and (placement := _in_place(task, snapshot)):
+            yield placement
+            continue
         if err:
-            yield _held(task, err)
+            yield _in_place(task, snapshot) or _held(task, err)
             continue
         kept = snapshot.volumes.preferred(task)
         if kept and not kept <= unfit:
@@ -157,7 +163,20 @@ def _place_group(tasks: list[Task], snapshot: Snapshot, now_s: float) -> Iterato
             yield _placed(task, load, snapshot, wants, _fit_words(chooser))
             continue
         err = chooser.explain()
-        yield _held(task, err)
+        yield _in_place(task, snapshot) or _held(task, err)
+
+
+def _in_place(task: Task, snapshot: Snapshot) -> TaskPlacement | None:
+    """Places a task on the node of the one that it takes over from, if it fits once that has ended."""
+    predecessor = snapshot.cluster.predecessor_of(task)
+    load = snapshot.cluster.loads.get(predecessor.node_id) if predecessor is not None else None
+    if predecessor is None or load is None:
+        return None
+    wants = snapshot.wants_of(task, snapshot.volumes.nodes_for(task))
+    with snapshot.cluster.without(predecessor):
+        if NodeFilters(wants, snapshot.policy).failed(load) is not None:
+            return None
+        return _placed(task, load, snapshot, wants, f"it takes the room of task {predecessor.id}")
 
 
 def _held(task: Task, err: str) -> TaskPlacement | None:
@@ -179,7 +198,7 @@ def _follow_data(task: Task, wants: Wants, snapshot: Snapshot) -> TaskPlacement 
     load = _best_of(wants.data_nodes or (), task, wants, snapshot)
     if load is not None:
         return _placed(task, load, snapshot, wants, "the data of its volumes is on this node")
-    return _held(task, _data_reason(task, wants, snapshot))
+    return _in_place(task, snapshot) or _held(task, _data_reason(task, wants, snapshot))
 
 
 def _best_of(node_ids: Iterable[str], task: Task, wants: Wants, snapshot: Snapshot) -> NodeLoad | None:

@@ -49,6 +49,7 @@ class Scheduler(StoreLoop):
         self._waiting = {}
         for task in tasks:
             cluster.observe_task(None, task)
+            self._observe_successor(task, is_gone=False)
             if is_waiting(task):
                 self._waiting[task.id] = task
             await self.slices.pause()
@@ -80,6 +81,7 @@ class Scheduler(StoreLoop):
         task = new if new is not None else old
         if task is None:
             return
+        self._observe_successor(task, is_gone=new is None)
         if new is not None and is_waiting(new):
             if new.id not in self._waiting or old is None or old.status.err == new.status.err:
                 self._plan_soon()
@@ -89,6 +91,15 @@ class Scheduler(StoreLoop):
         makes_room = new is None or new.status.state.ended or not new.is_wanted
         if makes_room and self._waiting and task.is_placed:
             self._plan_soon()
+
+    def _observe_successor(self, task: Task, *, is_gone: bool) -> None:
+        if not task.replaces:
+            return
+        predecessor = self.store.view.tasks.get(task.replaces)
+        if is_gone or not task.is_successor or predecessor is None:
+            self._snapshot.cluster.forget_successor(task)
+        else:
+            self._snapshot.cluster.observe_successor(task, predecessor)
 
     def _plan_waiting(self) -> None:
         """Plans again if tasks wait: where their data is, or whether they follow it, may have changed."""

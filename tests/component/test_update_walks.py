@@ -107,7 +107,7 @@ async def _walk(replicas: int, parallelism: int, start_first: bool, steps: list[
                 continue
             assert fewest <= counts[service_id] <= replicas + surge
             unended = [t for t in user.wanted("web") if not t.status.state.ended]
-            assert len(unended) <= replicas + surge
+            assert len(unended) <= replicas + parallelism
 
     for number, step in enumerate(steps, 1):
         if step == "update":

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
-from support.swarm import SETTLE_S, WATCHED_S, Swarm, service_spec
+from support.swarm import SETTLE_S, Swarm, service_spec
 from support.user import User
 
 from pyswarm.common.types import (
@@ -168,7 +168,8 @@ async def test_a_paused_update_is_resumed_by_the_same_spec_but_not_by_scaling(sw
 
     async def change(spec: ServiceSpec) -> None:
         await user.actions.update("web", user.service("web").version.index, spec)
-        await swarm.clock.advance(30)
+        # No multiple of the restart delay: an update stops no task while it waits for a restarted one.
+        await swarm.clock.advance(30.7)
         assert user.status("web")[0] == "paused"
 
     await user.create("web", 4)
@@ -219,12 +220,9 @@ async def test_an_update_without_progress_ends_and_names_the_obstacle(swarm: Swa
         state, message = user.status(name)
         obstacle = f"{name}.1: no suitable node (insufficient resources on 4 nodes)"
         if action == "rollback":
-            assert (state, message) == (
-                "rollback_started", f"update rolled back: no task came up for 1m0s; {obstacle}",
-            )  # fmt: skip
-            await swarm.clock.advance(WATCHED_S)
-            assert user.status(name)[0] == "rollback_completed"
-            assert user.states(name) == ["running"] * 2
+            # No task was stopped, so there is none to replace.
+            assert (state, user.states(name)) == ("rollback_completed", ["running"] * 2)
+            assert message == f"rollback completed: no task came up for 1m0s; {obstacle}"
         else:
             assert (state, message) == ("paused", f"update paused: no task came up for 1m0s; {obstacle}")
 
@@ -248,8 +246,8 @@ async def test_a_container_that_does_not_stop_delays_an_update_only_if_necessary
         await swarm.clock.advance(600)
         said = {
             "web": ("completed", "update completed"),
-            "port": ("paused", "no suitable node (host-mode port already in use on 4 nodes)"),
-            "data": ("paused", f"held for task {hung}, which stops"),
+            "port": ("paused", f"held for the end of task {hung}, which it replaces"),
+            "data": ("paused", f"held for the end of task {hung}, which it replaces"),
         }[name]
         state, message = user.status(name)
         assert (state, message.rpartition(": ")[2]) == said
@@ -286,15 +284,15 @@ def whole(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """The services that were planned as a whole, each time."""
     planned: list[str] = []
 
-    def counted(service: Service, *args: Any) -> Plan:
+    def counted(service: Service, *args: Any, **named: Any) -> Plan:
         planned.append(service.id)
-        return plan_service(service, *args)
+        return plan_service(service, *args, **named)
 
     monkeypatch.setattr(orchestrator_loop, "plan_service", counted)
     return planned
 
 
-@pytest.mark.parametrize(("order", "plans"), [("stop-first", 2), ("start-first", 1)])
+@pytest.mark.parametrize(("order", "plans"), [("stop-first", 3), ("start-first", 1)])
 async def test_an_update_plans_the_service_only_when_a_task_runs_or_makes_room(
     swarm: Swarm, whole: list[str], order: str, plans: int
 ) -> None:

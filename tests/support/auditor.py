@@ -215,6 +215,8 @@ class Auditor(StoreLoop):
         placement = task.spec.placement
         on_node = self._of_node.get(node.id, {}).values()
         there = [t for t in on_node if t.id != task.id and t.is_placed and not t.status.state.ended]
+        # It starts only after the task that it replaces has ended.
+        there = [t for t in there if t.id != task.replaces]
         of_service = sum(1 for t in there if t.service_id == task.service_id and t.is_wanted)
         assert not placement.max_replicas or of_service < placement.max_replicas, f"too many on a node: {task}"
         assert constraints.fits(constraints.parse(placement.constraints), node), f"on an unfit node: {task}"

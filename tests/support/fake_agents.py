@@ -47,6 +47,9 @@ class FakeAgents(StoreLoop):
         super().__init__(store, clock)
         self.start_s = start_s
         self.stop_s = stop_s
+        #: How long it takes to prepare a task that is held, and the images that cannot be had.
+        self.pull_s = 0.0
+        self.missing = {"missing"}
         self.cut: set[str] = set()
         #: How long containers of an image run before they fail.
         self.lifetimes: dict[str, float] = {}
@@ -177,10 +180,11 @@ class FakeAgents(StoreLoop):
             self.stop(task.id)
             return TaskState.SHUTDOWN
         image = task.spec.container_spec.image
-        if image == "missing":
+        if image in self.missing:
             return TaskState.REJECTED
         if task.desired_state is TaskState.READY:
-            return TaskState.READY
+            is_prepared = task.status.state is TaskState.READY or self._elapsed(task, TaskState.READY, self.pull_s)
+            return TaskState.READY if is_prepared else None
         if task.id not in self.containers:
             health_s = self.health_s if image == "unhealthy" else 0.0
             if not self._elapsed(task, TaskState.RUNNING, self.start_s + health_s):

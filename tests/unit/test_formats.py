@@ -131,7 +131,7 @@ def test_new_fields_of_tasks_are_where_their_table_looks_for_them() -> None:
     """``LiveTaskTable`` looks only at spec and status, and at the fields that are named here."""
     hints = get_type_hints(Task, include_extras=True)
     del hints["spec"], hints["status"]
-    for name in ("image_key",):
+    for name in ("image_key", "replaces"):
         del hints[name]
         assert LiveTaskTable()._format_of(replace(Task(id="t"), **{name: "x"})) == 3
     parts = {part for hint in hints.values() for part in structs_in(hint)}
@@ -235,7 +235,7 @@ def test_the_encoding_of_the_digest_of_a_deployed_file_has_not_changed() -> None
 
 def test_the_encoding_of_the_build_of_an_image_has_not_changed() -> None:
     spec = ServiceSpec(pyswarm=ServiceExtras(image_key="ab", image_rebuilt=True))
-    stored = (Service(id="s", spec=spec), Task(id="t", image_key="ab"))
+    stored = (Service(id="s", spec=spec), Task(id="t", image_key="ab", replaces="u"))
     golden = (GOLDEN / "image_build_v3.hex").read_text().split()
     assert [(bytes(entry.encode_object(obj)).hex(), format_of(obj)) for obj in stored] == [(x, 3) for x in golden]
 
