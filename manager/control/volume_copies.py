@@ -59,7 +59,7 @@ class VolumeCopies:
             unheard = f" ({'; '.join(left_out(nodes, answers))})" if answers.failed else ""
             raise NotFound(f"get {excerpt(name)}: no such volume{unheard}")
         if len(holders) > 1:
-            example = volume_ref(self._store.view, holders[0], name)
+            example = _volume_ref(self._store.view, holders[0], name)
             raise InvalidArgument(f"volume {name} is on {len(holders)} nodes: name one, as in {example}")
         (target,) = holders
         return await self._store.update(
@@ -76,7 +76,7 @@ class VolumeCopies:
         return {node_id: {v.name for v in decoded(body, node_id, answers)} for node_id, body in bodies}, answers
 
 
-def volume_ref(view: View, node_id: str, name: str) -> str:
+def _volume_ref(view: View, node_id: str, name: str) -> str:
     """``HOST/NAME`` for a command line. The node's id stands in for a host name that may mean another node."""
     node = view.nodes.get(node_id)
     hostname = node.description.hostname if node is not None else ""
@@ -114,7 +114,8 @@ def _with_copies(view: View, slot: str, volume: Volume, names: Mapping[str, Coll
         state = ""
     if not others and node is not None and node.status.message != LEFT_MESSAGE:
         return []
-    give_up = f"pyswarm volume rm --force {volume_ref(view, volume.node_id, name)}"
+    # By the time the command is typed, the host name may mean the node that has the data.
+    give_up = f"pyswarm volume rm --force {volume.node_id}/{name}"
     current = VolumeCopy(
         slot=slot,
         name=name,
@@ -130,7 +131,7 @@ def _with_copies(view: View, slot: str, volume: Volume, names: Mapping[str, Coll
             node_id=other.id,
             hostname=other.description.hostname,
             text="not in use",
-            hint=f"to use this data: pyswarm volume adopt {volume_ref(view, other.id, name)} {slot}",
+            hint=f"to use this data: pyswarm volume adopt {_volume_ref(view, other.id, name)} {slot}",
         )
         # A host that has joined again is among the newest nodes.
         for other in sorted(others, key=lambda other: other.created_at, reverse=True)[:MAX_COPIES]
@@ -153,7 +154,7 @@ def _adopt(tx: Transaction, slot_ref: str, name: str, target: str, names: Collec
         if own not in names:
             raise FailedPrecondition(
                 f"{hostname} has no volume {own}, which is used together with {name}: copy it there, or give it "
-                f"up with 'pyswarm volume rm --force {volume_ref(view, volume.node_id, own)}'"
+                f"up with 'pyswarm volume rm --force {volume.node_id}/{own}'"
             )
         if users := _users(view, target, own):
             raise FailedPrecondition(f"{hostname}/{own} holds the data of {', '.join(users)}: choose another copy")

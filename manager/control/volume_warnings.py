@@ -1,4 +1,4 @@
-"""Warns of the two ways in which an update harms a service's data. Docker allows both silently."""
+"""Warns where creating or updating a service harms its data, or leaves it behind. Docker does that silently."""
 
 import posixpath
 from collections.abc import Collection, Iterator
@@ -12,8 +12,9 @@ from pyswarm.common.types import ImageQuery, Service
 from pyswarm.common.types.container import Mount
 from pyswarm.common.volumedrivers import lies_elsewhere
 from pyswarm.manager.nodequery import QueryBroker
-from pyswarm.manager.state import Store
-from pyswarm.manager.volumes.mounts import outlives_task
+from pyswarm.manager.orchestrator.fitness import Fitness
+from pyswarm.manager.state import Store, View
+from pyswarm.manager.volumes.mounts import keeps_data, outlives_task
 
 #: How many nodes are asked for the volumes of an image, and how long a user waits for them.
 MAX_ASKED, ANSWER_TIMEOUT_S = 10, 0.5
@@ -28,11 +29,11 @@ class VolumeWarnings:
         self._queries = queries
 
     async def of(self, service: Service, former: Service | None) -> list[str]:
-        """The warnings for a service that was just created, or updated from ``former``. An update that replaces
-        no task and keeps the order, such as scaling, has none."""
-        if service.spec.mode.is_job or (former is not None and _settings(former) == _settings(service)):
+        """The warnings for a service that was just created, or updated from ``former``. Scaling has none."""
+        if service.spec.mode.is_job or (former is not None and _is_scaled(former, service)):
             return []
-        return volume_warnings(service, await self._image_volumes(service))
+        left_behind = list(_left_behind_warnings(self._store.view, service)) if former is None else []
+        return left_behind + volume_warnings(service, await self._image_volumes(service))
 
     async def _image_volumes(self, service: Service) -> list[str]:
         """The paths that the image declares with VOLUME; none if no node that is asked has the image."""
@@ -85,9 +86,34 @@ def _start_first_warnings(service: Service, names: Collection[str]) -> Iterator[
             )
 
 
-def _settings(service: Service) -> tuple[object, ...]:
+def _left_behind_warnings(view: View, service: Service) -> Iterator[str]:
+    """A new service only prefers the nodes on which an earlier one of its name kept data, and waits for none."""
     spec = service.spec
-    return spec.task_template, spec.update_config, spec.rollback_config
+    if not keeps_data(spec.pyswarm, spec.task_template.container_spec):
+        return
+    fitness = Fitness(service, {})
+    closed = [
+        f"{node.description.hostname}/{volume.spec.name}"
+        for volume in view.volumes.values()
+        if any(
+            not c.service_id and c.service_name == spec.name and 0 < c.slot <= spec.replicas for c in volume.claims
+        )
+        and not fitness.is_open(node := view.nodes.find(volume.node_id))
+    ]
+    if closed:
+        yield (
+            f"an earlier service {spec.name} kept data in {', '.join(sorted(closed)[:_MAX_SHOWN])}, where its "
+            "tasks cannot run now: they start without that data. 'pyswarm volume adopt' returns to it later"
+        )
+
+
+def _is_scaled(former: Service, service: Service) -> bool:
+    """Whether an update changes the number of replicas, and neither the tasks nor their order."""
+    old, new = former.spec, service.spec
+    return old.mode != new.mode and all(
+        getattr(old, field) == getattr(new, field)
+        for field in ("task_template", "update_config", "rollback_config")
+    )
 
 
 def _is_anonymous(mount: Mount) -> bool:

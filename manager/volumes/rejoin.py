@@ -108,23 +108,24 @@ def take_over(tx: Transaction, node_id: str, proof: NodeProof, names: Collection
     """Moves the former node's claims to ``node_id``, for the volumes among ``names``, which that node has.
     Returns the names of those volumes. Raises PermissionDenied if the proof does not count."""
     volumes = [volume for volume in stranded_volumes(tx.view) if volume.node_id == proof.node_id]
-    if not volumes or node_id not in tx.view.nodes:
+    node = tx.view.nodes.get(node_id)
+    if not volumes or node is None:
         return []
     if not _is_genuine(tx.view, proof):
         raise PermissionDenied(f"its proof was not made with a key of node {proof.node_id}")
-    _require_last_holder(proof, last_seen_at(tx.view, volumes[0]))
+    _require_no_clone(node, proof, last_seen_at(tx.view, volumes[0]))
     present = [volume for volume in volumes if volume.spec.name in names]
     for volume in present:
         move_claims(tx, volume, node_id)
     return sorted(volume.spec.name for volume in present)
 
 
-def _require_last_holder(proof: NodeProof, seen_at: datetime) -> None:
-    """A clone of the node's disk has the key too. If the node still ran after this host had left, this host is
-    such a clone, and its data is older."""
-    if seen_at > proof.left_at + LEAVE_TOLERANCE:
+def _require_no_clone(node: Node, proof: NodeProof, seen_at: datetime) -> None:
+    """A clone of the former node's disk has the key too. If the former node still ran after this host had left, or
+    beside the new ``node``, this host is such a clone, and its data is older."""
+    if seen_at > proof.left_at + LEAVE_TOLERANCE or seen_at > (node.status.since or node.created_at):
         raise PermissionDenied(
-            f"node {proof.node_id} was seen until {seen_at:%Y-%m-%d %H:%M:%S}, but this host left at "
+            f"node {proof.node_id} was seen until {seen_at:%Y-%m-%d %H:%M:%S}, after this host had left at "
             f"{proof.left_at:%Y-%m-%d %H:%M:%S}: it may be a clone with older data"
         )
 

@@ -4,12 +4,23 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
+from support.swarm import service_spec
 from support.volume_hosts import running
 
-from pyswarm.common.types import ContainerSpec, Service, ServiceSpec, TaskSpec, UpdateConfig
+from pyswarm.common.types import (
+    ContainerSpec,
+    NodeAvailability,
+    NodeSpec,
+    Service,
+    ServiceSpec,
+    Task,
+    TaskSpec,
+    UpdateConfig,
+)
 from pyswarm.common.types.container import Driver, Mount, VolumeOptions
 from pyswarm.common.types.service import Endpoint, PortConfig
 from pyswarm.manager.control.volume_warnings import volume_warnings
+from pyswarm.manager.volumes import keep
 
 START_FIRST = UpdateConfig(order="start-first")
 
@@ -69,7 +80,7 @@ def test_anonymous_volumes_are_named(mount: Mount, declared: tuple[str, ...], wh
     assert [text.partition(":")[0] for text in found] == expected
 
 
-async def test_a_volume_of_the_image_is_found_on_a_node_and_named_whenever_tasks_are_replaced() -> None:
+async def test_a_volume_of_the_image_is_found_on_a_node_and_named_except_when_scaling() -> None:
     async with running(2) as (cluster, (_, two)):
         two.engine.image_store.add("postgres:16", b"layer", Volumes={"/var/lib/postgresql/data": {}})
         client, said = cluster.client(), list[str]()
@@ -77,10 +88,27 @@ async def test_a_volume_of_the_image_is_found_on_a_node_and_named_whenever_tasks
         assert ["at /var/lib/postgresql/data (a VOLUME of the image)" in text for text in said] == [True]
         forced = replace(service.spec.task_template, force_update=1)
         for spec, warnings in (
-            (replace(service.spec, labels={"tier": "db"}), 0),
+            (service.spec, 1),
+            (replace(service.spec, mode=service_spec("pg", 2).mode), 0),
             (replace(service.spec, task_template=forced), 1),
             (spec_with(volume(target="/var/lib/postgresql/data")), 0),
         ):
             said.clear()
             service = await client.update_service(service.id, service.version.index, spec, warn=said.append)
             assert len(said) == warnings
+
+
+async def test_a_new_service_that_cannot_reach_the_data_of_an_earlier_one_says_so() -> None:
+    async with running(2) as (cluster, (one, _)):
+        client, said, spec = cluster.client(), list[str](), spec_with(volume())
+        earlier = await client.create_service(spec)
+        task = Task(id="t", service_id=earlier.id, service_name="pg", slot=1, spec=spec.task_template)
+        await cluster.store.update(lambda tx: keep(tx, task, one.identity.node_id))
+        await client.remove_service("pg")
+        await client.create_service(spec, warn=said.append)
+        assert said == []
+        await client.remove_service("pg")
+        node = await client.get_node("h1")
+        await client.update_node("h1", node.version.index, NodeSpec(availability=NodeAvailability.DRAIN))
+        await client.create_service(spec, warn=said.append)
+        assert [text.partition(",")[0] for text in said] == ["an earlier service pg kept data in h1/data"]

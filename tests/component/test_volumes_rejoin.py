@@ -16,6 +16,7 @@ from pyswarm.agent.queries import QueryFeed
 from pyswarm.common.credentials import credentials_in, with_credentials
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, PyswarmError
 from pyswarm.common.nodeproof import NodeProof, sign_proof
+from pyswarm.common.tls import TLSIdentity
 from pyswarm.common.types import Cluster, NodeAvailability, NodeState, Service, VolumeInfo, timestamp
 from pyswarm.common.types.container import Mount
 from pyswarm.common.types.node import RESTORED_MESSAGE
@@ -28,6 +29,8 @@ from pyswarm.manager.control.volume_copies import VolumeCopies
 from pyswarm.manager.dispatcher.liveness import LEFT_MESSAGE
 from pyswarm.manager.nodequery import Answers
 from pyswarm.manager.nodequery.broker import Silent
+from pyswarm.manager.scheduler.plan import TaskPlacement
+from pyswarm.manager.scheduler.scheduler import _carry_out
 from pyswarm.manager.state import StoreLoop, Transaction
 from pyswarm.manager.volumes.rejoin import RejoinWatcher
 from pyswarm.proto.v1.nodequery_pb2 import NodeQuery
@@ -228,7 +231,11 @@ async def test_neither_a_name_nor_a_wrong_proof_gets_a_slot(hosts: Hosts) -> Non
     proof = hosts.proof()
     await hosts.lose()
     other = hosts.pki.identity("worker", "node-h2")
-    as_old = replace(sign_proof(other, proof.left_at), node_id=OLD)
+    # Another member signs the right statement with its own key, which the swarm has certified.
+    as_old = replace(
+        sign_proof(TLSIdentity(b"", proof.certificate_pem, other.key_pem), proof.left_at),
+        certificate_pem=other.cert_pem,
+    )
     wrong = (
         as_old,
         replace(as_old, certificate_pem=proof.certificate_pem),
@@ -241,11 +248,17 @@ async def test_neither_a_name_nor_a_wrong_proof_gets_a_slot(hosts: Hosts) -> Non
     assert await hosts.places() == {}
 
 
-async def test_a_clone_gets_no_slot_while_the_node_runs_or_after_it_is_lost(hosts: Hosts) -> None:
+async def test_a_clone_that_ran_beside_the_node_gets_no_slot(hosts: Hosts) -> None:
+    await hosts.database("data")
+    await hosts.join("clone", hosts.proof())
+    assert await hosts.places() == {1: "h1"}
+    await hosts.lose("heartbeat failure")
+    assert await hosts.places() == {}
+
+
+async def test_a_clone_that_left_before_the_node_was_lost_gets_no_slot(hosts: Hosts) -> None:
     await hosts.database("data")
     proof = hosts.proof()
-    await hosts.join("clone", proof)
-    assert await hosts.places() == {1: "h1"}
     await hosts.clock.advance(60)
     await hosts.lose("heartbeat failure")
     await hosts.join("later", proof)
@@ -283,7 +296,7 @@ async def test_a_host_without_a_proof_keeps_its_copy_until_an_admin_chooses_it(h
     await hosts.join("again", volumes=("data", "junk"))
     assert await hosts.places() == {}
     assert (await hosts.shown())[:2] == [
-        ("h1", "current, but its node left the swarm", "pyswarm volume rm --force h1/data"),
+        ("h1", "current, but its node left the swarm", f"pyswarm volume rm --force {OLD}/data"),
         ("again", "not in use", "pyswarm volume adopt again/data db.1"),
     ]
     pruned, _ = await hosts.volumes.prune({"all": ["true"]})
@@ -323,6 +336,18 @@ async def test_the_slot_of_an_adopted_volume_keeps_its_number(hosts: Hosts) -> N
     await hosts.join("h3")
     await hosts.copies.adopt("data", "h3", "db.2")
     assert await hosts.places() == {2: "h3"}
+
+
+async def test_a_placement_that_was_planned_before_the_claims_moved_is_not_stored(hosts: Hosts) -> None:
+    service = await hosts.database("data")
+    await hosts.agents.set_availability(OLD, NodeAvailability.DRAIN)
+    assert await hosts.places() == {}
+    await hosts.depose()
+    (waiting,) = (task for task in hosts.tasks(service) if task.is_wanted)
+    planned = TaskPlacement(waiting, OLD, node=hosts.store.view.nodes.find(OLD))
+    hosts.has("node-h2", "data")
+    await hosts.copies.adopt("data", "h2", "db")
+    assert not await hosts.store.update(lambda tx: _carry_out(tx, planned))
 
 
 async def test_the_volume_of_a_removed_node_is_forgotten_with_its_service(hosts: Hosts) -> None:

@@ -96,6 +96,26 @@ def test_slots_stay_with_their_data_through_updates_and_the_loss_of_a_node(clust
     assert starts(cluster, slot) == number * 3, "its container ran on"
 
 
+def test_a_host_that_joins_again_gets_its_slot_back_and_an_admin_may_choose_another_copy(cluster: Cluster) -> None:
+    create(cluster)
+    cluster.wait_running("db", 2)
+    before = places(cluster)
+    slot = next(name for name, node in before.items() if node == "h3")
+    old = pyswarm(cluster, "node", "inspect", "--format", "{{.ID}}", "h3").strip()
+    cluster.lab.sh("h3", "pyswarm", "swarm", "leave")
+    removed = cluster.lab.sh("h1", "pyswarm", "node", "rm", "--force", old)
+    assert "these slots wait until its host joins again" in removed.stderr
+    token = pyswarm(cluster, "swarm", "join-token", "-q", "worker").strip()
+    cluster.lab.sh("h3", "pyswarm", "swarm", "join", "--token", token, cluster.lab.ip("h1"))
+    wait_until(lambda: places(cluster) == before, 40, "the slot is back at its data")
+    assert starts(cluster, slot) == slot[-1] * 2
+
+    cluster.lab.docker("h1", "volume", "create", "data")
+    assert f"pyswarm volume adopt h1/data {slot}" in pyswarm(cluster, "service", "why", slot)
+    pyswarm(cluster, "volume", "adopt", "h1/data", slot)
+    wait_until(lambda: "is on h1" in waits_for_data(cluster, slot), 40, "its constraint keeps the slot off h1")
+
+
 def test_a_service_with_free_volume_placement_may_leave_its_data(cluster: Cluster) -> None:
     create(cluster)
     cluster.wait_running("db", 2)

@@ -2,6 +2,8 @@
 
 from safeguard import CONTROL, FILTERS, PLACES, TREE, VOLUMES, Mutant, safeguard
 
+REJOIN = "component/test_volumes_rejoin.py"
+
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "placed-on-a-drained-node",
@@ -115,6 +117,62 @@ MUTANTS: tuple[Mutant, ...] = (
         "    kept = tuple(c for c in volume.claims if _is_used(tx.view, c, node_id))\n",
         "    kept = ()\n",
         f"{VOLUMES}::test_a_removed_volume_binds_no_task_unless_it_was_made_again",
+    ),
+    safeguard(
+        "proof-of-another-node",
+        "a proof counts for the node that its certificate names",
+        "manager/volumes/rejoin.py",
+        " and identity_of(certificate).node_id == proof.node_id\n",
+        "\n",
+        f"{REJOIN}::test_neither_a_name_nor_a_wrong_proof_gets_a_slot",
+    ),
+    safeguard(
+        "proof-not-certified",
+        "a proof counts only with a key that the swarm knows",
+        "manager/volumes/rejoin.py",
+        "    return is_certified and ",
+        "    return ",
+        f"{REJOIN}::test_neither_a_name_nor_a_wrong_proof_gets_a_slot",
+    ),
+    safeguard(
+        "slot-for-an-empty-host",
+        "a host gets back only the volumes that it still has",
+        "manager/volumes/rejoin.py",
+        " if volume.spec.name in names]",
+        "]",
+        f"{REJOIN}::test_neither_a_name_nor_a_wrong_proof_gets_a_slot",
+    ),
+    safeguard(
+        "slot-for-an-old-clone",
+        "a host that left before its node stopped is a clone",
+        "manager/volumes/rejoin.py",
+        "seen_at > proof.left_at + LEAVE_TOLERANCE or ",
+        "",
+        f"{REJOIN}::test_a_clone_that_left_before_the_node_was_lost_gets_no_slot",
+    ),
+    safeguard(
+        "slot-for-a-running-clone",
+        "a host that ran beside its former node is a clone",
+        "manager/volumes/rejoin.py",
+        " or seen_at > (node.status.since or node.created_at)",
+        "",
+        f"{REJOIN}::test_a_clone_that_ran_beside_the_node_gets_no_slot",
+    ),
+    safeguard(
+        "only-copy-pruned",
+        "pruning spares the copies of data that a slot waits for",
+        "manager/control/volume_actions.py",
+        "(*kept, *awaited)",
+        "kept",
+        f"{REJOIN}::test_a_host_without_a_proof_keeps_its_copy_until_an_admin_chooses_it",
+    ),
+    safeguard(
+        "moved-claims-taken-back",
+        "a late placement does not undo the choice of a copy",
+        "manager/scheduler/scheduler.py",
+        "    if has_data_elsewhere(tx.view, task, placement.node_id):\n",
+        "    if False:\n",
+        f"{REJOIN}::test_a_placement_that_was_planned_before_the_claims_moved_is_not_stored",
     ),
     safeguard(
         "policy-of-then",

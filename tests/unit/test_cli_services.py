@@ -191,6 +191,17 @@ def test_why_lists_waiting_tasks_with_their_obstacles() -> None:
     assert why_lines({}, "web.3", NOW) == ["web.3: no task waits"]
 
 
+def test_why_lists_the_copies_of_a_volume_even_if_no_task_waits() -> None:
+    current = {"Slot": "db.1", "Name": "data", "Hostname": "h2", "Text": "current"}
+    other = {**current, "Hostname": "h3", "Text": "not in use", "Hint": "pyswarm volume adopt h3/data db.1"}
+    assert why_lines({"Copies": [current, other]}, "db", NOW) == [
+        "db: no task waits",
+        "db.1: copies of volume data",
+        "  h2  current",
+        "  h3  not in use   -> pyswarm volume adopt h3/data db.1",
+    ]
+
+
 def test_why_lists_failed_tasks_with_the_time_of_the_next_try() -> None:
     tasks = [
         {"Name": "web.1", "What": "", "Text": "rejected 3 times: no", "Due": "2026-05-01T12:00:03.5Z"},
