@@ -47,7 +47,7 @@ class HeldRedirects:
             raise
 
     def close(self) -> None:
-        """Disconnects. The holder keeps what it has for ten more seconds."""
+        """Disconnects. The holder keeps what it has for the next daemon."""
         if self._connection is not None:
             self._connection.close()
         self._connection, self._held = None, {}

@@ -1,8 +1,8 @@
 """Holds the sockets in containers while the daemon is replaced: ``python redirect_holder.py LISTENER``.
 
 Each message is a key of eight bytes. With descriptors it stores them under that key, and without any it closes
-them. A daemon that connects first receives all that is held, then the key 0. The process ends when no daemon has
-been connected for ten seconds. It imports little, because one runs on every host.
+them. A daemon that connects first receives all that is held, then the key 0. If no daemon connects in time, the
+process hands the containers back to the engine's resolver and ends. It imports little, as one runs on every host.
 """
 
 import contextlib
@@ -10,12 +10,16 @@ import os
 import socket
 import sys
 import threading
+import time
 
 KEY_BYTES = 8
 END = bytes(KEY_BYTES)
 SOCKETS_PER_KEY = 3
-#: Longer than a restart of the daemon takes. After it, the engine's resolver answers the containers.
-WAIT_S = 10.0
+#: Longer than a restart of the daemon usually takes, and shorter than the five seconds that clients wait.
+WAIT_S = 4.0
+_ENGINE_RESOLVER = ("127.0.0.11", 53)
+#: The engine may wait that long for its own name servers.
+_RELAY_S = 5.0
 
 
 def main(listener: socket.socket) -> None:
@@ -28,7 +32,7 @@ def main(listener: socket.socket) -> None:
             with daemon, contextlib.suppress(OSError):
                 _serve(daemon, held)
     for descriptors in held.values():
-        _close_soon(descriptors)
+        threading.Thread(target=_hand_back, args=descriptors).start()
 
 
 def _serve(daemon: socket.socket, held: dict[bytes, list[int]]) -> None:
@@ -53,6 +57,23 @@ def _close_soon(descriptors: list[int]) -> None:
             os.close(descriptor)
 
     threading.Thread(target=close).start()
+
+
+def _hand_back(table: int, udp: int, tcp: int) -> None:
+    """Ends a container's redirect, and relays the UDP queries that are waiting to the engine's resolver."""
+    os.close(table)
+    os.close(tcp)
+    clients: dict[bytes, tuple[str, int]] = {}  # by the query's id
+    until_s = time.monotonic() + _RELAY_S
+    with socket.socket(fileno=udp) as relay, contextlib.suppress(OSError):
+        while (left_s := until_s - time.monotonic()) > 0:
+            relay.settimeout(left_s if clients else 0.0)
+            packet, sender = relay.recvfrom(65535)
+            if sender != _ENGINE_RESOLVER:
+                clients[packet[:2]] = sender
+                relay.sendto(packet, _ENGINE_RESOLVER)
+            elif packet[:2] in clients:
+                relay.sendto(packet, clients.pop(packet[:2]))
 
 
 if __name__ == "__main__":

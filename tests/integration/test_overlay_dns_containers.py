@@ -119,6 +119,18 @@ async def test_queries_wait_for_the_next_daemon(container: Container, tmp_path: 
         await redirected(container, False)
 
 
+async def test_waiting_queries_go_to_the_engine_if_no_daemon_comes(container: Container, tmp_path: Path) -> None:
+    """As after a return to release 0.2, which does not know the holder."""
+    # The kernel translates replies only while some rule needs it to, as the engine's does.
+    nft(
+        container, "table ip engine { chain out { type nat hook output priority -100; udp dport 1 dnat to :2; }; }"
+    )
+    async with daemon(container, tmp_path / "dns.sock"):
+        await redirected(container)
+    assert await asyncio.to_thread(records, container.pid, "local", timeout_s=30.0) == [LOCAL_ADDR]
+    await redirected(container, False)
+
+
 async def test_held_sockets_of_an_unknown_container_are_closed(
     container: Container, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
