@@ -14,6 +14,7 @@ from support.virtual_clock import VirtualClock
 from pyswarm.agent.engine import DockerEngine
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
 from pyswarm.common.nodecontrol import InitOptions
+from pyswarm.daemon.former_nodes import proofs_for
 from pyswarm.daemon.hostsettings import Defaults, HostSettings
 from pyswarm.daemon.managerlock import ManagerLock
 from pyswarm.daemon.node import NodeService
@@ -292,8 +293,12 @@ async def test_a_manager_that_was_removed_leaves_without_force(
 ) -> None:
     node = ScriptedNode(MANAGER)
     node.is_removed = True
+    folders = Folders(str(tmp_path / "data"), str(tmp_path / "run"))
     async with serving(node, VirtualClock(), tmp_path, monkeypatch) as service:
+        folders.create()
+        Pki("c1").identity("manager", "n1").save(folders.certs)
         assert await service.leave(force=False) == ()
+        assert [proof.node_id for proof in proofs_for(folders, "c1")] == ["n1"]
         assert node.steps == ["leave", "halt", "forget", "give back host"]
         assert node.membership is None
 
