@@ -21,6 +21,8 @@ from pyswarm.overlay.etcd.model import OverlayState
 #: How long a question waits. A container's first may come before the agent has its address from the engine, and
 #: before its virtual IPs work.
 HOLD_S = 1.0
+#: The daemon's first state takes longer, as a manager has to start etcd. The engine waits four seconds.
+_FIRST_STATE_FACTOR = 3
 
 
 class _Client(NamedTuple):
@@ -179,8 +181,9 @@ class Resolver:
 
     async def _wait(self, sure: Callable[[], bool]) -> None:
         self._metrics.held.inc()
+        is_first = self._state is None
         try:
-            async with asyncio.timeout(self._hold_s):
+            async with asyncio.timeout(self._hold_s * (_FIRST_STATE_FACTOR if is_first else 1)):
                 while not sure():
                     await self._news.wait()
         except TimeoutError:
