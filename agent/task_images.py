@@ -49,7 +49,8 @@ class TaskImages:
             await self._engine.ensure_image(name, task.pull_auth, from_swarm)
             return None
         image = await self._with_key(task, key, note)
-        if image is not None:
+        is_named = image is not None and with_tag(name) in image.names
+        if image is not None and is_named and self._swarm.brought.key(with_tag(name)) != image.content.key:
             await self._retain(image, task)
         return image
 
@@ -119,7 +120,8 @@ class TaskImages:
         return brought.image
 
     async def _retain(self, image: LocalImage, task: Task) -> None:
-        """Keeps the image for further tasks and for a rollback. The task can run even if that fails."""
+        """Keeps an image that was built here for further tasks and for a rollback, when it is built again. The
+        task can run even if that fails."""
         if (image.id, task.spec_version) in self._retained:
             return
         self._retained = [*self._retained[-MOST_REMEMBERED:], (image.id, task.spec_version)]

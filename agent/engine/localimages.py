@@ -299,7 +299,7 @@ def _image_of(shown: Mapping[str, Any], content: ImageContent) -> LocalImage:
         id=str(shown.get("Id", "")),
         content=content,
         size_bytes=int(shown.get("Size") or 0),
-        names=tuple(shown.get("RepoTags") or ()),
+        names=_tags(shown),
         created_s=_seconds(shown.get("Created")),
         tagged_s=_seconds((shown.get("Metadata") or {}).get("LastTagTime")),
     )
@@ -351,12 +351,18 @@ def _lists(wanted: ImageFilter) -> dict[str, list[str]]:
     return {name: list(values) for name, values in wanted.filters.items()}
 
 
+def _tags(image: Mapping[str, Any]) -> tuple[str, ...]:
+    """Containerd's image store also lists the digest by which an image was pulled among its tags."""
+    return tuple(name for name in image.get("RepoTags") or () if name != _NAMELESS and "@" not in name)
+
+
 def _info_of(listed: Mapping[str, Any], content: ImageContent | None) -> ImageInfo:
+    references = (*(listed.get("RepoDigests") or ()), *(listed.get("RepoTags") or ()))
     return ImageInfo(
         id=str(listed["Id"]),
         key=content.key if content is not None else "",
-        names=tuple(name for name in listed.get("RepoTags") or () if name != _NAMELESS),
-        digests=tuple(name for name in listed.get("RepoDigests") or () if not name.startswith("<none>")),
+        names=_tags(listed),
+        digests=tuple(dict.fromkeys(name for name in references if "@" in name and not name.startswith("<none>"))),
         created_s=int(listed.get("Created") or 0),
         size_bytes=int(listed.get("Size") or 0),
         labels=dict(listed.get("Labels") or {}),

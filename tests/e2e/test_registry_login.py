@@ -74,6 +74,10 @@ def test_a_new_password_reaches_tasks_that_start_later_and_no_service_is_touched
         for each in (image, third):
             lab.docker("h1", "rmi", "-f", each, check=False)
         set_password(tmp_path, NEXT_PASSWORD)
+        before = {task.id for task in cluster.running("pyswarm")}
+        refused = lab.sh("h1", "pyswarm", "service", "update", "-q", "--image", third, "pyswarm", check=False)
+        assert ("update paused" in refused.stderr, "unauthorized" in refused.stderr) == (True, True)
+        assert {task.id for task in cluster.running("pyswarm")} == before
         lab.sh("h1", "pyswarm", "service", "create", "-d", "--name", "late", third, *RUNS)
         wait_until(
             lambda: any("unauthorized" in task.err for task in cluster.tasks("late")),
