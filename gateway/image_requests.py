@@ -12,6 +12,7 @@ import msgspec
 from aiohttp import web
 
 from pyswarm.common.image import with_tag
+from pyswarm.common.registryauth import AUTH_HEADER
 from pyswarm.common.types import ServiceSpec
 from pyswarm.gateway import service_views
 from pyswarm.gateway.backend import flag
@@ -39,9 +40,10 @@ def names_image(request: web.Request, raw: Any, given: ServiceSpec, present: Ser
     if not member(member(raw, "TaskTemplate"), "Runtime"):
         # Every spec that we show has a runtime. So this one was written from a file, as by 'docker stack deploy'.
         return True
-    # With --no-resolve-image, 'docker service update --image' changes nothing. 'docker service scale' may not
-    # either, but it does not send this parameter.
-    return present is not None and "registryAuthFrom" in request.query and given == _sent_back(present)
+    # Without a lookup, 'docker service update --image' changes nothing. 'docker service scale' may not
+    # either, but it says nothing about credentials.
+    is_update = "registryAuthFrom" in request.query or bool(request.headers.get(AUTH_HEADER))
+    return present is not None and is_update and given == _sent_back(present)
 
 
 def _sent_back(spec: ServiceSpec) -> ServiceSpec:

@@ -163,7 +163,13 @@ class ControlServicer(control_pb2_grpc.ControlServicer):
             present = self._store.view.services.find(request.ref)
             await self._mounted.require(spec, present)
             typed_at = forwarded_by(context) or self._node_id
-            spec, warnings = await self._copies.settle(spec, present, typed_at, resolve=request.resolve_image)
+            spec, warnings = await self._copies.settle(
+                spec,
+                present,
+                typed_at,
+                resolve=request.resolve_image,
+                may_resolve=bool(request.registry_auth_from),
+            )
             stored = await self._services.update(*place, spec, *auth)
             return _service(stored, [*warnings, *await self._volume_warnings.of(stored.service, present)])
 

@@ -59,10 +59,17 @@ class ImageCopies:
         self._queries = queries
 
     async def settle(
-        self, spec: ServiceSpec, present: Service | None, typed_at: str, *, resolve: bool = False
+        self,
+        spec: ServiceSpec,
+        present: Service | None,
+        typed_at: str,
+        *,
+        resolve: bool = False,
+        may_resolve: bool = False,
     ) -> Settled:
         """Finds out what the image of a service means, when the service is created or may get a new image.
-        ``typed_at`` is the manager that the user talks to. With ``resolve`` the user has named the image again."""
+        ``typed_at`` is the manager that the user talks to. With ``resolve`` the user has named the image again;
+        ``may_resolve`` says that the request does not show whether that is so."""
         image = spec.image
         if "@" in image or not is_image_reference(image):
             # A registry's digest says it already; an invalid name is refused later.
@@ -71,8 +78,8 @@ class ImageCopies:
             kept = _with_key(spec, present.spec.pyswarm.image_key, rebuilt=present.spec.pyswarm.image_rebuilt)
             if resolve:
                 return await self._with_newest_build(kept, present.id, typed_at)
-            replaces_tasks = spec.task_template != present.spec.task_template
-            return Settled(kept, await self._unused_build(kept, typed_at) if replaces_tasks else [])
+            warns = may_resolve or spec.task_template != present.spec.task_template
+            return Settled(kept, await self._unused_build(kept, typed_at) if warns else [])
         copies, problem = await self.everywhere(image, typed_at)
         key = copies[0].key if copies and await self._can_be_stored() else ""
         warnings = [problem] if problem else _differences(image, copies)

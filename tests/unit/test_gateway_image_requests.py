@@ -43,3 +43,8 @@ def test_a_lookup_counts_for_one_update_of_its_own_connection() -> None:
     note_lookup(own, "app")
     given = service_spec(SCALED, PRESENT)
     assert [names_image(request, SCALED, given, PRESENT) for request in (other, own, own)] == [False, True, False]
+
+
+def test_an_update_with_credentials_that_changes_nothing_asks_for_the_image() -> None:
+    request = make_mocked_request("POST", "/services/web/update", headers={"X-Registry-Auth": "e30="})
+    assert names_image(request, SHOWN, service_spec(SHOWN, PRESENT), PRESENT)
