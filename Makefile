@@ -4,7 +4,7 @@ PY := .venv/bin/python
 # modules anew: half of what a start takes.
 unexport PYTHONDONTWRITEBYTECODE
 COMPONENTS := cli gateway manager agent overlay daemon proto common
-.PHONY: demo demo-down test test-quick test-explore test-systemd test-vm test-upgrade fuzz sim mutants chaos check bench bench-growth bench-network bench-scheduler bench-services bench-store proto setup format
+.PHONY: demo demo-down test test-quick test-explore test-systemd test-vm test-names test-upgrade fuzz sim mutants chaos check bench bench-growth bench-network bench-scheduler bench-services bench-store proto setup format
 
 setup:
 	@deploy/setup.sh
@@ -39,6 +39,10 @@ test-systemd:
 test-vm:
 	@deploy/setup.sh vm
 	@$(PY) tests/systemd/run.py vm
+
+# make test-names [ENGINES="own 28"]: the same DNS queries in Docker Swarm and in pyswarm.
+test-names: setup
+	@$(PY) tests/discovery/run.py $(ENGINES)
 
 # make test-upgrade [FROM=0.2]: hosts of each earlier release are upgraded one after the other, under load.
 test-upgrade: setup

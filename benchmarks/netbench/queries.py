@@ -54,8 +54,8 @@ uvloop.run(main())
 def bench_queries(systems: Systems, repeat: int) -> list[Comparison]:
     """Measures questions of a container for its own service, in three ways.
 
-    They go to the host's resolver directly, to the same through the engine's resolver, as a container does by
-    itself, and to Swarm's, which is the engine's.
+    They go to the resolver's address on the host, to its socket in the container, as a container's queries do,
+    and to Swarm's, which is the engine's.
     """
     ours, swarms = systems.pyswarm, systems.swarm
     container = tasks.netns(ours, tasks.run_on(ours, "h1", "asked"))
@@ -63,7 +63,7 @@ def bench_queries(systems: Systems, repeat: int) -> list[Comparison]:
     ways = {
         "echo": (container, RESOLVER, ECHO_PORT),
         "resolver": (container, RESOLVER, 53),
-        "through the engine": (container, ENGINES_OWN, 53),
+        "in the container": (container, ENGINES_OWN, 53),
         "swarm": (other, ENGINES_OWN, 53),
     }
     rates: defaultdict[str, list[float]] = defaultdict(list)
@@ -80,7 +80,7 @@ def bench_queries(systems: Systems, repeat: int) -> list[Comparison]:
         echo.wait()
     for cluster in (ours, swarms):
         tasks.remove(cluster, "asked")
-    ratios = (Ratio("resolver", "echo"), Ratio("through the engine", "swarm"))
+    ratios = (Ratio("resolver", "echo"), Ratio("in the container", "swarm"))
     return [Comparison("queries", "1/s", dict(rates), ratios)]
 
 
