@@ -92,6 +92,7 @@ async def test_tasks_that_are_tried_again_never_run_beside_the_old_ones(swarm: S
     for _ in range(60):
         await swarm.clock.advance(0.5)
         assert 3 <= len(swarm.agents.containers) <= 4, "one at a time"
+    assert swarm.agents.most_running[web.id] == 4
     assert [task.spec.container_spec.image for task in swarm.running(web)] == ["busybox:2"] * 4
 
 
