@@ -67,7 +67,8 @@ async def test_a_restarted_agent_still_waits_for_a_task_to_become_healthy(tmp_pa
     task = a_task(NODE)
     engine = engine_of("starting")
     async with bench(tmp_path, engine, assigned=[task]) as b:
-        await until(lambda: engine.count("start") == 1 and b.state(task) is S.STARTING, "the start")
+        await b.reaches(task, S.STARTING)
+        await until(lambda: engine.found[task.container_name].running, "the container to run")
     async with bench(tmp_path, engine, assigned=[task]) as b:
         await b.clock.advance(20)
         assert b.state(task) is S.STARTING

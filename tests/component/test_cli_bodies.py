@@ -191,7 +191,10 @@ async def asked(daemon: Recorder, *argv: str) -> tuple[dict[str, str], Any]:
     await both(daemon, *argv)
     (_, theirs, _, by_docker), (_, ours, _, by_pyswarm) = daemon.posted
     assert said(by_pyswarm) == said(by_docker)
-    assert ours == {name: value for name, value in theirs.items() if (name, value) != ("rollback", "none")}
+    # Client 29 names the default of ``rollback``, and only pyswarm knows ``resolveImage``.
+    assert {name: value for name, value in ours.items() if name != "resolveImage"} == {
+        name: value for name, value in theirs.items() if (name, value) != ("rollback", "none")
+    }
     return ours, by_pyswarm
 
 
@@ -397,7 +400,8 @@ async def test_stack_deploy_resolves_images_as_the_stock_client_does(
         "/services": [{"ID": "s" * 25, "Version": {"Index": 7}, "Spec": present}],
         "/distribution/app:latest/json": {"Descriptor": {"digest": new}},
     }
-    _, body = await asked(
+    query, body = await asked(
         daemon, "stack", "deploy", "--detach=true", "--resolve-image", resolve, "-c", str(file), "app"
     )
+    assert query["resolveImage"] == ("0" if resolve == "changed" else "1")
     assert body["TaskTemplate"]["ContainerSpec"]["Image"] == f"app:latest@sha256:{version * 64}"

@@ -56,7 +56,8 @@ async def test_a_viewer_sees_the_swarm_and_changes_nothing(api: UserApi) -> None
         "user vic has the role viewer, and this needs the role operator"
     )
     assert await refused(viewer.inspect_swarm) == "user vic has the role viewer, and this needs the role admin"
-    assert "need the role admin" in await refused(viewer.containers)
+    assert "needs the role admin" in await refused(viewer.containers)
+    assert "host's engine need the role admin" in await refused(viewer.images)
 
 
 async def test_an_operator_changes_only_what_belongs_to_the_own_stacks(api: UserApi) -> None:

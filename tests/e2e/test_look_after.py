@@ -111,7 +111,7 @@ def test_the_doctor_reports_what_is_broken(pair: Cluster) -> None:
         for said in (
             f"port 2379/tcp, which pyswarm needs for etcd clients, is held by python3 (pid {holder.pid})",
             "port 4789/udp, which pyswarm needs for VXLAN, is held by the kernel",
-            f"the manager at {lab.ip('h1')}:2400 does not answer",
+            f"the host at {lab.ip('h1')}:2400 answers, but no manager runs there",
         ):
             assert said in ill.stdout
         assert ill.stdout.count("broken: ") == 3
@@ -187,7 +187,7 @@ def test_a_user_on_another_host_deploys_a_stack_and_the_audit_says_so(pair: Clus
         assert docker("service ls --format '{{.Name}}'").stdout == "shop_web\n"
         refused = docker(f"stack deploy -c {stack} blog", check=False)
         assert "may only change what belongs to the stack shop" in refused.stderr
-        assert "need the role admin" in docker("ps", check=False).stderr
+        assert "needs the role admin" in docker("ps", check=False).stderr
         trail = lab.sh("h2", "pyswarm", "events", "--audit", "--filter", "who=ann").stdout
         assert re.search("service create .*name=shop_web", trail)
         assert f"from={lab.ip('h1')}" in trail

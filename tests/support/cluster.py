@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Self
 
+import pytest
 from lab import api
 
 from support.env import require_binary, require_root, wait_until
@@ -200,7 +201,12 @@ class Cluster:
                 lambda: not self.tasks(service, desired_state="running"), timeout_s, f"no task of {service}"
             )
             return []
-        return wait_until(settled, timeout_s, f"{count} running tasks of {service}")
+        try:
+            return wait_until(settled, timeout_s, f"{count} running tasks of {service}")
+        except pytest.fail.Exception:
+            for command in (("ps", "--no-trunc"), ("why",)):
+                print(self.lab.sh(self.ask, "pyswarm", "service", *command, service, check=False).stdout)
+            raise
 
     def fetch(self, host: str, container: str, addr: str, timeout_s: int = 3) -> str:
         """Sends an HTTP request from inside a container, through the overlay.
