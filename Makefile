@@ -4,7 +4,7 @@ PY := .venv/bin/python
 # modules anew: half of what a start takes.
 unexport PYTHONDONTWRITEBYTECODE
 COMPONENTS := cli gateway manager agent overlay daemon proto common
-.PHONY: demo demo-down test test-quick test-explore test-systemd test-vm test-names test-upgrade fuzz sim mutants chaos check bench bench-growth bench-network bench-scheduler bench-services bench-store proto setup format
+.PHONY: demo demo-down test test-long test-quick test-explore test-systemd test-vm test-names test-upgrade fuzz sim mutants chaos check bench bench-growth bench-network bench-scheduler bench-services bench-store proto setup format
 
 setup:
 	@deploy/setup.sh
@@ -15,15 +15,20 @@ demo: setup
 demo-down:
 	@deploy/lab/lab --name demo down
 
-# All tests, side by side in WORKERS processes: more than there are processors, as most of them wait most of the time.
+# Tests run side by side in WORKERS processes: more than there are processors, as most of them wait most of the time.
 WORKERS ?= 4
 test: setup
-	@$(PY) -m pytest tests -n $(WORKERS) --dist loadgroup
+	@$(PY) -m pytest tests -m "not long" -n $(WORKERS) --dist loadgroup
+
+# make test-long [PART=tests/e2e/test_ports.py]: the tests that `make test` leaves out.
+PART ?= tests
+test-long: setup
+	@$(PY) -m pytest $(PART) -m long -n $(WORKERS) --dist loadgroup
 
 # Those that need neither root nor a server.
 test-quick:
 	@deploy/setup.sh python
-	@$(PY) -m pytest tests/unit tests/component -n $(WORKERS) --dist loadgroup
+	@$(PY) -m pytest tests/unit tests/component -m "not long" -n $(WORKERS) --dist loadgroup
 
 # The property tests with new examples; all other runs have the same ones each time.
 test-explore:

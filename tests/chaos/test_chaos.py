@@ -1,10 +1,10 @@
-"""A short session on every change; ``make chaos`` runs longer ones."""
+"""A short session; ``make chaos`` runs longer ones."""
 
 import pytest
 from chaos.session import LEAST_INCIDENTS, run_session
 from support.lab import Lab
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 
 @pytest.mark.timeout(900)

@@ -57,6 +57,7 @@ def test_a_worker_is_reached_at_its_new_address_and_its_containers_run_on(two: C
     assert two.starts_of("web") == before
 
 
+@pytest.mark.long
 def test_a_new_host_name_and_new_engine_labels_are_noticed_without_a_restart(two: Cluster) -> None:
     settings = two.lab.datadir / "h2" / "daemon.json"
     former = settings.read_text()
@@ -79,6 +80,7 @@ def test_a_new_host_name_and_new_engine_labels_are_noticed_without_a_restart(two
     wait_until(lambda: about() == ("h2", ""), 60, "the former name and labels")
 
 
+@pytest.mark.long
 def test_workers_find_the_only_manager_again_after_its_address_has_changed(two: Cluster) -> None:
     lab, before, former = two.lab, two.starts_of("web"), two.lab.ip("h1")
     now = beside(former, 78)
@@ -97,6 +99,7 @@ def test_workers_find_the_only_manager_again_after_its_address_has_changed(two: 
     assert two.starts_of("web") == before
 
 
+@pytest.mark.long
 def test_one_of_three_managers_gets_a_new_address_with_one_command(cluster: Cluster) -> None:
     cluster.wait_etcd()
     former = cluster.lab.ip("h3")

@@ -111,6 +111,7 @@ def test_a_users_own_container_belongs_to_a_network_until_it_is_removed(own: Clu
     lab.sh("h1", "docker", "run", "-d", "--label", "own", *again, *SLEEPS)
 
 
+@pytest.mark.long
 def test_a_running_container_can_be_connected_to_attachable_networks_only(own: Cluster) -> None:
     lab = own.lab
     peer = run(own, "h1", "peer", "open")
@@ -137,6 +138,7 @@ def test_a_running_container_can_be_connected_to_attachable_networks_only(own: C
     lab.sh("h1", "docker", "network", "rm", "shut")
 
 
+@pytest.mark.long
 def test_a_container_on_two_networks_finds_the_services_of_both(own: Cluster) -> None:
     lab = own.lab
     create = ("pyswarm", "service", "create", "-d", "--stop-grace-period", "1s")
@@ -211,6 +213,7 @@ def heard(cluster: Cluster, host: str, name: str) -> int:
     return int(values[names.index("InEchos")])
 
 
+@pytest.mark.long
 def test_services_can_use_engine_networks_and_publish_on_one_host_address(cluster: Cluster) -> None:
     lab = cluster.lab
     create = ("pyswarm", "service", "create", "-d", "--stop-grace-period", "1s")

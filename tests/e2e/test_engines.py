@@ -14,7 +14,7 @@ from support.cluster import Cluster
 from support.env import require_binary, require_root, wait_until
 from support.lab import Lab, LabFailure
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 ENGINES = {"h1": "own", "h2": "26", "h3": "28"}
 SERVER = "busybox:latest httpd -f -p 80 -h /www"

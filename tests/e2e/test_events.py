@@ -129,6 +129,7 @@ def test_every_manager_sends_the_events_of_the_cluster(cluster: Cluster, tmp_pat
             assert service["timeNano"] // 10**9 == service["time"]
 
 
+@pytest.mark.long
 def test_a_rolling_update_makes_only_a_few_events(cluster: Cluster, tmp_path: Path) -> None:
     cluster.lab.sh("h1", "pyswarm", "service", "create", "-d", "--name", "web", "--replicas", "6", *SLEEPER)
     cluster.wait_running("web", 6)
@@ -166,6 +167,7 @@ def test_events_of_the_engine_are_in_the_same_stream(cluster: Cluster, tmp_path:
         cluster.lab.sh(host, "docker", "volume", "rm", "again")
 
 
+@pytest.mark.long
 def test_changes_of_nodes_and_of_the_leader_make_events(cluster: Cluster, tmp_path: Path) -> None:
     # The watcher uses a manager that stays alive.
     leader = cluster.leader()
@@ -189,6 +191,7 @@ def test_changes_of_nodes_and_of_the_leader_make_events(cluster: Cluster, tmp_pa
         watcher.end()
 
 
+@pytest.mark.long
 def test_managers_remember_past_events_and_a_worker_shows_those_of_its_engine(
     cluster: Cluster, tmp_path: Path
 ) -> None:

@@ -126,6 +126,7 @@ def shell(cluster: Cluster, host: str, *argv: str) -> Iterator[Shell]:
         os.close(made.terminal)
 
 
+@pytest.mark.long
 def test_a_shell_goes_on_when_the_leader_is_lost(cluster: Cluster, web: dict[str, RunningTask]) -> None:
     leader = cluster.leader()
     other = next(host for host in cluster.managers if host != leader)

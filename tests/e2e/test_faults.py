@@ -123,6 +123,7 @@ def assert_none(found: list[str]) -> None:
     assert not found, f"addresses used twice: {found}"
 
 
+@pytest.mark.long
 def test_killing_daemons_in_turn_disturbs_no_container(cluster: Cluster, network: str) -> None:
     create(cluster, "steady", network, 4, *EVERYWHERE)
     tasks = cluster.running("steady")
@@ -168,6 +169,7 @@ def ready(cluster: Cluster, host: str) -> bool:
         return False
 
 
+@pytest.mark.long
 def test_cluster_and_containers_are_the_same_after_a_restart_of_all_daemons(
     cluster: Cluster, network: str
 ) -> None:
@@ -184,6 +186,7 @@ def test_cluster_and_containers_are_the_same_after_a_restart_of_all_daemons(
     assert cluster.starts_of(name) == before
 
 
+@pytest.mark.long
 def test_tasks_keep_running_when_their_engine_dies_and_returns(cluster: Cluster, network: str) -> None:
     create(cluster, "patient", network, 4)
     on_h4 = {t.id for t in cluster.running("patient") if t.node == "h4"}
@@ -216,6 +219,7 @@ def restart(cluster: Cluster, host: str, daemon: str = "") -> None:
     wait_until(lambda: ready(cluster, host), 40, f"{host} is a ready node again")
 
 
+@pytest.mark.long
 def test_the_tasks_of_a_host_whose_engine_stays_away_run_elsewhere(
     cluster: Cluster, network: str, impatient: str
 ) -> None:

@@ -140,6 +140,7 @@ def test_service_logs_come_from_every_node_in_the_order_of_their_times(cluster: 
         assert (later.stdout, later.stderr) == ("", "")
 
 
+@pytest.mark.long
 def test_followed_log_lines_come_once_while_services_scale_and_leaders_die(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -164,6 +165,7 @@ def test_followed_log_lines_come_once_while_services_scale_and_leaders_die(
             assert len(follower.lines) == 4
 
 
+@pytest.mark.long
 def test_followed_log_lines_come_once_while_engines_daemons_and_links_fail(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -198,6 +200,7 @@ def test_followed_log_lines_come_once_while_engines_daemons_and_links_fail(
                 assert found == between, f"{task}: missing or twice"
 
 
+@pytest.mark.long
 def test_logs_name_a_node_that_is_cut_off_and_do_not_wait_for_it(cluster: Cluster) -> None:
     create(cluster, 4, QUIET)
     # A node that was lost a moment ago is asked and does not answer; one that is known to be down is not asked.

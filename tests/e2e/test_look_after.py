@@ -60,6 +60,7 @@ def test_a_swarm_is_restored_on_its_own_host_and_its_services_use_their_data_aga
     pair.wait_running("web", 1)
 
 
+@pytest.mark.long
 def test_a_restored_swarm_takes_over_what_still_runs(pair: Cluster, tmp_path: Path) -> None:
     lab, path = pair.lab, str(tmp_path / "swarm.backup")
     running = pair.started_at("h1")
@@ -73,6 +74,7 @@ def test_a_restored_swarm_takes_over_what_still_runs(pair: Cluster, tmp_path: Pa
     assert pair.started_at("h1") == running
 
 
+@pytest.mark.long
 def test_a_new_host_restores_the_swarm_from_the_folder_of_a_lost_manager(pair: Cluster) -> None:
     lab = pair.lab
     lab.kill("h1", "daemon", "TERM")
@@ -137,6 +139,7 @@ def configured(lab: Lab, config: Path) -> Iterator[None]:
         lab.start("h2", "daemon")
 
 
+@pytest.mark.long
 def test_the_settings_of_the_configuration_file_take_effect(pair: Cluster, tmp_path: Path) -> None:
     lab, pki = pair.lab, Pki()
     for name in ("server", "client"):

@@ -11,7 +11,7 @@ from support.cluster import Cluster
 from support.env import wait_until
 from support.patience import Patience
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 #: The end of every message about a damaged file; the tests follow this advice.
 REMEDY = "'pyswarm node demote' and then 'pyswarm node promote'"

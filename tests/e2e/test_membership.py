@@ -14,7 +14,7 @@ from pyswarm.common.csr import new_key_and_request
 from pyswarm.common.tls import TLSIdentity
 from pyswarm.manager.ca import sign_node_certificate
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 
 @pytest.fixture

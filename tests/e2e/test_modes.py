@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from typing import Any
 
+import pytest
 from support.cluster import Cluster
 from support.env import wait_until
 
@@ -96,6 +97,7 @@ def test_a_replicated_job_runs_its_tasks_in_parallel_and_again_after_an_update(c
     settled(cluster, again, "the tasks of the first run are gone")
 
 
+@pytest.mark.long
 def test_a_global_job_also_runs_on_nodes_that_join_later(cluster: Cluster) -> None:
     pyswarm(cluster, "node", "update", "--availability", "drain", "h4")
     try:
@@ -112,6 +114,7 @@ def test_a_global_job_also_runs_on_nodes_that_join_later(cluster: Cluster) -> No
     settled(cluster, done, "it ran on the node that came later, and once on each")
 
 
+@pytest.mark.long
 def test_a_failing_job_ends_with_an_error(cluster: Cluster) -> None:
     command = ("pyswarm", "service", "create", "--name", "bad", "--mode", "replicated-job")
     policy = ("--restart-condition", "none", "busybox:latest", "sh", "-c", "exit 3")
@@ -144,6 +147,7 @@ def since(cluster: Cluster, task_id: str) -> str:
     return str(cluster.get(f"/tasks/{task_id}")["Status"]["Timestamp"])
 
 
+@pytest.mark.long
 def test_tasks_move_when_their_node_loses_a_label_that_they_need(cluster: Cluster) -> None:
     for host in ("h1", "h2"):
         pyswarm(cluster, "node", "update", "--label-add", "disk=ssd", host)
@@ -156,6 +160,7 @@ def test_tasks_move_when_their_node_loses_a_label_that_they_need(cluster: Cluste
     pyswarm(cluster, "node", "update", "--label-rm", "disk", "h2")
 
 
+@pytest.mark.long
 def test_tasks_bound_to_a_lost_node_keep_running_there_when_it_returns(cluster: Cluster) -> None:
     create(cluster, "agent", "--mode", "global", *MONITOR)
     create(cluster, "bound", "--constraint", "node.hostname==h4")

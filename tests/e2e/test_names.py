@@ -77,6 +77,7 @@ def test_peers_find_each_other_by_hostname_before_they_are_healthy(cluster: Clus
         assert cluster.lookup(tasks[0], task.container[:12]) == {task.addr}
 
 
+@pytest.mark.long
 def test_names_are_resolved_on_an_internal_network(cluster: Cluster, networks: None) -> None:
     tasks = create(cluster, "hidden", "inside", len(cluster.hosts))
     addrs = {t.addr for t in tasks}
@@ -84,6 +85,7 @@ def test_names_are_resolved_on_an_internal_network(cluster: Cluster, networks: N
         wait_until(lambda task=task: cluster.lookup(task, "tasks.hidden") == addrs, 5, f"{task.node} knows all")  # type: ignore[misc]
 
 
+@pytest.mark.long
 def test_a_name_does_not_resolve_to_stopping_and_dead_tasks(cluster: Cluster, networks: None) -> None:
     web = create(cluster, "web", "front", 3)
     client = create(cluster, "client", "front", 1)[0]

@@ -95,6 +95,7 @@ def in_place(cluster: Cluster, host: str) -> list[str]:
     return sorted(cluster.lab.sh(host, "sh", "-c", _LOOK, check=False).stdout.splitlines())
 
 
+@pytest.mark.long
 def test_networks_and_tasks_are_restored_on_a_host_after_a_power_failure(
     cluster: Cluster, web: list[RunningTask], outside: Outside
 ) -> None:
@@ -132,6 +133,7 @@ FLUSHES = (
 RELOAD = "nft flush ruleset; iptables -P FORWARD DROP"
 
 
+@pytest.mark.long
 def test_firewall_rules_and_entries_that_others_remove_are_restored_and_counted(
     cluster: Cluster, network: str, web: list[RunningTask], outside: Outside
 ) -> None:
@@ -265,6 +267,7 @@ def removed(cluster: Cluster) -> Iterator[None]:
     cluster.wait_ready()
 
 
+@pytest.mark.long
 def test_a_returning_host_does_not_answer_for_addresses_that_other_tasks_have_now(
     cluster: Cluster, removed: None
 ) -> None:

@@ -200,6 +200,7 @@ def test_wrong_tokens_are_refused_and_leave_the_node_as_it_was(pair: Cluster) ->
     assert len(pair.nodes()) == 1
 
 
+@pytest.mark.long
 def test_an_unreachable_manager_is_named_within_a_time_limit(pair: Cluster) -> None:
     lab = pair.lab
     token = lab.sh("h1", "pyswarm", "swarm", "join-token", "-q", "worker").stdout.strip()
@@ -233,6 +234,7 @@ def test_a_worker_can_join_only_once_and_cannot_manage_the_cluster(pair: Cluster
     assert "Swarm: inactive" in lab.sh("h2", "pyswarm", "info").stdout
 
 
+@pytest.mark.long
 def test_a_swarm_on_the_loopback_publishes_ports_and_can_be_opened_to_other_hosts(pair: Cluster) -> None:
     """Scripts make such swarms: with a port of their choice, and with an address that every host has."""
     lab = pair.lab
@@ -256,6 +258,7 @@ def test_a_swarm_on_the_loopback_publishes_ports_and_can_be_opened_to_other_host
         lab.sh("h2", "pyswarm", "swarm", "leave", "--force")
 
 
+@pytest.mark.long
 def test_a_host_that_left_without_its_engine_joins_again(pair: Cluster) -> None:
     lab = pair.lab
     join = "pyswarm swarm join --token {} {}:2377"
@@ -284,6 +287,7 @@ def test_a_host_that_left_without_its_engine_joins_again(pair: Cluster) -> None:
     assert len(pair.nodes()) == 1
 
 
+@pytest.mark.long
 def test_a_full_subnet_and_a_missing_image_are_explained(pair: Cluster) -> None:
     lab = pair.lab
     lab.sh("h1", "pyswarm", "network", "create", "-d", "overlay", "--subnet", "10.79.0.0/29", "tiny")
@@ -309,6 +313,7 @@ def test_a_full_subnet_and_a_missing_image_are_explained(pair: Cluster) -> None:
         lab.sh("h1", "pyswarm", "network", "rm", "tiny", check=False)
 
 
+@pytest.mark.long
 def test_a_network_that_overlaps_a_route_of_the_host_is_refused_and_the_route_kept(pair: Cluster) -> None:
     lab = pair.lab
     create = "pyswarm network create -d overlay --subnet 10.81.0.0/24"
@@ -348,6 +353,7 @@ def _path() -> str:
     return f"{os.path.dirname(sys.executable)}:{os.environ['PATH']}"
 
 
+@pytest.mark.long
 def test_a_port_that_another_program_uses_is_named(pair: Cluster) -> None:
     lab = pair.lab
     for kind, port in (("SOCK_STREAM", 2377), ("SOCK_DGRAM", 4789)):
@@ -398,6 +404,7 @@ def native(pair: Cluster) -> Iterator[str]:
         live_restore(settings, "true")
 
 
+@pytest.mark.long
 def test_dockers_own_swarm_is_left_alone_and_named(pair: Cluster, native: str) -> None:
     lab = pair.lab
     token = new_join_token(create_root("x")[0])

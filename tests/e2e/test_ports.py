@@ -149,6 +149,7 @@ def ask_udp_often(outside: Outside, addr: str) -> set[str]:
     return outside.ask_udp_often(addr, 5300, OFTEN)
 
 
+@pytest.mark.long
 def test_a_host_prefers_its_own_tasks_if_the_service_asks_for_it(cluster: Cluster, outside: Outside) -> None:
     label = "pyswarm.mesh.prefer-local"
     assert label in refusal(cluster, "create", "--name", "web", "-l", f"{label}=maybe", "busybox:latest")
@@ -167,6 +168,7 @@ def test_a_host_prefers_its_own_tasks_if_the_service_asks_for_it(cluster: Cluste
     wait_published(cluster, outside, web)
 
 
+@pytest.mark.long
 def test_a_udp_client_that_keeps_its_source_port_always_reaches_a_task(cluster: Cluster, outside: Outside) -> None:
     tasks = create(cluster, "dns", 2, "-p", "5300:53/udp")
     servers = []
@@ -197,6 +199,7 @@ def test_a_udp_client_that_keeps_its_source_port_always_reaches_a_task(cluster: 
             server.wait()
 
 
+@pytest.mark.long
 def test_a_service_on_an_internal_network_can_be_published(cluster: Cluster, outside: Outside) -> None:
     cluster.lab.sh("h1", "pyswarm", "network", "create", "-d", "overlay", "--internal", "closed")
     try:
@@ -253,6 +256,7 @@ def test_ports_that_are_not_available_are_refused_in_one_line(cluster: Cluster, 
     assert who(outside, cluster.lab.ip("h2"))[0] == web.container[:12]
 
 
+@pytest.mark.long
 def test_published_ports_change_with_an_update_and_back_with_a_rollback(
     cluster: Cluster, outside: Outside
 ) -> None:
@@ -271,6 +275,7 @@ def test_published_ports_change_with_an_update_and_back_with_a_rollback(
     assert outside.get(cluster.lab.ip("h1"), 9090) == ""
 
 
+@pytest.mark.long
 def test_a_service_without_a_chosen_port_gets_one_and_keeps_it(cluster: Cluster, outside: Outside) -> None:
     create(cluster, "web", 1, "-p", "80")
 
@@ -327,6 +332,7 @@ def all_ended(cluster: Cluster) -> bool:
     return not [t for t in cluster.tasks("web") if t.desired != "running" and t.state == "running"]
 
 
+@pytest.mark.long
 def test_scaling_up_and_down_loses_no_request(cluster: Cluster, outside: Outside) -> None:
     create(cluster, "web", 2, "-p", "8080:80", server=AT_ONCE)
     addrs = [cluster.lab.ip(h) for h in cluster.hosts]
@@ -367,6 +373,7 @@ def test_a_rolling_update_that_starts_first_loses_no_request(cluster: Cluster, o
     assert counts["ok"] > 100, counts
 
 
+@pytest.mark.long
 def test_requests_fail_only_until_a_lost_node_is_noticed_and_not_when_it_returns(
     cluster: Cluster, outside: Outside
 ) -> None:
@@ -403,6 +410,7 @@ def test_requests_fail_only_until_a_lost_node_is_noticed_and_not_when_it_returns
     wait_until(lambda: reaches_all(outside, cluster.lab.ip("h4"), tasks), 20, "h4 leads to where they are now")
 
 
+@pytest.mark.long
 def test_no_request_fails_when_daemons_and_engines_are_killed(cluster: Cluster, outside: Outside) -> None:
     # A busy machine may start the daemon later than the managers wait for it; its task has no other host to go to.
     web = create(cluster, "web", 4, "-p", "8080:80", "--replicas-max-per-node", "1")
@@ -427,6 +435,7 @@ def test_no_request_fails_when_daemons_and_engines_are_killed(cluster: Cluster, 
 
 
 @pytest.mark.usefixtures("bare")
+@pytest.mark.long
 def test_published_ports_work_again_after_the_engine_rewrites_its_firewall(
     cluster: Cluster, outside: Outside
 ) -> None:
@@ -444,6 +453,7 @@ def test_published_ports_work_again_after_the_engine_rewrites_its_firewall(
 
 
 @pytest.mark.usefixtures("bare")
+@pytest.mark.long
 def test_a_removed_service_leaves_no_rules_on_any_host(cluster: Cluster, outside: Outside) -> None:
     before = {h: traces(cluster.lab, h) for h in cluster.hosts}
     assert not any("112" in found["rules"] for found in before.values())

@@ -5,6 +5,7 @@ import shutil
 from contextlib import suppress
 from pathlib import Path
 
+import pytest
 from support.cluster import Cluster
 from support.env import wait_until
 from support.image_registry import (
@@ -91,6 +92,7 @@ def test_a_new_password_reaches_tasks_that_start_later_and_no_service_is_touched
         lab.sh("h1", "pyswarm", "logout", ADDRESS)
 
 
+@pytest.mark.long
 def test_a_registry_with_tls_is_trusted_once_hosts_have_its_ca(cluster: Cluster, tmp_path: Path) -> None:
     lab, spread = cluster.lab, ("--mode", "global", "--restart-condition", "none")
     with registry_with_tls(lab, "h2", tmp_path) as (registry, ca):

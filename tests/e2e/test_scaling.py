@@ -104,6 +104,7 @@ def test_no_request_fails_during_scaling_updates_and_an_unhealthy_task(cluster: 
         assert not client.tally.slow, f"{name}: {client.tally}"
 
 
+@pytest.mark.long
 def test_requests_fail_only_until_the_loss_of_the_leaders_host_is_noticed(cluster: Cluster, web: None) -> None:
     """The loss of a host cannot be known at once. Requests sent to it fail until another manager leads and has
     missed its heartbeats: a quarter of them here. After that, and when it returns, none fails."""

@@ -145,6 +145,7 @@ def test_a_secret_is_found_nowhere_but_in_the_memory_of_its_task(swarm: Cluster,
     assert on_disk(swarm, "busybox"), "the search finds what there is"
 
 
+@pytest.mark.long
 def test_a_secret_in_use_cannot_be_removed_but_replaced_by_another(swarm: Cluster) -> None:
     lab = swarm.lab
     piped(swarm, "pyswarm", "secret", "old", "one")
@@ -216,6 +217,7 @@ def test_a_secret_changes_under_services_which_go_back_if_no_task_survives_it(sw
     assert reference["SecretID"] == swarm.get("/secrets")[0]["ID"], "clients look secrets up by their ids"
 
 
+@pytest.mark.long
 def test_secrets_stay_readable_when_daemon_and_engine_restart(swarm: Cluster) -> None:
     lab = swarm.lab
     piped(swarm, "pyswarm", "secret", "tok", MARKER)
@@ -261,6 +263,7 @@ def test_secrets_stay_readable_when_daemon_and_engine_restart(swarm: Cluster) ->
     assert on_disk(swarm, MARKER) == set()
 
 
+@pytest.mark.long
 def test_payloads_up_to_the_limits_are_accepted_and_arrive_unchanged(swarm: Cluster, tmp_path: Path) -> None:
     lab = swarm.lab
     payload = tmp_path / "payload"
@@ -285,6 +288,7 @@ def test_payloads_up_to_the_limits_are_accepted_and_arrive_unchanged(swarm: Clus
     assert len(shown["Spec"]["Data"]) == 4 * 341_333
 
 
+@pytest.mark.long
 def test_a_host_that_leaves_keeps_no_payload(swarm: Cluster) -> None:
     lab = swarm.lab
     piped(swarm, "pyswarm", "secret", "tok", MARKER)
@@ -301,6 +305,7 @@ def test_a_host_that_leaves_keeps_no_payload(swarm: Cluster) -> None:
         lab.sh("h4", "pyswarm", "swarm", "join", "--token", token, f"{lab.ip('h1')}:2377")
 
 
+@pytest.mark.long
 def test_the_largest_payload_is_stored_through_a_follower_and_survives_the_leader(
     swarm: Cluster, tmp_path: Path
 ) -> None:
@@ -354,6 +359,7 @@ BAD = [
 ]
 
 
+@pytest.mark.long
 def test_invalid_input_is_refused_in_one_line_by_both_clients(swarm: Cluster) -> None:
     piped(swarm, "pyswarm", "secret", "tok", MARKER)
     piped(swarm, "pyswarm", "config", "conf", "x")

@@ -132,6 +132,7 @@ def interrupt(process: subprocess.Popen[str], after: str) -> None:
     assert process.returncode == 0, said
 
 
+@pytest.mark.long
 def test_attached_docker_commands_report_failures_and_can_be_interrupted(cluster: Cluster) -> None:
     side_by_side(
         cluster,
@@ -165,6 +166,7 @@ def test_attached_docker_commands_report_failures_and_can_be_interrupted(cluster
     assert re.fullmatch(r'Failed .* Shutdown "task: non-zero exit \(1\)"\n', shown)
 
 
+@pytest.mark.long
 def test_docker_network_prune_keeps_the_bridges_of_cluster_networks(cluster: Cluster) -> None:
     def on_host() -> set[str]:
         return set(cluster.lab.docker("h1", "network", "ls", "--format", "{{.Name}}").stdout.split())
@@ -189,6 +191,7 @@ def test_docker_network_prune_keeps_the_bridges_of_cluster_networks(cluster: Clu
     cluster.lab.sh("h1", "docker", "network", "rm", "idle")
 
 
+@pytest.mark.long
 def test_every_host_pulls_with_the_credentials_of_the_service(cluster: Cluster, tmp_path: Path) -> None:
     lab, image = cluster.lab, f"{ADDRESS}/team/app:1"
     folders = {

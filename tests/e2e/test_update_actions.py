@@ -4,6 +4,7 @@ import json
 from typing import Any
 from urllib.parse import quote
 
+import pytest
 from support.cluster import Cluster
 from support.env import wait_until
 
@@ -157,6 +158,7 @@ def test_changing_a_label_with_the_stock_client_replaces_no_task(cluster: Cluste
     assert not settled(["A=2", "B=1"]).keys() & (first | second).keys()
 
 
+@pytest.mark.long
 def test_two_manual_rollbacks_restore_the_newer_spec(cluster: Cluster) -> None:
     create(cluster, "web", 2)
     cluster.wait_running("web", 2)
@@ -175,6 +177,7 @@ def test_two_manual_rollbacks_restore_the_newer_spec(cluster: Cluster) -> None:
     assert refused.stderr.strip().endswith("service new does not have a previous spec")
 
 
+@pytest.mark.long
 def test_an_update_goes_on_after_the_leader_is_lost(cluster: Cluster) -> None:
     create(cluster, "web", 6)
     cluster.wait_running("web", 6)
@@ -193,6 +196,7 @@ def test_an_update_goes_on_after_the_leader_is_lost(cluster: Cluster) -> None:
     assert done <= now, "what was done is not done again"
 
 
+@pytest.mark.long
 def test_an_update_goes_on_after_a_node_is_lost(cluster: Cluster) -> None:
     create(cluster, "web", 6, UpdateConfig={**CONFIG, "Order": "start-first"})
     cluster.wait_running("web", 6)

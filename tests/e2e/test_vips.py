@@ -140,6 +140,7 @@ def test_a_service_with_dns_round_robin_has_no_virtual_ip(cluster: Cluster, netw
     wait_until(lambda: looked_up() == {t.addr for t in tasks}, 10, "the name has the tasks' addresses")
 
 
+@pytest.mark.long
 def test_a_service_without_tasks_refuses_at_once_and_accepts_again_with_a_new_task(
     cluster: Cluster, network: str
 ) -> None:
@@ -183,6 +184,7 @@ def exit_codes(cluster: Cluster, tasks: list[RunningTask]) -> list[int]:
     return printed()
 
 
+@pytest.mark.long
 def test_a_container_reaches_virtual_ips_from_its_first_instruction_on(cluster: Cluster, network: str) -> None:
     """Also on a busy host, and by the address itself, for which no resolver can delay an answer."""
     create_known_everywhere(cluster, network)
@@ -214,6 +216,7 @@ def test_virtual_ips_work_while_the_daemon_is_stopped(cluster: Cluster, network:
     wait_until(lambda: answers(cluster, client, vip) == hosts, 20, "the new daemon brings the table up to date")
 
 
+@pytest.mark.long
 def test_a_running_ping_moves_to_another_task_when_its_own_is_scaled_away(cluster: Cluster, network: str) -> None:
     """A ping opens no new connection, so only the kernel's connection tracking decides where it goes."""
     create(cluster, "web", network, 4, *SERVER)
@@ -256,6 +259,7 @@ print(connected)
 """
 
 
+@pytest.mark.long
 def test_no_connection_fails_once_the_loss_of_a_node_is_known(cluster: Cluster, network: str) -> None:
     """A new connection from a port that was used before must not be sent to the lost task."""
     create(cluster, "web", network, 8, *SERVER)

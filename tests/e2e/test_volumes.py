@@ -116,6 +116,7 @@ def test_a_host_that_joins_again_gets_its_slot_back_and_an_admin_may_choose_anot
     wait_until(lambda: "is on h1" in waits_for_data(cluster, slot), 40, "its constraint keeps the slot off h1")
 
 
+@pytest.mark.long
 def test_a_service_with_free_volume_placement_may_leave_its_data(cluster: Cluster) -> None:
     create(cluster)
     cluster.wait_running("db", 2)
@@ -131,6 +132,7 @@ def test_a_service_with_free_volume_placement_may_leave_its_data(cluster: Cluste
     wait_until(lambda: set(places(cluster).values()) == {"h2"}, 40, "both slots are where their data is")
 
 
+@pytest.mark.long
 def test_a_stack_that_is_deployed_again_finds_its_data(cluster: Cluster) -> None:
     create(cluster)
     cluster.wait_running("db", 2)
@@ -176,6 +178,7 @@ def test_docker_lists_the_volumes_of_one_host_and_pyswarm_those_of_all(cluster: 
     assert lab.docker("h3", "volume", "ls", "-q").stdout == ""
 
 
+@pytest.mark.long
 def test_docker_volume_prune_affects_only_its_host_and_keeps_data_of_services(cluster: Cluster) -> None:
     lab = cluster.lab
     pyswarm(

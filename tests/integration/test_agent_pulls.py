@@ -75,6 +75,7 @@ def slow_way(dockerd: Dockerd, last_byte: int, slower: float = 1.0) -> AbstractC
 
 
 @pytest.mark.usefixtures("registry")
+@pytest.mark.long
 async def test_many_large_images_are_pulled_over_a_slow_line(dockerd: Dockerd) -> None:
     # The last ones wait longer than a registry may take to answer. On a busy machine the engine alone takes
     # seconds until it reports the answer, so there the limits are longer, and the line is slower.

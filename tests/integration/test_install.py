@@ -96,6 +96,7 @@ def test_install_sh_installs_upgrades_and_uninstalls_without_leaving_anything(
     assert machine.changed() == before
 
 
+@pytest.mark.long
 def test_an_installation_that_was_not_completed_is_completed_by_the_next_run(
     machine: InstallHost, tmp_path: Path
 ) -> None:
@@ -124,6 +125,7 @@ def test_an_installation_that_was_not_completed_is_completed_by_the_next_run(
     assert (done.returncode, "pyswarmd 1.1 is installed." in done.stderr) == (0, True), done.stderr
 
 
+@pytest.mark.long
 def test_an_upgrade_says_so_if_the_earlier_release_does_not_start_either(
     machine: InstallHost, tmp_path: Path
 ) -> None:
@@ -147,6 +149,7 @@ def test_a_folder_of_commands_that_is_read_only_is_named_before_anything_is_inst
     assert (machine.changed(), machine.told()) == (before, [])
 
 
+@pytest.mark.long
 def test_missing_programs_are_named_and_installed_if_asked(machine: InstallHost, tmp_path: Path) -> None:
     release = machine.take(wheel(tmp_path, "1.0"))
     machine.run("rm", "/usr/bin/etcd")

@@ -117,6 +117,7 @@ def test_a_udp_client_that_keeps_its_source_port_follows_the_tasks(world: World)
     assert [at(HOSTS[2]), at(HOSTS[0]), at(HOSTS[1]), at(HOSTS[2])] == ["b" if first == "a" else "a"] * 4
 
 
+@pytest.mark.long
 def test_a_connection_lasts_until_its_task_ends_even_if_the_task_is_withdrawn(world: World) -> None:
     talk = """
 import socket, sys
@@ -295,6 +296,7 @@ def test_changes_of_the_tasks_lose_no_connection(world: World) -> None:
     assert counts["ok"] > 50
 
 
+@pytest.mark.long
 def test_a_killed_and_restarted_process_loses_no_connection(world: World) -> None:
     wanted = in_order(world.one)
     client = Client(world, (HOSTS[0],))
@@ -327,6 +329,7 @@ add rule ip pyswarm_mesh tcp_8080 meta l4proto tcp dnat to 10.50.0.12:80
 """
 
 
+@pytest.mark.long
 def test_an_upgraded_host_replaces_its_table_and_loses_no_connection(world: World) -> None:
     wanted = in_order(world.one)
     client = Client(world, (HOSTS[0],))
@@ -383,6 +386,7 @@ def test_damage_found_during_a_change_is_reported_too(world: World) -> None:
 
 
 @pytest.mark.parametrize("damaged", ["map tcp_8080", "chain tcp_8080", "chain lead_in"])
+@pytest.mark.long
 def test_damage_after_a_change_of_the_tasks_is_found(world: World, damaged: str) -> None:
     """Such a change is made without a look at the table, so there is no listing to compare with."""
     kind, name = damaged.split()
@@ -441,6 +445,7 @@ def test_a_host_that_leaves_removes_everything_that_the_mesh_made_there(world: W
     assert not any(word in traces(world.three) for word in OURS)
 
 
+@pytest.mark.long
 def test_hundreds_of_services_can_be_published(world: World) -> None:
     services = mesh_state(PLACED, [("tcp", 10_000 + n, 80) for n in range(300)], NODES)
     world.three.tell("update", services)

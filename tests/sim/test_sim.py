@@ -31,10 +31,11 @@ def run(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.timeout(2400)
-def test_five_hundred_simulated_clusters_lose_nothing(tmp_path: Path) -> None:
-    done = run("--seeds", "500", "--quiet", "--folder", str(tmp_path))
+@pytest.mark.parametrize("seeds", [50, pytest.param(500, marks=pytest.mark.long)])
+def test_simulated_clusters_lose_nothing(tmp_path: Path, seeds: int) -> None:
+    done = run("--seeds", str(seeds), "--quiet", "--folder", str(tmp_path))
     assert done.returncode == 0, done.stdout[-20_000:] + done.stderr
-    assert "500 seeds from 1, 0 failed" in done.stdout
+    assert f"{seeds} seeds from 1, 0 failed" in done.stdout
     for what in ("put back disks refused", "folders emptied", "members replaced"):
         assert re.search(rf"\b[1-9]\d* {what}", done.stdout), f"never: {what}"
 
