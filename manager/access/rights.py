@@ -6,10 +6,10 @@ from pyswarm.common.errors import PermissionDenied
 from pyswarm.common.files import key_of
 from pyswarm.common.fileversions import file_of
 from pyswarm.common.labels import STACK_LABEL
-from pyswarm.common.origin import Origin
 from pyswarm.common.policy import WORDS, permissions_of
-from pyswarm.common.types import Config, Network, Object, Secret, Service, Task, TaskSpec, User
+from pyswarm.common.types import Config, Network, Secret, Service, TaskSpec, User
 from pyswarm.common.volumedrivers import lies_elsewhere
+from pyswarm.manager.access.visibility import sees
 from pyswarm.manager.fileversions.following import followed
 from pyswarm.manager.state import Stored, Transaction, View
 from pyswarm.manager.state.references import users_of
@@ -26,20 +26,6 @@ LOGINS = "registry-login"
 _HARMLESS = frozenset({"blkio", "cpu-shares", "cpuset", "memory-reservation", "network-none", "shm-size"})
 #: These log drivers send nothing anywhere.
 _LOCAL_LOGS = frozenset({"", "none", "json-file", "local", "journald"})
-
-
-def require_caller(view: View, origin: Origin | None) -> User | None:
-    """The user who called, as the swarm knows them now; None for a caller without limits. Raises PermissionDenied
-    for a certificate that is not a user's, or was replaced."""
-    if origin is None or not origin.certificate:
-        return None
-    users = view.cluster.access.users if view.cluster is not None else ()
-    found = next((user for user in users if user.certificate == origin.certificate), None)
-    if found is None:
-        raise PermissionDenied(
-            f"{origin.who} was removed or has a newer certificate: this one is not valid any more"
-        )
-    return found
 
 
 def require_method(user: User, method: str) -> None:
@@ -86,19 +72,6 @@ def check_change(user: User, tx: Transaction, kind: str) -> None:
             for service in users_of(tx.view, new):
                 if file in followed(service.spec.task_template):
                     _check_tasks(user, service.spec.task_template, tx.view)
-
-
-def sees(user: User, obj: Object, view: View) -> bool:
-    """Whether a user may see an object: with ``stacks`` only what is theirs, the nodes, and networks that are
-    nobody's."""
-    if not user.stacks:
-        return True
-    if isinstance(obj, Task):
-        service = view.services.get(obj.service_id)
-        return service is not None and _stack_of(service) in user.stacks
-    if isinstance(obj, Network):
-        return _stack_of(obj) in ("", *user.stacks)
-    return not isinstance(obj, Service | Secret | Config) or _stack_of(obj) in user.stacks
 
 
 def _stack_of(obj: Stored) -> str:

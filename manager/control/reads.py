@@ -7,10 +7,10 @@ be stale do not wait, and any manager answers them.
 from collections.abc import Callable, Mapping, Sequence
 from typing import cast
 
-from pyswarm.common.errors import InvalidArgument, NotFound, Unavailable
+from pyswarm.common.errors import InvalidArgument, Unavailable
 from pyswarm.common.origin import ORIGIN
 from pyswarm.common.types import Node, Object, RegistryAuth, Service
-from pyswarm.manager.access import UserActions, may_use_logins, require_caller, sees
+from pyswarm.manager.access import UserActions, callers_view, may_use_logins, require_caller
 from pyswarm.manager.audit import AuditTrail
 from pyswarm.manager.control import filters
 from pyswarm.manager.control.node_actions import NodeActions, cluster_of
@@ -68,27 +68,22 @@ class Reads:
         await self._ready(stale)
         if kind not in _FIND:
             raise InvalidArgument(f'there are no objects of kind "{kind}"')
-        found = _FIND[kind](self._store.view, ref)
-        if caller is not None and not sees(caller, found, self._store.view):
-            raise NotFound(f"{kind} {ref} not found")
-        return self._shown(found)
+        return self._shown(_FIND[kind](callers_view(self._store.view), ref))
 
     async def list(
         self, kind: str, wanted: Mapping[str, Sequence[str]], after: str = "", *, stale: bool = False
     ) -> tuple[list[bytes], str]:
         """The objects that pass the filters, oldest first and encoded for clients: one page, and the ``after`` of
         the next. ``service_status`` lists services as the numbers of their tasks."""
-        caller = require_caller(self._store.view, ORIGIN.get())
+        require_caller(self._store.view, ORIGIN.get())
         if kind == "audit":
             return await self._trail.read(wanted), ""
         if kind in self._in_cluster:
             return [encoded(obj) for obj in self._in_cluster[kind]()], ""
         await self._ready(stale)
-        view = self._store.view
+        view = callers_view(self._store.view)
         counted = kind == "service_status"
         found = filters.select(view, "service" if counted else kind, wanted)
-        if caller is not None and caller.stacks:
-            found = [obj for obj in found if sees(caller, obj, view)]
 
         def encode(obj: Stored) -> bytes:
             return encoded(status_of(view, cast(Service, obj)) if counted else self._shown(obj))
