@@ -106,7 +106,7 @@ def deploy(
 
 def _content(files: list["Value"], kind: str, one: "FileObject") -> str:
     from pyswarm.cli.compose.value import ComposeError, place
-    from pyswarm.common.files import limit_bytes, wrong_size
+    from pyswarm.common.files import max_bytes, wrong_size
 
     where = place(files, kind, one.key, "file")
     try:
@@ -116,7 +116,7 @@ def _content(files: list["Value"], kind: str, one: "FileObject") -> str:
         raise ComposeError(where, f"{kind}.{one.key}.file", f"cannot read {one.path}: {exc.strerror}") from exc
     if not data:
         raise ComposeError(where, f"{kind}.{one.key}.file", f"{one.path} is empty")
-    if len(data) >= limit_bytes("secret" if kind == "secrets" else "config"):
+    if len(data) > max_bytes("secret" if kind == "secrets" else "config"):
         text = wrong_size("secret" if kind == "secrets" else "config")
         raise ComposeError(where, f"{kind}.{one.key}.file", f"{one.path}: {text}")
     return base64.b64encode(data).decode()

@@ -8,9 +8,8 @@ import msgspec
 from pyswarm.common.types import Config, ContainerSpec, FileTarget, Secret
 
 SECRETS_FOLDER = "/run/secrets"
-#: Contents must be smaller than these.
-SECRET_LIMIT_BYTES = 500 * 1024
-CONFIG_LIMIT_BYTES = 1000 * 1024
+MAX_SECRET_BYTES = 500 * 1024
+MAX_CONFIG_BYTES = 1000 * 1024
 #: The kernel's limits for a path and for one name in it.
 MAX_PATH_BYTES = 4095
 MAX_NAME_BYTES = 255
@@ -20,14 +19,14 @@ FileKind = Literal["secret", "config"]
 FileKey = tuple[FileKind, str]
 
 
-def limit_bytes(kind: FileKind) -> int:
-    """The size that the content must stay below."""
-    return SECRET_LIMIT_BYTES if kind == "secret" else CONFIG_LIMIT_BYTES
+def max_bytes(kind: FileKind) -> int:
+    """The size of the largest content."""
+    return MAX_SECRET_BYTES if kind == "secret" else MAX_CONFIG_BYTES
 
 
 def wrong_size(kind: FileKind) -> str:
-    """Docker's message for a content that is empty or too large."""
-    return f"{kind} data must be larger than 0 and less than {limit_bytes(kind)} bytes"
+    """The message for a content that is empty or too large."""
+    return f"{kind} data must be larger than 0 and at most {max_bytes(kind)} bytes"
 
 
 def key_of(obj: Secret | Config) -> FileKey:

@@ -7,7 +7,7 @@ from itertools import pairwise
 from msgspec.structs import replace
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.files import FileKind, FileUse, file_uses, limit_bytes, wrong_size
+from pyswarm.common.files import FileKind, FileUse, file_uses, max_bytes, wrong_size
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import ConfigSpec, ContainerSpec, Driver, SecretSpec
 from pyswarm.manager.control.label_checks import check_labels
@@ -34,7 +34,7 @@ def check_file_spec(spec: SecretSpec | ConfigSpec) -> None:
         )
     check_labels(spec.labels)
     _check_templating(spec.templating)
-    if not 0 < len(spec.data) < limit_bytes(kind):
+    if not 0 < len(spec.data) <= max_bytes(kind):
         raise InvalidArgument(wrong_size(kind))
 
 

@@ -131,9 +131,9 @@ async def test_invalid_requests_for_secrets_and_configs_are_refused_with_dockers
         (client.remove_secret("nope"), NotFound, "secret nope not found"),
         (client.update_secret("nope", version, SecretSpec(name="nope")), NotFound, "secret nope not found"),
         (
-            client.update_secret("tok", version, SecretSpec(name="tok", data=b"x" * 512_000)),
+            client.update_secret("tok", version, SecretSpec(name="tok", data=b"x" * 512_001)),
             InvalidArgument,
-            "secret data must be larger than 0 and less than 512000 bytes",
+            "secret data must be larger than 0 and at most 512000 bytes",
         ),
         (
             client.update_config("conf", config.version.index, ConfigSpec(name="other", data=PAYLOAD)),
@@ -220,12 +220,12 @@ async def test_the_largest_payloads_go_through_a_follower(cluster: TestCluster) 
     async with running_cluster(managers=2) as two:
         client = two.client(1)
         data = bytes(range(256)) * 4000
-        created = await client.create_config(ConfigSpec(name="conf", data=data[:1_023_999]))
-        assert len((await client.get_config(created.id)).spec.data) == 1_023_999
-        await client.create_secret(SecretSpec(name="tok", data=data[:511_999]))
-        with pytest.raises(InvalidArgument, match="less than 512000 bytes"):
-            await client.create_secret(SecretSpec(name="big", data=data[:512_000]))
-        assert len(two.managers[1].store.view.secrets.find("tok").spec.data) == 511_999
+        created = await client.create_config(ConfigSpec(name="conf", data=data[:1_024_000]))
+        assert len((await client.get_config(created.id)).spec.data) == 1_024_000
+        await client.create_secret(SecretSpec(name="tok", data=data[:512_000]))
+        with pytest.raises(InvalidArgument, match="at most 512000 bytes"):
+            await client.create_secret(SecretSpec(name="big", data=data[:512_001]))
+        assert len(two.managers[1].store.view.secrets.find("tok").spec.data) == 512_000
 
 
 async def test_more_configs_are_listed_than_fit_into_one_message(

@@ -85,7 +85,7 @@ async def test_invalid_secrets_and_configs_are_refused_in_one_line(client: Clien
     for line, text in (
         (f"CLIENT {kind} create x @empty", "data is empty"),
         (f"CLIENT {kind} create x - < /dev/null", "data is empty"),
-        (f"CLIENT {kind} create x @large", f"{kind} data must be larger than 0 and less than {limit} bytes"),
+        (f"CLIENT {kind} create x @large", f"{kind} data must be larger than 0 and at most {limit} bytes"),
         (f"CLIENT {kind} create x @nowhere", "o such file or directory"),
         (f"CLIENT {kind} create 'a b' @payload", "invalid name, only 64"),
         (f"CLIENT {kind} create --template-driver jinja x @payload", 'invalid template driver "jinja"'),

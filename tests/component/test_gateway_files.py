@@ -88,16 +88,16 @@ async def test_invalid_requests_for_secrets_and_configs_are_refused(api: Api) ->
     await api("POST", "/secrets/create", {"Name": "tok", "Data": ENCODED})
     found = (await api("GET", "/secrets/tok"))[1]
     version = found["Version"]["Index"]
-    large = {"Name": "big", "Data": base64.b64encode(b"x" * 512_000).decode()}
+    large = {"Name": "big", "Data": base64.b64encode(b"x" * 512_001).decode()}
     refusals: list[tuple[str, str, Any, int, str]] = [
         ("POST", "/secrets/create", {"Name": "tok", "Data": ENCODED}, 409, "secret tok already exists"),
         ("POST", "/secrets/create", {"Name": "a b", "Data": ENCODED}, 400, "invalid name"),
         ("POST", "/secrets/create", {"Name": "", "Data": ENCODED}, 400, "name must be provided"),
-        ("POST", "/secrets/create", {"Name": "x"}, 400, "larger than 0 and less than 512000 bytes"),
-        ("POST", "/secrets/create", large, 400, "larger than 0 and less than 512000 bytes"),
-        ("POST", "/configs/create", {"Name": "x"}, 400, "larger than 0 and less than 1024000 bytes"),
-        ("POST", "/secrets/create", b"{" + b" " * 5_000_000, 400, "less than 512000 bytes"),
-        ("POST", "/configs/create", b"{" + b" " * 5_000_000, 400, "less than 1024000 bytes"),
+        ("POST", "/secrets/create", {"Name": "x"}, 400, "larger than 0 and at most 512000 bytes"),
+        ("POST", "/secrets/create", large, 400, "larger than 0 and at most 512000 bytes"),
+        ("POST", "/configs/create", {"Name": "x"}, 400, "larger than 0 and at most 1024000 bytes"),
+        ("POST", "/secrets/create", b"{" + b" " * 5_000_000, 400, "at most 512000 bytes"),
+        ("POST", "/configs/create", b"{" + b" " * 5_000_000, 400, "at most 1024000 bytes"),
         ("POST", "/secrets/create", b"{hunter2", 400, "invalid JSON"),
         (
             "POST",

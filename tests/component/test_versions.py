@@ -8,7 +8,7 @@ from support.secret_owner import AT_ONCE, Owner, secret_owner
 from support.swarm import SETTLE_S, WATCHED_S, Swarm, service_spec
 
 from pyswarm.common.errors import InUse, InvalidArgument, UpdateOutOfSequence
-from pyswarm.common.files import CONFIG_LIMIT_BYTES
+from pyswarm.common.files import MAX_CONFIG_BYTES
 from pyswarm.common.labels import STACK_LABEL
 from pyswarm.common.types import (
     SECOND_NS,
@@ -99,7 +99,7 @@ async def test_a_version_that_no_task_survives_is_rolled_back_and_the_reason_tol
 
 
 async def test_an_update_that_fails_with_large_configs_is_rolled_back(swarm: Swarm, owner: Owner) -> None:
-    names, size = ("a", "b"), CONFIG_LIMIT_BYTES - 1
+    names, size = ("a", "b"), MAX_CONFIG_BYTES
     files = {name: (await owner.files.create(ConfigSpec(name=name, data=b"1" * size))).id for name in names}
     uses = tuple(
         ConfigReference(file=FileTarget(name=name), config_id=files[name], config_name=name) for name in names

@@ -271,11 +271,11 @@ def test_payloads_up_to_the_limits_are_accepted_and_arrive_unchanged(swarm: Clus
     digests = {}
     for kind, limit in limits.items():
         for client in ("pyswarm", "docker"):
-            for size, text in ((limit, f"less than {limit} bytes"), (0, "data is empty")):
+            for size, text in ((limit + 1, f"at most {limit} bytes"), (0, "data is empty")):
                 payload.write_bytes(os.urandom(size))
                 done = lab.sh("h1", client, kind, "create", "refused", str(payload), check=False)
                 assert (done.returncode, text in done.stderr) == (1, True), done.stderr
-            payload.write_bytes(os.urandom(limit - 1))
+            payload.write_bytes(os.urandom(limit))
             digests[kind, client] = hashlib.sha256(payload.read_bytes()).hexdigest()
             lab.sh("h1", client, kind, "create", f"large-{client}", str(payload))
     assert len(swarm.get("/secrets")) == len(swarm.get("/configs")) == 2

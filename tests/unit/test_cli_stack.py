@@ -208,9 +208,9 @@ def test_a_stack_with_a_service_that_would_be_refused_changes_nothing(daemon: Da
 
 
 def test_a_payload_that_is_too_large_is_refused_first(daemon: Daemon) -> None:
-    Path("conf.txt").write_bytes(b"x" * 1_024_000)
+    Path("conf.txt").write_bytes(b"x" * 1_024_001)
     result = run("deploy", "-c", "s.yml", "app")
-    assert "conf.txt: config data must be larger than 0 and less than 1024000 bytes" in str(result.exception)
+    assert "conf.txt: config data must be larger than 0 and at most 1024000 bytes" in str(result.exception)
     assert daemon.changes == []
 
 

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.files import CONFIG_LIMIT_BYTES, SECRET_LIMIT_BYTES
+from pyswarm.common.files import MAX_CONFIG_BYTES, MAX_SECRET_BYTES
 from pyswarm.common.types import (
     Config,
     ConfigReference,
@@ -43,13 +43,13 @@ def test_invalid_names_of_secrets_and_configs_are_refused(name: str) -> None:
 
 
 def test_payloads_and_labels_have_limits() -> None:
-    assert (SECRET_LIMIT_BYTES, CONFIG_LIMIT_BYTES) == (512_000, 1_024_000)
+    assert (MAX_SECRET_BYTES, MAX_CONFIG_BYTES) == (512_000, 1_024_000)
     for of, kind, limit in ((SecretSpec, "secret", 512_000), (ConfigSpec, "config", 1_024_000)):
-        check_file_spec(of(name="a", data=b"x" * (limit - 1)))
-        for data in (b"", b"x" * limit):
+        check_file_spec(of(name="a", data=b"x" * limit))
+        for data in (b"", b"x" * (limit + 1)):
             with pytest.raises(InvalidArgument) as caught:
                 check_file_spec(of(name="a", data=data))
-            assert str(caught.value) == f"{kind} data must be larger than 0 and less than {limit} bytes"
+            assert str(caught.value) == f"{kind} data must be larger than 0 and at most {limit} bytes"
         with pytest.raises(InvalidArgument, match="name must be provided"):
             check_file_spec(of(data=b"x"))
         with pytest.raises(InvalidArgument, match="a label must have a name"):
@@ -65,8 +65,8 @@ def test_only_labels_and_content_can_be_updated() -> None:
     for new in (SecretSpec(name="b"), SecretSpec(name="A"), SecretSpec(name="a", templating=golang)):
         with pytest.raises(InvalidArgument, match=r"^only updates to Labels and Data are allowed$"):
             check_file_update(old, new)
-    with pytest.raises(InvalidArgument, match="less than 512000 bytes"):
-        check_file_update(old, SecretSpec(name="a", data=b"x" * 512_000))
+    with pytest.raises(InvalidArgument, match="at most 512000 bytes"):
+        check_file_update(old, SecretSpec(name="a", data=b"x" * 512_001))
 
 
 def secret(name: str = "tok", target: str = "tok", id: str = "s1", **file: Any) -> SecretReference:
