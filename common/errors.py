@@ -159,6 +159,12 @@ class Leaderless(Unavailable):
     code = "leaderless"
 
 
+class LimitReached(Unavailable):
+    """As many of something are in use as there may be, in all or for the caller."""
+
+    code = "limit_reached"
+
+
 class OutcomeUnknown(PyswarmError):
     """Leadership was lost while a change was under way: it may or may not have been stored."""
 
@@ -202,6 +208,7 @@ _BY_CODE: dict[str, type[PyswarmError]] = {
         NodeRemoved,
         Unavailable,
         Leaderless,
+        LimitReached,
         OutcomeUnknown,
     )
 }

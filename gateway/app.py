@@ -1,6 +1,5 @@
 """The HTTP application: version prefix, Docker's headers on every answer, errors as JSON, and all routes."""
 
-from collections import Counter
 from collections.abc import Awaitable, Callable
 
 from aiohttp import web
@@ -8,6 +7,7 @@ from aiohttp import web
 from pyswarm.common.errors import Leaderless, PyswarmError
 from pyswarm.common.log import get_logger
 from pyswarm.common.origin import ORIGIN
+from pyswarm.common.quotas import EVENT_WATCHERS, REQUESTS, Quota
 from pyswarm.common.version import VERSION
 from pyswarm.gateway import (
     routes_attach,
@@ -32,18 +32,12 @@ from pyswarm.gateway import (
     versions,
 )
 from pyswarm.gateway.backend import ASKED, BACKEND, OFFERED, Backend, error_response
+from pyswarm.gateway.header_limit import HeaderLimitRunner
 from pyswarm.gateway.rights import USER, require_role
 
 log = get_logger("gateway")
 
 _MAX_BODY_BYTES = 4 * 1024 * 1024
-#: The engine's limit too: builds have their arguments in the path, and credentials of all registries in one
-#: header.
-_MAX_HEAD_BYTES = 1024 * 1024
-#: More than a host has containers; those that are attached to, or whose logs are followed, count as well.
-MAX_REQUESTS = 4000
-#: One user leaves room for others, and for the host's own clients.
-MAX_REQUESTS_OF_A_USER = 200
 #: First path elements of what the engine serves; with any other, the answer is 404.
 _ENGINE_PATHS = frozenset(
     {
@@ -89,6 +83,7 @@ def make_app(backend: Backend) -> web.Application:
     """Creates the application, which answers through ``backend``."""
     app = web.Application(middlewares=[_errors], client_max_size=_MAX_BODY_BYTES)
     app[BACKEND] = backend
+    app[routes_events.WATCHERS] = Quota(EVENT_WATCHERS)
     app.on_response_prepare.append(_headers)
     app.on_shutdown.append(_stop)
     app.router.add_route("*", "/{tail:.*}", _Router().answer)
@@ -98,14 +93,8 @@ def make_app(backend: Backend) -> web.Application:
 def make_runner(app: web.Application, shutdown_s: float) -> web.AppRunner:
     """Creates what serves the application. A request is cancelled when its client goes; bodies are not
     decompressed."""
-    return web.AppRunner(
-        app,
-        access_log=None,
-        handler_cancellation=True,
-        shutdown_timeout=shutdown_s,
-        auto_decompress=False,
-        max_line_size=_MAX_HEAD_BYTES,
-        max_field_size=_MAX_HEAD_BYTES,
+    return HeaderLimitRunner(
+        app, access_log=None, handler_cancellation=True, shutdown_timeout=shutdown_s, auto_decompress=False
     )
 
 
@@ -145,9 +134,7 @@ class _Router:
     """Finds the handler of a path, whatever version the path names."""
 
     def __init__(self) -> None:
-        self._under_way = 0
-        #: By the certificate of the swarm's user.
-        self._of_users: Counter[str] = Counter()
+        self._requests = Quota(REQUESTS)
         self._routes = web.UrlDispatcher()
         for routes in ROUTES:
             for route in routes.ROUTES:
@@ -155,30 +142,13 @@ class _Router:
 
     async def answer(self, request: web.Request) -> web.StreamResponse:
         """Answers a request, unless too many are under way: each may have megabytes in memory."""
-        if self._under_way >= MAX_REQUESTS:
-            return error_response(503, f"{MAX_REQUESTS} requests are under way already; try again later")
-        self._under_way += 1
-        try:
-            return await self._answer(request)
-        finally:
-            self._under_way -= 1
-
-    async def _answer(self, request: web.Request) -> web.StreamResponse:
         backend = request.app[BACKEND]
         origin = backend.callers.origin_of(request)
         ORIGIN.set(origin)
-        if not origin.certificate:
+        with self._requests.slot(origin):
+            if origin.certificate:
+                request[USER] = await (await backend.control()).caller()
             return await self._routed(request, backend)
-        if self._of_users[origin.certificate] >= MAX_REQUESTS_OF_A_USER:
-            return error_response(503, f"{MAX_REQUESTS_OF_A_USER} requests of {origin.who} are under way already")
-        self._of_users[origin.certificate] += 1
-        try:
-            request[USER] = await (await backend.control()).caller()
-            return await self._routed(request, backend)
-        finally:
-            self._of_users[origin.certificate] -= 1
-            if not self._of_users[origin.certificate]:
-                del self._of_users[origin.certificate]
 
     async def _routed(self, request: web.Request, backend: Backend) -> web.StreamResponse:
         asked, path = versions.split(request.rel_url.raw_path)

@@ -8,7 +8,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Container
 from contextlib import aclosing
 
 from pyswarm.common.clock import Clock, SystemClock
-from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError
+from pyswarm.common.errors import InvalidArgument, LimitReached, NotFound, PyswarmError
 from pyswarm.common.log import get_logger
 from pyswarm.common.logframes import PART_BYTES, STDERR, STDOUT, SYSTEM, Cursor, frame, lines
 from pyswarm.manager.control.client import ControlClient
@@ -91,6 +91,8 @@ class LogStream:
                     raise
                 return  # removed while the stream was broken, so there is nothing more
             except PyswarmError as exc:
+                if isinstance(exc, LimitReached) and not self._request.began_ns:
+                    raise
                 patience_s = PATIENCE_S if self._request.began_ns else FIRST_PATIENCE_S
                 if not exc.retryable or self._clock.monotonic() - heard_s > patience_s:
                     raise

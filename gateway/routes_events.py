@@ -6,6 +6,8 @@ from contextlib import aclosing
 from aiohttp import web
 
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.origin import ORIGIN
+from pyswarm.common.quotas import Quota
 from pyswarm.gateway import filters
 from pyswarm.gateway.backend import ASKED, BACKEND, Route
 from pyswarm.gateway.eventfilter import KNOWN, EventFilter
@@ -17,6 +19,8 @@ _LINES, _LINES_API = "application/jsonl", (1, 52)
 _SEQUENCE = "application/json-seq"
 _KINDS = (_LINES, "application/x-ndjson", _SEQUENCE)
 _RECORD = b"\x1e"
+#: Counted here as well as by the manager, as a watcher is answered with 200 even while the manager is away.
+WATCHERS = web.AppKey("event_watchers", Quota)
 
 
 def _kind(request: web.Request) -> str:
@@ -46,6 +50,12 @@ async def events(request: web.Request) -> web.StreamResponse:
     wanted = EventFilter(filters.parse(request.query.get("filters"), KNOWN))
     if not wanted.wants_cluster:
         return await backend.forward(request, endless=True)
+    with request.app[WATCHERS].slot(ORIGIN.get()):
+        return await _stream(request, wanted, info.engine)
+
+
+async def _stream(request: web.Request, wanted: EventFilter, engine_url: str) -> web.StreamResponse:
+    backend = request.app[BACKEND]
     since, until = moment_of(request, "since"), moment_of(request, "until")
     since_ns, until_ns = nanoseconds(since), nanoseconds(until)
     if until_ns and until_ns < since_ns:
@@ -55,7 +65,7 @@ async def events(request: web.Request) -> web.StreamResponse:
         wanted,
         control=backend.control,
         engine=backend.engine,
-        engine_url=info.engine,
+        engine_url=engine_url,
         api=request[ASKED],
         clock=backend.clock,
     )

@@ -430,7 +430,10 @@ class ControlClient:
     def read_logs(self, request: logs_pb2.ReadLogsRequest) -> AsyncGenerator[logs_pb2.ReadLogsMessage, None]:
         """The logs of a service or a task, from the first manager. A stream that breaks is not opened again
         here."""
-        return messages_of(self._identity, self._addrs[0], lambda c: logs_pb2_grpc.LogsStub(c).Read(request))
+        origin = origin_metadata()
+        return messages_of(
+            self._identity, self._addrs[0], lambda c: logs_pb2_grpc.LogsStub(c).Read(request, metadata=origin)
+        )
 
     async def watch_events(self, since_ns: int) -> AsyncGenerator[list[ClusterEvent], None]:
         """Events as the first manager sees them. The first list, which may be empty, has those since

@@ -13,6 +13,7 @@ from prometheus_client import CollectorRegistry, Gauge
 
 from pyswarm.common.clock import Clock
 from pyswarm.common.errors import Unavailable
+from pyswarm.common.quotas import EVENT_WATCHERS
 from pyswarm.common.types import ClusterEvent
 from pyswarm.manager.events.changes import Told, described, leader_changed
 from pyswarm.manager.leading.leadership import RaftLeadership
@@ -20,7 +21,7 @@ from pyswarm.manager.state import Store, View, Watch
 from pyswarm.manager.state.entry import Stored
 
 REMEMBERED = 1000
-MAX_WATCHERS = 256
+MAX_WATCHERS = EVENT_WATCHERS.total
 #: A watcher that is this many events behind has to ask again, from the time of the last event that it got.
 MAX_BEHIND = 1000
 START_POLL_S = 0.05

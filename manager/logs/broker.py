@@ -11,7 +11,9 @@ from contextlib import aclosing
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from pyswarm.common.clock import Clock
-from pyswarm.common.errors import InvalidArgument, Unavailable
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.origin import ORIGIN
+from pyswarm.common.quotas import LOG_READERS, Quota
 from pyswarm.common.types import NodeState
 from pyswarm.manager.leading.leadership import RaftLeadership, not_leader
 from pyswarm.manager.logs.nodefeed import NodeFeed
@@ -21,7 +23,6 @@ from pyswarm.manager.state import Event, Store, Watch
 from pyswarm.proto.errors import SessionInvalid
 from pyswarm.proto.v1 import logs_pb2 as pb
 
-MAX_SUBSCRIPTIONS = 64
 #: How soon a node that still listens is asked again after its stream broke, or was given up.
 TELL_AGAIN_S = 0.5
 #: An agent has to name the subscription within this time after it opened a stream.
@@ -36,6 +37,7 @@ class LogBroker:
         self._raft = raft
         self._clock = clock
         self._subscriptions: dict[str, LogSubscription] = {}
+        self._readers = Quota(LOG_READERS)
         self._reading = asyncio.Event()
         self._streams = NodeStreams(store, raft)
         #: For each node that listens, the closed subscriptions of which it has not been told yet.
@@ -96,20 +98,19 @@ class LogBroker:
         _check_options(request.options)
         await self._raft.read_barrier()
         self._streams.require_leading()
-        if len(self._subscriptions) >= MAX_SUBSCRIPTIONS:
-            raise Unavailable(f"{MAX_SUBSCRIPTIONS} logs are being read already, which is as many as there may be")
-        subscription = LogSubscription(
-            request, lambda: self._store.view, clock=self._clock, notify=self._streams.ring
-        )
-        self._subscriptions[subscription.id] = subscription
-        self._reading.set()
-        for node_id in subscription.target.feeds:
-            self._streams.ring(node_id)
-        try:
-            async for message in subscription.messages():
-                yield message
-        finally:
-            self._close(subscription)
+        with self._readers.slot(ORIGIN.get()):
+            subscription = LogSubscription(
+                request, lambda: self._store.view, clock=self._clock, notify=self._streams.ring
+            )
+            self._subscriptions[subscription.id] = subscription
+            self._reading.set()
+            for node_id in subscription.target.feeds:
+                self._streams.ring(node_id)
+            try:
+                async for message in subscription.messages():
+                    yield message
+            finally:
+                self._close(subscription)
 
     def _close(self, subscription: LogSubscription) -> None:
         if self._subscriptions.pop(subscription.id, None) is None:

@@ -12,6 +12,7 @@ from typing import Any
 import grpc.aio
 
 from pyswarm.common.errors import Unavailable
+from pyswarm.common.origin import ORIGIN, origin_in, origin_metadata
 from pyswarm.common.tls import TLSIdentity, peer_identity
 from pyswarm.manager.control.forward import FORWARDED_KEY, WATCH_LEADER_S, leader_elsewhere, was_forwarded
 from pyswarm.manager.leading.leadership import LeaderRef, RaftLeadership
@@ -31,6 +32,7 @@ class LogsServicer(logs_pb2_grpc.LogsServicer):
 
     async def Read(self, request: pb.ReadLogsRequest, context: Any) -> AsyncIterator[pb.ReadLogsMessage]:
         """The lines that the reader asks for."""
+        ORIGIN.set(origin_in(context.invocation_metadata() or ()))
         async with (
             errors_to_caller(context),
             aclosing(self._messages(request, forwarded=was_forwarded(context))) as messages,
@@ -53,7 +55,7 @@ class LogsServicer(logs_pb2_grpc.LogsServicer):
         logs."""
         async with self._identity.channel(leader.addr, expect=leader.node_id) as channel:
             stub: Any = logs_pb2_grpc.LogsStub(channel)
-            call = stub.Read(request, metadata=((FORWARDED_KEY, self._identity.node_id),))
+            call = stub.Read(request, metadata=((FORWARDED_KEY, self._identity.node_id), *origin_metadata()))
             messages = aiter(call)
             try:
                 while (message := await self._next(messages, leader)) is not None:

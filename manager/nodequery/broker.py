@@ -15,6 +15,8 @@ from typing import NamedTuple
 from pyswarm.common.clock import Clock
 from pyswarm.common.errors import PyswarmError, Unavailable, error_from_code
 from pyswarm.common.ids import new_id
+from pyswarm.common.origin import ORIGIN
+from pyswarm.common.quotas import NODE_QUERIES, Quota
 from pyswarm.common.tasks import wait_at_most
 from pyswarm.common.text import one_line
 from pyswarm.common.types import NodeState
@@ -32,8 +34,6 @@ RETURN_S = 2.0
 FOLLOW_S = 4.0
 #: After an election hundreds of nodes come back, so callers learn of them in batches and not one by one.
 _LOOK_S = 0.1
-#: How many questions may wait for one node's answers.
-MAX_WAITING = 64
 _MAX_ERROR_CHARS = 300
 _HEARD_OF = (NodeState.READY, NodeState.DISCONNECTED)
 
@@ -95,6 +95,7 @@ class QueryBroker:
         self._patience_s = patience_s
         self._streams = NodeStreams(store, raft)
         self._waiting: dict[str, dict[str, _Question]] = {}
+        self._quotas: dict[str, Quota] = {}
         self._stream_numbers = itertools.count()
         #: Until when each node is expected to open a stream.
         self._expected_s: dict[str, float] = {}
@@ -148,18 +149,17 @@ class QueryBroker:
         node = self._store.view.nodes.get(node_id)
         if node is None or node.status.is_away:
             raise Silent("the node is down" if node is not None else "the node is not in the swarm")
-        questions = self._waiting.setdefault(node_id, {})
-        if len(questions) >= MAX_WAITING:
-            raise Unavailable("the node has not answered earlier questions yet")
         question = _Question(pb.NodeQuery(id=new_id(), kind=kind, body=body))
-        questions[question.query.id] = question
-        self._streams.ring(node_id)
-        try:
-            await wait_at_most(question.over, self._clock, min(self._patience_s + extra_s, at_most_s))
-        finally:
-            del questions[question.query.id]
-            if not questions:
-                self._waiting.pop(node_id, None)
+        with self._quotas.setdefault(node_id, Quota(NODE_QUERIES)).slot(ORIGIN.get()):
+            questions = self._waiting.setdefault(node_id, {})
+            questions[question.query.id] = question
+            self._streams.ring(node_id)
+            try:
+                await wait_at_most(question.over, self._clock, min(self._patience_s + extra_s, at_most_s))
+            finally:
+                del questions[question.query.id]
+                if not questions:
+                    del self._waiting[node_id], self._quotas[node_id]
         if isinstance(question.result, PyswarmError):
             raise question.result
         return question.result

@@ -17,12 +17,13 @@ from support.worker_bench import bench, wanted
 from pyswarm.agent.logs import LogFeed
 from pyswarm.agent.logs.feed import LAST_LINES_S
 from pyswarm.common.clock import SystemClock
-from pyswarm.common.errors import InvalidArgument, NotFound, PermissionDenied, Unavailable
+from pyswarm.common.errors import InvalidArgument, LimitReached, NotFound, PermissionDenied, Unavailable
 from pyswarm.common.logframes import lines
+from pyswarm.common.origin import ORIGIN, Origin
+from pyswarm.common.quotas import LOG_READERS
 from pyswarm.common.tls import TLSIdentity
 from pyswarm.common.types import NodeState, NodeStatus, Service, ServiceSpec, Task, TaskState, TaskStatus
 from pyswarm.gateway.logs import LogStream
-from pyswarm.manager.logs.broker import MAX_SUBSCRIPTIONS
 from pyswarm.manager.logs.nodefeed import State
 from pyswarm.proto.errors import SessionInvalid, error_from_rpc
 from pyswarm.proto.v1 import logs_pb2 as pb
@@ -335,6 +336,32 @@ async def test_a_node_may_send_only_logs_that_it_was_asked_for() -> None:
         client.stop()
 
 
+async def test_a_user_gets_a_share_of_the_readers_through_any_manager() -> None:
+    async with running(1, managers=2) as (cluster, (host,)):
+        await host.add(cluster, 1)
+        wanted = pb.ReadLogsRequest(service_id=SERVICE, options=pb.LogOptions(stdout=True, follow=True))
+        controls = [cluster.client(0), cluster.client(1)]
+        asked = 0
+
+        async def connect() -> Any:
+            nonlocal asked
+            asked += 1
+            return controls[0]
+
+        user = ORIGIN.set(Origin("user vic", certificate="vic"))
+        readers = [controls[number % 2].read_logs(wanted) for number in range(LOG_READERS.per_user)]
+        for reader in readers:
+            await anext(reader)
+        with pytest.raises(LimitReached, match="user vic has reached the limit of 24 readers of logs"):
+            await anext(LogStream(wanted, connect, timestamps=False, tty=False).data())
+        assert asked == 1, "the refusal is passed on at once"
+        ORIGIN.reset(user)
+        readers.append(controls[0].read_logs(wanted))
+        assert (await anext(readers[-1])).began_ns
+        for reader in readers:
+            await reader.aclose()
+
+
 async def test_bad_requests_and_too_many_readers_are_refused() -> None:
     async with running(1) as (cluster, (host,)):
         await host.add(cluster, 1)
@@ -346,10 +373,10 @@ async def test_bad_requests_and_too_many_readers_are_refused() -> None:
             with pytest.raises(error):
                 await anext(control.read_logs(request))
         wanted = pb.ReadLogsRequest(service_id=SERVICE, options=pb.LogOptions(stdout=True, follow=True))
-        readers = [control.read_logs(wanted) for _ in range(MAX_SUBSCRIPTIONS)]
+        readers = [control.read_logs(wanted) for _ in range(LOG_READERS.total)]
         for reader in readers:
             await anext(reader)
-        with pytest.raises(Unavailable, match="as many as there may be"):
+        with pytest.raises(Unavailable, match="the limit of 64 readers of logs"):
             await anext(control.read_logs(wanted))
         for reader in readers:
             await reader.aclose()  # type: ignore[attr-defined]

@@ -9,6 +9,7 @@ import of_certificates
 import of_daemon
 import of_elections
 import of_images
+import of_limits
 import of_log
 import of_managers
 import of_orchestrator
@@ -31,5 +32,6 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_users.MUTANTS,
     *of_images.MUTANTS,
     *of_calls.MUTANTS,
+    *of_limits.MUTANTS,
     *of_agents.MUTANTS,
 )

@@ -1,0 +1,78 @@
+"""Limits the size of a request's whole header while it arrives.
+
+aiohttp limits only each line, and keeps 128 of them in memory before a handler sees the request.
+"""
+
+import asyncio
+import json
+from typing import Any, Final
+
+from aiohttp import StreamReader, web
+from aiohttp.streams import EMPTY_PAYLOAD
+
+#: The engine's limit too: builds have their arguments in the path, and credentials of all registries in one
+#: header.
+MAX_HEADER_BYTES: Final = 1024 * 1024
+#: How long a refused client may go on sending. If the connection were closed at once, it would lose the answer.
+_LINGER_S = 2.0
+_MESSAGE = f"the request's header is too large: at most {MAX_HEADER_BYTES} bytes are allowed, with the path"
+_BODY = json.dumps({"message": _MESSAGE}) + "\n"
+_REFUSAL = (
+    "HTTP/1.1 431 Request Header Fields Too Large\r\nContent-Type: application/json\r\n"
+    f"Content-Length: {len(_BODY)}\r\nConnection: close\r\n\r\n{_BODY}"
+).encode()
+
+
+class HeaderLimitRunner(web.AppRunner):
+    """Serves an application, and answers a header beyond the limit with 431."""
+
+    async def _make_server(self) -> web.Server:
+        plain = await super()._make_server()
+        return _Server(plain.request_handler, request_factory=plain.request_factory, **self._kwargs)
+
+
+class _Server(web.Server):
+    def __call__(self) -> web.RequestHandler:
+        return _Connection(
+            self, loop=self._loop, max_line_size=MAX_HEADER_BYTES, max_field_size=MAX_HEADER_BYTES, **self._kwargs
+        )
+
+
+class _Connection(web.RequestHandler):
+    """Counts the bytes that have yielded neither a request nor a part of its body. These are a header, or the
+    trailer of a chunked body."""
+
+    def __init__(self, manager: web.Server, **options: Any) -> None:
+        super().__init__(manager, **options)
+        self._body: StreamReader = EMPTY_PAYLOAD
+        self._room_bytes = MAX_HEADER_BYTES
+        self._refused = False
+
+    def data_received(self, data: bytes) -> None:
+        while not self._refused:
+            part, data = data[: self._room_bytes], data[self._room_bytes :]
+            self._parse(part)
+            if not self._room_bytes:
+                self._refuse()
+            if not data:
+                return
+
+    def _parse(self, data: bytes) -> None:
+        requests, body_bytes = self._request_count, self._body.total_bytes
+        super().data_received(data)
+        if self._request_count != requests:
+            self._body = self._messages[-1][1]
+        elif self._body.total_bytes == body_bytes and not self._upgraded:
+            self._room_bytes -= len(data)
+            return
+        self._room_bytes = MAX_HEADER_BYTES
+
+    def _refuse(self) -> None:
+        self._refused = True
+        if self.transport is None or self._request_in_progress or self._messages:
+            # The refusal would be taken for the answer to an earlier request, or for a part of it.
+            self.force_close()
+            return
+        self.transport.write(_REFUSAL)
+        self.transport.write_eof()
+        asyncio.get_running_loop().call_later(_LINGER_S, self.force_close)

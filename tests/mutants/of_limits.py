@@ -1,0 +1,41 @@
+"""Safeguards of limits: no request takes more than its share of a gateway or a manager."""
+
+from safeguard import Mutant, safeguard
+
+_GATEWAY = "component/test_gateway_limits.py"
+_QUOTAS = "unit/test_quotas.py"
+
+MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "header-limit-per-line",
+        "the limit of a header is for all its lines together",
+        "gateway/header_limit.py",
+        "            self._room_bytes -= len(data)\n",
+        "",
+        f"{_GATEWAY}::test_the_limit_is_for_the_whole_header_of_each_request",
+    ),
+    safeguard(
+        "watchers-uncounted",
+        "a watcher of events beyond the limit is refused",
+        "gateway/routes_events.py",
+        "    with request.app[WATCHERS].slot(ORIGIN.get()):\n",
+        "    if True:\n",
+        f"{_GATEWAY}::test_a_watcher_beyond_the_limit_is_refused",
+    ),
+    safeguard(
+        "nothing-reserved-for-root",
+        "all users together leave a part of each limit to root",
+        "common/quotas.py",
+        "self._by_user.total() >= limit.all_users",
+        "False",
+        f"{_QUOTAS}::test_users_leave_room_for_each_other_and_for_root",
+    ),
+    safeguard(
+        "log-readers-without-shares",
+        "one user cannot hold all readers of logs",
+        "manager/logs/broker.py",
+        "self._readers.slot(ORIGIN.get())",
+        "self._readers.slot(None)",
+        "component/test_logs_service.py::test_a_user_gets_a_share_of_the_readers_through_any_manager",
+    ),
+)
