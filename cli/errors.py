@@ -1,11 +1,17 @@
 """Errors that end a command, with one line on stderr and an exit code."""
 
+from pyswarm.common.text import escaped
+
 
 class CliError(Exception):
     """An error that the command itself found. Usage errors exit with 2, others with 1."""
 
     prefix = "Error: "
     exit_code = 1
+
+    def __init__(self, message: str = "") -> None:
+        # Messages quote what users wrote, which may have line ends.
+        super().__init__(escaped(message, keep="\t"))
 
 
 class UsageError(CliError):

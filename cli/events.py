@@ -11,7 +11,7 @@ import click
 
 from pyswarm.cli.base import Parsed, command, pass_client
 from pyswarm.cli.client import Client
-from pyswarm.cli.output import emit, parse_filters, template_of
+from pyswarm.cli.output import emit, emit_lines, parse_filters, template_of
 
 _FIELDS = {
     "scope": "Scope", "time": "Time", "timeNano": "TimeNano", "status": "Status", "id": "ID", "from": "From",
@@ -50,9 +50,9 @@ def events(
         query["filters"] = json.dumps({name: dict.fromkeys(values, True) for name, values in wanted.items()})
     for line in _lines(client, "/pyswarm/audit" if audit else "/events", query):
         if template is not None:
-            emit(template.render(_fields(json.loads(line))))
+            emit(template.render_row(_fields(json.loads(line))))
         else:
-            emit(line if form else _pretty(json.loads(line)))
+            emit_lines([line if form else _pretty(json.loads(line))])
         if sys.stdout is not None:
             sys.stdout.flush()
 

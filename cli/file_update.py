@@ -39,7 +39,7 @@ def _make_update(kind: str, example: str) -> click.Command:
         quiet: bool,
         template_driver: str | None,
     ) -> None:
-        data = base64.b64encode(content(path)).decode()
+        data = base64.b64encode(content(kind, path)).decode()
         found = client.one(f"{kind}s", name)
         if split_name(found["Spec"]["Name"])[1]:
             raise UsageError(f"a version never changes: update {kind} {split_name(name)[0]} instead")

@@ -1,7 +1,6 @@
 """``pyswarm secret`` and ``pyswarm config``, which are nearly the same."""
 
 import base64
-import sys
 from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any
@@ -12,8 +11,9 @@ import click
 from pyswarm.cli.base import command, may_be_stale, pass_client, refused
 from pyswarm.cli.client import Client
 from pyswarm.cli.errors import CliError
+from pyswarm.cli.input_files import TooLarge, read_input
 from pyswarm.cli.key_values import pairs
-from pyswarm.cli.output import Row, each, emit, list_rows, natural, parse_filters
+from pyswarm.cli.output import Row, each, emit, emit_lines, list_rows, natural, parse_filters
 from pyswarm.cli.output import inspect as print_inspected
 from pyswarm.cli.units import ago, shown_time
 
@@ -21,17 +21,18 @@ from pyswarm.cli.units import ago, shown_time
 MAX_READ_BYTES = 2 * 1000 * 1024
 
 
-def content(path: str) -> bytes:
-    """The content of a file, or of standard input."""
+def content(kind: str, path: str) -> bytes:
+    """The content for a secret or config from a file, or from standard input."""
+    # Imported here, as the commands that list do not need the swarm's types.
+    from pyswarm.common.files import FileKind, max_bytes, wrong_size
+
+    file_kind: FileKind = "secret" if kind == "secret" else "config"
     where = "STDIN" if path == "-" else path
     try:
-        if path == "-":
-            data = sys.stdin.buffer.read(MAX_READ_BYTES) if sys.stdin is not None else b""
-        else:
-            with open(path, "rb") as file:
-                data = file.read(MAX_READ_BYTES)
-    except (OSError, ValueError) as exc:
-        raise CliError(f"cannot read from {where}: {getattr(exc, 'strerror', None) or exc}") from exc
+        data = read_input(path, max_bytes(file_kind))
+    except OSError as exc:
+        cause = wrong_size(file_kind) if isinstance(exc, TooLarge) else exc.strerror
+        raise CliError(f"cannot read from {where}: {cause}") from exc
     if not data:
         raise CliError(f"cannot read from {where}: data is empty")
     return data
@@ -47,7 +48,7 @@ def _make_create(kind: str, unsupported: tuple[str, ...], example: str) -> click
     @pass_client
     def create(client: Client, name: str, path: str, label: tuple[str, ...], template_driver: str) -> None:
         templating = {"Templating": {"Name": template_driver}} if template_driver else {}
-        data = base64.b64encode(content(path)).decode()
+        data = base64.b64encode(content(kind, path)).decode()
         body = {"Name": name, "Labels": pairs(label), "Data": data, **templating}
         emit(client.post(f"/{kind}s/create", body)["ID"])
 
@@ -99,7 +100,7 @@ def _make_inspect(kind: str, pretty_lines: Callable[[Any], list[str]]) -> click.
     def inspect(client: Client, refs: tuple[str, ...], form: str | None, pretty: bool) -> None:
         if pretty:
             for ref in refs:
-                emit("\n".join(pretty_lines(client.one(f"{kind}s", ref))))
+                emit_lines(pretty_lines(client.one(f"{kind}s", ref)))
             return
         print_inspected(refs, lambda ref: client.one(f"{kind}s", ref), form, None)
 
@@ -157,7 +158,7 @@ def _pretty_config(obj: Any) -> list[str]:
         f"Updated at:            \t{shown_time(obj['UpdatedAt'])}",
         *_version_lines(obj),
         "Data:",
-        base64.b64decode(obj["Spec"].get("Data") or "").decode(errors="replace"),
+        *base64.b64decode(obj["Spec"].get("Data") or "").decode(errors="replace").split("\n"),
     ]
 
 

@@ -9,6 +9,7 @@ import click
 from pyswarm.cli.base import command, pass_client
 from pyswarm.cli.client import Client
 from pyswarm.cli.errors import CliError, UsageError
+from pyswarm.cli.input_files import MAX_CREDENTIAL_BYTES, read_input
 from pyswarm.cli.output import emit, list_rows
 from pyswarm.cli.units import ago
 from pyswarm.common.image import HUB
@@ -82,7 +83,12 @@ def _credentials(
             raise UsageError("--password and --password-stdin are mutually exclusive")
         if not username:
             raise UsageError("Must provide --username with --password-stdin")
-        return username, sys.stdin.read().removesuffix("\n").removesuffix("\r")
+        try:
+            password = read_input("-", MAX_CREDENTIAL_BYTES).decode()
+        except (OSError, UnicodeDecodeError) as exc:
+            cause = getattr(exc, "strerror", "it is not UTF-8")
+            raise CliError(f"cannot read the password from STDIN: {cause}") from None
+        return username, password.removesuffix("\n").removesuffix("\r")
     if password is not None:
         click.echo("WARNING! Using --password via the CLI is insecure. Use --password-stdin.", err=True)
     if username and password:

@@ -7,7 +7,7 @@ import click
 from pyswarm.cli.base import command, pass_client
 from pyswarm.cli.client import Client
 from pyswarm.cli.errors import CliError
-from pyswarm.cli.output import emit, natural, table, template_of
+from pyswarm.cli.output import emit, emit_lines, natural, table, template_of
 
 #: With more hosts a matrix would be unreadable, so each gets a line that names those it does not reach.
 MAX_COLUMNS = 12
@@ -30,7 +30,7 @@ def check(client: Client, networks: tuple[str, ...], form: str | None, quiet: bo
     if form:
         emit(template_of(form).render(found))
     elif not quiet:
-        emit("\n".join([*report_lines(found), "", verdict(found)]))
+        emit_lines([*report_lines(found), "", verdict(found)])
     if wrong := troubles(found):
         raise CliError(f"the data plane is not in order: {'; '.join(wrong)}")
 

@@ -8,7 +8,7 @@ import click
 from pyswarm.cli.base import command, may_be_stale, pass_client
 from pyswarm.cli.client import Client
 from pyswarm.cli.errors import CliError, DaemonError
-from pyswarm.cli.output import Row, each, emit, fail_with, list_rows, natural, parse_filters, warn
+from pyswarm.cli.output import Row, each, emit, emit_lines, fail_with, list_rows, natural, parse_filters, warn
 from pyswarm.cli.output import inspect as print_inspected
 from pyswarm.cli.task_table import disk_not_writable, engine_down, print_tasks, task_options
 from pyswarm.cli.units import human_bytes, shown_time
@@ -142,7 +142,7 @@ def _print_pretty(node: Any) -> None:
         *_labels("Engine Labels", description["Engine"].get("Labels")),
         *_tls(description.get("TLSInfo") or {}),
     ]
-    emit("\n".join(lines))
+    emit_lines(lines)
 
 
 def _labels(title: str, labels: dict[str, str] | None) -> list[str]:
@@ -182,7 +182,7 @@ def _tls(info: Any) -> list[str]:
     return [
         "TLS Info:",
         " TrustRoot:",
-        info["TrustRoot"].rstrip("\n"),
+        *info["TrustRoot"].rstrip("\n").split("\n"),
         "",
         f" Issuer Subject:\t{info.get('CertIssuerSubject', '')}",
         f" Issuer Public Key:\t{info.get('CertIssuerPublicKey', '')}",

@@ -6,7 +6,7 @@ Names and messages may come from anybody, so control characters in them are esca
 import json
 import re
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from pyswarm.cli.errors import CliError, DaemonError, NotPyswarm, Reported, UsageError
@@ -43,10 +43,15 @@ def natural(text: str) -> list[tuple[int, int, str]]:
 
 
 def emit(text: str) -> None:
-    """Prints text and a newline."""
+    """Prints text, whose line ends stay, and a newline. Text with users' values goes through ``emit_lines``."""
     if sys.stdout is None:  # closed by the calling process
         return
     sys.stdout.write(escaped(text, keep="\n\t") + "\n")
+
+
+def emit_lines(lines: Iterable[str]) -> None:
+    """Prints each as exactly one line, whatever the values in it are."""
+    emit("\n".join(escaped(line, keep="\t") for line in lines))
 
 
 def template_of(form: str) -> "Template":
@@ -66,7 +71,7 @@ def list_rows(rows: list[Row], columns: dict[str, str], form: str | None, defaul
     for name in template.fields():
         if name not in columns:
             raise CliError(f"template: can't evaluate field {name}: there are {', '.join(sorted(columns))}")
-    lines = [template.render({k: row.get(k) for k in sorted(columns)}) for row in rows]
+    lines = [template.render_row({k: row.get(k) for k in sorted(columns)}) for row in rows]
     if with_head:
         emit(table([line.split("\t") for line in [template.render(columns), *lines]]))
     else:
@@ -98,14 +103,15 @@ def inspect(refs: Sequence[str], get: Callable[[str], Any], form: str | None, mi
 
 def warn(answer: Any, before: Sequence[str] = ()) -> None:
     """Prints the warnings ``before``, and then those in an answer."""
-    for warning in (*before, *((answer or {}).get("Warnings") or ())):
+    given = (escaped(text) for text in (answer or {}).get("Warnings") or ())
+    for warning in (*before, *given):
         print(escaped(f"WARNING: {warning}", keep="\n\t"), file=sys.stderr)
 
 
 def fail_with(errors: Sequence[str]) -> None:
     """Prints ``errors``, and ends the command if there are any."""
     for error in errors:
-        print(escaped(error, keep="\n\t"), file=sys.stderr)
+        print(escaped(error, keep="\t"), file=sys.stderr)
     if errors:
         raise Reported
 

@@ -39,7 +39,7 @@ class Display:
             return
         new = key not in self._lines
         self._lines[key] = text
-        line = f"{key}: {text}"
+        line = f"{escaped(key)}: {text}"
         if not self.is_terminal:
             if text.strip():
                 print(line, flush=True)
@@ -57,7 +57,7 @@ class Display:
     def say(self, text: str) -> None:
         """Prints a line that is not updated."""
         if not self._quiet:
-            print(escaped(text, keep="\n"), flush=True)
+            print(escaped(text), flush=True)
 
 
 def wait_converged(client: Client, service_id: str, quiet: bool = False, *, asked_back: bool = False) -> bool:

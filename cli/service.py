@@ -8,7 +8,7 @@ import click
 from pyswarm.cli.base import command, may_be_stale, pass_client
 from pyswarm.cli.client import Client
 from pyswarm.cli.errors import CliError, DaemonError, NotPyswarm, UsageError
-from pyswarm.cli.output import each, emit, fail_with, parse_filters
+from pyswarm.cli.output import each, emit, emit_lines, fail_with, parse_filters
 from pyswarm.cli.output import inspect as print_inspected
 from pyswarm.cli.progress import wait_all_converged
 from pyswarm.cli.service_mode import scaled
@@ -64,7 +64,7 @@ def inspect(client: Client, services: tuple[str, ...], form: str | None, pretty:
     if pretty:
         names = {n["Id"]: n["Name"] for n in client.listed("networks")}
         for ref in services:
-            emit(pretty_service(client.one("services", ref, insertDefaults="true"), names))
+            emit_lines(pretty_service(client.one("services", ref, insertDefaults="true"), names))
         return
     print_inspected(services, lambda ref: client.one("services", ref, insertDefaults="true"), form, "service")
 

@@ -209,7 +209,7 @@ class _Lines:
             raise CliError("the daemon sent a log line that names no task")
         name = self._names.of(pairs.pop(_NODE), pairs.pop(_SERVICE), pairs.pop(_TASK))
         details = ",".join(f"{key}={pairs[key]}" for key in sorted(pairs)) + " " if self._details else ""
-        return f"{name}    | {details}".encode()
+        return f"{name}    | {escaped(details)}".encode()
 
 
 def _notice(said: bytes) -> bytes:

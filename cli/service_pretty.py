@@ -9,8 +9,8 @@ from pyswarm.cli.units import ago, format_bit_rate, go_duration, human_bytes
 from pyswarm.common.enginesocket import leads_to_swarm
 
 
-def pretty_service(service: Any, networks: dict[str, str]) -> str:
-    """The whole text; ``networks``: names by id."""
+def pretty_service(service: Any, networks: dict[str, str]) -> list[str]:
+    """The lines; ``networks``: names by id."""
     spec = service["Spec"]
     template = spec["TaskTemplate"]
     container = template["ContainerSpec"]
@@ -34,7 +34,7 @@ def pretty_service(service: Any, networks: dict[str, str]) -> str:
     lines += _extras(spec.get("Pyswarm") or {})
     lines += _host_options(template.get("Pyswarm") or {})
     lines += _swarm_socket(container, spec.get("Labels") or {})
-    return "\n".join(lines) + "\n"
+    return [*lines, ""]
 
 
 def _swarm_socket(container: Any, labels: dict[str, str]) -> list[str]:

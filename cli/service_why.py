@@ -9,7 +9,7 @@ import click
 
 from pyswarm.cli.base import command, pass_client
 from pyswarm.cli.client import Client
-from pyswarm.cli.output import emit, template_of
+from pyswarm.cli.output import emit, emit_lines, template_of
 from pyswarm.cli.units import go_duration, parse_time
 
 
@@ -26,7 +26,7 @@ def why(client: Client, service: str, form: str | None) -> None:
     if form:
         emit(template_of(form).render(found))
         return
-    emit("\n".join(why_lines(found, service, datetime.now(UTC))))
+    emit_lines(why_lines(found, service, datetime.now(UTC)))
 
 
 def why_lines(found: Any, asked: str, now: datetime) -> list[str]:

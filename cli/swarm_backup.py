@@ -11,10 +11,11 @@ import click
 from pyswarm.cli.base import command, pass_client
 from pyswarm.cli.client import Client
 from pyswarm.cli.errors import CliError, UsageError
+from pyswarm.cli.input_files import MAX_CREDENTIAL_BYTES, read_file, read_input, with_line_feeds
 from pyswarm.cli.output import emit
 from pyswarm.cli.swarm import print_join_command
 from pyswarm.cli.swarm_lock import print_unlock_command
-from pyswarm.common.backupfile import ENCRYPTED_MAGIC, decode_backup
+from pyswarm.common.backupfile import ENCRYPTED_MAGIC, MAX_BACKUP_BYTES, decode_backup
 from pyswarm.common.durable import write_durably
 from pyswarm.common.errors import InvalidArgument
 
@@ -85,15 +86,15 @@ def backup(client: Client, path: str, passphrase_file: str | None, keep: int | N
 
 def _locked(client: Client, content: bytes, passphrase_file: str | None) -> bytes:
     """Encrypts the backup if there is a passphrase, or an unlock key."""
-    passphrase, opened_by = _passphrase_in(passphrase_file), "passphrase"
-    if not passphrase:
-        passphrase, opened_by = client.get("/swarm/unlockkey")["UnlockKey"], "unlock key"
+    given = _passphrase_in(passphrase_file)
+    passphrase = given or client.get("/swarm/unlockkey")["UnlockKey"]
     if not passphrase:
         return content
     # Imported here, as it takes a while and most backups are plain.
     from pyswarm.common.encryptedbackup import encrypt_backup
 
-    return encrypt_backup(content, passphrase, opened_by, datetime.now(UTC).timestamp())
+    made_at_s = datetime.now(UTC).timestamp()
+    return encrypt_backup(content, passphrase, "passphrase" if given else "unlock key", made_at_s)
 
 
 def _opened(content: bytes, name: str, passphrase_file: str | None) -> bytes:
@@ -108,7 +109,7 @@ def _opened(content: bytes, name: str, passphrase_file: str | None) -> bytes:
         if lock is not None and not passphrase:
             made_on = datetime.fromtimestamp(lock.made_at_s, UTC)
             needed = f"{name} is encrypted: it needs its {lock.opened_by} of {made_on:%Y-%m-%d %H:%M} UTC"
-            if not sys.stdin.isatty():
+            if sys.stdin is None or not sys.stdin.isatty():
                 raise CliError(f"{needed}, in a file that --passphrase-file names")
             passphrase = click.prompt(needed, hide_input=True, err=True)
         return decrypt_backup(content, passphrase, name)
@@ -121,7 +122,7 @@ def _passphrase_in(path: str | None) -> str:
         return ""
     try:
         # Whatever this host's locale is, as the backup may be opened on another.
-        passphrase = Path(path).read_text("utf-8").strip()
+        passphrase = with_line_feeds(read_file(path, MAX_CREDENTIAL_BYTES).decode()).strip()
     except (OSError, UnicodeDecodeError) as exc:
         raise CliError(f"cannot read {path}: {getattr(exc, 'strerror', None) or 'it is not UTF-8'}") from exc
     if not passphrase:
@@ -158,7 +159,7 @@ def restore(
     encrypted, it asks for the passphrase, or for the unlock key that the swarm had when the backup was made.
     """
     try:
-        content = sys.stdin.buffer.read() if path == "-" else Path(path).read_bytes()
+        content = read_input(path, MAX_BACKUP_BYTES)
     except OSError as exc:
         raise CliError(f"cannot read {path}: {exc.strerror}") from exc
     content = _opened(content, path, passphrase_file)

@@ -2,7 +2,6 @@
 
 import csv
 import time
-from pathlib import Path
 from typing import Any
 
 import click
@@ -10,6 +9,7 @@ import click
 from pyswarm.cli.base import Parsed, command, pass_client
 from pyswarm.cli.client import Client
 from pyswarm.cli.errors import CliError, DaemonError, UsageError
+from pyswarm.cli.input_files import MAX_CREDENTIAL_BYTES, read_file, with_line_feeds
 from pyswarm.cli.output import emit
 from pyswarm.cli.progress import Display
 from pyswarm.cli.units import parse_duration
@@ -23,7 +23,7 @@ _PATIENCE_S = 60.0
 def _pem(path: str) -> str:
     """The text of a PEM file."""
     try:
-        text = Path(path).read_text("ascii")
+        text = with_line_feeds(read_file(path, MAX_CREDENTIAL_BYTES).decode("ascii"))
     except UnicodeDecodeError:
         text = ""
     except OSError as exc:
@@ -158,7 +158,8 @@ def _wait_rotated(client: Client, display: Display) -> bool:
                     return True
             time.sleep(_POLL_S)
     except KeyboardInterrupt:
-        display.say("Operation continuing in background.\nUse `pyswarm swarm ca` to see which root is in force.")
+        display.say("Operation continuing in background.")
+        display.say("Use `pyswarm swarm ca` to see which root is in force.")
         return False
 
 

@@ -7,6 +7,7 @@ import click
 from pyswarm.cli.base import command, pass_client
 from pyswarm.cli.client import Client
 from pyswarm.cli.errors import CliError
+from pyswarm.cli.input_files import MAX_CREDENTIAL_BYTES, read_input_line
 from pyswarm.cli.output import emit
 
 
@@ -41,10 +42,13 @@ def unlock(client: Client) -> None:
         raise CliError("This node is not part of a swarm")
     if state != "locked":
         raise CliError("swarm is not locked")
-    if sys.stdin.isatty():
+    if sys.stdin is not None and sys.stdin.isatty():
         key = click.prompt("Please enter unlock key", hide_input=True, err=True)
     else:
-        key = sys.stdin.readline()
+        try:
+            key = read_input_line(MAX_CREDENTIAL_BYTES).decode(errors="replace")
+        except OSError as exc:
+            raise CliError(f"cannot read the unlock key from STDIN: {exc.strerror}") from exc
     client.post("/swarm/unlock", {"UnlockKey": key.strip()})
 
 

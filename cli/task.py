@@ -7,7 +7,7 @@ import click
 
 from pyswarm.cli.base import command, pass_client
 from pyswarm.cli.client import Client
-from pyswarm.cli.output import emit
+from pyswarm.cli.output import emit_lines
 from pyswarm.cli.output import inspect as print_inspected
 from pyswarm.cli.task_table import extras_of, history_lines, slot_of
 from pyswarm.cli.units import ago
@@ -31,7 +31,7 @@ def inspect(client: Client, tasks: tuple[str, ...], form: str | None, pretty: bo
     services = {s["ID"]: s["Spec"]["Name"] for s in client.listed("services")}
     nodes = {n["ID"]: n["Spec"].get("Name") or n["Description"]["Hostname"] for n in client.listed("nodes")}
     for task in found:
-        emit("\n".join(pretty_task(task, services, nodes, datetime.now(UTC))))
+        emit_lines(pretty_task(task, services, nodes, datetime.now(UTC)))
 
 
 def pretty_task(task: Any, services: dict[str, str], nodes: dict[str, str], now: datetime) -> list[str]:

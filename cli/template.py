@@ -9,6 +9,7 @@ from pyswarm.cli.errors import CliError
 from pyswarm.common.gotemplate import TemplateError, execute, parse_once
 from pyswarm.common.gotemplate.parse import Pipeline
 from pyswarm.common.gotemplate.printf import text_of
+from pyswarm.common.text import escaped
 
 _ESCAPES = (("\\t", "\t"), ("\\n", "\n"), ("\\r", "\r"))
 
@@ -17,9 +18,34 @@ class FormatError(CliError):
     """The template is invalid, or asks for a field that does not exist."""
 
 
+class _Escaped(str):
+    """Text with its control characters written out. ``json`` has its own escapes, and takes the original."""
+
+    original: str
+
+
+def _escape(text: str) -> str:
+    shown = _Escaped(escaped(text))
+    shown.original = text
+    return text if shown == text else shown
+
+
+def _original(text: str) -> str:
+    return text.original if isinstance(text, _Escaped) else text
+
+
+def _with_texts(value: Any, convert: Callable[[str], str]) -> Any:
+    """The value with each text in it converted, keys included."""
+    if isinstance(value, dict):
+        return {convert(key): _with_texts(item, convert) for key, item in value.items()}
+    if isinstance(value, list):
+        return [_with_texts(item, convert) for item in value]
+    return convert(value) if isinstance(value, str) else value
+
+
 def to_json(value: Any) -> str:
     """JSON as Go writes it, without spaces."""
-    return json.dumps(value, separators=(",", ":"), ensure_ascii=False)
+    return json.dumps(_with_texts(value, _original), separators=(",", ":"), ensure_ascii=False)
 
 
 def _checked(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -63,6 +89,10 @@ class Template:
             ).text
         except TemplateError as exc:
             raise FormatError(f"template: {exc}") from exc
+
+    def render_row(self, data: Any) -> str:
+        """As ``render``, for one of many rows: only the template itself makes lines and columns."""
+        return self.render(_with_texts(data, _escape))
 
     def fields(self) -> list[str]:
         """The fields that it prints, in order: for the header of a table."""

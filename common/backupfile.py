@@ -12,6 +12,8 @@ import msgspec
 from pyswarm.common.errors import InvalidArgument
 
 FORMAT = 1
+#: More than 100 times the state of a cluster with 100,000 tasks; anything longer is not a backup.
+MAX_BACKUP_BYTES = 1024 * 1024 * 1024
 _MAGIC = b"PSWMBAK"
 #: An encrypted file (``encryptedbackup``), which has this one in it.
 ENCRYPTED_FORMAT = 2
@@ -70,7 +72,7 @@ def decode_backup(content: bytes, name: str = "this") -> Backup:
         raise InvalidArgument(f"{name} is cut off: it ends after {len(content)} bytes")
     try:
         head = msgspec.msgpack.decode(content[begin : begin + length], type=Head)
-    except (msgspec.MsgspecError, UnicodeDecodeError) as exc:
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as exc:
         raise InvalidArgument(f"{name} is damaged: {exc}; take another backup") from exc
     whole = begin + length + head.state_bytes + _SUM_BYTES
     if len(content) < whole:

@@ -8,6 +8,7 @@ which, as a file may be needed years later.
 
 import os
 import struct
+from typing import Annotated, Literal
 
 import msgspec
 from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
@@ -19,17 +20,21 @@ from pyswarm.common.errors import InvalidArgument
 _LENGTH = struct.Struct("<I")
 #: 64 MiB and a fifth of a second for each guess.
 _SCRYPT_COST = 2**16
+#: The year 3000, beyond which not every system can show a date.
+_LATEST_DATE_S = 32_503_680_000
+
+OpenedBy = Literal["passphrase", "unlock key"]
 
 
 class Lock(msgspec.Struct, frozen=True):
-    """What opens a file. ``opened_by`` is shown to people: ``passphrase`` or ``unlock key``."""
+    """What opens a file. It is shown to people before decryption can notice damage, so decoding checks it."""
 
-    opened_by: str
-    made_at_s: float
+    opened_by: OpenedBy
+    made_at_s: Annotated[float, msgspec.Meta(ge=0, le=_LATEST_DATE_S)]
     salt: bytes
 
 
-def encrypt_backup(content: bytes, passphrase: str, opened_by: str, made_at_s: float) -> bytes:
+def encrypt_backup(content: bytes, passphrase: str, opened_by: OpenedBy, made_at_s: float) -> bytes:
     """Returns the encrypted file for the content of a plain one."""
     lock = Lock(opened_by, made_at_s, os.urandom(SALT_BYTES))
     head = msgspec.msgpack.encode(lock)
@@ -44,7 +49,7 @@ def lock_of(content: bytes, name: str = "this") -> Lock | None:
         return None
     try:
         return msgspec.msgpack.decode(_parts(content)[0], type=Lock)
-    except (msgspec.MsgspecError, UnicodeDecodeError, struct.error) as exc:
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, struct.error) as exc:
         raise InvalidArgument(f"{name} is damaged; take another backup") from exc
 
 

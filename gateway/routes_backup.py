@@ -5,13 +5,12 @@ from contextlib import aclosing
 
 from aiohttp import web
 
+from pyswarm.common.backupfile import MAX_BACKUP_BYTES
 from pyswarm.common.errors import InvalidArgument, PyswarmError
 from pyswarm.common.nodecontrol import InitOptions
 from pyswarm.gateway.backend import BACKEND, Backend, Route, flag, json_response
 from pyswarm.gateway.routes_swarm import settled
 
-#: More than 100 times the state of a cluster with 100,000 tasks; anything longer is not a backup.
-MAX_BACKUP_BYTES = 1024 * 1024 * 1024
 #: An election may be under way.
 PATIENCE_S = 5.0
 RETRY_S = 0.2

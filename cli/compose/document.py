@@ -19,7 +19,6 @@ from pyswarm.cli.compose.value import ComposeError, Value, member
 from pyswarm.cli.errors import CliError
 from pyswarm.common.text_files import text_of
 
-MAX_FILE_BYTES = 4 * 1024 * 1024
 #: The limit after aliases are followed; a few lines of nested aliases could otherwise fill the memory.
 MAX_VALUES = 200_000
 _STANDARD = "tag:yaml.org,2002:"
@@ -87,8 +86,6 @@ class _Nodes(Reader, Scanner, Parser, Composer):
 
 def parse(content: bytes, file: str) -> Value:
     """The top-level mapping of a file; raises CliError, mostly with file, line and key."""
-    if len(content) > MAX_FILE_BYTES:
-        raise CliError(f"{file}: the file has more than {MAX_FILE_BYTES // 1024 // 1024} MiB")
     try:
         text = text_of(content)
     except UnicodeDecodeError as exc:

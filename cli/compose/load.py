@@ -1,7 +1,6 @@
 """Reads stack files into one configuration. The only module here that reads files."""
 
 import os
-import sys
 from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple
@@ -13,8 +12,11 @@ from pyswarm.cli.compose.merge import Config, merged
 from pyswarm.cli.compose.shapes import FormatVersion
 from pyswarm.cli.compose.value import ComposeError, Value
 from pyswarm.cli.errors import CliError, UsageError
+from pyswarm.cli.input_files import MIB, read_input
 from pyswarm.cli.key_values import environment_files
 from pyswarm.common.text import is_number
+
+MAX_FILE_BYTES = 4 * MIB
 
 
 class Loaded(NamedTuple):
@@ -59,7 +61,7 @@ def load(names: tuple[str, ...], environment: Mapping[str, str], *, interpolate:
 
 def _content(path: str) -> bytes:
     try:
-        return sys.stdin.buffer.read() if path == "-" else Path(path).read_bytes()
+        return read_input(path, MAX_FILE_BYTES)
     except OSError as exc:
         raise CliError(f"cannot read the stack file {path}: {exc.strerror}") from exc
 

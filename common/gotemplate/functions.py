@@ -18,7 +18,7 @@ def is_true(value: Any) -> bool:
 def _kind(value: Any) -> str:
     if isinstance(value, bool):
         return "bool"
-    found = {int: "int", float: "float", str: "string"}.get(type(value))
+    found = "string" if isinstance(value, str) else {int: "int", float: "float"}.get(type(value))
     if found is None:
         raise TemplateError("invalid type for comparison")
     return found

@@ -79,7 +79,9 @@ def sprintf(form: str, values: tuple[Any, ...]) -> str:
 def _kind(value: Any) -> str:
     if isinstance(value, Mapping):
         return "map[string]string"
-    return {str: "string", bool: "bool", int: "int", float: "float64"}.get(type(value), "struct")
+    if isinstance(value, str):
+        return "string"
+    return {bool: "bool", int: "int", float: "float64"}.get(type(value), "struct")
 
 
 def _written(match: re.Match[str], value: Any) -> str:

@@ -67,7 +67,7 @@ def test_control_characters_in_texts_of_other_hosts_are_escaped(capsys: pytest.C
     output.list_rows([{"Hostname": evil, "ID": "1"}], columns, None, ["ID", "Hostname"])
     assert capsys.readouterr().out.splitlines()[1:] == [f"1         {written}"]
     output.list_rows([{"Hostname": evil, "ID": "1"}], columns, "{{.Hostname}}", ["ID"])
-    assert capsys.readouterr().out == written.replace("\\u000a", "\n") + "\n"
+    assert capsys.readouterr().out == written + "\n"
     output.inspect(["x"], lambda _ref: {"Hostname": evil}, None, "node")
     assert json.loads(capsys.readouterr().out) == [{"Hostname": evil}]
     with pytest.raises(Reported):

@@ -279,7 +279,7 @@ def test_inspect_pretty_describes_a_service() -> None:
             },
         },
     }
-    assert pretty_service(service, {"n1": "app"}).splitlines() == [
+    assert pretty_service(service, {"n1": "app"})[:-1] == [
         "",
         "ID:\t\ts1",
         "Name:\t\tweb",
@@ -367,7 +367,7 @@ def test_inspect_pretty_shows_the_state_of_the_last_update(mode: str, shown: str
         "Spec": {"Name": "web", "Mode": {mode: {}}, "TaskTemplate": template},
         "UpdateStatus": {**status, "Message": "update completed"},
     }
-    lines = pretty_service(service, {}).splitlines()
+    lines = pretty_service(service, {})
     assert lines[3] == f"Service Mode:\t{shown}"
     assert lines[4:6] == ["UpdateStatus:", " State:\t\tcompleted"]
     assert lines[6].startswith(" Started:\t")

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from pyswarm.cli.compose.document import MAX_FILE_BYTES, parse
+from pyswarm.cli.compose.document import parse
 from pyswarm.cli.compose.scalars import as_text, resolve
 from pyswarm.cli.compose.shapes import plain
 from pyswarm.cli.errors import CliError
@@ -141,8 +141,6 @@ def test_invalid_yaml_is_refused_in_one_line(text: str, message: str) -> None:
     assert "\n" not in str(caught.value)
 
 
-def test_other_encodings_and_sizes_are_refused() -> None:
+def test_other_encodings_are_refused() -> None:
     with pytest.raises(CliError, match=r"^f.yml:2: this is not YAML: the text is not encoded in UTF-8$"):
         parse(b"a: 1\nb: \xff\n", "f.yml")
-    with pytest.raises(CliError, match=r"^f.yml: the file has more than 4 MiB$"):
-        parse(b"#" * (MAX_FILE_BYTES + 1), "f.yml")
