@@ -21,6 +21,8 @@ usage: lab [--name PREFIX] VERB
                           below .lab/packages in the checkout, once; remove that to have the latest
      [--containerd-store]   new hosts with engine 24 or later use containerd's image store, the default from 29 on
      [--etcd VERSION[,VERSION...]]     likewise their etcd: own, 3.5 or a folder
+     [--disks]            new hosts have pyswarmd's data directory on a loop device, so that 'off' loses what
+                          was not flushed
   down                    stop and remove everything of the lab
   exec HOST -- CMD...     run a command on a host (DOCKER_HOST and PYSWARM_HOST point at its API socket)
   ip HOST                 its address
@@ -30,7 +32,7 @@ usage: lab [--name PREFIX] VERB
   heal HOST               connect it again
   kill HOST daemon|manager|engine|etcd [-SIGNAL]   -KILL by default; waits for the end after KILL and TERM
   start HOST daemon|engine                         and wait until it answers
-  off HOST                cut its power; 'up' starts it again, with what was on its disk
+  off HOST...             cut their power at one moment; 'up' starts them again, with what was on their disks
   status                  what runs where
   netns HOST              its network namespace, found in /run/netns (`sw`: the switch's)
   datadir                 the folder with all data of all hosts
@@ -93,14 +95,22 @@ def _none(arguments: list[str]) -> None:
 def _up(lab: Lab, arguments: list[str]) -> int:
     from .up import up
 
-    rest = [argument for argument in arguments if argument not in ("--engines-only", "--containerd-store")]
-    engines_only, containerd_store = "--engines-only" in arguments, "--containerd-store" in arguments
+    flags = ("--engines-only", "--containerd-store", "--disks")
+    rest = [argument for argument in arguments if argument not in flags]
+    engines_only, containerd_store, disks = (flag in arguments for flag in flags)
     versions = {program: _option(rest, f"--{program.name}") for program in (programs.ENGINE, programs.ETCD)}
     if len(rest) != 1 or not rest[0].isdigit() or not 1 <= int(rest[0]) <= MAX_HOSTS:
         raise LabError(f"give the number of hosts, 1 to {MAX_HOSTS}: up 4")
     folders = {program: programs.chosen(program, text) for program, text in versions.items()}
     with state.locked(lab):
-        up(lab, int(rest[0]), engines_only=engines_only, folders=folders, containerd_store=containerd_store)
+        up(
+            lab,
+            int(rest[0]),
+            engines_only=engines_only,
+            folders=folders,
+            containerd_store=containerd_store,
+            disks=disks,
+        )
     return 0
 
 
@@ -187,9 +197,11 @@ def _kill(lab: Lab, arguments: list[str]) -> int:
 def _off(lab: Lab, arguments: list[str]) -> int:
     from .teardown import power_off
 
-    host = _one_host(lab, arguments)
+    if not arguments:
+        raise LabError("give one or more hosts, such as h1 h2")
+    hosts = [state.find_host(lab, name) for name in arguments]
     with state.locked(lab):
-        power_off(host)
+        power_off(hosts)
     return 0
 
 

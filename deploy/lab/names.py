@@ -78,6 +78,11 @@ class LabHost:
         return self.folder / "pyswarm"
 
     @property
+    def disk_image(self) -> Path:
+        """Exists if the data directory is on a disk of its own."""
+        return self.folder / "disk.img"
+
+    @property
     def run_dir(self) -> Path:
         """pyswarmd's --run-dir."""
         return self.lab.datadir / "run" / self.name

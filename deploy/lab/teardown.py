@@ -8,7 +8,7 @@ import signal
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from . import network, state
+from . import disk, network, state
 from .errors import LabError
 from .names import Lab, LabHost
 from .processes import lab_processes, recorded_pid, send, wait_until
@@ -44,8 +44,21 @@ def down(lab: Lab) -> None:
     state.release(lab)
 
 
-def power_off(host: LabHost) -> None:
-    """Cuts a host's power: everything that is not on its disk is gone at once. ``up`` starts it again."""
+def power_off(hosts: Sequence[LabHost]) -> None:
+    """Cuts the power of hosts at one moment: all that is not on their disks is gone. ``up`` starts them again."""
+    # Frozen first, so that no process outlives another host or reacts to the errors of its disk.
+    owned = re.compile("|".join(re.escape(host.kernel_name) for host in hosts))
+    for pid in lab_processes(owned, [host.netns for host in hosts]):
+        send(pid, signal.SIGSTOP)
+    try:
+        for host in hosts:
+            disk.shut_down(host)
+    finally:
+        for host in hosts:
+            _remove_volatile_state(host)
+
+
+def _remove_volatile_state(host: LabHost) -> None:
     network.remove_link(host)  # first, so that other hosts do not see the connections end
     _stop([host], "containerd", signal.SIGKILL, KILL_LIMIT_S)  # before the shims, as in ``down``
     owned = re.compile(re.escape(host.kernel_name))

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from . import daemon, engine, image, network, programs, state
+from . import daemon, disk, engine, image, network, programs, state
 from .errors import LabError
 from .names import Lab, LabHost
 from .processes import clean_environment
@@ -32,6 +32,7 @@ def up(
     engines_only: bool,
     folders: Mapping[programs.Program, Sequence[Path | None]],
     containerd_store: bool = False,
+    disks: bool = False,
 ) -> None:
     """Makes the lab with ``count`` hosts, or completes it. Called with it locked.
 
@@ -49,10 +50,13 @@ def up(
         host.folder.mkdir()
         if containerd_store:
             host.containerd_store_flag.touch()
+        if disks:
+            host.disk_image.touch()
         for program, found in folders.items():
             programs.assign(host, program, found[position % len(found)])
     for host in hosts:
         host.run_dir.mkdir(parents=True, exist_ok=True)
+        disk.ensure_mounted(host)
         network.ensure_host(host)
     archive = image.build(lab)
     failures: list[LabError] = []

@@ -51,9 +51,10 @@ class Lab:
         """Runs the lab tool. With ``check``, a failure is raised with what the tool printed."""
         return _run([str(LAB), "--name", self.prefix, *arguments], check=check, timeout_s=timeout_s)
 
-    def up(self, hosts: int, *, engines_only: bool = False) -> None:
+    def up(self, hosts: int, *, engines_only: bool = False, disks: bool = False) -> None:
         """Makes hosts h1..hN, or completes them, and waits until engines and daemons answer."""
-        self.verb("up", str(hosts), *(["--engines-only"] if engines_only else []), timeout_s=UP_LIMIT_S)
+        flags = [flag for flag, wanted in (("--engines-only", engines_only), ("--disks", disks)) if wanted]
+        self.verb("up", str(hosts), *flags, timeout_s=UP_LIMIT_S)
 
     def down(self) -> None:
         """Removes everything of the lab."""
@@ -113,9 +114,9 @@ class Lab:
         self.verb("heal", host)
         self._cut.discard(host)
 
-    def off(self, host: str) -> None:
-        """Cuts a host's power. ``up`` starts it again with what was on its disk."""
-        self.verb("off", host)
+    def off(self, *hosts: str) -> None:
+        """Cuts the power of hosts at one moment. ``up`` starts them again with what was on their disks."""
+        self.verb("off", *hosts)
 
     def kill(self, host: str, what: str, signal: str = "KILL") -> None:
         """Signals a host's daemon, manager, engine or etcd. After KILL and TERM, it waits for the end."""
