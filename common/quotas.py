@@ -28,6 +28,8 @@ class Limit(NamedTuple):
 
 #: More than a host has containers; those that are attached to, or whose logs are followed, count as well.
 REQUESTS: Final = Limit("open requests on this host", total=4000, per_user=200)
+#: Clients keep idle connections too. What is left of the gateway's open files is for the unix socket.
+CONNECTIONS: Final = Limit("connections over TCP to this host", total=4000, per_user=400)
 EVENT_WATCHERS: Final = Limit("watchers of events on this manager", total=256, per_user=64)
 LOG_READERS: Final = Limit("readers of logs in the swarm", total=64, per_user=24)
 NODE_QUERIES: Final = Limit("unanswered queries to the node", total=64, per_user=32)

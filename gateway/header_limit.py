@@ -4,23 +4,23 @@ aiohttp limits only each line, and keeps 128 of them in memory before a handler 
 """
 
 import asyncio
-import json
+from http import HTTPStatus
 from typing import Any, Final
 
 from aiohttp import StreamReader, web
 from aiohttp.streams import EMPTY_PAYLOAD
+
+from pyswarm.gateway.raw_errors import raw_error
 
 #: The engine's limit too: builds have their arguments in the path, and credentials of all registries in one
 #: header.
 MAX_HEADER_BYTES: Final = 1024 * 1024
 #: How long a refused client may go on sending. If the connection were closed at once, it would lose the answer.
 _LINGER_S = 2.0
-_MESSAGE = f"the request's header is too large: at most {MAX_HEADER_BYTES} bytes are allowed, with the path"
-_BODY = json.dumps({"message": _MESSAGE}) + "\n"
-_REFUSAL = (
-    "HTTP/1.1 431 Request Header Fields Too Large\r\nContent-Type: application/json\r\n"
-    f"Content-Length: {len(_BODY)}\r\nConnection: close\r\n\r\n{_BODY}"
-).encode()
+_REFUSAL = raw_error(
+    HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE,
+    f"the request's header is too large: at most {MAX_HEADER_BYTES} bytes are allowed, with the path",
+)
 
 
 class HeaderLimitRunner(web.AppRunner):

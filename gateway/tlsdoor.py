@@ -9,19 +9,22 @@ import contextlib
 import socket
 import ssl
 from collections.abc import Awaitable, Callable
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
-from pyswarm.common.errors import InvalidArgument, PyswarmError
+from pyswarm.common.errors import InvalidArgument, LimitReached, PyswarmError
 from pyswarm.common.log import get_logger
 from pyswarm.common.origin import Origin
+from pyswarm.common.quotas import CONNECTIONS, Quota
 from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.gateway.raw_errors import raw_error
 
 log = get_logger("gateway")
 
 HANDSHAKE_LIMIT_S = 10.0
-#: Anybody may connect. What is left of the gateway's open files is for the unix socket.
-MAX_CONNECTIONS = 4000
+#: Anybody may connect, so those who have not shown a certificate yet count as well.
+MAX_CONNECTIONS = CONNECTIONS.total
 RETRY_S = 5.0
 _PIECE_BYTES = 64 * 1024
 #: How long a client may take to close after its answer is complete. If the connection is closed while the client
@@ -117,6 +120,7 @@ class TLSDoor:
         self._tasks = TaskGroupOwner("tls-door")
         self._server: asyncio.Server | None = None
         self._open = 0
+        self._connections = Quota(CONNECTIONS)
 
     async def start(self) -> None:
         """Listens, or keeps trying: the unix socket is served even if the port cannot be."""
@@ -167,24 +171,14 @@ class TLSDoor:
                 await client.greet()
             source, *_ = writer.get_extra_info("peername")
             origin = self._welcome.origin(client.certificate, client.name, source)
-            inner_reader, inner_writer = await self._connect(origin)
+            try:
+                with self._connections.slot(origin):
+                    await _relay(client, *await self._connect(origin))
+            except LimitReached as exc:
+                await _refuse(client, str(exc))
         except (OSError, TimeoutError, EOFError, PyswarmError) as exc:
             log.info("a client was refused", peer=str(writer.get_extra_info("peername")), reason=str(exc))
-            writer.close()
-            return
-        asking = asyncio.ensure_future(_ask(client, inner_writer))
-        telling = asyncio.ensure_future(_tell(inner_reader, client))
-        try:
-            # A client that has only finished sending gets the rest of its answer; one that is gone ends both
-            # directions.
-            await asyncio.wait({asking, telling}, return_when=asyncio.FIRST_COMPLETED)
-            if not asking.done():
-                await asyncio.wait({asking}, timeout=_LINGER_S)
         finally:
-            for each in (asking, telling):
-                each.cancel()
-            await asyncio.gather(asking, telling, return_exceptions=True)
-            inner_writer.close()
             writer.close()
 
 
@@ -259,6 +253,31 @@ class _Secured:
         if self._outgoing.pending:
             self._writer.write(self._outgoing.read())
             await self._writer.drain()
+
+
+async def _relay(client: _Secured, inner_reader: asyncio.StreamReader, inner_writer: asyncio.StreamWriter) -> None:
+    asking = asyncio.ensure_future(_ask(client, inner_writer))
+    telling = asyncio.ensure_future(_tell(inner_reader, client))
+    try:
+        # A client that has only finished sending gets the rest of its answer; one that is gone ends both
+        # directions.
+        await asyncio.wait({asking, telling}, return_when=asyncio.FIRST_COMPLETED)
+        if not asking.done():
+            await asyncio.wait({asking}, timeout=_LINGER_S)
+    finally:
+        for each in (asking, telling):
+            each.cancel()
+        await asyncio.gather(asking, telling, return_exceptions=True)
+        inner_writer.close()
+
+
+async def _refuse(client: _Secured, message: str) -> None:
+    """Answers the first request with an error. Clients drop an answer that comes before their request."""
+    async with asyncio.timeout(_LINGER_S):
+        await client.read()
+        await client.write(raw_error(HTTPStatus.SERVICE_UNAVAILABLE, message))
+        await client.end()
+        await client.gone()
 
 
 async def _ask(client: _Secured, inner: asyncio.StreamWriter) -> None:

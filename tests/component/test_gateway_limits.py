@@ -8,10 +8,13 @@ from pathlib import Path
 
 import aiohttp
 import pytest
+from docker.errors import APIError
 from support.gateway_fakes import Rig, running_gateway
 from support.managers import eventually
+from support.user_api import serving_users
 
-from pyswarm.common.quotas import EVENT_WATCHERS
+from pyswarm.common.quotas import CONNECTIONS, EVENT_WATCHERS, REQUESTS
+from pyswarm.gateway import app, tlsdoor
 from pyswarm.gateway.header_limit import MAX_HEADER_BYTES
 
 TOO_LARGE = "the request's header is too large: at most 1048576 bytes are allowed, with the path"
@@ -98,3 +101,28 @@ async def test_a_watcher_beyond_the_limit_is_refused(rig: Rig) -> None:
                 return watcher.status == 200
 
         await eventually(is_accepted, "the slot of a watcher that has gone is free")
+
+
+async def test_a_user_gets_a_share_of_the_connections(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tlsdoor, "CONNECTIONS", CONNECTIONS._replace(per_user=1))
+    async with serving_users(tmp_path) as api:
+        vic, ann = await api.new_user("vic", "viewer"), await api.new_user("ann", "admin")
+        with api.client(vic) as first, api.client(vic) as second, api.client(ann) as other:
+            assert await asyncio.to_thread(first.nodes)
+            with pytest.raises(
+                APIError, match="user vic has reached the limit of 1 connections over TCP"
+            ) as caught:
+                await asyncio.to_thread(second.nodes)
+            assert caught.value.status_code == 503
+            assert await asyncio.to_thread(other.nodes)
+
+
+async def test_users_leave_requests_to_root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(app, "REQUESTS", REQUESTS._replace(total=2))
+    async with serving_users(tmp_path) as api:
+        with api.client(await api.new_user("ann", "admin")) as ann:
+            events = await asyncio.to_thread(ann.events, filters={"type": "config"})
+            with pytest.raises(APIError, match="all users together have reached their limit of 1 open requests"):
+                await asyncio.to_thread(ann.nodes)
+            assert [status for status, _ in await answers(api.rig, header(100, 1))] == [200]
+            events.close()

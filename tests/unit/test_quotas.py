@@ -6,7 +6,7 @@ import pytest
 
 from pyswarm.common.errors import LimitReached
 from pyswarm.common.origin import Origin
-from pyswarm.common.quotas import EVENT_WATCHERS, LOG_READERS, NODE_QUERIES, REQUESTS, Limit, Quota
+from pyswarm.common.quotas import CONNECTIONS, EVENT_WATCHERS, LOG_READERS, NODE_QUERIES, REQUESTS, Limit, Quota
 
 ROOT = Origin("uid 0 (root)")
 
@@ -37,7 +37,9 @@ def test_each_refusal_names_its_limit() -> None:
         ]
 
 
-@pytest.mark.parametrize("limit", [REQUESTS, EVENT_WATCHERS, LOG_READERS, NODE_QUERIES], ids=lambda one: one.what)
+@pytest.mark.parametrize(
+    "limit", [REQUESTS, CONNECTIONS, EVENT_WATCHERS, LOG_READERS, NODE_QUERIES], ids=lambda one: one.what
+)
 def test_users_leave_room_for_each_other_and_for_root(limit: Limit) -> None:
     quota = Quota(limit)
     with ExitStack() as held:
