@@ -59,10 +59,10 @@ def _candidates(view: View, filters: Filters) -> Iterator[Task]:
     if ids and all(len(value) == ID_LENGTH for value in ids):
         yield from (task for task in map(view.tasks.get, ids) if task is not None)
     elif services := filters.get("service"):
-        for service_id in {view.services.find(value).id for value in services}:
+        for service_id in {view.services.find(value).id for value in dict.fromkeys(services)}:
             yield from view.tasks.by_service(service_id)
     elif nodes := filters.get("node"):
-        for node_id in {node.id for value in nodes for node in _nodes_named(view, value)}:
+        for node_id in {node.id for value in dict.fromkeys(nodes) for node in _nodes_named(view, value)}:
             yield from view.tasks.by_node(node_id)
     elif networks := filters.get("_network"):
         for network_id in dict.fromkeys(networks):
@@ -121,23 +121,28 @@ def _part(read: Callable[[T], str]) -> _Build[T]:
     """Matches any part of the text, as Docker does with the names of networks; ``^`` and ``$`` stand for its
     ends."""
 
-    def matches(text: str, value: str) -> bool:
-        wanted = value.removeprefix("^").removesuffix("$")
-        if value.startswith("^") and value.endswith("$"):
-            return text == wanted
-        if value.startswith("^"):
-            return text.startswith(wanted)
-        return text.endswith(wanted) if value.endswith("$") else wanted in text
-
     def build(_view: View, values: Sequence[str]) -> _Predicate[T]:
-        return lambda obj: any(matches(read(obj), value) for value in values)
+        # With its ends marked, a text has each matching value as a part. Looking up its parts takes no longer for
+        # thousands of values than for a few.
+        wanted = frozenset(values)
+        lengths = sorted({len(value) for value in wanted})
+
+        def passes(obj: T) -> bool:
+            text = f"^{read(obj)}$"
+            return any(
+                text[start : start + length] in wanted
+                for length in lengths[: bisect_right(lengths, len(text))]
+                for start in range(len(text) - length + 1)
+            )
+
+        return passes
 
     return build
 
 
 def _labels(read: Callable[[T], Mapping[str, str]]) -> _Build[T]:
     def build(_view: View, values: Sequence[str]) -> _Predicate[T]:
-        wanted = [value.partition("=") for value in values]
+        wanted = [value.partition("=") for value in dict.fromkeys(values)]
 
         def passes(obj: T) -> bool:
             labels = read(obj)
@@ -162,12 +167,12 @@ def _choice(name: str, allowed: Iterable[str], read: Callable[[T], str]) -> _Bui
 
 
 def _service_of_task(view: View, values: Sequence[str]) -> _Predicate[Task]:
-    ids = {view.services.find(value).id for value in values}
+    ids = {view.services.find(value).id for value in dict.fromkeys(values)}
     return lambda task: task.service_id in ids
 
 
 def _node_of_task(view: View, values: Sequence[str]) -> _Predicate[Task]:
-    ids = {node.id for value in values for node in _nodes_named(view, value)}
+    ids = {node.id for value in dict.fromkeys(values) for node in _nodes_named(view, value)}
     return lambda task: task.node_id in ids
 
 

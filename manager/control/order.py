@@ -41,7 +41,7 @@ def _container(present: ContainerSpec, spec: ContainerSpec) -> ContainerSpec:
     kept = {
         name: before
         for name, key in _UNORDERED
-        if _same(before := getattr(present, name), after := getattr(spec, name), key) and before != after
+        if (before := getattr(present, name)) != (after := getattr(spec, name)) and _same(before, after, key)
     }
     return replace(spec, **kept) if kept else spec
 

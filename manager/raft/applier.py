@@ -20,6 +20,8 @@ from pyswarm.manager.raft.waiters import Waiter
 log = get_logger("raft")
 
 _SLICE_S = 0.005
+#: The time is checked after each entry of this size, and otherwise after 32 entries.
+_LARGE_ENTRY_BYTES = 16 * 1024
 _ANSWERS = (fx.Readable, fx.Resolve, fx.Fail)
 
 
@@ -156,7 +158,7 @@ class Applier:
                     self._resolve(waiter, result)
                 elif not waiter.future.done():
                     waiter.future.set_exception(error)
-            if self._position % 32 == 0 and self._monotonic() > until:
+            if (self._position % 32 == 0 or len(command) > _LARGE_ENTRY_BYTES) and self._monotonic() > until:
                 break
         self._progressed()
         if self._position < len(entries):

@@ -7,6 +7,7 @@ that does not exist, is refused.
 import ipaddress
 import re
 from collections.abc import Callable, Iterable
+from functools import lru_cache
 
 import msgspec
 
@@ -30,6 +31,8 @@ _READ: dict[str, Callable[[Node], str]] = {
     "node.platform.arch": lambda node: architecture(node.description.platform.architecture),
 }
 KEYS = (*_READ, "node.labels.NAME", "engine.labels.NAME")
+#: IP version, number of host bits, and the numbers of the networks of that size.
+_Networks = tuple[tuple[int, int, frozenset[int]], ...]
 
 
 class Constraint(msgspec.Struct, frozen=True):
@@ -37,16 +40,15 @@ class Constraint(msgspec.Struct, frozen=True):
 
     text: str
     key: str
-    values: tuple[str, ...]
+    values: frozenset[str]
     negated: bool = False
+    #: For ``node.ip``, the values in a form in which an address is looked up once for each prefix length.
+    networks: _Networks = ()
 
     def matches(self, node: Node) -> bool:
         """Whether a node fulfils it."""
         actual = self.read(node)
-        if self.key == "node.ip":
-            found = any(_ip_is_in(actual, value) for value in self.values)
-        else:
-            found = actual.lower() in self.values
+        found = _ip_is_in(actual, self.networks) if self.key == "node.ip" else actual.lower() in self.values
         return found != self.negated
 
     def read(self, node: Node) -> str:
@@ -60,6 +62,12 @@ class Constraint(msgspec.Struct, frozen=True):
 
 def parse(texts: Iterable[str]) -> tuple[Constraint, ...]:
     """Reads constraints; raises InvalidArgument for the first invalid one."""
+    return _parse_all(tuple(texts))
+
+
+@lru_cache(maxsize=64)
+def _parse_all(texts: tuple[str, ...]) -> tuple[Constraint, ...]:
+    """Cached, as a service's constraints are read for each of its tasks."""
     return tuple(_parse(text) for text in texts)
 
 
@@ -118,12 +126,10 @@ def _parse(text: str) -> Constraint:
         if not _VALUE.match(value):
             raise InvalidArgument(f"invalid constraint \"{excerpt(text)}\": value '{excerpt(value)}' is invalid")
     key = _known(key, text)
-    if key == "node.ip":
-        for value in values:
-            _check_ip(value, text)
+    networks = _networks(values, text) if key == "node.ip" else ()
     if key == "node.platform.arch":
         values = tuple(architecture(value) for value in values)
-    return Constraint(text, key, tuple(value.lower() for value in values), negated)
+    return Constraint(text, key, frozenset(value.lower() for value in values), negated, networks)
 
 
 def _listed(inner: str, text: str) -> tuple[str, ...]:
@@ -151,17 +157,23 @@ def _known(key: str, text: str) -> str:
     return lowered
 
 
-def _check_ip(value: str, text: str) -> None:
-    try:
-        ipaddress.ip_network(value, strict=False)
-    except ValueError as exc:
-        raise InvalidArgument(
-            f'invalid constraint "{excerpt(text)}": {excerpt(value)} is neither an IP address nor a network'
-        ) from exc
+def _networks(values: Iterable[str], text: str) -> _Networks:
+    by_size: dict[tuple[int, int], set[int]] = {}
+    for value in dict.fromkeys(values):
+        try:
+            network = ipaddress.ip_network(value, strict=False)
+        except ValueError as exc:
+            raise InvalidArgument(
+                f'invalid constraint "{excerpt(text)}": {excerpt(value)} is neither an IP address nor a network'
+            ) from exc
+        host_bits = network.max_prefixlen - network.prefixlen
+        by_size.setdefault((network.version, host_bits), set()).add(int(network.network_address) >> host_bits)
+    return tuple((version, host_bits, frozenset(numbers)) for (version, host_bits), numbers in by_size.items())
 
 
-def _ip_is_in(addr: str, network: str) -> bool:
+def _ip_is_in(addr: str, networks: _Networks) -> bool:
     try:
-        return ipaddress.ip_address(addr) in ipaddress.ip_network(network, strict=False)
+        ip = ipaddress.ip_address(addr)
     except ValueError:
         return False  # the node has not reported its address yet
+    return any(ip.version == version and int(ip) >> bits in numbers for version, bits, numbers in networks)

@@ -4,9 +4,9 @@ from pyswarm.manager.state.entry import Stored
 from pyswarm.manager.state.event import Event
 from pyswarm.manager.state.loop import StoreLoop
 from pyswarm.manager.state.machine import StateDamaged
-from pyswarm.manager.state.store import ChangeTooLarge, Store
+from pyswarm.manager.state.store import Store
 from pyswarm.manager.state.tables import Table, TaskTable
-from pyswarm.manager.state.transaction import MAX_CHANGES, Transaction
+from pyswarm.manager.state.transaction import MAX_CHANGES, ChangeTooLarge, Transaction
 from pyswarm.manager.state.view import View
 from pyswarm.manager.state.watch import ResyncRequired, Watch
 

@@ -12,7 +12,7 @@ from typing import TypeVar
 import msgspec
 
 from pyswarm.common.clock import Clock
-from pyswarm.common.errors import FailedPrecondition, Unavailable, error_from_code
+from pyswarm.common.errors import Unavailable, error_from_code
 from pyswarm.common.formats import NEWEST_FORMAT
 from pyswarm.common.ids import new_id
 from pyswarm.common.log import get_logger
@@ -21,7 +21,7 @@ from pyswarm.manager.state.behalf import BEHALF
 from pyswarm.manager.state.entry import TransactionRecord, encode_record
 from pyswarm.manager.state.machine import Machine
 from pyswarm.manager.state.proposals import ProposalQueue, Propose
-from pyswarm.manager.state.transaction import MAX_RECORD_BYTES, Transaction
+from pyswarm.manager.state.transaction import ChangeTooLarge, Transaction
 from pyswarm.manager.state.view import View
 from pyswarm.manager.state.watch import MAX_PENDING_EVENTS, ResyncRequired, Watch
 
@@ -36,15 +36,6 @@ MAX_ATTEMPTS = 10
 #: A context in which the first change of a newer format may be stored. Entering it raises FailedPrecondition if
 #: not every manager reads that format.
 Admit = Callable[[int], AbstractAsyncContextManager[None]]
-
-
-class ChangeTooLarge(FailedPrecondition):
-    """One transaction with all these changes would make too long a log entry. Nothing was changed. ``about`` names
-    a service or another object that it would have changed."""
-
-    def __init__(self, message: str, about: str = "") -> None:
-        super().__init__(message)
-        self.about = about
 
 
 class Store:
@@ -108,11 +99,7 @@ class Store:
             if behalf is not None:
                 record = msgspec.structs.replace(record, notes=(msgspec.Raw(behalf.note(tx)),))
             encoded = encode_record(record)
-            if len(encoded) > MAX_RECORD_BYTES:
-                raise ChangeTooLarge(
-                    f"this change is too large: {len(encoded)} bytes, at most {MAX_RECORD_BYTES} are allowed",
-                    tx.subject,
-                )
+            tx.require_fitting(len(encoded))
             newest = tx.format
             async with self._admitted(newest):
                 outcome = await self._proposals.submit(encoded, newest)

@@ -19,6 +19,15 @@ MAX_CHANGES = 200
 MAX_RECORD_BYTES = 1_500_000
 
 
+class ChangeTooLarge(FailedPrecondition):
+    """One transaction with all these changes would make too long a log entry. Nothing was changed. ``about`` names
+    a service or another object that it would have changed."""
+
+    def __init__(self, message: str, about: str = "") -> None:
+        super().__init__(message)
+        self.about = about
+
+
 class Transaction:
     """What ``Store.update`` hands to the function that builds a change. Nothing happens unless that returns."""
 
@@ -106,20 +115,33 @@ class Transaction:
 
     def record(self, request_id: str) -> TransactionRecord | None:
         """Returns what to propose; None when nothing changes. Deletes come first, so that their names are free.
-        Nodes are deleted last, after the volumes that outlast them were marked."""
+        Nodes are deleted last, after the volumes that outlast them were marked. Raises ChangeTooLarge."""
         deletes: list[ObjectChange] = []
         puts: list[ObjectChange] = []
+        size_bytes = 0
         for kind, table in self._view.tables.items():
             for object_id, obj in table.staged.items():
                 replaced = self._live_version(kind, object_id)
                 if obj is None:
                     deletes.append(ObjectChange("delete", kind, object_id, replaced or 0))
-                elif replaced is None:
-                    puts.append(ObjectChange("create", kind, object_id, 0, encode_object(obj)))
+                    continue
+                data = encode_object(obj)
+                # Checked on the way, as the tasks of a large spec may be a hundred times too much.
+                size_bytes += len(data)
+                self.require_fitting(size_bytes)
+                if replaced is None:
+                    puts.append(ObjectChange("create", kind, object_id, 0, data))
                 else:
-                    puts.append(ObjectChange("update", kind, object_id, replaced, encode_object(obj)))
+                    puts.append(ObjectChange("update", kind, object_id, replaced, data))
         changes = tuple(sorted((*deletes, *puts), key=_deletes_node))
         return TransactionRecord(request_id, changes) if changes else None
+
+    def require_fitting(self, size_bytes: int) -> None:
+        """Raises ChangeTooLarge if the record cannot have this size."""
+        if size_bytes > MAX_RECORD_BYTES:
+            raise ChangeTooLarge(
+                f"this change is too large: at most {MAX_RECORD_BYTES} bytes are allowed", self.subject
+            )
 
     def _live_version(self, kind: str, object_id: str) -> int | None:
         live = self._view.tables[kind].live.get(object_id)

@@ -17,7 +17,8 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.container import Driver
 from pyswarm.manager.scheduler.scheduler import TOO_LARGE
-from pyswarm.manager.state import ChangeTooLarge, Transaction
+from pyswarm.manager.state import ChangeTooLarge, Stored, Transaction, transaction
+from pyswarm.manager.state.entry import encode_object
 
 
 async def test_large_specs_take_several_transactions(swarm: Swarm) -> None:
@@ -35,6 +36,25 @@ async def test_large_specs_take_several_transactions(swarm: Swarm) -> None:
 
     with pytest.raises(ChangeTooLarge, match="this change is too large"):
         await swarm.store.update(too_much)
+
+
+async def test_a_change_that_is_too_large_is_not_encoded_to_its_end(
+    swarm: Swarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    encoded: list[str] = []
+
+    def counted(obj: Stored) -> bytes:
+        encoded.append(obj.id)
+        return encode_object(obj)
+
+    def create_many(tx: Transaction) -> None:
+        for number in range(200):
+            tx.create(Service(id=f"svc-{number}", spec=service_spec(f"web{number}", 0, "x" * 600_000)))
+
+    monkeypatch.setattr(transaction, "encode_object", counted)
+    with pytest.raises(ChangeTooLarge, match="at most 1500000 bytes are allowed"):
+        await swarm.store.update(create_many)
+    assert len(encoded) == 3
 
 
 @pytest.mark.parametrize(("records", "image_bytes"), [(5, 300 * 1024), (3, 600 * 1024)])
