@@ -104,6 +104,7 @@ _STACK = {
     "services": Entry("stack", "services", "List the services in the stack"),
 }
 _USER = {
+    "ca": Entry("user", "ca", "Display or rotate the users' CA"),
     "create": Entry("user", "create", "Create a user, with a certificate for docker"),
     "ls": Entry("user", "ls", "List users", "list"),
     "rm": Entry("user", "rm", "Remove one or more users", "remove"),

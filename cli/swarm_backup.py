@@ -15,6 +15,7 @@ from pyswarm.cli.input_files import MAX_CREDENTIAL_BYTES, read_file, read_input,
 from pyswarm.cli.output import emit
 from pyswarm.cli.swarm import print_join_command
 from pyswarm.cli.swarm_lock import print_unlock_command
+from pyswarm.cli.user import print_users
 from pyswarm.common.backupfile import ENCRYPTED_MAGIC, MAX_BACKUP_BYTES, decode_backup
 from pyswarm.common.durable import write_durably
 from pyswarm.common.errors import InvalidArgument
@@ -172,3 +173,7 @@ def restore(
     print_join_command(client, "worker")
     if client.get("/swarm")["Spec"]["EncryptionConfig"]["AutoLockManagers"]:
         print_unlock_command(client)
+    if users := client.listed("pyswarm/users"):
+        emit("These users were restored, with the rights and certificates that they had at the backup:\n")
+        print_users(users)
+        emit("\nRepeat each 'pyswarm user rm' and 'pyswarm user update' that came after it.")

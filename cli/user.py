@@ -1,5 +1,6 @@
 """``pyswarm user``: who may use the API over TCP, and what for."""
 
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -83,6 +84,11 @@ def update(
 @pass_client
 def ls(client: Client, form: str | None) -> None:
     """List users."""
+    print_users(client.listed("pyswarm/users"), form)
+
+
+def print_users(users: Sequence[Any], form: str | None = None) -> None:
+    """Prints the table of ``user ls``."""
     now = datetime.now(UTC)
     rows: list[Row] = [
         {
@@ -91,9 +97,9 @@ def ls(client: Client, form: str | None) -> None:
             "Stacks": ",".join(user["Stacks"]),
             "Allowed": ",".join(user["Allowed"]),
             "CreatedAt": ago(user["CreatedAt"], now),
-            "ExpiresAt": f"{parse_time(user['ExpiresAt']):%Y-%m-%d}",
+            "ExpiresAt": "revoked" if user.get("Revoked") else f"{parse_time(user['ExpiresAt']):%Y-%m-%d}",
         }
-        for user in client.listed("pyswarm/users")
+        for user in users
     ]
     list_rows(rows, _COLUMNS, form, list(_COLUMNS))
 
@@ -104,6 +110,22 @@ def ls(client: Client, form: str | None) -> None:
 def rm(client: Client, refs: tuple[str, ...]) -> None:
     """Remove one or more users, whose certificates are refused from then on."""
     each(refs, lambda name: client.delete(f"/pyswarm/users/{quote(name, safe='')}"))
+
+
+@command("ca", "pyswarm user ca\npyswarm user ca --rotate")
+@click.option("--rotate", is_flag=True, help="Replace the CA, and revoke the certificates of all users")
+@pass_client
+def ca(client: Client, rotate: bool) -> None:
+    """Display or rotate the CA of the users' certificates."""
+    if not rotate:
+        emit(client.get("/pyswarm/users/ca")["Certificate"].rstrip())
+        return
+    client.post("/pyswarm/users/ca/rotate")
+    emit("The users' CA was replaced, and their certificates are revoked.")
+    if users := client.listed("pyswarm/users"):
+        emit("To write new ones:\n")
+        for user in users:
+            emit(f"    pyswarm user update {user['Name']} --renew")
 
 
 def _prepared(path: str) -> Path:

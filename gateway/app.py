@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable
 
 from aiohttp import web
 
-from pyswarm.common.errors import Leaderless, PyswarmError
+from pyswarm.common.errors import Leaderless, PermissionDenied, PyswarmError
 from pyswarm.common.log import get_logger
 from pyswarm.common.origin import ORIGIN
 from pyswarm.common.quotas import EVENT_WATCHERS, REQUESTS, Quota
@@ -33,7 +33,8 @@ from pyswarm.gateway import (
 )
 from pyswarm.gateway.backend import ASKED, BACKEND, OFFERED, Backend, error_response
 from pyswarm.gateway.header_limit import HeaderLimitRunner
-from pyswarm.gateway.rights import USER, require_role
+from pyswarm.gateway.refusals import audit_refusal
+from pyswarm.gateway.rights import USER, RoleRefused, require_role
 
 log = get_logger("gateway")
 
@@ -147,8 +148,23 @@ class _Router:
         ORIGIN.set(origin)
         with self._requests.slot(origin):
             if origin.certificate:
-                request[USER] = await (await backend.control()).caller()
+                return await self._as_user(request, backend)
             return await self._routed(request, backend)
+
+    async def _as_user(self, request: web.Request, backend: Backend) -> web.StreamResponse:
+        try:
+            user = request[USER] = await backend.caller()
+        except PermissionDenied:
+            await audit_refusal(request)
+            raise
+        if request.transport is None:
+            raise ConnectionResetError("the client is gone")
+        try:
+            with backend.revocations.watching(user, request.transport):
+                return await self._routed(request, backend)
+        except RoleRefused:
+            await audit_refusal(request)
+            raise
 
     async def _routed(self, request: web.Request, backend: Backend) -> web.StreamResponse:
         asked, path = versions.split(request.rel_url.raw_path)

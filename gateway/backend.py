@@ -13,9 +13,11 @@ from pyswarm.common.errors import ERROR_HEADER, InvalidArgument, PyswarmError
 from pyswarm.common.nodecontrol import NodeControl, NodeInfo
 from pyswarm.common.tasks import TaskGroupOwner
 from pyswarm.common.text import is_number
+from pyswarm.common.types import User
 from pyswarm.gateway.callers import Callers
 from pyswarm.gateway.cluster import ClusterAccess
 from pyswarm.gateway.engine import EngineProxy
+from pyswarm.gateway.revocation import Revocations
 from pyswarm.gateway.rights import require_engine_rights
 from pyswarm.gateway.versions import UNKNOWN, Api, Spoken
 from pyswarm.manager.control.client import ControlClient
@@ -51,6 +53,7 @@ class Backend:
         #: Where this host serves the API to the swarm's users; 0: not at all.
         self.users_port = 0
         self.clock = clock or SystemClock()
+        self.revocations = Revocations(self.caller, tasks, self.clock)
 
     @property
     def node(self) -> NodeControl:
@@ -60,6 +63,10 @@ class Backend:
     async def control(self, info: NodeInfo | None = None) -> ControlClient:
         """The local manager; raises NotAManager."""
         return await self._access.control(info)
+
+    async def caller(self) -> User:
+        """The user of the present request. Raises PermissionDenied for a certificate that was revoked."""
+        return await (await self.control()).caller()
 
     async def reader(self, request: web.Request, info: NodeInfo | None = None) -> ControlClient:
         """The local manager for a list. With ``stale`` in the query it answers even without a leader."""

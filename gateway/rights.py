@@ -53,6 +53,7 @@ LEAST_ROLES = {
             ),
             *("GET /pyswarm/audit", "GET /pyswarm/users", "POST /pyswarm/users/create"),
             *("POST /pyswarm/users/{name}/update", "DELETE /pyswarm/users/{name}"),
+            *("GET /pyswarm/users/ca", "POST /pyswarm/users/ca/rotate"),
             # Containers, volumes and networks of the hosts' engines. Whoever may start a process in a container
             # may start a privileged one.
             *("GET /events", "GET /containers/json", "POST /containers/create", "POST /networks/prune"),
@@ -84,6 +85,10 @@ _OF_REGISTRY = re.compile(r"/distribution/(?!.*\.\.)(?:[\w.:@-]+/)+json$")
 USER = web.RequestKey[User]("user", User)
 
 
+class RoleRefused(PermissionDenied):
+    """The gateway itself refuses a request, so no manager has seen and audited it."""
+
+
 def require_role(request: web.Request, endpoint: str) -> None:
     """Raises PermissionDenied unless the caller may use an endpoint, such as ``GET /services/{ref}``."""
     user = request.get(USER)
@@ -91,7 +96,7 @@ def require_role(request: web.Request, endpoint: str) -> None:
         return
     least = LEAST_ROLES.get(endpoint, ROLES[-1])
     if ROLES.index(user.role) < ROLES.index(least):
-        raise PermissionDenied(f"user {user.name} has the role {user.role}, and this needs the role {least}")
+        raise RoleRefused(f"user {user.name} has the role {user.role}, and this needs the role {least}")
 
 
 def may_use_engine(request: web.Request) -> bool:
@@ -107,7 +112,7 @@ def require_engine_rights(request: web.Request) -> None:
         return
     if user.role == "operator" and request.method == "GET" and _OF_REGISTRY.search(request.rel_url.raw_path):
         return
-    raise PermissionDenied(
+    raise RoleRefused(
         f"user {user.name} has the role {user.role}: containers, images, volumes and all else of a host's engine "
         "need the role admin"
     )

@@ -60,6 +60,19 @@ async def remove(request: web.Request) -> web.Response:
     return web.Response(status=204)
 
 
+async def ca(request: web.Request) -> web.Response:
+    """The certificate of the users' CA."""
+    control = await request.app[BACKEND].control()
+    return json_response({"Certificate": (await control.user_ca()).decode()})
+
+
+async def rotate_ca(request: web.Request) -> web.Response:
+    """Replaces the users' CA, which revokes all their certificates."""
+    control = await request.app[BACKEND].control()
+    await control.rotate_user_ca()
+    return web.Response(status=200)
+
+
 def _shown(user: User) -> dict[str, Any]:
     return {
         "Name": user.name,
@@ -68,6 +81,7 @@ def _shown(user: User) -> dict[str, Any]:
         "Allowed": user.allowed,
         "CreatedAt": user.created_at,
         "ExpiresAt": user.expires_at,
+        "Revoked": not user.certificate,
     }
 
 
@@ -81,5 +95,7 @@ ROUTES = (
     Route("GET", "/pyswarm/users", listing),
     Route("POST", "/pyswarm/users/create", create),
     Route("POST", "/pyswarm/users/{name}/update", update),
+    Route("GET", "/pyswarm/users/ca", ca),
+    Route("POST", "/pyswarm/users/ca/rotate", rotate_ca),
     Route("DELETE", "/pyswarm/users/{name}", remove),
 )

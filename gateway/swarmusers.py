@@ -1,16 +1,19 @@
 """Lets the swarm's users in over TCP. The managers keep who they are, and certify this host for them."""
 
+import asyncio
 import hashlib
 import socket
 import ssl
 
 from pyswarm.common.csr import new_key_and_request
+from pyswarm.common.errors import PyswarmError
 from pyswarm.common.origin import Origin
 from pyswarm.common.tls import show_certificate
 from pyswarm.gateway.backend import Backend
 
 #: How long this host shows the same certificate: much shorter than that is valid.
 _RENEWED_AFTER_S = 3600.0
+_CA_TIMEOUT_S = 2.0
 
 
 class SwarmUsers:
@@ -18,19 +21,30 @@ class SwarmUsers:
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
-        #: By swarm and address, with the time from which on a new one is needed.
-        self._contexts: dict[tuple[str, str], tuple[ssl.SSLContext, float]] = {}
+        self._ca = b""
+        #: By CA and address, with the time from which on a new one is needed.
+        self._contexts: dict[tuple[bytes, str], tuple[ssl.SSLContext, float]] = {}
 
     async def context(self, addr: str) -> ssl.SSLContext:
         """The certificate is valid for this host's name and for the address to which the client has connected."""
         now_s = self._backend.clock.monotonic()
-        place = ((await self._backend.node.info()).cluster_id, addr)
+        place = (await self._present_ca(), addr)
         context, until_s = self._contexts.get(place, (None, 0.0))
         if context is None or now_s >= until_s:
             context = await self._new_context(addr)
             fresh = {key: kept for key, kept in self._contexts.items() if kept[1] > now_s}
             self._contexts = {**fresh, place: (context, now_s + _RENEWED_AFTER_S)}
         return context
+
+    async def _present_ca(self) -> bytes:
+        """Asked for each connection, so that certificates of a new CA work at once on every manager."""
+        try:
+            async with asyncio.timeout(_CA_TIMEOUT_S):
+                self._ca = await (await self._backend.control()).user_ca()
+        except (PyswarmError, TimeoutError):
+            # With the last known CA the handshake succeeds, and the client is told why its request fails.
+            pass
+        return self._ca
 
     async def _new_context(self, addr: str) -> ssl.SSLContext:
         key_pem, csr_pem = new_key_and_request()

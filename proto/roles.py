@@ -44,6 +44,8 @@ ROLES: dict[str, frozenset[str]] = {
     "/pyswarm.v1.Control/CreateUser": _MANAGERS,
     "/pyswarm.v1.Control/UpdateUser": _MANAGERS,
     "/pyswarm.v1.Control/RemoveUser": _MANAGERS,
+    "/pyswarm.v1.Control/RotateUserCA": _MANAGERS,
+    "/pyswarm.v1.Control/AuditRefusal": _MANAGERS,
     "/pyswarm.v1.Control/CertifyServer": _MANAGERS,
     "/pyswarm.v1.Control/LoginRegistry": _MANAGERS,
     "/pyswarm.v1.Control/LogoutRegistry": _MANAGERS,

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.clock import Clock
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound, Unavailable
+from pyswarm.common.origin import ORIGIN
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import PERMISSIONS, Access, Cluster, User, UserCertificate, timestamp
 from pyswarm.common.types.user import ROLES
@@ -89,11 +90,29 @@ class UserActions:
 
         await self._change(build, "user remove")
 
+    async def rotate_ca(self) -> None:
+        """Replaces the users' CA and revokes every user's certificate. The users keep their rights."""
+        origin = ORIGIN.get()
+        if origin is not None and origin.certificate:
+            raise FailedPrecondition(
+                "rotating the users' CA would revoke your own certificate too: run this on a manager's host"
+            )
+
+        def build(cluster: Cluster) -> tuple[Access, None]:
+            _require_ca(cluster.access)
+            ca_cert, ca_key = create_authority(cluster.id, self._now())
+            users = tuple(replace(user, certificate="", expires_at=self._now()) for user in cluster.access.users)
+            return replace(cluster.access, users=users, ca_cert=ca_cert, ca_key=ca_key), None
+
+        await self._change(build, "user CA rotation")
+
     def certify_server(self, csr_pem: bytes, served_at: Sequence[str]) -> UserCertificate:
-        """Certifies the key with which a manager's host serves the API to users at these names and addresses."""
+        """Certifies the key with which a manager's host serves the API to users at these names and addresses.
+        Without a request, returns only the CA's certificate."""
         cluster = present_cluster(self._store.view)
-        if not cluster.access.users:
-            raise FailedPrecondition("the swarm has no users: create the first with 'pyswarm user create'")
+        _require_ca(cluster.access)
+        if not csr_pem:
+            return UserCertificate(ca=cluster.access.ca_cert)
         certificate = certify(
             (cluster.access.ca_cert, cluster.access.ca_key),
             csr_pem,
@@ -145,6 +164,11 @@ def check_user(user: User) -> None:
         if name not in (*PERMISSIONS, LOGINS):
             known = ", ".join((*PERMISSIONS, LOGINS))
             raise InvalidArgument(f'there is no permission "{excerpt(name)}"; there are {known}')
+
+
+def _require_ca(access: Access) -> None:
+    if not access.ca_cert:
+        raise FailedPrecondition("the swarm has no users: create the first with 'pyswarm user create'")
 
 
 def _find(access: Access, name: str) -> User:

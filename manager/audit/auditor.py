@@ -3,12 +3,15 @@
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
+from msgspec.structs import replace
+
 from pyswarm.common.clock import Clock
-from pyswarm.common.errors import OutcomeUnknown, PyswarmError
+from pyswarm.common.errors import OutcomeUnknown, PermissionDenied, PyswarmError
 from pyswarm.common.origin import ORIGIN, Origin
 from pyswarm.common.tls import peer_identity
+from pyswarm.common.types import ClusterEvent
 from pyswarm.manager.access import require_caller, require_method
-from pyswarm.manager.audit.request import READS, AuditedRequest, hostname_of
+from pyswarm.manager.audit.request import READS, AuditedRequest, attributed, hostname_of
 from pyswarm.manager.audit.trail import AuditTrail
 from pyswarm.manager.state import Store
 from pyswarm.manager.state.behalf import acting_for
@@ -33,7 +36,7 @@ class Auditor:
         if method in READS:
             return await act()
         view = self._store.view
-        origin = ORIGIN.get() or Origin(f"node {hostname_of(view, peer_identity(context).node_id)}")
+        origin = self._origin(context)
         audited = AuditedRequest(method, request, origin, hostname_of(view, entered or self._node_id))
         try:
             caller = require_caller(view, origin)
@@ -49,6 +52,15 @@ class Auditor:
         if not audited.noted:
             self._trail.add(audited.ended(self._now_ns(), "ok"))
         return reply
+
+    def refused(self, event: ClusterEvent, context: Any, *, entered: str) -> None:
+        """Notes a request that a manager's gateway has refused."""
+        manager = hostname_of(self._store.view, entered or self._node_id)
+        event = replace(event, time_ns=self._now_ns())
+        self._trail.add(attributed(event, self._origin(context), manager, PermissionDenied.code))
+
+    def _origin(self, context: Any) -> Origin:
+        return ORIGIN.get() or Origin(f"node {hostname_of(self._store.view, peer_identity(context).node_id)}")
 
     def _now_ns(self) -> int:
         return round(self._clock.now() * 10**9)

@@ -26,6 +26,7 @@ READS = frozenset(
         "CheckNetworks",
         "CheckStack",
         "CertifyServer",
+        "AuditRefusal",
         "ReachEngine",
         "SignalExec",
         "ListImages",
@@ -35,7 +36,7 @@ READS = frozenset(
     }
 )
 #: Users know the cluster object as the swarm, and ask for the removal of several volumes at once.
-_KINDS = {"cluster": "swarm", "volumes": "volume", "images": "image"}
+_KINDS = {"cluster": "swarm", "volumes": "volume", "images": "image", "userca": "user-ca"}
 MAX_NAME_CHARS = 128
 
 
@@ -74,21 +75,14 @@ class AuditedRequest:
         return self._event(time_ns, self._named(), "", result)
 
     def _event(self, time_ns: int, name: str, object_id: str, result: str) -> ClusterEvent:
-        found = {
-            "name": one_line(name, MAX_NAME_CHARS),
-            "who": self._origin.who,
-            "from": self._origin.source,
-            "manager": self._manager,
-            "result": result,
-        }
-        attributes = {key: value for key, value in found.items() if value}
-        return ClusterEvent(
+        event = ClusterEvent(
             type=_KINDS.get(self._kind, self._kind),
             action=self._action,
             id=object_id,
             time_ns=time_ns,
-            attributes=attributes,
+            attributes={"name": one_line(name, MAX_NAME_CHARS)},
         )
+        return attributed(event, self._origin, self._manager, result)
 
     def _named(self) -> str:
         """The object's name as the request has it."""
@@ -99,6 +93,13 @@ class AuditedRequest:
             return msgspec.msgpack.decode(spec_part(getattr(self._request, "spec", b"")), type=_Named).name
         except msgspec.MsgspecError:
             return ""
+
+
+def attributed(event: ClusterEvent, origin: Origin, manager: str, result: str) -> ClusterEvent:
+    """The event with who asked, from where, at which manager and with which result. Empty attributes are
+    dropped."""
+    found = {**event.attributes, "who": origin.who, "from": origin.source, "manager": manager, "result": result}
+    return msgspec.structs.replace(event, attributes={key: value for key, value in found.items() if value})
 
 
 def hostname_of(view: View, node_id: str) -> str:

@@ -1,5 +1,6 @@
 """Reads the notes of changes, and collects those that are not part of a change of the store."""
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 
 import msgspec
@@ -12,14 +13,17 @@ from pyswarm.common.tasks import TaskGroupOwner
 from pyswarm.common.text import is_number
 from pyswarm.common.types import ClusterEvent
 from pyswarm.manager.state import Store
+from pyswarm.manager.state.notes import is_refusal
 
 log = get_logger("audit")
 
 #: How long a note waits for others, to share a log entry with them.
 COLLECT_S = 1.0
-#: More different ones in that time are only counted: whoever is refused again and again must not push out of the
-#: trail what others did.
+#: Further different refusals of one caller in that time are only counted, so that a flood neither fills the log
+#: nor hides the refusals of others.
 MAX_WAITING = 20
+#: Keeps a log entry small however many callers there are.
+_NOTES_PER_ENTRY = 200
 
 
 class AuditTrail:
@@ -31,15 +35,18 @@ class AuditTrail:
         self._owner = TaskGroupOwner("audit")
         #: Each with its number, under what it has in common with its equals.
         self._waiting: dict[bytes, tuple[ClusterEvent, int]] = {}
-        self._left_out = 0
+        #: How many different refusals wait, by caller.
+        self._refusals: Counter[str] = Counter()
 
     def add(self, event: ClusterEvent) -> None:
         """Notes what changed nothing in the store. Equal ones within a second become one, with their number."""
-        alike = msgspec.msgpack.encode(replace(event, time_ns=0))
+        if is_refusal(event) and _alike(event) not in self._waiting:
+            who = event.attributes.get("who", "")
+            self._refusals[who] += 1
+            if self._refusals[who] > MAX_WAITING:
+                event = _without_details(event)
+        alike = _alike(event)
         first, count = self._waiting.get(alike, (event, 0))
-        if not count and len(self._waiting) >= MAX_WAITING:
-            self._left_out += 1
-            return
         if not self._waiting:
             self._owner.spawn(self._store_later(), "notes")
         self._waiting[alike] = (first, count + 1)
@@ -50,13 +57,11 @@ class AuditTrail:
 
     async def _flush(self) -> None:
         events, self._waiting = [_counted(*noted) for noted in self._waiting.values()], {}
-        if self._left_out:
-            log.warning("more requests were refused than are noted", left_out=self._left_out)
-            self._left_out = 0
-        if not events:
-            return
+        self._refusals.clear()
+        notes = [msgspec.msgpack.encode(event) for event in events]
         try:
-            await self._store.note([msgspec.msgpack.encode(event) for event in events])
+            for start in range(0, len(notes), _NOTES_PER_ENTRY):
+                await self._store.note(notes[start : start + _NOTES_PER_ENTRY])
         except PyswarmError as exc:
             log.warning("refused requests are not noted", count=len(events), reason=str(exc))
 
@@ -77,6 +82,15 @@ class AuditTrail:
     async def close(self) -> None:
         """Stops waiting."""
         await self._owner.stop()
+
+
+def _alike(event: ClusterEvent) -> bytes:
+    return msgspec.msgpack.encode(replace(event, time_ns=0))
+
+
+def _without_details(event: ClusterEvent) -> ClusterEvent:
+    kept = {name: value for name, value in event.attributes.items() if name in ("who", "result")}
+    return ClusterEvent(type="system", action="other", id="", time_ns=event.time_ns, attributes=kept)
 
 
 def _counted(event: ClusterEvent, count: int) -> ClusterEvent:

@@ -399,6 +399,14 @@ class ControlClient:
         """Removes a user, whose certificate is refused from then on."""
         await self._call("RemoveUser", control_pb2.RemoveRequest(ref=name))
 
+    async def user_ca(self) -> bytes:
+        """The certificate of the users' CA, PEM, as this manager knows it."""
+        return (await self.certify_server(b"", ())).ca
+
+    async def rotate_user_ca(self) -> None:
+        """Replaces the users' CA. All users stay, and need new certificates."""
+        await self._call("RotateUserCA", control_pb2.Empty())
+
     async def list_registries(self) -> list[RegistryLogin]:
         """The registries that the swarm is logged in to, without credentials."""
         return await self._list("registry", None, RegistryLogin)
@@ -422,6 +430,11 @@ class ControlClient:
         the authority which signs the users' certificates."""
         request = control_pb2.CertifyServerRequest(csr_pem=csr_pem, served_at=served_at)
         return _decode(await self._call("CertifyServer", request, repeatable=True), UserCertificate)
+
+    async def audit_refusal(self, event: ClusterEvent, timeout_s: float) -> None:
+        """Puts a request of the present caller, which was refused on this host, into the audit trail."""
+        request = control_pb2.AuditRefusalRequest(event=encode_spec(event))
+        await self._call("AuditRefusal", request, timeout_s=timeout_s)
 
     async def read_audit(self, filters: Filters) -> list[ClusterEvent]:
         """Who changed what, the oldest first; ``manager.audit`` says what can be filtered."""

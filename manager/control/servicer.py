@@ -13,6 +13,7 @@ from pyswarm.common.formats import decode_spec
 from pyswarm.common.origin import ORIGIN
 from pyswarm.common.tls import TLSIdentity
 from pyswarm.common.types import (
+    ClusterEvent,
     ClusterSpec,
     ConfigSpec,
     ImageInfo,
@@ -361,6 +362,24 @@ class ControlServicer(control_pb2_grpc.ControlServicer):
             return control_pb2.Empty()
 
         return await self._serve("RemoveUser", request, context, act)
+
+    async def RotateUserCA(self, request: control_pb2.Empty, context: Any) -> Any:
+        """Replaces the users' CA."""
+
+        async def act(_timeout_s: float) -> Any:
+            await self._users.rotate_ca()
+            return control_pb2.Empty()
+
+        return await self._serve("RotateUserCA", request, context, act)
+
+    async def AuditRefusal(self, request: control_pb2.AuditRefusalRequest, context: Any) -> Any:
+        """Notes a request that a gateway has refused."""
+
+        async def act(_timeout_s: float) -> Any:
+            self.auditor.refused(_decode(request.event, ClusterEvent), context, entered=forwarded_by(context))
+            return control_pb2.Empty()
+
+        return await self._serve("AuditRefusal", request, context, act)
 
     async def CertifyServer(self, request: control_pb2.CertifyServerRequest, context: Any) -> Any:
         """Certifies the key with which a manager's host serves users."""

@@ -5,7 +5,7 @@ at each start. A manager that is too old for an entry would apply it otherwise t
 """
 
 import time
-from collections import OrderedDict, deque
+from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator
 
 import msgspec
@@ -17,13 +17,12 @@ from pyswarm.manager.state import entry as fmt
 from pyswarm.manager.state.entry import ObjectChange, Outcome, TransactionRecord
 from pyswarm.manager.state.event import Event
 from pyswarm.manager.state.invariants import clash_of, problems_of, removal_clash_of
+from pyswarm.manager.state.notes import Notes
 from pyswarm.manager.state.sharing import SharedParts
 from pyswarm.manager.state.view import LiveView
 
 #: How many answered request ids are remembered. A proposer gives up long before so many others were answered.
 DEDUPE_WINDOW = 4096
-#: How many notes of changes are kept.
-MAX_NOTES = 10_000
 
 
 class StateDamaged(PyswarmError):
@@ -45,7 +44,7 @@ class Machine:
         #: The newest format of what was restored and applied: a manager that receives this log has to read it.
         self.read = 1
         #: Who changed what, encoded by ``manager.audit``; the oldest first.
-        self.notes: deque[bytes] = deque(maxlen=MAX_NOTES)
+        self.notes = Notes()
         self._recent: OrderedDict[str, Outcome] = OrderedDict()
         self._shared = SharedParts()
 
@@ -152,7 +151,7 @@ class Machine:
         self.read = max(self.read, fmt.schema_of(data))
         self.view = view
         self._recent = OrderedDict(body.recent)
-        self.notes = deque(map(bytes, body.notes), MAX_NOTES)
+        self.notes = Notes(map(bytes, body.notes))
 
     def validate(self) -> None:
         """Raises AssertionError naming every invariant that does not hold."""

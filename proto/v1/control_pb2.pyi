@@ -213,6 +213,12 @@ class UserRequest(_message.Message):
     csr_pem: bytes
     def __init__(self, spec: _Optional[bytes] = ..., csr_pem: _Optional[bytes] = ...) -> None: ...
 
+class AuditRefusalRequest(_message.Message):
+    __slots__ = ("event",)
+    EVENT_FIELD_NUMBER: _ClassVar[int]
+    event: bytes
+    def __init__(self, event: _Optional[bytes] = ...) -> None: ...
+
 class CertifyServerRequest(_message.Message):
     __slots__ = ("csr_pem", "served_at")
     CSR_PEM_FIELD_NUMBER: _ClassVar[int]

@@ -173,6 +173,16 @@ class ControlStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RemoveRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
                 _registered_method=True)
+        self.RotateUserCA = channel.unary_unary(
+                '/pyswarm.v1.Control/RotateUserCA',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+                _registered_method=True)
+        self.AuditRefusal = channel.unary_unary(
+                '/pyswarm.v1.Control/AuditRefusal',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.AuditRefusalRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+                _registered_method=True)
         self.CertifyServer = channel.unary_unary(
                 '/pyswarm.v1.Control/CertifyServer',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.CertifyServerRequest.SerializeToString,
@@ -412,6 +422,20 @@ class ControlServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def RotateUserCA(self, request, context):
+        """Replaces the users' CA, which revokes all their certificates.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def AuditRefusal(self, request, context):
+        """Puts a request that a manager's gateway has refused into the audit trail.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def CertifyServer(self, request, context):
         """A certificate for a manager's host that serves the API to users.
         """
@@ -628,6 +652,16 @@ def add_ControlServicer_to_server(servicer, server):
             'RemoveUser': grpc.unary_unary_rpc_method_handler(
                     servicer.RemoveUser,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RemoveRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+            ),
+            'RotateUserCA': grpc.unary_unary_rpc_method_handler(
+                    servicer.RotateUserCA,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+            ),
+            'AuditRefusal': grpc.unary_unary_rpc_method_handler(
+                    servicer.AuditRefusal,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.AuditRefusalRequest.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
             ),
             'CertifyServer': grpc.unary_unary_rpc_method_handler(
@@ -1422,6 +1456,60 @@ class Control:
             target,
             '/pyswarm.v1.Control/RemoveUser',
             pyswarm_dot_proto_dot_v1_dot_control__pb2.RemoveRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RotateUserCA(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/RotateUserCA',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AuditRefusal(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/AuditRefusal',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.AuditRefusalRequest.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
             options,
             channel_credentials,

@@ -23,7 +23,7 @@ from pyswarm.manager.audit.request import MAX_NAME_CHARS
 from pyswarm.manager.audit.trail import MAX_WAITING
 from pyswarm.manager.control.client import ControlClient
 from pyswarm.manager.state import Store
-from pyswarm.manager.state.machine import MAX_NOTES
+from pyswarm.manager.state.notes import MAX_NOTES
 from pyswarm.proto.v1 import control_pb2
 
 ANN = Origin("user ann", "192.0.2.7")
@@ -40,6 +40,11 @@ async def trail(client: ControlClient, **filters: str) -> list[tuple[str, ...]]:
     events = await client.read_audit({name: [value] for name, value in filters.items()})
     parts = ("name", "who", "from", "manager", "result", "count")
     return [(e.type, e.action, *(e.attributes[part] for part in parts if part in e.attributes)) for e in events]
+
+
+def entry(number: int, who: str, result: str) -> ClusterEvent:
+    attributes = {"who": who, "result": result}
+    return ClusterEvent(type="service", action="remove", id=str(number), time_ns=number, attributes=attributes)
 
 
 async def test_changes_and_refusals_are_noted_with_who_asked_for_them(two: TestCluster) -> None:
@@ -84,9 +89,30 @@ async def test_whoever_is_refused_again_and_again_does_not_fill_the_trail() -> N
     store, _ = local_store(clock)
     kept = AuditTrail(store, clock)
     for number in range(3 * MAX_WAITING):
-        kept.add(ClusterEvent(type="service", action="remove", id=str(number), time_ns=number))
-    assert len(await kept.read({})) == MAX_WAITING
+        kept.add(entry(number, "user ann", "permission_denied"))
+    kept.add(entry(0, "user bob", "permission_denied"))
+    kept.add(entry(0, "user ann", "ok"))
+    events = [msgspec.msgpack.decode(note, type=ClusterEvent) for note in await kept.read({})]
+    assert [event.attributes for event in events[MAX_WAITING:]] == [
+        {"who": "user ann", "result": "permission_denied", "count": str(2 * MAX_WAITING)},
+        {"who": "user bob", "result": "permission_denied"},
+        {"who": "user ann", "result": "ok"},
+    ]
     await kept.close()
+
+
+async def test_refusals_never_push_a_change_out_of_the_trail() -> None:
+    store, _ = local_store(VirtualClock())
+    first, last = (msgspec.msgpack.encode(entry(number, "user bob", "ok")) for number in range(2))
+    refusals = [msgspec.msgpack.encode(entry(n, "user ann", "permission_denied")) for n in range(MAX_NOTES + 5)]
+    await store.note([first])
+    for start in range(0, len(refusals), 1000):
+        await store.note(refusals[start : start + 1000])
+    await store.note([last])
+    assert store.notes == (first, *refusals[5:], last)
+    other = Store(SystemClock())
+    other.restore(store.snapshot()(), store.view.index)
+    assert other.notes == store.notes
 
 
 async def test_a_change_of_unknown_outcome_is_not_noted_as_refused_and_names_are_cut() -> None:

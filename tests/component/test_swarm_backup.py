@@ -8,10 +8,11 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-from support.gateway_fakes import Rig, run, running_gateway
+from support.gateway_fakes import FakeControl, Rig, run, running_gateway
 
 from pyswarm.common.backupfile import Backup, Head, encode_backup
 from pyswarm.common.errors import Leaderless, Unavailable
+from pyswarm.common.types import User
 
 STATE = b"s" * 3_000_000
 HEAD = Head(cluster_id="c1", release="0.1.0", made_at_s=0.0, index=1, term=1, generation=0, state_bytes=len(STATE))
@@ -104,6 +105,22 @@ async def test_a_swarm_is_restored_from_a_file(rig: Rig, tmp_path: Path) -> None
     assert (content, options.advertise_addr) == (WHOLE, "192.0.2.7")
     assert "is its only manager" in shown
     assert "pyswarm swarm join --token" in shown
+    assert "users" not in shown
+
+
+async def test_a_restore_lists_the_users_that_it_brings_back(
+    rig: Rig, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def users(_control: FakeControl) -> list[User]:
+        return [User(name="ann", role="operator", stacks=("shop",), certificate="c1")]
+
+    path = tmp_path / "swarm.backup"
+    path.write_bytes(WHOLE)
+    monkeypatch.setattr(FakeControl, "list_users", users)
+    code, shown, _ = await pyswarm(rig, "restore", str(path))
+    listed = shown.partition("These users were restored")[2].splitlines()
+    assert (code, listed[3].split()[:3]) == (0, ["ann", "operator", "shop"])
+    assert "pyswarm user rm" in listed[-1]
 
 
 async def test_a_backup_with_a_passphrase_opens_with_nothing_else(rig: Rig, tmp_path: Path) -> None:

@@ -177,7 +177,8 @@ async def test_users_are_listed_with_their_rights_and_mistakes_are_named(api: Us
 
 
 async def test_before_there_are_users_nobody_is_let_in(api: UserApi, tmp_path: Path) -> None:
-    folder = await api.new_user("ann", "viewer")
-    assert (await api.pyswarm("user", "rm", "ann"))[0] == 0
+    (tmp_path / "other").mkdir()
+    async with serving_users(tmp_path / "other") as other:
+        folder = await other.new_user("ann", "viewer")
     with pytest.raises(NoConnection):
         await asyncio.to_thread(api.client(folder).services)

@@ -14,6 +14,7 @@ import of_log
 import of_managers
 import of_orchestrator
 import of_replication
+import of_revocation
 import of_scheduler
 import of_store
 import of_users
@@ -30,6 +31,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_orchestrator.MUTANTS,
     *of_scheduler.MUTANTS,
     *of_users.MUTANTS,
+    *of_revocation.MUTANTS,
     *of_images.MUTANTS,
     *of_calls.MUTANTS,
     *of_limits.MUTANTS,

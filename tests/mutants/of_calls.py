@@ -149,9 +149,9 @@ MUTANTS: tuple[Mutant, ...] = (
     ),
     safeguard(
         "trail-filled-with-refusals",
-        "whoever is refused again and again does not push out of the trail what others did",
+        "whoever is refused again and again adds few entries to the trail",
         "manager/audit/trail.py",
-        "len(self._waiting) >= MAX_WAITING",
+        "self._refusals[who] > MAX_WAITING",
         "False",
         f"{_AUDIT}::test_whoever_is_refused_again_and_again_does_not_fill_the_trail",
     ),
