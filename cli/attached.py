@@ -14,6 +14,8 @@ from typing import Any
 
 from pyswarm.cli.client import Client
 from pyswarm.cli.errors import CliError, DaemonError
+from pyswarm.cli.host import Host
+from pyswarm.cli.localhttp import Stream
 
 _PIECE_BYTES = 1 << 16
 #: As in ``common.logframes``, which takes as long to import as all other modules of this command.
@@ -80,7 +82,7 @@ def _write(stream: Any, data: bytes | memoryview) -> None:
         stream.flush()
 
 
-def _send_input(sock: socket.socket) -> None:
+def _send_input(sock: Stream) -> None:
     with suppress(OSError):  # the process has ended, which the output shows as well
         while data := os.read(0, _PIECE_BYTES):
             sock.sendall(data)
@@ -103,7 +105,7 @@ def raw_terminal(wanted: bool) -> Iterator[None]:
 
 
 @contextmanager
-def _signals_passed_on(host: str, exec_id: str) -> Iterator[None]:
+def _signals_passed_on(host: Host, exec_id: str) -> Iterator[None]:
     """Passes signals on. If the process does not end at the third Ctrl-C, this command does."""
     interrupts = 0
 
@@ -124,7 +126,7 @@ def _signals_passed_on(host: str, exec_id: str) -> Iterator[None]:
             signal.signal(number, handler)
 
 
-def _pass_on(host: str, exec_id: str, name: str) -> None:
+def _pass_on(host: Host, exec_id: str, name: str) -> None:
     """Sends a signal to the process. Tries again for a while, as scripts send it only once; if an answer is lost,
     the process may get it twice."""
     for pause_s in (*_SIGNAL_PAUSES_S, None):
@@ -141,7 +143,7 @@ def _pass_on(host: str, exec_id: str, name: str) -> None:
         time.sleep(pause_s)
 
 
-def _follow_size(host: str, exec_id: str) -> None:
+def _follow_size(host: Host, exec_id: str) -> None:
     """Gives the container's terminal the size of ours, now and whenever it changes."""
     changed = threading.Event()
     changed.set()

@@ -3,6 +3,7 @@ refused."""
 
 import importlib
 from collections.abc import Callable, Iterable
+from contextlib import closing
 from functools import update_wrapper
 from typing import Any, NamedTuple
 
@@ -119,10 +120,12 @@ def pass_client(function: Callable[..., Any]) -> Callable[..., Any]:
 
     def run(*args: Any, **kwargs: Any) -> Any:
         # Not imported at the top, as help and commands that are refused early need no HTTP.
-        from pyswarm.cli.client import Client, chosen_host
+        from pyswarm.cli.client import Client
+        from pyswarm.cli.endpoint import chosen_endpoint
+        from pyswarm.cli.host import Host
 
-        host = click.get_current_context().find_root().params.get("host")
-        return function(Client(chosen_host(host)), *args, **kwargs)
+        with closing(Host(chosen_endpoint(click.get_current_context().find_root().params))) as host:
+            return function(Client(host), *args, **kwargs)
 
     return update_wrapper(run, function)
 

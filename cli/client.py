@@ -1,26 +1,22 @@
-"""The client of the daemon, on its unix socket."""
+"""The client of the daemon's API."""
 
 import json
-import os
 from collections.abc import Callable
-from socket import socket
 from typing import Any
 from urllib.parse import quote, urlencode
 
+from pyswarm.cli.endpoint import DEFAULT_CONTEXT, Endpoint
 from pyswarm.cli.errors import CliError, DaemonError, NoAnswer, NoDaemon, NotPyswarm
+from pyswarm.cli.host import Host
 from pyswarm.cli.interruption import CHANGES
-from pyswarm.cli.localhttp import SWITCHED, Connection, NotHTTP, Reply, WriteBody
+from pyswarm.cli.localhttp import SWITCHED, Connection, ConnectionFailed, NotHTTP, Reply, Stream, WriteBody
 from pyswarm.common.errors import ERROR_HEADER
 
 API_VERSION = "1.41"
-DEFAULT_HOST = "unix:///run/pyswarm/docker.sock"
 #: Joining waits for other hosts; everything else is answered much faster.
 _TIMEOUT_S = 200.0
-
-
-def chosen_host(option: str | None) -> str:
-    """``--host``, else PYSWARM_HOST, else DOCKER_HOST, else the default socket."""
-    return option or os.environ.get("PYSWARM_HOST") or os.environ.get("DOCKER_HOST") or DEFAULT_HOST
+#: Requests for these leave the swarm as it is, and the output of ``service exec`` is that of its process alone.
+_NOT_THE_SWARMS = ("/containers/", "/exec/", "/pyswarm/exec/")
 
 
 class Client:
@@ -31,21 +27,25 @@ class Client:
     others send a ping first.
     """
 
-    def __init__(self, host: str, timeout_s: float = _TIMEOUT_S) -> None:
-        if not host.startswith("unix://"):
-            raise CliError(f"the host must be a unix socket (unix:///path), not {host}")
-        self.host = host
+    def __init__(self, host: Host | str, timeout_s: float = _TIMEOUT_S) -> None:
+        #: Further clients of a command are given this, and so share its SSH connection.
+        self.host = Host(Endpoint(host)) if isinstance(host, str) else host
         #: Whether lists may show what the daemon's manager last knew, without asking the leader.
         self.stale = False
         self._timeout_s = timeout_s
-        self._connection = Connection(host.removeprefix("unix://"), timeout_s)
+        self._connection = Connection(self.host.transport.open, timeout_s)
         #: The socket of the last answer that came from pyswarm.
         self._known: object = None
 
     @property
     def server_pid(self) -> int:
-        """The process that served the last request; another one after the daemon was restarted."""
+        """The process that served the last request; another one after the daemon was restarted. It is 0 for
+        a remote daemon."""
         return self._connection.server_pid
+
+    def close(self) -> None:
+        """Closes the connection; the next request opens it again."""
+        self._connection.close()
 
     def request(
         self,
@@ -67,6 +67,8 @@ class Client:
         if method == "GET":
             return self._decoded(*self._exchange(method, url, data, headers))
         self._make_sure()
+        if not path.startswith(_NOT_THE_SWARMS):
+            self.host.announce_change()
         CHANGES.began()
         answer = self._exchange(method, url, data, headers)
         CHANGES.ended()
@@ -88,7 +90,7 @@ class Client:
         except (BrokenPipeError, ConnectionResetError) as exc:
             self._connection.close()
             if not (reused and method in ("GET", "HEAD")):
-                raise NoDaemon(f"the pyswarm daemon at {self.host} closed the connection") from exc
+                raise self._hung_up() from exc
         except OSError as exc:
             self._connection.close()
             raise self._unreachable(exc) from exc
@@ -111,14 +113,25 @@ class Client:
         return value
 
     def _somebody_else(self, name: str) -> NotPyswarm:
-        return NotPyswarm(
-            f"{self.host} is not pyswarm but {name or 'something else'}: "
-            "set PYSWARM_HOST to the socket of pyswarmd, or unset DOCKER_HOST"
-        )
+        remedy = "set PYSWARM_HOST to the socket of pyswarmd, or unset DOCKER_HOST"
+        if self.host.endpoint.context != DEFAULT_CONTEXT:
+            remedy = "choose another context with --context or 'pyswarm context use'"
+        elif self.host.endpoint.is_remote:
+            remedy = "name the socket of pyswarmd, or the port of its api-addr"
+        return NotPyswarm(f"{self.host} is not pyswarm but {name or 'something else'}: {remedy}")
+
+    def _hung_up(self) -> NoDaemon:
+        text = f"the pyswarm daemon at {self.host} closed the connection"
+        url, tls, _ = self.host.endpoint
+        if url.startswith("tcp://") and tls is None and self._known is None:
+            text += ". It may expect TLS: set DOCKER_TLS_VERIFY=1 and DOCKER_CERT_PATH"
+        return NoDaemon(text)
 
     def _unreachable(self, exc: OSError) -> CliError:
         if isinstance(exc, NotHTTP):
             return self._somebody_else("")
+        if isinstance(exc, ConnectionFailed) or (self.host.endpoint.is_remote and exc.strerror):
+            return NoDaemon(f"Cannot connect to the pyswarm daemon at {self.host}: {exc.strerror or exc}")
         if isinstance(exc, PermissionError):
             return NoDaemon(
                 f"permission denied while trying to connect to the pyswarm daemon at {self.host}: "
@@ -136,7 +149,7 @@ class Client:
         try:
             reply = self._connection.request("GET", f"/v{API_VERSION}{path}?{urlencode(query)}", {}, None)
         except (BrokenPipeError, ConnectionResetError) as exc:
-            raise NoDaemon(f"the pyswarm daemon at {self.host} closed the connection") from exc
+            raise self._hung_up() from exc
         except OSError as exc:
             raise self._unreachable(exc) from exc
         if reply.status >= 400 or not reply.headers.get("server", "").startswith("pyswarm/"):
@@ -162,7 +175,7 @@ class Client:
         self._decoded(reply, text)
         return reply.headers
 
-    def hijack(self, path: str, body: Any) -> tuple[Reply, socket]:
+    def hijack(self, path: str, body: Any) -> tuple[Reply, Stream]:
         """Sends a ``POST`` after which its connection carries raw data in both directions; returns what comes, and
         the socket to send on. Raises the same errors as ``request``."""
         self._make_sure()
@@ -182,7 +195,7 @@ class Client:
         try:
             return read()
         except OSError as exc:
-            raise NoDaemon(f"the pyswarm daemon at {self.host} closed the connection") from exc
+            raise self._hung_up() from exc
 
     def get(self, path: str, **query: str) -> Any:
         """Sends a ``GET`` request."""

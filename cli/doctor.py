@@ -7,8 +7,8 @@ from pathlib import Path
 import click
 
 from pyswarm.cli.base import command
-from pyswarm.cli.client import DEFAULT_HOST, chosen_host
-from pyswarm.cli.errors import Reported
+from pyswarm.cli.endpoint import DEFAULT_HOST, chosen_endpoint, default_endpoint
+from pyswarm.cli.errors import CliError, Reported
 
 
 @command("doctor", "pyswarm doctor\npyswarm doctor 192.0.2.1:2377    # before joining the swarm of this manager")
@@ -35,6 +35,10 @@ def doctor(managers: tuple[str, ...], config: str) -> None:
 def _run_dir() -> str:
     """The run folder of the daemon that commands go to. A stopped daemon has left its pid file there, or
     nothing."""
-    host = click.get_current_context().find_root().params.get("host")
-    chosen, usual = (Path(each.removeprefix("unix://")).parent for each in (chosen_host(host), DEFAULT_HOST))
+    flags = click.get_current_context().find_root().params
+    is_named = flags.get("host") or flags.get("context")
+    endpoint = chosen_endpoint(flags) if is_named else default_endpoint(flags)
+    if is_named and endpoint.is_remote:
+        raise CliError(f"doctor examines the host on which it runs: log in to {endpoint}, and run it there")
+    chosen, usual = (Path(each.removeprefix("unix://")).parent for each in (endpoint.url, DEFAULT_HOST))
     return str(chosen if (chosen / "pyswarmd.pid").exists() else usual)

@@ -5,6 +5,7 @@ _READING = frozenset(
     {"capture", "config", "inspect", "list", "logs", "ls", "ps", "services", "stats", "top", "why"}
 )
 _READING_ALONE = frozenset({"events", "info", "version"})
+_FLAGS_WITH_VALUE = frozenset({"-H", "--host", "-c", "--context", "--tlscacert", "--tlscert", "--tlskey"})
 
 
 class Changes:
@@ -35,7 +36,9 @@ class Changes:
 
 
 def _reads(argv: list[str]) -> bool:
-    """Whether the command only reads. With ``--host URL`` before it, this is not known."""
+    """Whether the command only reads."""
+    while argv and argv[0].startswith("-"):  # the flags of pyswarm itself
+        argv = argv[2:] if argv[0] in _FLAGS_WITH_VALUE else argv[1:]
     group, verb = (*argv, "", "")[:2]
     return not group or group in _READING_ALONE or verb in _READING or {"--help", "-h"} & {*argv} != set()
 

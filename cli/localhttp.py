@@ -1,15 +1,15 @@
-"""HTTP/1.1 over a unix socket, for short-lived commands.
+"""HTTP/1.1 for short-lived commands.
 
 ``http.client`` parses headers like those of an e-mail; importing the parser took a fifth of a command's time.
 """
 
 import socket
 import struct
+import sys
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from io import BufferedReader
-
-from pyswarm.cli.waiting import connect
+from typing import Literal, Protocol
 
 _LONGEST_LINE_BYTES = 1 << 16
 #: After this answer the connection carries other data than HTTP, in both directions.
@@ -29,15 +29,35 @@ class NotHTTP(OSError):
     """The other side does not speak HTTP."""
 
 
+class ConnectionFailed(OSError):
+    """TLS, SSH or the network failed. The text says why."""
+
+
+class Stream(Protocol):
+    """What HTTP needs of a socket. The connections of TLS and SSH have it too."""
+
+    def sendall(self, data: bytes, /) -> None: ...
+    def shutdown(self, how: int, /) -> None: ...
+    def makefile(self, mode: Literal["rb"], /) -> BufferedReader: ...
+    def settimeout(self, timeout_s: float | None, /) -> None: ...
+    def close(self) -> None: ...
+
+
+def _peer_pid(sock: Stream) -> int:
+    if sys.platform != "linux" or not isinstance(sock, socket.socket) or sock.family != socket.AF_UNIX:
+        return 0
+    return int(_PEER.unpack(sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size))[0])
+
+
 class Connection:
     """Opened by the first request, and by the next one after the server has closed it. One request at a time."""
 
-    def __init__(self, path: str, timeout_s: float) -> None:
-        self._path = path
+    def __init__(self, open_stream: Callable[[float], Stream], timeout_s: float) -> None:
+        self._open_stream = open_stream
         self._timeout_s = timeout_s
         self._answers: BufferedReader | None = None
         #: The open socket, or None.
-        self.sock: socket.socket | None = None
+        self.sock: Stream | None = None
         #: The process that listened on the socket when the connection was last opened; 0 if it cannot be known.
         self.server_pid = 0
 
@@ -67,11 +87,8 @@ class Connection:
         if any(not line.isprintable() for line in lines):
             raise ValueError("the request has characters that are not allowed")
         if self.sock is None or self._answers is None:
-            self.sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-            self.sock.settimeout(self._timeout_s)
-            connect(self.sock, self._path)
-            peer = self.sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size)
-            self.server_pid = _PEER.unpack(peer)[0]
+            self.sock = self._open_stream(self._timeout_s)
+            self.server_pid = _peer_pid(self.sock)
             self._answers = self.sock.makefile("rb")
         self._send("\r\n".join([*lines, "", ""]).encode() + (body or b""))
 

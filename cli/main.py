@@ -95,6 +95,14 @@ _IMAGE = {
     "prune": Entry("swarm_images", "prune", "Remove unused images on all nodes"),
     "push": Entry("swarm_images", "push", "Give an image to all nodes"),
 }
+_CONTEXT = {
+    "create": Entry("context", "create", "Create a context"),
+    "inspect": Entry("context", "inspect_contexts", "Display detailed information on one or more contexts"),
+    "ls": Entry("context", "ls", "List contexts", "list"),
+    "rm": Entry("context", "rm", "Remove one or more contexts", "remove"),
+    "show": Entry("context", "show", "Print the name of the current context"),
+    "use": Entry("context", "use", "Set the current context of pyswarm"),
+}
 _STACK = {
     "config": Entry("stack", "config", "Outputs the final config file, after doing merges and interpolations"),
     "deploy": Entry("stack_deploy", "deploy", "Deploy a new stack or update an existing stack", "up"),
@@ -128,13 +136,19 @@ _USER = {
     epilog="\b\nExample:\n  pyswarm swarm init --advertise-addr 192.0.2.1",
 )
 @click.version_option(VERSION, "-v", "--version", message="%(prog)s %(version)s")
-@click.option("-H", "--host", metavar="URL", help="The daemon's socket [PYSWARM_HOST, DOCKER_HOST or default]")
-def root(host: str | None) -> None:
+@click.option("-H", "--host", metavar="URL", help="unix://PATH, tcp://HOST:PORT or ssh://USER@HOST [DOCKER_HOST]")
+@click.option("-c", "--context", metavar="NAME", help="The context to use [DOCKER_CONTEXT]")
+@click.option("--tlsverify", "--tls", is_flag=True, help="Use TLS and verify the remote [DOCKER_TLS_VERIFY]")
+@click.option("--tlscacert", metavar="FILE", help="Trust only this CA [ca.pem in DOCKER_CERT_PATH]")
+@click.option("--tlscert", metavar="FILE", help="Your certificate [cert.pem in DOCKER_CERT_PATH]")
+@click.option("--tlskey", metavar="FILE", help="Your key [key.pem in DOCKER_CERT_PATH]")
+def root(**_flags: object) -> None:
     """Turn Docker hosts into one cluster."""
 
 
 for _name, _text, _example, _entries in (
     ("config", "Manage configs", "create nginx.conf ./nginx.conf", _CONFIG),
+    ("context", "Manage contexts", "use production", _CONTEXT),
     ("image", "Manage images of all nodes", "push shop:1", _IMAGE),
     ("network", "Manage networks", "create -d overlay app", _NETWORK),
     ("node", "Manage swarm nodes", "ls", _NODE),

@@ -1,6 +1,7 @@
 """Shell completion for arguments that name objects of the swarm."""
 
 import re
+from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -31,11 +32,13 @@ class Name(click.types.StringParamType):
         # Imported here, as only shells need it.
         from click.shell_completion import CompletionItem
 
-        from pyswarm.cli.client import Client, chosen_host
+        from pyswarm.cli.client import Client
+        from pyswarm.cli.endpoint import chosen_endpoint
+        from pyswarm.cli.host import Host
 
         try:
-            client = Client(chosen_host(ctx.find_root().params.get("host")), _LIMIT_S)
-            listed = client.get(_PLACES.get(self._kind, f"/{self._kind}s"))
+            with closing(Host(chosen_endpoint(ctx.find_root().params))) as host:
+                listed = Client(host, _LIMIT_S).get(_PLACES.get(self._kind, f"/{self._kind}s"))
         except CliError:
             return []
         names = {self._of(each) for each in listed} - {""}

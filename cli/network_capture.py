@@ -69,6 +69,10 @@ def _seconds(text: str) -> float:
 @pass_client
 def capture(client: Client, network: str, count: int | None, timeout_s: float | None, path: str | None) -> None:
     """Capture on this host."""
+    if client.host.endpoint.is_remote:
+        raise CliError(
+            f"frames are captured on the host itself: log in to {client.host}, and run the command there"
+        )
     if os.geteuid() != 0:
         raise CliError("capturing frames needs root: run the command as root")
     _require_scapy()

@@ -1,6 +1,7 @@
 """The tasks that commands such as ``service exec`` work with: those of a service that run now, or one task."""
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing
 from typing import Any, NamedTuple, TypeVar
 
 from pyswarm.cli.client import Client
@@ -8,7 +9,6 @@ from pyswarm.cli.errors import CliError, DaemonError
 from pyswarm.cli.output import natural
 
 T = TypeVar("T")
-_AT_ONCE = 32
 
 
 class RunningTask(NamedTuple):
@@ -74,14 +74,15 @@ def ask_each(
 
     def ask_one(task: RunningTask) -> T | CliError:
         try:
-            return ask(Client(client.host), task)
+            with closing(Client(client.host)) as own:
+                return ask(own, task)
         except CliError as exc:
             return exc
 
     # Imported here, as other commands start faster without it.
     from concurrent.futures import ThreadPoolExecutor
 
-    with ThreadPoolExecutor(min(len(tasks), _AT_ONCE) or 1) as pool:
+    with ThreadPoolExecutor(min(len(tasks), client.host.transport.max_parallel) or 1) as pool:
         for task, answer in zip(tasks, pool.map(ask_one, tasks), strict=True):
             if isinstance(answer, CliError):
                 errors.append(f"{task.name}: {answer}")

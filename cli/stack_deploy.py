@@ -140,7 +140,12 @@ def _check_policy(client: Client, config: dict[str, Any], files: list["Value"]) 
     from pyswarm.cli.compose.host import check_policy, needs
 
     found = needs(config)
-    policy = (client.get("/swarm")["Spec"].get("Pyswarm") or {}).get("Policy") if found else None
+    try:
+        policy = (client.get("/swarm")["Spec"].get("Pyswarm") or {}).get("Policy") if found else None
+    except DaemonError as exc:
+        if exc.status != 403:
+            raise
+        return  # only admins read the policy; the managers' check of the stack applies it as well
     if policy is not None:
         check_policy(found, files, policy.get("Allowed") or ())
 

@@ -8,6 +8,7 @@ import click
 
 from pyswarm.cli.base import Parsed, command, pass_client, together
 from pyswarm.cli.client import Client
+from pyswarm.cli.endpoint import DEFAULT_SOCKET
 from pyswarm.cli.errors import CliError, UsageError
 from pyswarm.cli.option_values import LOG_OPTION
 from pyswarm.cli.output import emit
@@ -76,6 +77,12 @@ def _apply_external_cas(spec: dict[str, Any], given: tuple[dict[str, Any], ...])
     """Puts the given external CAs into a swarm's spec, in place of those that it has."""
     if given:
         spec["CAConfig"] = {**spec.get("CAConfig", {}), "ExternalCAs": list(given)}
+
+
+def _docker_url(client: Client) -> str:
+    """The daemon's address for docker, which takes an SSH host without a path to mean its engine."""
+    url = client.host.endpoint.url.rstrip("/")
+    return url + DEFAULT_SOCKET if url.startswith("ssh://") and url.count("/") == 2 else url
 
 
 def print_join_command(client: Client, role: str, only: bool = False) -> None:
@@ -148,7 +155,8 @@ def init(client: Client, **given: Any) -> None:
     print_join_command(client, "worker")
     emit("To add a manager to this swarm, run 'pyswarm swarm join-token manager' and follow the instructions.\n")
     emit("To use the docker command with this swarm, run the following commands:\n")
-    emit(f"    docker context create pyswarm --docker host={client.host}\n    docker context use pyswarm\n")
+    emit(f"    docker context create pyswarm --docker host={_docker_url(client)}")
+    emit("    docker context use pyswarm\n")
     if given["autolock"]:
         print_unlock_command(client)
 

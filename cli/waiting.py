@@ -2,6 +2,7 @@
 
 import os
 import socket
+import sys
 import time
 
 #: An older daemon is not starting any more: if it does not listen here, it has another socket.
@@ -26,7 +27,7 @@ def connect(sock: socket.socket, path: str) -> None:
 def a_daemon_starts() -> bool:
     """Whether a ``pyswarmd`` of this host has just started. One in another network namespace belongs to another
     host."""
-    return any(_starts(name) for name in os.listdir("/proc") if name.isdecimal())
+    return sys.platform == "linux" and any(_starts(name) for name in os.listdir("/proc") if name.isdecimal())
 
 
 def _starts(pid: str) -> bool:

@@ -6,7 +6,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 packages=(docker.io etcd-server etcd-client iproute2 nftables iptables busybox-static iperf3 tcpdump procps
-  util-linux python3-venv docker-registry vagrant mmdebstrap openssl)
+  util-linux python3-venv docker-registry vagrant mmdebstrap openssl openssh-client openssh-server)
 case ${1:-} in
   python) packages=() ;;
   systemd) packages+=(dpkg-dev) ;;
@@ -38,9 +38,12 @@ if ((${#missing[@]})); then
     exit 1
   fi
   rm -f "$log"
-  # Tests run it as a program. As a service it would start at the next boot.
+  # Tests run these as programs. As services they would start at the next boot.
   if [[ " ${missing[*]} " == *" docker-registry "* ]]; then
     update-rc.d docker-registry disable
+  fi
+  if [[ " ${missing[*]} " == *" openssh-server "* ]]; then
+    update-rc.d ssh disable
   fi
 fi
 

@@ -46,8 +46,8 @@ def examples() -> Iterator[str]:
     for words, command in commands(root):
         lines = command.example.splitlines()
         assert any(words in line for line in lines), f"no example of {words}"
-        # This command examines the host itself and the given managers, and requests no change.
-        if words != "pyswarm doctor":
+        # These examine the host itself and the given managers, or work on the user's files, and request no change.
+        if words.split()[1] not in ("doctor", "context"):
             yield from lines
 
 

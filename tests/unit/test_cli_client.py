@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from pyswarm.cli.client import Client, chosen_host
-from pyswarm.cli.errors import CliError, NoAnswer, NoDaemon
+from pyswarm.cli.client import Client
+from pyswarm.cli.errors import NoAnswer, NoDaemon
 
 
 @pytest.mark.parametrize(
@@ -44,18 +44,3 @@ def test_a_daemon_that_does_not_answer_in_time_is_an_error(tmp_path: Path) -> No
         silent.listen()
         with pytest.raises(NoAnswer, match=r"did not answer within 0\.05 seconds"):
             Client(f"unix://{path}", 0.05).get("/nodes")
-
-
-def test_the_host_option_takes_precedence_over_pyswarm_host_and_docker_host(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.delenv("PYSWARM_HOST", raising=False)
-    monkeypatch.delenv("DOCKER_HOST", raising=False)
-    assert chosen_host(None) == "unix:///run/pyswarm/docker.sock"
-    monkeypatch.setenv("DOCKER_HOST", "unix:///d")
-    assert chosen_host(None) == "unix:///d"
-    monkeypatch.setenv("PYSWARM_HOST", "unix:///p")
-    assert chosen_host(None) == "unix:///p"
-    assert chosen_host("unix:///o") == "unix:///o"
-    with pytest.raises(CliError, match="must be a unix socket"):
-        Client("tcp://1.2.3.4:5")

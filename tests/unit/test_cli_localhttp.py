@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from pyswarm.cli.host import UnixTransport
 from pyswarm.cli.localhttp import Connection, HungUp, NotHTTP
 
 LENGTH = b"HTTP/1.1 200 OK\r\nServer: pyswarm/1\r\nContent-Length: 6\r\n\r\n"
@@ -32,7 +33,7 @@ def answering(folder: Path, answer: bytes, piece: int, times: int = 1) -> Iterat
 
         thread = threading.Thread(target=serve, daemon=True)
         thread.start()
-        connection = Connection(path, 5.0)
+        connection = Connection(UnixTransport(path).open, 5.0)
         yield connection
         connection.close()
         thread.join(5)
@@ -95,7 +96,7 @@ def test_an_answer_that_is_not_http_is_an_error(answer: bytes, tmp_path: Path) -
 
 
 def test_line_breaks_in_a_path_or_a_header_value_are_refused(tmp_path: Path) -> None:
-    connection = Connection(str(tmp_path / "nobody"), 5.0)
+    connection = Connection(UnixTransport(str(tmp_path / "nobody")).open, 5.0)
     for target, value in (("/", "a\r\nX: b"), ("/ \n", "a")):
         with pytest.raises(ValueError, match="characters"):
             connection.request("GET", target, {"X-Registry-Auth": value}, None)

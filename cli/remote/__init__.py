@@ -1,0 +1,1 @@
+"""Connections to daemons on other hosts. Commands for the local socket import nothing of this."""

@@ -1,0 +1,169 @@
+"""Connections to ``ssh://`` hosts, through the system's ``ssh``.
+
+Each is a session that runs ``docker system dial-stdio`` on the host, as with ``docker -H ssh://``, so it works on
+servers that forbid forwarding. All sessions of a command share one SSH connection (``ControlMaster``), so the user
+logs in once.
+"""
+
+import os
+import shlex
+import shutil
+import signal
+import socket
+import subprocess
+import tempfile
+import threading
+from contextlib import suppress
+from io import BufferedReader, RawIOBase
+from typing import Any, Literal
+
+from pyswarm.cli.endpoint import DEFAULT_SOCKET
+from pyswarm.cli.localhttp import ConnectionFailed, Stream
+from pyswarm.cli.remote.address import parse_address
+
+#: Turns off what a user's configuration has for interactive logins, as scp does.
+_OPTIONS = ("-T", "-oClearAllForwardings=yes", "-oRemoteCommand=none", "-oPermitLocalCommand=no")
+_CONNECT_TIMEOUT_S = 30
+#: How long the connection outlasts its last session if the command is killed.
+_PERSIST_S = 30
+_EXIT_TIMEOUT_S = 2.0
+#: The path of a socket has at most 103 bytes on macOS, and ssh appends 17 to it.
+_MAX_TMPDIR_BYTES = 60
+_TERMINAL_SIGNALS = (signal.SIGINT, signal.SIGQUIT)
+
+
+class SshTransport:
+    """Raises CliError for an invalid address."""
+
+    #: By default, sshd allows ten sessions on a connection.
+    max_parallel = 8
+
+    def __init__(self, url: str) -> None:
+        user, host, port, path = parse_address(url)
+        self._destination = [*(["-l", user] if user else []), *(["-p", str(port)] if port else []), "--", host]
+        self._command = shlex.join(["docker", f"--host=unix://{path or DEFAULT_SOCKET}", "system", "dial-stdio"])
+        self._lock = threading.Lock()
+        self._options: list[str] = []
+        #: Holds the socket of the shared connection, unless the user's configuration has one.
+        self._directory = ""
+        self._sessions: list[_Session] = []
+
+    def open(self, timeout_s: float) -> Stream:
+        """Starts a session; the first also logs in. A failure shows when the session is read."""
+        with self._lock:
+            # The server counts a session until it has ended there.
+            for ended in [session for session in self._sessions if session.closed]:
+                ended.stop(_EXIT_TIMEOUT_S)
+                self._sessions.remove(ended)
+            try:
+                self._options = self._options or self._choose_options()
+                session = _Session(["ssh", *self._options, *self._destination, self._command])
+            except OSError as exc:
+                raise ConnectionFailed(f"cannot run ssh: {exc.strerror}. Is OpenSSH's client installed?") from exc
+            self._sessions.append(session)
+        session.settimeout(timeout_s)
+        return session
+
+    def _choose_options(self) -> list[str]:
+        """Adds a timeout and a shared connection, unless the user's configuration has its own."""
+        shown = _run_ssh("-G", *_OPTIONS, *self._destination)
+        config = dict(line.partition(" ")[::2] for line in shown.splitlines())
+        options = [*_OPTIONS]
+        if config.get("connecttimeout", "none") == "none":
+            options.append(f"-oConnectTimeout={_CONNECT_TIMEOUT_S}")
+        path = config.get("controlpath")
+        if path and (config.get("controlmaster") in ("auto", "autoask") or os.path.exists(path)):
+            return options
+        is_short = len(os.fsencode(tempfile.gettempdir())) <= _MAX_TMPDIR_BYTES
+        self._directory = tempfile.mkdtemp(prefix="pyswarm-", dir=None if is_short else "/tmp")  # noqa: S108
+        return [*options, "-oControlMaster=auto", f"-oControlPersist={_PERSIST_S}", "-S", self._control_path()]
+
+    def _control_path(self) -> str:
+        return os.path.join(self._directory, "ssh").replace("%", "%%")
+
+    def close(self) -> None:
+        """Ends the sessions, and the connection unless it is the user's own."""
+        with self._lock:
+            for session in self._sessions:
+                session.stop(0)
+            self._sessions.clear()
+            if self._directory:
+                with suppress(OSError):
+                    _run_ssh("-F", os.devnull, "-S", self._control_path(), "-O", "exit", *self._destination)
+                shutil.rmtree(self._directory, ignore_errors=True)
+            self._options, self._directory = [], ""
+
+
+def _run_ssh(*arguments: str) -> str:
+    done = subprocess.run(["ssh", *arguments], stdin=subprocess.DEVNULL, capture_output=True, check=False)
+    return os.fsdecode(done.stdout)
+
+
+class _Session(RawIOBase):
+    """The standard input and output of an ``ssh`` process. They are sockets, as those have timeouts."""
+
+    def __init__(self, argv: list[str]) -> None:
+        self._input, stdin = socket.socketpair()
+        self._output, stdout = socket.socketpair()
+        self._errors = tempfile.TemporaryFile()  # noqa: SIM115 - closed with the session
+        # ssh stays in the terminal's process group, to ask for passwords. It inherits the blocked signals and so
+        # outlives Ctrl-C, which `service exec` has to pass on through it.
+        mask = signal.pthread_sigmask(signal.SIG_BLOCK, _TERMINAL_SIGNALS)
+        try:
+            with stdin, stdout:
+                self._process = subprocess.Popen(
+                    argv, stdin=stdin.fileno(), stdout=stdout.fileno(), stderr=self._errors
+                )
+        finally:
+            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        size = self._output.recv_into(buffer)
+        if not size:
+            self._raise_failure()
+        return size
+
+    def sendall(self, data: bytes, /) -> None:
+        try:
+            self._input.sendall(data)
+        except (BrokenPipeError, ConnectionResetError):
+            self._raise_failure()
+            raise
+
+    def _raise_failure(self) -> None:
+        """Raises ConnectionFailed if ssh or the remote command has failed, with the last that they printed."""
+        with suppress(subprocess.TimeoutExpired):
+            if (code := self._process.wait(_EXIT_TIMEOUT_S)) and not self.closed:
+                self._errors.seek(0)
+                lines = self._errors.read().decode(errors="replace").strip().splitlines()
+                raise ConnectionFailed(" ".join(lines[-2:]) or f"ssh ended with exit code {code}")
+
+    def shutdown(self, how: int, /) -> None:
+        self._input.shutdown(how)
+
+    def makefile(self, _mode: Literal["rb"], /) -> BufferedReader:
+        return BufferedReader(self)
+
+    def settimeout(self, timeout_s: float | None, /) -> None:
+        self._input.settimeout(timeout_s)
+        self._output.settimeout(timeout_s)
+
+    def close(self) -> None:
+        """ssh ends by itself after this, unless the other side hangs."""
+        for each in (self._input, self._output, self._errors):
+            each.close()
+        super().close()
+
+    def stop(self, grace_s: float) -> None:
+        """Closes the session, and ends the process if it has not ended after ``grace_s``."""
+        self.close()
+        try:
+            self._process.wait(grace_s)
+        except subprocess.TimeoutExpired:
+            # Not SIGKILL: at a prompt for a password, ssh has to restore the terminal.
+            self._process.terminate()
+            with suppress(subprocess.TimeoutExpired):
+                self._process.wait(_EXIT_TIMEOUT_S)
