@@ -28,9 +28,7 @@ def connect(user, password, database="shop"):
 @contextmanager
 def transaction():
     """Yields a cursor, and commits at the end of the block."""
-    with (
-        closing(connect(*login())) as connection,
-        connection,
-        connection.cursor(cursor_factory=RealDictCursor) as cursor,
-    ):
-        yield cursor
+    # Closing discards a transaction that failed. A rollback would hide a lost connection behind an InterfaceError.
+    with closing(connect(*login())) as connection:
+        yield connection.cursor(cursor_factory=RealDictCursor)
+        connection.commit()
