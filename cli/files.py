@@ -17,9 +17,6 @@ from pyswarm.cli.output import Row, each, emit, emit_lines, list_rows, natural, 
 from pyswarm.cli.output import inspect as print_inspected
 from pyswarm.cli.units import ago, shown_time
 
-#: Twice the largest limit: the daemon reports the limit, and a wrong path does not fill the memory.
-MAX_READ_BYTES = 2 * 1000 * 1024
-
 
 def content(kind: str, path: str) -> bytes:
     """The content for a secret or config from a file, or from standard input."""

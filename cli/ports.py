@@ -1,14 +1,19 @@
 """Published ports on the command line: parsed, changed and shown as Docker does."""
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
-from pyswarm.cli.base import Parsed
+import click
+
+from pyswarm.cli.base import Parsed, flag_names
+from pyswarm.cli.errors import UsageError
 from pyswarm.common.text import is_number
 
 Port = dict[str, Any]
 
+#: As many as the managers accept for a service.
+MAX_PORTS = 1_000
 _LAST_PORT = 65_535
 _PROTOCOLS = ("tcp", "udp", "sctp")
 _MODES = ("ingress", "host")
@@ -20,7 +25,25 @@ def parse_publish(text: str) -> list[Port]:
     return [_long_form(text)] if "=" in text else _short_form(text)
 
 
-PUBLISH = Parsed("port", parse_publish)
+def _ports_up_to(max_ports: int) -> Callable[[click.Context, click.Parameter, Sequence[str]], list[list[Port]]]:
+    """The callback that parses all values of an option. It counts as it goes, as each may be a wide range."""
+
+    def parse(ctx: click.Context, param: click.Parameter, texts: Sequence[str]) -> list[list[Port]]:
+        found: list[list[Port]] = []
+        count = 0
+        for text in texts:
+            found.append(Parsed("port", parse_publish).convert(text, param, ctx))
+            count += len(found[-1])
+            if count > max_ports:
+                cause = f"at most {max_ports} ports are allowed"
+                raise UsageError(f'invalid argument "{text}" for "{flag_names(param)}" flag: {cause}')
+        return found
+
+    return parse
+
+
+ports_to_publish = _ports_up_to(MAX_PORTS)
+ports_to_remove = _ports_up_to(_LAST_PORT * len(_PROTOCOLS))
 
 
 def _long_form(text: str) -> Port:

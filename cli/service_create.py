@@ -14,7 +14,7 @@ from pyswarm.cli.list_options import apply_created, create_options
 from pyswarm.cli.network_options import attachments
 from pyswarm.cli.option_values import LABEL
 from pyswarm.cli.output import emit, warn
-from pyswarm.cli.ports import PUBLISH
+from pyswarm.cli.ports import ports_to_publish
 from pyswarm.cli.progress import wait_converged
 from pyswarm.cli.registry import registry_auth
 from pyswarm.cli.service_mode import is_job, mode_of, new_mode
@@ -50,7 +50,14 @@ from pyswarm.cli.service_spec import Spec, apply_shared
 @click.option(
     "--network", multiple=True, metavar="NETWORK", help="Network attachments; host, none or bridge alone"
 )
-@click.option("-p", "--publish", type=PUBLISH, multiple=True, metavar="PORT", help="Publish a port as a node port")
+@click.option(
+    "-p",
+    "--publish",
+    callback=ports_to_publish,
+    multiple=True,
+    metavar="PORT",
+    help="Publish a port as a node port",
+)
 @click.option("--secret", multiple=True, type=SECRET, help="Secrets to expose to the service")
 @create_options
 @shared_options

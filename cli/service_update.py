@@ -14,7 +14,7 @@ from pyswarm.cli.list_options import apply_updated, update_options
 from pyswarm.cli.network_options import changed_attachments
 from pyswarm.cli.option_values import LABEL
 from pyswarm.cli.output import emit, warn
-from pyswarm.cli.ports import PUBLISH, changed_ports, unpublished
+from pyswarm.cli.ports import changed_ports, ports_to_publish, ports_to_remove, unpublished
 from pyswarm.cli.progress import wait_converged
 from pyswarm.cli.registry import registry_auth
 from pyswarm.cli.service_mode import updated_mode
@@ -48,9 +48,19 @@ from pyswarm.common.text import escaped
 @click.option("--label-rm", multiple=True, metavar="KEY", help="Remove a label by its key")
 @click.option("--network-add", multiple=True, metavar="NETWORK", help="Add a network")
 @click.option("--network-rm", multiple=True, metavar="NETWORK", help="Remove a network")
-@click.option("--publish-add", type=PUBLISH, multiple=True, metavar="PORT", help="Add or update a published port")
 @click.option(
-    "--publish-rm", type=PUBLISH, multiple=True, metavar="PORT", help="Remove a published port by its target port"
+    "--publish-add",
+    callback=ports_to_publish,
+    multiple=True,
+    metavar="PORT",
+    help="Add or update a published port",
+)
+@click.option(
+    "--publish-rm",
+    callback=ports_to_remove,
+    multiple=True,
+    metavar="PORT",
+    help="Remove a published port by its target port",
 )
 @click.option("--rollback", is_flag=True, help="Rollback to previous specification")
 @click.option("--secret-add", multiple=True, type=SECRET, help="Add or update a secret on a service")

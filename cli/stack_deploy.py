@@ -12,7 +12,7 @@ import click
 from pyswarm.cli.base import command, pass_client
 from pyswarm.cli.client import Client
 from pyswarm.cli.errors import CliError, DaemonError
-from pyswarm.cli.files import MAX_READ_BYTES, newest_version
+from pyswarm.cli.files import newest_version
 from pyswarm.cli.images import ImageResolver, unless_spread
 from pyswarm.cli.output import emit, fail_with, warn
 from pyswarm.cli.progress import wait_all_converged
@@ -21,7 +21,6 @@ from pyswarm.cli.stack_objects import failed, listed, remove_services
 from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:
-    from pyswarm.cli.compose.convert import FileObject
     from pyswarm.cli.compose.value import Value
 
 
@@ -66,6 +65,7 @@ def deploy(
     # Imported here, so that `--help` does not need PyYAML.
     from pyswarm.cli.compose import references, support
     from pyswarm.cli.compose.clashes import check_ports
+    from pyswarm.cli.compose.contents import read_contents
     from pyswarm.cli.compose.convert import convert
     from pyswarm.cli.compose.load import load
 
@@ -78,9 +78,8 @@ def deploy(
         support.check_supported(file)
     wanted = convert(stack, loaded.config, loaded.files)
     contents = [
-        _StackFile(kind.removesuffix("s"), {**one.spec, "Data": _content(loaded.files, kind, one)}, one.path)
-        for kind, objects in (("secrets", wanted.secrets), ("configs", wanted.configs))
-        for one in objects
+        _StackFile(kind, {**one.spec, "Data": base64.b64encode(data).decode()}, one.path)
+        for kind, one, data in read_contents(wanted, loaded.files)
     ]
     images = {spec["TaskTemplate"]["ContainerSpec"]["Image"] for spec in wanted.services}
     auths = {image: registry_auth(image) for image in images} if with_registry_auth else {}
@@ -102,24 +101,6 @@ def deploy(
     deployment.put_services(wanted.services, resolve_image, auths)
     if detach is False:
         deployment.wait(quiet)
-
-
-def _content(files: list["Value"], kind: str, one: "FileObject") -> str:
-    from pyswarm.cli.compose.value import ComposeError, place
-    from pyswarm.common.files import max_bytes, wrong_size
-
-    where = place(files, kind, one.key, "file")
-    try:
-        with open(one.path, "rb") as file:
-            data = file.read(MAX_READ_BYTES)
-    except OSError as exc:
-        raise ComposeError(where, f"{kind}.{one.key}.file", f"cannot read {one.path}: {exc.strerror}") from exc
-    if not data:
-        raise ComposeError(where, f"{kind}.{one.key}.file", f"{one.path} is empty")
-    if len(data) > max_bytes("secret" if kind == "secrets" else "config"):
-        text = wrong_size("secret" if kind == "secrets" else "config")
-        raise ComposeError(where, f"{kind}.{one.key}.file", f"{one.path}: {text}")
-    return base64.b64encode(data).decode()
 
 
 def _differs(file: _StackFile, stored: dict[str, Any]) -> str:

@@ -5,6 +5,7 @@ written ``22:22`` is a number to the base of 60.
 """
 
 import re
+from collections.abc import Iterator
 from typing import Any
 
 import yaml
@@ -14,13 +15,13 @@ from yaml.parser import Parser
 from yaml.reader import Reader
 from yaml.scanner import Scanner
 
+from pyswarm.cli.compose.budget import Budget
 from pyswarm.cli.compose.scalars import resolve
 from pyswarm.cli.compose.value import ComposeError, Value, member
 from pyswarm.cli.errors import CliError
 from pyswarm.common.text_files import text_of
 
-#: The limit after aliases are followed; a few lines of nested aliases could otherwise fill the memory.
-MAX_VALUES = 200_000
+MAX_DEPTH = 100
 _STANDARD = "tag:yaml.org,2002:"
 _PLAIN = "plain"
 _QUOTED = _STANDARD + "str"
@@ -34,7 +35,11 @@ COMPOSE_TAGS = ("!reset", "!override")
 class _Nodes(Reader, Scanner, Parser, Composer):
     """PyYAML's loader up to nodes. The tag of a scalar says whether it was plain or quoted, or is its own."""
 
-    def __init__(self, text: str) -> None:
+    def __init__(self, text: str, file: str) -> None:
+        self._file = file
+        self._depth = 0
+        # All nodes exist before the first value does, so they are counted on their own.
+        self._written = Budget()
         Reader.__init__(self, text)
         Scanner.__init__(self)
         Parser.__init__(self)
@@ -43,7 +48,13 @@ class _Nodes(Reader, Scanner, Parser, Composer):
     def compose_node(self, parent: Any, index: Any) -> Any:
         """The next node; an alias has the position where it is written, not that of its anchor."""
         alias: Any = self.peek_event()  # type: ignore[no-untyped-call]
+        here = Value(None, self._file, alias.start_mark.line + 1)
+        is_key = isinstance(parent, MappingNode) and index is None
+        self._written.spend(here, "", values=0 if is_key else 1)
+        _check_depth(self._depth, here)
+        self._depth += 1
         node: Any = super().compose_node(parent, index)
+        self._depth -= 1
         if isinstance(alias, yaml.AliasEvent):
             return type(node)(node.tag, node.value, alias.start_mark, alias.end_mark)
         return node
@@ -84,18 +95,24 @@ class _Nodes(Reader, Scanner, Parser, Composer):
         """Does nothing, as tags do not depend on the path."""
 
 
-def parse(content: bytes, file: str) -> Value:
-    """The top-level mapping of a file; raises CliError, mostly with file, line and key."""
+def _check_depth(depth: int, where: Value) -> None:
+    if depth > MAX_DEPTH:
+        raise ComposeError(where, "", f"this is nested too deeply: the limit is {MAX_DEPTH} levels")
+
+
+def parse(content: bytes, file: str, budget: Budget | None = None) -> Value:
+    """The top-level mapping of a file; raises CliError, mostly with file, line and key. The files of a stack share
+    a ``budget``."""
     try:
         text = text_of(content)
     except UnicodeDecodeError as exc:
         line = content[: exc.start].count(b"\n") + 1
         raise CliError(f"{file}:{line}: this is not YAML: the text is not encoded in UTF-8") from exc
     try:
-        nodes = _Nodes(text)
+        nodes = _Nodes(text, file)
         node = nodes.get_node() if nodes.check_node() else None
         second = nodes.get_event() if nodes.check_node() else None  # type: ignore[no-untyped-call]
-        values = _Values(file)
+        values = _Values(file, budget or Budget())
         if node is None:
             raise CliError(f"{file}: the file is empty")
         top = values.build(node, node.start_mark.line + 1, "")
@@ -107,8 +124,6 @@ def parse(content: bytes, file: str) -> Value:
         if not int(exc.character):
             problem += "; if the file is encoded in UTF-16, save it as UTF-8"
         raise CliError(f"{file}:{line}: this is not YAML: {problem}") from exc
-    except RecursionError as exc:
-        raise CliError(f"{file}: this is nested too deeply") from exc
     if second is not None:
         line = second.start_mark.line + 1
         raise CliError(f"{file}:{line}: a second document begins here; a stack file is a single one")
@@ -151,17 +166,16 @@ def _is_tab_before(mark: Any) -> bool:
 class _Values:
     """Converts the nodes of one file to values."""
 
-    def __init__(self, file: str) -> None:
+    def __init__(self, file: str, budget: Budget) -> None:
         self._file = file
         self._open: set[int] = set()
-        self._count = 0
+        self._budget = budget
 
     def build(self, node: Node, line: int, path: str) -> Value:
         """The value of ``node``, which is at ``line`` under the key ``path``."""
         here = Value(None, self._file, line)
-        self._count += 1
-        if self._count > MAX_VALUES:
-            raise CliError(f"{self._file}: there are more than {MAX_VALUES} values, aliases followed")
+        self._budget.spend(here, path, values=1, chars=len(node.value) if isinstance(node, ScalarNode) else 0)
+        _check_depth(len(self._open), here)
         if isinstance(node, ScalarNode):
             return here._replace(data=self._scalar(node, here, path))
         if node.tag in COMPOSE_TAGS:
@@ -197,38 +211,37 @@ class _Values:
 
     def _mapping(self, node: MappingNode, path: str) -> dict[str, Value]:
         own: dict[str, Value] = {}
-        merged: dict[str, Value] = {}
+        sources: list[dict[str, Value]] = []
         for key_node, value_node in node.value:
             line = key_node.start_mark.line + 1
             here = Value(None, self._file, line)
             key = self._key(key_node, here, path)
             if key == _MERGE and key_node.tag == _PLAIN:
-                # Of several merged mappings the first wins, and the mapping's own members win over all.
-                merged = {**self._merged(value_node, here, path), **merged}
+                sources += self._merge_sources(value_node, here, path)
                 continue
             if key in own:
                 raise ComposeError(
                     here, member(path, key), f"this key is given twice, first in line {own[key].line}"
                 )
             own[key] = self.build(value_node, line, member(path, key))
-        return {**merged, **own}
+        # Of several merged mappings the first wins, and the mapping's own members win over all.
+        return {key: value for source in (*reversed(sources), own) for key, value in source.items()}
 
     def _key(self, node: Node, here: Value, path: str) -> str:
         if not isinstance(node, ScalarNode) or node.tag not in (_PLAIN, _QUOTED):
             raise ComposeError(here, path, "a key must be plain text")
+        self._budget.spend(here, path, chars=len(node.value))
         if node.tag == _PLAIN and not isinstance(resolve(node.value), str):
             raise ComposeError(here, member(path, node.value), "a key must be text: put it in quotes")
         return str(node.value)
 
-    def _merged(self, node: Node, here: Value, path: str) -> dict[str, Value]:
-        sources = node.value if isinstance(node, SequenceNode) else [node]
-        merged: dict[str, Value] = {}
-        for source in sources:
+    def _merge_sources(self, node: Node, here: Value, path: str) -> Iterator[dict[str, Value]]:
+        self._budget.spend(here, path, values=1 if isinstance(node, SequenceNode) else 0)
+        for source in node.value if isinstance(node, SequenceNode) else [node]:
             value = self.build(source, here.line, member(path, _MERGE))
             if not isinstance(value.data, dict):
                 raise ComposeError(here, member(path, _MERGE), "only mappings can be merged")
-            merged = {**value.data, **merged}
-        return merged
+            yield value.data
 
 
 def _shown_tag(tag: str) -> str:

@@ -7,7 +7,9 @@ Values come only from the environment, as docker's stack commands do not read ``
 import re
 from collections.abc import Mapping
 
+from pyswarm.cli.compose.budget import Budget
 from pyswarm.cli.compose.value import ComposeError, Value, member
+from pyswarm.common.text import excerpt
 
 _VARIABLE = re.compile(
     r"\$(?:"
@@ -21,8 +23,9 @@ _VARIABLE = re.compile(
 class Interpolation:
     """Replaces variables by their values in ``environment``; remembers those that were needed but missing."""
 
-    def __init__(self, environment: Mapping[str, str]) -> None:
+    def __init__(self, environment: Mapping[str, str], budget: Budget) -> None:
         self._environment = environment
+        self._budget = budget
         self.missing: set[str] = set()
 
     def apply(self, value: Value, path: str = "") -> Value:
@@ -39,7 +42,9 @@ class Interpolation:
         parts: list[str] = []
         end = 0
         for match in _VARIABLE.finditer(data):
-            parts += data[end : match.start()], self._replaced(match, value, path)
+            replaced = self._replaced(match, value, path)
+            self._budget.spend(value, path, chars=len(replaced))
+            parts += data[end : match.start()], replaced
             end = match.end()
         text = "".join([*parts, data[end:]])
         return value._replace(data=text, substituted=text != data)
@@ -52,7 +57,8 @@ class Interpolation:
             raise ComposeError(
                 value,
                 path,
-                f'invalid interpolation format "{value.data}"; you may need to escape any $ with another $',
+                f'invalid interpolation format "{excerpt(value.data)}"; '
+                "you may need to escape any $ with another $",
             )
         if match["tail"]:
             raise ComposeError(

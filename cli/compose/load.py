@@ -1,19 +1,21 @@
-"""Reads stack files into one configuration. The only module here that reads files."""
+"""Reads stack files into one configuration."""
 
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 from pyswarm.cli.compose import document, schema
+from pyswarm.cli.compose.budget import Budget
 from pyswarm.cli.compose.foreign import check_foreign
 from pyswarm.cli.compose.interpolation import Interpolation
 from pyswarm.cli.compose.merge import Config, merged
 from pyswarm.cli.compose.shapes import FormatVersion
-from pyswarm.cli.compose.value import ComposeError, Value
+from pyswarm.cli.compose.value import ComposeError, Value, member, place
 from pyswarm.cli.errors import CliError, UsageError
 from pyswarm.cli.input_files import MIB, read_input
-from pyswarm.cli.key_values import environment_files
+from pyswarm.cli.key_values import read_environment_file, variables_in
 from pyswarm.common.text import is_number
 
 MAX_FILE_BYTES = 4 * MIB
@@ -33,30 +35,36 @@ def load(names: tuple[str, ...], environment: Mapping[str, str], *, interpolate:
     if not paths:
         raise UsageError("specify a Compose file (with --compose-file)")
     folder = Path.cwd() if paths == ["-"] else Path(paths[0]).absolute().parent
-    interpolation = Interpolation(environment)
+    budget = Budget()
+    interpolation = Interpolation(environment, budget)
     warnings: list[str] = []
     files: list[Value] = []
     configs: list[Config] = []
     for path in paths:
-        file = document.parse(_content(path), "stdin" if path == "-" else path)
+        file = document.parse(_content(path), "stdin" if path == "-" else path, budget)
         version = _version(file)
         if configs and configs[0]["version"] != str(version):
             raise CliError(f"version mismatched between two composefiles : {configs[0]['version']} and {version}")
         check_foreign(file)
         if interpolate:
             file = interpolation.apply(file)
+        budget.spend_on_short_forms(file)
         config = schema.FILE.read(file, "", version)
         config = {**config, "version": str(version), "services": config.get("services", {})}
         _Objects(file, version, folder, warnings).complete(config)
         for name, service in config["services"].items():
-            _resolve_paths(service, file, name, folder, environment)
+            spend = partial(budget.spend, place([file], "services", name), member("services", name))
+            _resolve_environment(service, folder, environment, spend)
+            _resolve_paths(service, folder, environment)
         files.append(file)
         configs.append(config)
     warnings += [
         f'The "{name}" variable is not set. Defaulting to a blank string.'
         for name in sorted(interpolation.missing)
     ]
-    return Loaded(merged(configs), files, warnings)
+    config = merged(configs)
+    budget.spend_on_references(config, files)
+    return Loaded(config, files, warnings)
 
 
 def _content(path: str) -> bytes:
@@ -129,20 +137,31 @@ class _Objects:
         return ComposeError(self._file.get(kind, name) or self._file, f"{kind}.{name}", message)
 
 
-def _resolve_paths(service: Config, file: Value, name: str, folder: Path, environment: Mapping[str, str]) -> None:
-    """Reads the service's environment files and makes its paths absolute, in place."""
+def _resolve_environment(
+    service: Config, folder: Path, environment: Mapping[str, str], spend: Callable[..., None]
+) -> None:
+    """Completes the service's variables from its environment files and from ``environment``, in place."""
     variables: dict[str, str | None] = {}
-    paths = tuple(str(folder / path) for path in service.get("env_file", []))
-    for line in environment_files(paths, environment):
-        key, _, value = line.partition("=")
-        variables[key] = value
+    for path in (str(folder / name) for name in service.get("env_file", [])):
+        content = read_environment_file(path)
+        spend(chars=len(content))
+        for line in variables_in(content, path, environment):
+            key, _, value = line.partition("=")
+            # Counted again, as a name alone stands for a value of any length.
+            spend(values=1, chars=len(value) if value == environment.get(key) else 0)
+            variables[key] = value
     variables.update(service.get("environment", {}))
+    spend(chars=sum(len(environment.get(key, "")) for key, value in variables.items() if not value))
     if variables:
         # Without a value, a variable takes the one that this process has.
         service["environment"] = {
             key: environment.get(key, variables[key]) if not variables[key] else variables[key]
             for key in sorted(variables)
         }
+
+
+def _resolve_paths(service: Config, folder: Path, environment: Mapping[str, str]) -> None:
+    """Makes the service's paths absolute, in place."""
     for volume in service.get("volumes", []):
         if volume.get("type") == "bind" and "source" in volume:
             source = volume["source"]

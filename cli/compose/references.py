@@ -59,18 +59,18 @@ def _check_cycles(dependencies: dict[str, list[tuple[str, Value, str]]]) -> None
     done: set[str] = set()
     for start in dependencies:
         # A loop instead of recursion, as a chain may be as long as the file.
-        trail: list[str] = [start]
+        trail = {start: None}
         pending = [iter(dependencies[start])] if start not in done else []
         while pending:
             step = next(pending[-1], None)
             if step is None:
-                done.add(trail.pop())
+                done.add(trail.popitem()[0])
                 pending.pop()
                 continue
             name, where, key = step
             if name in trail:
-                cycle = [*trail[trail.index(name) :], name]
+                cycle = [*list(trail)[list(trail).index(name) :], name]
                 raise ComposeError(where, key, f"services depend on one another: {' -> '.join(cycle)}")
             if name not in done and name in dependencies:
-                trail.append(name)
+                trail[name] = None
                 pending.append(iter(dependencies[name]))

@@ -111,11 +111,14 @@ class Items:
         if not isinstance(value.data, list):
             raise _wrong(value, path, self.kinds)
         found: list[Any] = []
+        seen: set[Any] = set()
         for number, item in enumerate(value.data):
             here = member(path, number)
             one = self._item.read(item, here, version)
-            if self._unique and one in found:
-                raise ComposeError(item, here, "this is given twice")
+            if self._unique:
+                if one in seen:
+                    raise ComposeError(item, here, "this is given twice")
+                seen.add(one)
             if self._flat:
                 found += one
             else:

@@ -3,7 +3,7 @@
 from typing import Any, NamedTuple
 
 from pyswarm.cli.errors import CliError
-from pyswarm.common.text import escaped
+from pyswarm.common.text import MAX_EXCERPT_CHARS
 
 
 class Value(NamedTuple):
@@ -35,8 +35,7 @@ class ComposeError(CliError):
     """An error in a stack file: ``file:line: key: message``."""
 
     def __init__(self, where: Value, key: str, message: str) -> None:
-        # Keys and values may have line ends, but an error is one line.
-        super().__init__(escaped(f"{where.file}:{where.line}: " + (f"{key}: {message}" if key else message)))
+        super().__init__(f"{where.file}:{where.line}: " + (f"{key}: {message}" if key else message))
 
 
 class Misfit(Exception):
@@ -48,8 +47,8 @@ class Misfit(Exception):
 
 
 def member(path: str, key: str | int) -> str:
-    """The dotted path of a member."""
-    return f"{path}.{key}" if path else str(key)
+    """The dotted path of a member, for messages. It is cut, as every value below a long key would copy that."""
+    return (f"{path}.{key}" if path else str(key))[: 2 * MAX_EXCERPT_CHARS]
 
 
 def place(files: list[Value], *keys: str) -> Value:

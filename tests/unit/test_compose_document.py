@@ -79,11 +79,6 @@ def test_explicit_tags_determine_the_type() -> None:
     }  # fmt: skip
 
 
-_LAUGHS = "a: &a [x, x, x, x, x, x, x, x, x, x]\n" + "".join(
-    f"{name}: &{name} [{', '.join([f'*{before}'] * 10)}]\n" for before, name in ("ab", "bc", "cd", "de", "ef")
-)
-
-
 @pytest.mark.parametrize(
     ("text", "message"),
     [
@@ -130,8 +125,7 @@ _LAUGHS = "a: &a [x, x, x, x, x, x, x, x, x, x]\n" + "".join(
         ("a: {1: x}\n", "f.yml:1: a.1: a key must be text: put it in quotes"),
         ("a: {[x]: y}\n", "f.yml:1: a: a key must be plain text"),
         ("a: 1\nb: \x01\n", "f.yml:2: this is not YAML: the character U+0001 is not allowed"),
-        ("[" * 5000, "f.yml: this is nested too deeply"),
-        (_LAUGHS, "f.yml: there are more than 200000 values, aliases followed"),
+        ("[" * 5000, "f.yml:1: this is nested too deeply: the limit is 100 levels"),
     ],
 )
 def test_invalid_yaml_is_refused_in_one_line(text: str, message: str) -> None:

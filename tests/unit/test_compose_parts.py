@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from pyswarm.cli.compose import ports, volumes, words
+from pyswarm.cli.compose.budget import Budget
 from pyswarm.cli.compose.interpolation import Interpolation
 from pyswarm.cli.compose.merge import merged
 from pyswarm.cli.compose.value import Value
@@ -14,7 +15,7 @@ ENVIRONMENT = {"TAG": "1.2", "EMPTY": "", "Mixed_1": "m"}
 
 
 def replaced(text: str) -> str:
-    value = Interpolation(ENVIRONMENT).apply(Value(text, "f.yml", 3), "services.web.image")
+    value = Interpolation(ENVIRONMENT, Budget()).apply(Value(text, "f.yml", 3), "services.web.image")
     assert isinstance(value.data, str)
     assert value.substituted == (value.data != text)
     return value.data
@@ -57,7 +58,7 @@ def test_invalid_variables_are_refused_with_their_place_in_the_file(text: str, m
 def test_variables_in_nested_values_are_replaced_and_unset_ones_noted() -> None:
     inner = {"a": Value(["$TAG", "$NONE", "${ALSO}", "${NOT-x}"], "f", 1), "$TAG": Value(5, "f", 2)}
     inner["a"] = Value([Value(text, "f", 1) for text in inner["a"].data], "f", 1)
-    interpolation = Interpolation(ENVIRONMENT)
+    interpolation = Interpolation(ENVIRONMENT, Budget())
 
     result = interpolation.apply(Value(inner, "f", 1))
 

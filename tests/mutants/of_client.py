@@ -1,0 +1,42 @@
+"""Safeguards of the command line: input is bounded, and users' text stays on its line."""
+
+from safeguard import Mutant, safeguard
+
+_FILES = "unit/test_cli_input_files.py"
+_LINES = "unit/test_cli_forged_lines.py"
+_STACKS = "unit/test_compose_limits.py"
+
+MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "input-read-whole",
+        "standard input and pipes are read only up to a limit",
+        "cli/input_files.py",
+        "        if content.tell() + len(chunk) > max_bytes:\n",
+        "        if False:\n",
+        f"{_FILES}::test_huge_standard_input_is_refused_with_its_limit",
+    ),
+    safeguard(
+        "backup-of-any-date",
+        "the date of an encrypted backup is checked before it is shown",
+        "common/encryptedbackup.py",
+        "Annotated[float, msgspec.Meta(ge=0, le=_LATEST_DATE_S)]",
+        "float",
+        f"{_FILES}::test_any_damage_to_an_encrypted_backup_is_named",
+    ),
+    safeguard(
+        "port-ranges-uncounted",
+        "port ranges count towards a stack's limits before they are expanded",
+        "cli/compose/load.py",
+        "        budget.spend_on_short_forms(file)\n",
+        "",
+        f"{_STACKS}::test_expansion_counts_towards_the_limits",
+    ),
+    safeguard(
+        "labels-make-lines",
+        "a line end in a value is escaped",
+        "cli/output.py",
+        'escaped(line, keep="\\t") for line in lines',
+        "lines",
+        f"{_LINES}::test_text_stays_on_its_line",
+    ),
+)

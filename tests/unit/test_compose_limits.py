@@ -1,0 +1,106 @@
+"""Small input that stands for a huge stack or service is refused, with its position and the limit."""
+
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from pyswarm.cli.compose import budget, contents
+from pyswarm.cli.compose.convert import convert
+from pyswarm.cli.compose.document import parse
+from pyswarm.cli.compose.load import load
+from pyswarm.cli.compose.shapes import plain
+from pyswarm.cli.errors import CliError
+from pyswarm.cli.main import root
+from pyswarm.cli.ports import MAX_PORTS
+from pyswarm.manager.control import port_checks
+
+LONG = "x" * 10_000
+VALUES, CHARS = "2000 values", "100000 characters"
+LAUGHS = "x-a: &a [x, x, x, x, x, x, x, x, x, x]\n" + "".join(
+    f"x-{name}: &{name} [{', '.join([f'*{before}'] * 10)}]\n" for before, name in ("ab", "bc", "cd")
+)
+
+
+@pytest.fixture(autouse=True)
+def _small_limits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(budget, "MAX_VALUES", 2_000)
+    monkeypatch.setattr(budget, "MAX_CHARS", 100_000)
+    monkeypatch.chdir(tmp_path)
+
+
+def services(settings: str) -> str:
+    """Twenty services with the same settings."""
+    return f"x-s: &s {{image: a, {settings}}}\nservices:\n" + "".join(f"  s{n}: *s\n" for n in range(20))
+
+
+EXPANDING = {
+    "nested-aliases": (LAUGHS, VALUES),
+    "alias-of-text": (services(f"user: {LONG}"), CHARS),
+    "alias-of-key": (services(f"labels: {{? {LONG}: a}}"), CHARS),
+    "merge-keys": ("x-a: &a {a: 1, b: 2, c: 3}\nx-b: {<<: [" + "*a," * 600 + "]}", VALUES),
+    "before-the-end-is-parsed": ("x-a: [" + "a," * 3_000 + "}", VALUES),
+    "variable": (services("user: $LONG"), CHARS),
+    "port-range": (services("ports: [1-100]"), VALUES),
+    "port-range-in-variable": (services("ports: [$RANGE]"), VALUES),
+    "command": (services(f"command: {'a ' * 200}"), VALUES),
+    "entrypoint": (services(f"entrypoint: {'a ' * 200}"), VALUES),
+    "env-file-variables": (services("env_file: many.env"), VALUES),
+    "env-file-comments": (services("env_file: comment.env"), CHARS),
+    "env-file-name-alone": (services("env_file: name.env"), CHARS),
+    "name-alone": (services("environment: [LONG]"), CHARS),
+    "volume": (services("volumes: ['v:/v']") + f"volumes: {{v: {{labels: {{a: {LONG}}}}}}}", CHARS),
+    "network": (services("networks: [n]") + f"networks: {{n: {{name: {LONG}}}}}", CHARS),
+    "secret": (services("secrets: [s]") + f"secrets: {{s: {{name: {LONG}, external: true}}}}", CHARS),
+}
+
+
+@pytest.mark.parametrize("case", EXPANDING)
+def test_expansion_counts_towards_the_limits(case: str) -> None:
+    text, limit = EXPANDING[case]
+    Path("s.yml").write_text(text)
+    Path("many.env").write_text("".join(f"A{n}=1\n" for n in range(200)))
+    Path("comment.env").write_text(f"#{LONG}")
+    Path("name.env").write_text("LONG")
+    with pytest.raises(CliError, match=rf"^s.yml:\d+: .*the stack exceeds the limit of {limit}, "):
+        load(("s.yml",), {"LONG": LONG, "RANGE": "1-100"})
+
+
+def test_the_files_of_a_stack_share_the_limits() -> None:
+    Path("s.yml").write_text(services("ports: [1-15]"))
+    assert len(load(("s.yml",), {}).config["services"]["s19"]["ports"]) == 15
+    with pytest.raises(CliError, match=VALUES):
+        load(("s.yml", "s.yml"), {})
+
+
+def test_nesting_through_aliases_is_limited() -> None:
+    text = f"a: &a {'[' * 60}{']' * 60}\nb: {'[' * 60}*a{']' * 60}"
+    with pytest.raises(CliError, match="the limit is 100 levels"):
+        parse(text.encode(), "s.yml")
+
+
+def test_the_first_merged_mapping_wins() -> None:
+    merged = parse(b"{<<: [{a: 1}, {a: 2, b: 2}], <<: {b: 3, c: 3, d: 3}, d: 4}", "s.yml")
+    assert plain(merged) == {"a": 1, "b": 2, "c": 3, "d": 4}
+
+
+def test_secrets_and_configs_are_limited_together(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(contents, "MAX_CONTENTS_BYTES", 1024 * 1024)
+    Path("f").write_bytes(bytes(400_000))
+    Path("s.yml").write_text("secrets: {a: {file: f}, b: {file: f}}\nconfigs: {c: {file: f}}")
+    loaded = load(("s.yml",), {})
+    with pytest.raises(CliError, match=r"^s.yml:2: configs.c.file: .* exceed the limit of 1 MiB"):
+        list(contents.read_contents(convert("app", loaded.config, loaded.files), loaded.files))
+
+
+@pytest.mark.parametrize(
+    ("command", "limit"),
+    [
+        ("create -p 1-1000 -p 1001 busybox", port_checks.MAX_PORTS),
+        ("update --publish-add 1-65535:1-65535 web", MAX_PORTS),
+        ("update " + "--publish-rm 1-65535 " * 4 + "web", 196_605),
+    ],
+)
+def test_port_ranges_of_options_are_limited_together(command: str, limit: int) -> None:
+    error = CliRunner().invoke(root, ["service", *command.split()]).exception
+    assert str(error).endswith(f"flag: at most {limit} ports are allowed")
