@@ -6,6 +6,7 @@ them.
 import of_agents
 import of_calls
 import of_certificates
+import of_client
 import of_daemon
 import of_elections
 import of_images
@@ -36,4 +37,5 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_calls.MUTANTS,
     *of_limits.MUTANTS,
     *of_agents.MUTANTS,
+    *of_client.MUTANTS,
 )
