@@ -39,6 +39,9 @@ log = get_logger("dns")
 UNCONFIRMED_S = 10.0
 #: Longer than the engine waits for a name server.
 _ENGINE_TIMEOUT_S = 5.0
+#: Queries that wait for the engine's resolver, which accepts 1,024 of a container. Slow queries for names outside
+#: the swarm have lower limits on the host's sockets, so they cannot use these up.
+_MAX_OPEN, _MAX_OPEN_EACH = 4096, 1024
 
 
 class _Container(msgspec.Struct):
@@ -81,7 +84,7 @@ class ContainerListeners:
         self._metrics = metrics
         self._clock = clock
         self._holder = None if holder_path is None else HeldRedirects(holder_path)
-        self._open_queries = OpenQueries()
+        self._open_queries = OpenQueries(_MAX_OPEN, _MAX_OPEN_EACH)
         self._containers: dict[str, _Container] = {}
         self._client_ids: dict[str, str] = {}  # by address
         self._listeners: dict[int, _Listener] = {}  # by inode; both threads add to it while they hold the lock
@@ -156,12 +159,12 @@ class ContainerListeners:
         await self._assign()
         complaints = set()
         for client_id, container in list(self._containers.items()):
-            path = container.path
             if container.inode and container.inode not in self._listeners:
                 try:
-                    await self._thread.run(partial(self._open, client_id, path, container.inode, container.addrs))
-                except OverlayError as exc:
-                    if namespace_at(path) == container.inode and self._containers.get(client_id) is container:
+                    await self._thread.run(partial(self._open_running, client_id, container))
+                except (OverlayError, OSError) as exc:
+                    is_running = namespace_at(container.path) == container.inode
+                    if is_running and self._containers.get(client_id) is container:
                         complaints.add(str(exc))
                 await self._assign()
         complaints.add(await self._store())
@@ -239,6 +242,12 @@ class ContainerListeners:
             self._open(client_id, path, inode, [addr])
             if not loop.is_closed():
                 loop.call_soon_threadsafe(self._passes.wake)
+
+    def _open_running(self, client_id: str, container: _Container) -> None:
+        """Opens the sockets in a container that may have sent queries already."""
+        self._open(client_id, container.path, container.inode, container.addrs)
+        if listener := self._listeners.get(container.inode):
+            listener.redirect.forget_earlier_flows()
 
     def _open(self, client_id: str, path: str, inode: int, addrs: Iterable[str]) -> None:
         with self._opening:

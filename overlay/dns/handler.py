@@ -29,7 +29,8 @@ _OWN_LABELS = tuple(RESOLVER_NAME.split("."))
 class OpenQueries:
     """Counts each client's unanswered queries and its TCP connections. Several handlers may share the limits."""
 
-    def __init__(self) -> None:
+    def __init__(self, limit: int = MAX_OPEN, limit_each: int = MAX_OPEN_EACH) -> None:
+        self.limit, self.limit_each = limit, limit_each
         self.queries: Counter[str] = Counter()
         self.connections: Counter[str] = Counter()
 
@@ -55,6 +56,7 @@ class QueryHandler:
         self._engine = engine
         self._addr = ""
         self._tasks = TaskGroupOwner("dns")
+        self._counts = counts
         self._open, self._connections = counts.queries, counts.connections
         self._udp: asyncio.DatagramTransport | None = None
         self._tcp: asyncio.Server | None = None
@@ -164,7 +166,7 @@ class QueryHandler:
         return question
 
     def _room(self, source: str) -> bool:
-        if self._open.total() < MAX_OPEN and self._open[source] < MAX_OPEN_EACH:
+        if self._open.total() < self._counts.limit and self._open[source] < self._counts.limit_each:
             return True
         self._metrics.refused.inc()
         return False

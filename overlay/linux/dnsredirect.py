@@ -13,11 +13,12 @@ import resource
 import secrets
 import socket
 from collections.abc import Collection, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from typing import NamedTuple
 
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux import wire
+from pyswarm.overlay.linux.conntrack import forget_flows
 from pyswarm.overlay.linux.netfilter import BE32, NFGENMSG
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.linux.nftmessages import (
@@ -40,6 +41,8 @@ from pyswarm.overlay.linux.nftmessages import (
     value,
 )
 from pyswarm.overlay.linux.wire import RouteSocket, addr_bytes, attr
+from pyswarm.overlay.mesh.objects import PublishedFlow
+from pyswarm.overlay.mesh.stale import FlowSearch
 
 TABLE = "pswarm_dns"
 #: The name server that the engine writes into a container's resolv.conf, whichever IP versions the container has.
@@ -84,10 +87,26 @@ class DnsRedirect(NamedTuple):
 
     def socket_to_engine(self, kind: socket.SocketKind) -> socket.socket:
         """Returns a new socket in the namespace whose queries are not redirected. Raises OSError."""
+        with self._entered():
+            return with_high_descriptor(_bound(kind))
+
+    def forget_earlier_flows(self) -> None:
+        """Redirects clients that keep one UDP socket, as nginx does. The kernel sends their queries wherever the
+        first one went, which may be the port of an earlier daemon. Takes some 10 ms. Raises OSError."""
+        own_port = self.udp.getsockname()[1]
+
+        def is_stale(flow: PublishedFlow) -> bool:
+            return flow.came_to == ENGINE_RESOLVER[1] and flow.port != own_port
+
+        with self._entered():
+            forget_flows(FlowSearch(0, 0, is_stale, "udp", ENGINE_RESOLVER[0]))
+
+    @contextmanager
+    def _entered(self) -> Iterator[None]:
         namespace = fcntl.ioctl(self.udp.fileno(), _SIOCGSKNS) if self.udp.fileno() >= 0 else -1
         try:
             with entered(f"/proc/self/fd/{namespace}"):
-                return _bound(kind)
+                yield
         except OverlayError as exc:
             raise OSError(str(exc)) from exc
         finally:

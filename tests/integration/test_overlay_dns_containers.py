@@ -1,13 +1,14 @@
 """The resolver answers in a container's network namespace before the engine's resolver does."""
 
 import asyncio
+import socket
 import subprocess
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from dnslib import RR, A, DNSRecord
+from dnslib import RCODE, RR, A, DNSRecord
 from dnslib.server import BaseResolver, DNSLogger, DNSServer
 from support.env import require_binary, require_root
 from support.lookups import records
@@ -105,6 +106,39 @@ async def test_the_engine_answers_once_the_daemon_is_gone(container: Container) 
         await redirected(container)
     await redirected(container, False)
     assert await lookup(container, "local") == [LOCAL_ADDR]
+
+
+def client_socket(container: Container) -> socket.socket:
+    with entered(container.netns):
+        client = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+    client.connect(ENGINE_RESOLVER)
+    client.settimeout(20)
+    return client
+
+
+async def test_a_client_that_keeps_its_socket_is_answered_by_the_next_daemon(container: Container) -> None:
+    # As the engine's rules do, this keeps connection tracking on while no daemon runs.
+    nft(container, "add table ip engine; add chain ip engine out { type nat hook output priority -100; }")
+    nft(container, "add rule ip engine out udp dport 1 dnat to 127.0.0.11:2")
+    with client_socket(container) as client:
+        for _ in range(2):
+            async with daemon(container):
+                await redirected(container)
+                assert await lookup(container, "web.1") == [TASK_ADDR]
+                client.send(DNSRecord.question("web.1").pack())
+                assert str(DNSRecord.parse(await asyncio.to_thread(client.recv, 512)).a.rdata) == TASK_ADDR
+            await redirected(container, False)
+
+
+async def test_a_burst_of_queries_for_the_engines_names_is_answered(container: Container) -> None:
+    async with daemon(container):
+        await redirected(container)
+        assert await lookup(container, "local") == [LOCAL_ADDR]
+        with client_socket(container) as client:
+            for _ in range(150):
+                client.send(DNSRecord.question("local").pack())
+            replies = await asyncio.to_thread(lambda: [DNSRecord.parse(client.recv(512)) for _ in range(150)])
+    assert {RCODE[reply.header.rcode] for reply in replies} == {"NOERROR"}
 
 
 async def test_queries_wait_for_the_next_daemon(container: Container, tmp_path: Path) -> None:
