@@ -18,6 +18,7 @@ from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.nodequery import Answers, QueryBroker
 from pyswarm.manager.orchestrator.actions import VOLUME_ADOPTED, ChangeTask, CreateTask, Step
 from pyswarm.manager.orchestrator.commit import carry_out
+from pyswarm.manager.orchestrator.fitness import Fitness
 from pyswarm.manager.state import Store, Transaction, View
 from pyswarm.manager.volumes import move_claims, volume_id
 from pyswarm.manager.volumes.mounts import follows
@@ -158,6 +159,7 @@ def _adopt(tx: Transaction, slot_ref: str, name: str, target: str, names: Collec
             )
         if users := _users(view, target, own):
             raise FailedPrecondition(f"{hostname}/{own} holds the data of {', '.join(users)}: choose another copy")
+        _require_open(view, volume, node)
     notes = [
         f"{_hostname(view, volume)}/{volume.spec.name} is no longer used; 'pyswarm volume rm' deletes it"
         for volume in volumes
@@ -168,6 +170,21 @@ def _adopt(tx: Transaction, slot_ref: str, name: str, target: str, names: Collec
             _replace_task(tx, claim, volume.node_id)
         move_claims(tx, volume, target)
     return notes
+
+
+def _require_open(view: View, volume: Volume, node: Node) -> None:
+    """Refuses a node on which the volume's slots could not start: their tasks would stop for nothing."""
+    for service_id, _ in _slots_of(volume):
+        service = view.services.get(service_id)
+        if service is None or (fitness := Fitness(service, {node.id: node})).is_open(node):
+            continue
+        hostname, name = node.description.hostname, service.spec.name
+        if not fitness.matches(node):
+            raise FailedPrecondition(f"{hostname} does not meet the constraints of {name}: change them first")
+        raise FailedPrecondition(
+            f"{hostname} takes no new tasks, so {name} could not start there: "
+            f"run 'pyswarm node update --availability active {node.id}' first"
+        )
 
 
 def _volume_of_slot(view: View, slot_ref: str, name: str) -> Volume:

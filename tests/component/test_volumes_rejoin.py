@@ -326,6 +326,15 @@ async def test_an_unclear_or_harmful_choice_is_refused(hosts: Hosts) -> None:
             await hosts.copies.adopt(*asked)
 
 
+async def test_a_copy_on_a_node_where_the_slot_cannot_start_is_refused(hosts: Hosts) -> None:
+    await hosts.database("data")
+    hosts.has("node-h2", "data")
+    await hosts.agents.set_availability("node-h2", NodeAvailability.DRAIN)
+    with pytest.raises(FailedPrecondition, match="h2 takes no new tasks, so db could not start there"):
+        await hosts.copies.adopt("data", "h2", "db")
+    assert await hosts.places() == {1: "h1"}
+
+
 async def test_the_slot_of_an_adopted_volume_keeps_its_number(hosts: Hosts) -> None:
     await hosts.database("data")
     await hosts.scale(2)
