@@ -9,6 +9,7 @@ from pyswarm.cli.progress_tasks import Lines, one_line
 from pyswarm.cli.task_table import extras_of
 
 _PAUSED = {"paused": "service update paused", "rollback_paused": "service rollback paused"}
+_DEPENDENCY_PAUSED = ", whose update is paused"
 #: How the manager's message names the task that stopped an update, and counts tasks that fail in spite of which it
 #: went on.
 _CULPRIT = re.compile(r" of task (\w+)$")
@@ -43,6 +44,8 @@ class UpdateOutcome:
             self._end = self._end or ("" if converged else message)
             self.is_going_back = True
         elif state == "updating":
+            if message.endswith(_DEPENDENCY_PAUSED):
+                raise CliError(f"service {message}; it continues once that update is complete")
             self.is_going_back = False
             self._has_waited = self._has_waited or ": " in message
             if self._has_waited:

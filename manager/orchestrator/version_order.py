@@ -14,7 +14,7 @@ from pyswarm.common.types import Service
 from pyswarm.manager.fileversions.following import followed, newer_versions
 from pyswarm.manager.fileversions.leaving import has_left
 from pyswarm.manager.fileversions.present import with_newest
-from pyswarm.manager.orchestrator.plan_rollback import UPDATING
+from pyswarm.manager.orchestrator.plan_rollback import PAUSED, UPDATING
 from pyswarm.manager.orchestrator.version_watch import is_watched, tries_versions
 from pyswarm.manager.state import View
 from pyswarm.manager.state.references import file_content
@@ -37,12 +37,14 @@ def waits_for_versions(view: View, service: Service) -> str:
     """Says for which dependencies the service's update waits; empty if for none."""
     if service.update_status is not None and service.update_status.state != UPDATING:
         return ""
-    names = {
-        shared.dependency.spec.name
+    awaited = {
+        shared.dependency.spec.name: shared.dependency.update_status
         for shared in _shared(view, service)
         if _is_pending(view, shared) or (_went_back(view, shared) and tries_versions(service))
     }
-    return f"waiting for {', '.join(sorted(names))} to be updated" if names else ""
+    if paused := [name for name, status in awaited.items() if status is not None and status.state == PAUSED]:
+        return f"waiting for {min(paused)}, whose update is paused"
+    return f"waiting for {', '.join(sorted(awaited))} to be updated" if awaited else ""
 
 
 def dependency_gone_back(view: View, service: Service, now: datetime) -> str:
@@ -84,7 +86,7 @@ def _is_pending(view: View, shared: _Shared) -> bool:
     if file not in newer_versions(dependency):
         return False
     if dependency.update_status is not None:
-        return dependency.update_status.state == UPDATING
+        return dependency.update_status.state in (UPDATING, PAUSED)
     # An update has no status until it was planned once.
     running = {followed(task.spec).get(file) for task in view.tasks.by_service(dependency.id) if task.is_wanted}
     return bool(running) and own not in running

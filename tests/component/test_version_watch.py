@@ -182,6 +182,19 @@ async def test_a_version_that_a_dependency_rejects_replaces_no_task_of_the_servi
     assert reasons(owner)["web"] == "its dependency db went back"
 
 
+async def test_a_service_waits_for_a_dependency_whose_update_is_paused(owner: Owner) -> None:
+    await start_shop(owner)
+    await owner.send(owner.spec("db", image="missing"))
+    await owner.swarm.clock.advance(30)
+    await owner.change(b"two")
+    await owner.swarm.clock.advance(30)
+    assert (owner.status("db")[0], owner.versions("web")) == ("paused", [1, 1])
+    assert owner.status("web") == ("updating", "update in progress: waiting for db, whose update is paused")
+    await owner.send(owner.spec("db"))
+    await owner.swarm.clock.advance(60)
+    assert [owner.versions(name) for name in ("db", "web")] == [[2, 2], [2, 2]]
+
+
 async def test_a_service_goes_back_with_a_dependency_that_crashes_late(owner: Owner) -> None:
     await start_shop(owner)
     await owner.change(b"two")

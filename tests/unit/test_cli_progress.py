@@ -370,6 +370,13 @@ def test_progress_shows_what_an_update_waits_for(quick: None, capsys: pytest.Cap
     assert [line for line in lines if line.startswith("update: ")] == [f"update: {waits}", f"update: {goes_on}"]
 
 
+def test_an_update_whose_dependency_is_paused_is_an_error(quick: None) -> None:
+    waits = "update in progress: waiting for db, whose update is paused"
+    client: Any = Daemon([task(1, "running")], updating("updating", waits))
+    with pytest.raises(CliError, match=f"^service {waits}; it continues once that update is complete$"):
+        progress.wait_converged(client, "web")
+
+
 def test_a_job_is_not_watched_after_its_end(quick: None, capsys: pytest.CaptureFixture[str]) -> None:
     client: Any = Daemon([job_task(0, "complete")], job({"ReplicatedJob": {}}))
     progress.wait_converged(client, "once")
