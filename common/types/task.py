@@ -199,6 +199,11 @@ class Task(Object, frozen=True):
         return tuple(dict.fromkeys(name for name in names if name))
 
     @property
+    def waits_for_address(self) -> bool:
+        """Whether one of its networks had no free address for it."""
+        return self.status.state is TaskState.PENDING and len(self.networks) < len(self.network_ids)
+
+    @property
     def is_placed(self) -> bool:
         """Whether the scheduler placed the task. A task of a global service has its node even before that."""
         return bool(self.node_id) and self.status.state.rank >= TaskState.ASSIGNED.rank

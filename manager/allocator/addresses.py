@@ -24,11 +24,7 @@ class Allocation(msgspec.Struct, frozen=True):
 
 def needs_allocation(task: Task) -> bool:
     """Whether a task waits for the allocator: it is new, or there was no free address for it yet."""
-    if not task.is_wanted:
-        return False
-    if task.status.state is TaskState.NEW:
-        return True
-    return task.status.state is TaskState.PENDING and len(task.networks) < len(task.network_ids)
+    return task.is_wanted and (task.status.state is TaskState.NEW or task.waits_for_address)
 
 
 class AddressPlanner:

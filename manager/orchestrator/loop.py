@@ -238,6 +238,8 @@ class Orchestrator(StoreLoop):
         if new.replaces and new.status.state in (TaskState.READY, TaskState.RUNNING):
             # The task that it replaces waits until it is prepared, and those of other slots until it runs.
             return old.status.state is not new.status.state
+        if new.waits_for_address and not old.waits_for_address:
+            return is_active(service)
         if old.is_placed is not new.is_placed:
             # Its node may have changed while the placement was on its way.
             node = view.nodes.get(new.node_id)

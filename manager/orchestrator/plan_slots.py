@@ -197,6 +197,11 @@ class Slot:
         ids = {task.id for task in self.wanted}
         return next((t for t in self.wanted if t.desired_state is TaskState.READY and t.replaces in ids), None)
 
+    @property
+    def lacks_address(self) -> bool:
+        """Whether its task waits for an address, which only a task of another slot can release."""
+        return any(task.waits_for_address for task in self.wanted) and self._stopping() is None
+
     def stop(self, task: Task, why: str, detail: str = "") -> None:
         """Ends one of the wanted tasks."""
         self.actions.append(act.ChangeTask(task, TaskState.SHUTDOWN, why, detail))
@@ -245,16 +250,19 @@ class Slot:
                 self.actions.append(act.ChangeTask(task, self._planning.goal))
 
     def hand_over(self) -> bool:
-        """Stops the running task if its successor can start as soon as it has ended. Returns whether it did."""
+        """Stops the running task if its successor can start as soon as it has ended, or needs its address. Returns
+        whether it did."""
         successor = self.successor
         if successor is None:
             return False
         if (due_s := self._due_s(successor)) > self._planning.now_s:
             self._planning.wake_at(due_s)
             return False
-        if successor.status.state is not TaskState.READY or self._stopping() is not None:
+        replaced = [task for task in self.wanted if task is not successor]
+        needs_address = successor.waits_for_address and set(successor.network_ids) <= set(replaced[0].network_ids)
+        if not (successor.status.state is TaskState.READY or needs_address) or self._stopping() is not None:
             return False
-        for task in [task for task in self.wanted if task is not successor]:
+        for task in replaced:
             self.stop(task, act.UPDATE, changes_of(task, self._planning.service))
         return True
 

@@ -156,6 +156,9 @@ def hand_over(planning: Planning, slots: Sequence[Slot]) -> None:
         return
     config = rollback.config_of(planning.service)
     empty = sum(1 for slot in slots if not slot.is_running and _is_awaited(planning, slot, config))
+    if any(task.networks for slot in waiting for task in slot.wanted if task.replaces):
+        # A prepared successor may have taken the address that an empty slot waits for.
+        empty -= min(empty, any(slot.lacks_address and not slot.is_running for slot in slots))
     capacity = config.parallelism - empty if config.parallelism else len(waiting)
     for slot in sorted(waiting, key=lambda slot: slot.order):
         if capacity > 0 and slot.hand_over():

@@ -117,6 +117,53 @@ async def test_a_new_task_that_fits_nowhere_stops_no_task(swarm: Swarm) -> None:
     assert set(swarm.agents.containers) == before
 
 
+async def test_a_network_without_a_free_address_is_updated_one_task_at_a_time(swarm: Swarm) -> None:
+    spec = {"networks": [await swarm.network("full", "10.77.0.0/29")]}
+    web = await swarm.create("web", 8, **spec)
+    await swarm.clock.advance(SETTLE_S)
+    size = len(swarm.running(web))
+    assert size < 8
+    await swarm.update(web, replicas=size, **spec)
+    await swarm.clock.advance(SETTLE_S)
+    swarm.agents.start_s = swarm.agents.stop_s = 1
+    await swarm.update(web, replicas=size, image="busybox:2", **spec)
+    for _ in range(120):
+        await swarm.clock.advance(0.5)
+        assert len(swarm.running(web)) >= size - 1
+    assert swarm.update_state(web) == "completed"
+    assert [task.spec.container_spec.image for task in swarm.running(web)] == ["busybox:2"] * size
+
+
+async def test_an_update_goes_on_if_its_successor_has_the_address_that_a_lost_task_needs(swarm: Swarm) -> None:
+    spec = {"networks": [await swarm.network("full", "10.77.0.0/29")]}
+    other = await swarm.create("other", 1, **spec)
+    web = await swarm.create("web", 8, **spec)
+    await swarm.clock.advance(SETTLE_S)
+    size = len(swarm.running(web))
+    await swarm.update(web, replicas=size, **spec)
+    await swarm.update(other, replicas=0, **spec)
+    await swarm.clock.advance(SETTLE_S)
+    swarm.agents.pull_s = 20
+    await swarm.update(web, replicas=size, image="busybox:2", **spec)
+    await swarm.clock.advance(1)
+    (successor,) = (task for task in swarm.tasks(web) if task.replaces)
+    busy = {task.node_id for task in swarm.tasks(web) if task.slot == successor.slot}
+    await swarm.agents.lose(next(task.node_id for task in swarm.running(web) if task.node_id not in busy))
+    await swarm.clock.advance(60)
+    assert successor.id in {task.id for task in swarm.running(web)}
+
+
+async def test_a_full_network_that_an_update_adds_stops_no_task(swarm: Swarm) -> None:
+    networks = [await swarm.network("full", "10.77.0.0/29")]
+    web = await swarm.create("web", 2)
+    await swarm.create("other", 8, networks=networks)
+    await swarm.clock.advance(SETTLE_S)
+    before = set(swarm.agents.containers)
+    await swarm.update(web, replicas=2, networks=networks)
+    await swarm.clock.advance(30)
+    assert set(swarm.agents.containers) == before
+
+
 async def test_tasks_stay_spread_while_their_successors_are_prepared(swarm: Swarm) -> None:
     config = UpdateConfig(parallelism=5)
     web = await swarm.create("web", 12, update_config=config)

@@ -102,7 +102,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "stopped-before-the-image-is-there",
         "stop-first keeps what runs until the new task is prepared",
         "manager/orchestrator/plan_slots.py",
-        "        if successor.status.state is not TaskState.READY or ",
+        "        if not (successor.status.state is TaskState.READY or needs_address) or ",
         "        if ",
         "component/test_update_preparation.py::test_an_image_that_is_missing_stops_no_task",
     ),
