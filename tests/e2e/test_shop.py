@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 from support.cluster import Cluster
 from support.env import wait_until
+from support.laptop import Laptop, tls_access
 from support.shop import Shop
 from support.steps import step
 
@@ -24,17 +25,19 @@ def test_the_shop_keeps_every_order_through_an_update_a_new_password_and_a_reboo
     cluster: Cluster, tmp_path: Path
 ) -> None:
     hosts = cluster.managers
-    with Shop(cluster, tmp_path) as shop:
-        with step("build and deploy"):
+    laptop = Laptop(cluster.lab, tmp_path / "laptop")
+    with tls_access(laptop, cluster, "--role=operator", "--stack=shop"), Shop(cluster, tmp_path) as shop:
+        with step("build, and deploy as an operator on another machine"):
             shop.build()
-            shop.deploy(PLACEMENT)
+            shop.deploy(PLACEMENT, laptop=laptop)
         assert sorted(task.node for task in cluster.running("shop_web")) == hosts
+        assert "Starting gunicorn" in laptop.run("pyswarm", "service", "logs", "shop_web").stderr
         database = cluster.starts_of("shop_db")
 
         with step("rebuild and roll out"), shop.taking_orders(hosts) as orders:
             shop.set_version("2.0")
             shop.build()
-            shop.deploy(PLACEMENT)
+            shop.deploy(PLACEMENT, laptop=laptop)
         assert (orders.failures, orders.versions) == ([], {"1.0", "2.0"})
 
         old_login = (tmp_path / "db_login.txt").read_text().strip()

@@ -17,6 +17,7 @@ from pyswarm.overlay.linux.netns import entered
 from support import debian_image
 from support.cluster import Cluster
 from support.env import wait_until
+from support.laptop import Laptop
 from support.pages import ROOT, blocks, section
 
 EXAMPLE = ROOT / "examples" / "shop"
@@ -91,13 +92,18 @@ class Shop:
         """Changes the application's source. The next build has this version."""
         (self.directory / "app/shop/__init__.py").write_text(f'VERSION = "{version}"\n')
 
-    def deploy(self, *overrides: str) -> None:
-        """Deploys the stack and waits for it. ``overrides`` are the texts of further Compose files."""
+    def deploy(self, *overrides: str, laptop: Laptop | None = None) -> None:
+        """Deploys the stack, from ``laptop`` if there is one, and waits for it. ``overrides`` are the texts of
+        further Compose files."""
         files = ["--compose-file=compose.yaml"]
         for number, text in enumerate(overrides):
             (self.directory / f"override_{number}.yaml").write_text(text)
             files.append(f"--compose-file=override_{number}.yaml")
-        self.run("pyswarm", "stack", "deploy", "--detach=false", *files, STACK)
+        deploy = ("pyswarm", "stack", "deploy", "--detach=false", *files, STACK)
+        if laptop is None:
+            self.run(*deploy)
+        else:
+            laptop.run("env", f"--chdir={self.directory}", *deploy, timeout_s=_COMMAND_TIMEOUT_S)
 
     def change_password(self) -> None:
         """Switches from the user shop_a to shop_b, and disables the old password."""
