@@ -18,6 +18,7 @@ from pyswarm.cli.output import emit, fail_with, warn
 from pyswarm.cli.progress import wait_all_converged
 from pyswarm.cli.registry import registry_auth
 from pyswarm.cli.stack_objects import failed, listed, remove_services
+from pyswarm.common.labels import STACK_LABEL
 from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:
@@ -213,11 +214,11 @@ class _Deployment:
     def update_files(self, files: list[_StackFile]) -> None:
         """Updates existing secrets and configs. This comes before any other change, as managers of an earlier
         release refuse changed content."""
-        for file in files:
+        existing = [(file, found) for file in files if (found := self._files.get((file.kind, file.spec["Name"])))]
+        # Those of other stacks first: they may be refused, and then nothing has changed yet.
+        existing.sort(key=lambda pair: (pair[1]["Spec"].get("Labels") or {}).get(STACK_LABEL) == self._stack)
+        for file, found in existing:
             kind, spec = file.kind, file.spec
-            found = self._files.get((kind, spec["Name"]))
-            if found is None:
-                continue
             version = str(found["Version"]["Index"])
             try:
                 self._client.post(f"/{kind}s/{found['ID']}/update", spec, version=version)

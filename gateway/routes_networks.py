@@ -28,7 +28,7 @@ from pyswarm.gateway import filters, views
 from pyswarm.gateway.backend import ASKED, BACKEND, Backend, Route, flag, json_response
 from pyswarm.gateway.fields import decode_json, not_supported
 from pyswarm.gateway.network_services import address_status, network_services
-from pyswarm.gateway.rights import may_use_engine
+from pyswarm.gateway.rights import USER, may_use_engine
 from pyswarm.gateway.specs import network_spec
 from pyswarm.gateway.versions import COMMON_API, Api
 from pyswarm.manager.control.client import ControlClient
@@ -217,7 +217,12 @@ async def inspect(request: web.Request) -> web.StreamResponse:
         nodes = await control.list_nodes() if tasks else []
         verbose, counts = flag(request, "verbose"), request[ASKED] >= _STATUS_API
         services = await control.list_services() if verbose or counts else []
-        view = views.network(network, await _containers(backend, network), _peers(tasks, nodes))
+        containers = await _containers(backend, network)
+        if (user := request.get(USER)) is not None and user.stacks:
+            # Also when there are none, as the host's bridge may be there for another stack.
+            own = {task.container_name for task in tasks}
+            containers = {key: found for key, found in (containers or {}).items() if found.get("Name") in own}
+        view = views.network(network, containers, _peers(tasks, nodes))
         if verbose:
             view["Services"] = network_services(network, services, tasks, nodes)
         if counts:

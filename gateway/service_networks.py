@@ -33,7 +33,9 @@ async def _as_the_cluster_names_them(backend: Backend, spec: ServiceSpec) -> Ser
     template = spec.task_template
     if not template.networks:
         return spec
-    local = await local_networks(backend)
+    # The bridge of another stack's network must not tell a limited user that network's id.
+    visible = {"", *(network.id for network in await (await backend.control()).list_networks())}
+    local = [network for network in await local_networks(backend) if standing_for(network) in visible]
     found = []
     for attachment in template.networks:
         target = attachment.target

@@ -16,7 +16,7 @@ from pyswarm.common.text import excerpt
 from pyswarm.common.types import PERMISSIONS, Access, Cluster, User, UserCertificate, timestamp
 from pyswarm.common.types.user import ROLES
 from pyswarm.manager.access.authority import certify, create_authority
-from pyswarm.manager.access.rights import LOGINS
+from pyswarm.manager.access.rights import USER_PERMISSIONS
 from pyswarm.manager.state import Store, Transaction, View
 
 T = TypeVar("T")
@@ -161,8 +161,8 @@ def check_user(user: User) -> None:
     if len(user.stacks) > MAX_STACKS or not all(user.stacks):
         raise InvalidArgument(f"a user's stacks must have names, and there may be {MAX_STACKS} of them")
     for name in user.allowed:
-        if name not in (*PERMISSIONS, LOGINS):
-            known = ", ".join((*PERMISSIONS, LOGINS))
+        if name not in (*PERMISSIONS, *USER_PERMISSIONS):
+            known = ", ".join((*PERMISSIONS, *USER_PERMISSIONS))
             raise InvalidArgument(f'there is no permission "{excerpt(name)}"; there are {known}')
 
 

@@ -2,17 +2,19 @@
 
 from collections.abc import Iterator
 
-from pyswarm.common.errors import PermissionDenied
-from pyswarm.common.files import key_of
+from pyswarm.common.errors import NotFound, PermissionDenied
+from pyswarm.common.files import file_uses, key_of
 from pyswarm.common.fileversions import file_of
 from pyswarm.common.labels import STACK_LABEL
 from pyswarm.common.policy import WORDS, permissions_of
-from pyswarm.common.types import Config, Network, Secret, Service, TaskSpec, User
+from pyswarm.common.types import Config, Network, Secret, Service, ServiceSpec, TaskSpec, User
 from pyswarm.common.volumedrivers import lies_elsewhere
-from pyswarm.manager.access.visibility import sees
+from pyswarm.manager.access.patterns import reads_labels
+from pyswarm.manager.access.visibility import sees, stack_of, stacks_in_words, view_for
+from pyswarm.manager.access.volumes import require_own_volumes
 from pyswarm.manager.fileversions.following import followed
 from pyswarm.manager.state import Stored, Transaction, View
-from pyswarm.manager.state.references import users_of
+from pyswarm.manager.state.references import file_object, users_of
 
 #: What operators change. Everything else that changes something is for admins.
 _FOR_OPERATORS = frozenset(
@@ -22,6 +24,12 @@ _FOR_OPERATORS = frozenset(
 )
 #: Lets an operator's services use the swarm's own credentials for registries.
 LOGINS = "registry-login"
+#: Permissions that only users need: the swarm's policy has no say in them.
+USER_PERMISSIONS = ("host-port", "oom-score-adj", "ulimit", LOGINS)
+#: The usual ports of Docker's API, which a host may not report while its daemon starts.
+_API_PORTS = frozenset({"tcp/2375", "tcp/2376"})
+#: The highest ulimits that take nothing from other processes: the kernel's defaults.
+_FREE_ULIMITS = {"memlock": 8 * 1024 * 1024, "nice": 0, "rtprio": 0}
 #: Permissions that give no access to the host or to other containers: only shares of its processors and memory.
 _HARMLESS = frozenset({"blkio", "cpu-shares", "cpuset", "memory-reservation", "network-none", "shm-size"})
 #: These log drivers send nothing anywhere.
@@ -42,56 +50,122 @@ def may_use_logins(user: User | None) -> bool:
     return user is None or user.role == "admin" or LOGINS in user.allowed
 
 
-def require_owner(user: User | None, obj: Stored) -> None:
+def require_owner(user: User | None, obj: Stored, view: View) -> None:
     """Raises PermissionDenied if the user is limited to stacks, and the object belongs to none of them."""
-    if user is not None and user.role != "admin" and user.stacks and _stack_of(obj) not in user.stacks:
+    if user is None or not user.stacks:
+        return
+    if stack_of(obj, view) not in user.stacks:
         raise PermissionDenied(
-            f"user {user.name} may only change what belongs to {_stacks(user)}: what has the label "
+            f"user {user.name} may only change what belongs to {stacks_in_words(user)}: what has the label "
             f"{STACK_LABEL} with that value"
         )
+    if isinstance(obj, Network) and obj.spec.ingress:
+        raise PermissionDenied(f"user {user.name} may not change the ingress network: all stacks share it")
 
 
 def check_change(user: User, tx: Transaction, kind: str) -> None:
-    """Raises PermissionDenied if the transaction changes an object of ``kind`` that is not the user's to change,
-    or gives a service more than the user's services may have. What follows from the request, such as the network
-    for published ports, is no concern of the user."""
-    if user.role == "admin":
-        return
+    """Raises PermissionDenied if the transaction stores an object of ``kind`` that the user may not. What it
+    replaces or deletes was found in the user's view. What follows from the request, such as the network for
+    published ports, is no concern of the user."""
     for old, new in tx.changed(kind):
-        for obj in (old, new):
-            if obj is not None:
-                require_owner(user, obj)
-        if isinstance(new, Service):
-            former = old.spec.task_template if isinstance(old, Service) else None
-            # As with the swarm's policy, a service may still be scaled when its user could not create it.
-            if new.spec.task_template != former:
-                _check_tasks(user, new.spec.task_template, tx.view)
-        elif isinstance(new, Secret | Config) and old is None and new.number > 1:
-            # Services that follow the secret or config are updated to the new version.
-            file = key_of(new)[0], file_of(new.id)
-            for service in users_of(tx.view, new):
-                if file in followed(service.spec.task_template):
-                    _check_tasks(user, service.spec.task_template, tx.view)
+        if new is not None:
+            check_object(user, old, new, tx.view)
 
 
-def _stack_of(obj: Stored) -> str:
-    return obj.spec.labels.get(STACK_LABEL, "") if isinstance(obj, Service | Network | Secret | Config) else ""
+def check_object(user: User | None, old: Stored | None, new: Stored, view: View) -> None:
+    """As ``check_change``, for one object that ``view`` has already."""
+    if user is None or user.role == "admin":
+        return
+    require_owner(user, new, view)
+    if isinstance(new, Service):
+        _check_service(user, old if isinstance(old, Service) else None, new.spec, view)
+    elif isinstance(new, Secret | Config) and old is None and new.number > 1:
+        _check_followers(user, new, view)
 
 
-def _stacks(user: User) -> str:
-    return f"the stack{'s' if len(user.stacks) > 1 else ''} {', '.join(user.stacks)}"
+def _check_service(user: User, old: Service | None, spec: ServiceSpec, view: View) -> None:
+    before = old.spec if old is not None else None
+    # As with the swarm's policy, a service may still be scaled when its user could not create it.
+    if before is None or _changes_tasks(before, spec, view):
+        _check_tasks(user, spec, before, view)
+    earlier = [one for one in (before, old.previous_spec if old is not None else None) if one is not None]
+    kept = {option for one in earlier for option in _at_the_hosts_cost(one, view)}
+    for name, what in sorted(set(_at_the_hosts_cost(spec, view)) - kept):
+        _require_permission(user, name, what)
+    known = {dependency.service for one in earlier for dependency in one.pyswarm.depends_on}
+    for dependency in spec.pyswarm.depends_on if user.stacks else ():
+        # Tasks that wait for a name would tell about any service that has it, now or later.
+        if dependency.service not in known and view_for(user, view).services.by_name(dependency.service) is None:
+            raise NotFound(f"depends-on: service {dependency.service} not found: create it first")
 
 
-def _check_tasks(user: User, spec: TaskSpec, view: View) -> None:
-    needed = {name: WORDS[name] for name in permissions_of(spec) - _HARMLESS} | _done_by_the_host(spec)
-    for name in sorted(needed.keys() - set(user.allowed)):
+def _check_followers(user: User, new: Secret | Config, view: View) -> None:
+    """Services that follow a secret or config are updated to its new version."""
+    kind = key_of(new)[0]
+    for service in users_of(view, new):
+        if (kind, file_of(new.id)) not in followed(service.spec.task_template):
+            continue
+        try:
+            _check_tasks(user, service.spec, service.spec, view)
+        except PermissionDenied:
+            if sees(user, service, view):
+                raise
+            raise PermissionDenied(
+                f"user {user.name} may not update this {kind}: a service of another stack uses it; ask an admin"
+            ) from None
+
+
+def _changes_tasks(before: ServiceSpec, spec: ServiceSpec, view: View) -> bool:
+    """Whether new tasks differ: by their spec, or by labels that its templates use."""
+    if spec.task_template != before.task_template:
+        return True
+    if spec.labels == before.labels:
+        return False
+    container = spec.task_template.container_spec
+    files = (file_object(view, use.kind, use.id) for use in file_uses(container))
+    texts = [container.hostname, *container.env]
+    for mount in container.mounts:
+        texts += (mount.source, mount.target)
+        if (options := mount.volume_options) is not None:
+            texts += options.labels.values()
+            texts += options.driver_config.options.values() if options.driver_config is not None else ()
+    return any(reads_labels(text, spec) for text in texts) or any(file and file.spec.templating for file in files)
+
+
+def _check_tasks(user: User, spec: ServiceSpec, before: ServiceSpec | None, view: View) -> None:
+    template = spec.task_template
+    needed = {name: WORDS[name] for name in permissions_of(template) - _HARMLESS} | _done_by_the_host(template)
+    for name, what in sorted(needed.items()):
+        _require_permission(user, name, what)
+    for what in _of_others(user, template, view):
         raise PermissionDenied(
-            f"user {user.name} may not use {needed[name]} in services; "
+            f"user {user.name} may not use {what}: it does not belong to {stacks_in_words(user)}"
+        )
+    require_own_volumes(user, spec, before, view)
+
+
+def _require_permission(user: User, name: str, what: str) -> None:
+    if name not in user.allowed:
+        raise PermissionDenied(
+            f"user {user.name} may not use {what} in services; "
             f"'pyswarm user update {user.name} --allow {name}' by an admin allows it"
         )
-    if user.stacks:
-        for what in _of_others(user, spec, view):
-            raise PermissionDenied(f"user {user.name} may not use {what}: it does not belong to {_stacks(user)}")
+
+
+def _at_the_hosts_cost(spec: ServiceSpec, view: View) -> Iterator[tuple[str, str]]:
+    """Options that take from the host's own processes, each with its permission. Operators of release 0.2 needed
+    none for them, so a service keeps those that it has."""
+    container = spec.task_template.container_spec
+    if container.oom_score_adj < 0:
+        yield "oom-score-adj", f"--oom-score-adj {container.oom_score_adj}"
+    for ulimit in container.ulimits:
+        if ulimit.name in _FREE_ULIMITS and not 0 <= ulimit.hard <= _FREE_ULIMITS[ulimit.name]:
+            yield "ulimit", f"--ulimit {ulimit.name}={ulimit.hard}"
+    ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
+    # The scheduler would give such a port to a task as soon as the host's server restarts.
+    if wanted := {f"{port.protocol}/{port.published_port}" for port in ports if port.publish_mode == "host"}:
+        for port in wanted & _API_PORTS.union(*(node.description.listening for node in view.nodes.values())):
+            yield "host-port", f"a host's own port ({port})"
 
 
 def _done_by_the_host(spec: TaskSpec) -> dict[str, str]:
@@ -110,31 +184,12 @@ def _done_by_the_host(spec: TaskSpec) -> dict[str, str]:
 
 
 def _of_others(user: User, spec: TaskSpec, view: View) -> Iterator[str]:
-    """What a task would use of other stacks: it could read their secrets and data, and reach their services."""
-    container = spec.container_spec
-    for reference in container.secrets:
-        secret = view.secrets.get(reference.secret_id)
-        if secret is not None and not sees(user, secret, view):
-            yield f"secret {secret.spec.name}"
-    for config_reference in container.configs:
-        config = view.configs.get(config_reference.config_id)
-        if config is not None and not sees(user, config, view):
-            yield f"config {config.spec.name}"
+    """What an admin gave a service of other stacks: its tasks read their secrets, and reach their services."""
+    for use in file_uses(spec.container_spec):
+        file = file_object(view, use.kind, use.id)
+        if file is not None and not sees(user, file, view):
+            yield f"{use.kind} {use.name}"
     for attachment in spec.networks:
         network = view.networks.get(attachment.target)
         if network is not None and not sees(user, network, view):
             yield f"network {network.spec.name}"
-    for mount in container.mounts:
-        if mount.type == "volume" and mount.source and not _has_volume(user, mount.source, view):
-            yield f"volume {mount.source}"
-
-
-def _has_volume(user: User, name: str, view: View) -> bool:
-    """Whether a volume is of the user's stacks. Volumes have no owner but in their names, which ``stack deploy``
-    begins with the stack's; the name of one stack may begin with that of another."""
-    return name.startswith(tuple(f"{stack}_" for stack in user.stacks)) and not any(
-        mount.source == name
-        for service in view.services.values()
-        for mount in service.spec.task_template.container_spec.mounts
-        if not sees(user, service, view)
-    )

@@ -71,6 +71,17 @@ def stack_of(obj: Stored, view: View) -> str:
     return ""
 
 
+def stacks_in_words(user: User) -> str:
+    """``the stack shop``, for errors."""
+    return f"the stack{'s' if len(user.stacks) > 1 else ''} {', '.join(user.stacks)}"
+
+
+def has_had_users(view: View) -> bool:
+    """Whether a stack may hold what an operator put there, even one who was removed since. In other swarms all
+    stacks are root's, and share names as they do in Docker."""
+    return view.cluster is not None and bool(view.cluster.access.ca_cert)
+
+
 def _referred_to(spec: ServiceSpec, view: View) -> Iterable[str]:
     yield from (attachment.target for attachment in spec.task_template.networks)
     yield from (file_of(version) for _, version in file_keys(spec.task_template.container_spec))

@@ -33,9 +33,12 @@ def require_no_service(view: View, network: Network, name: str) -> None:
             raise AlreadyExists(f"the name {name} is that of {called} on network {network.spec.name}")
 
 
-def require_no_container(view: View, spec: ServiceSpec, before: ServiceSpec | None = None) -> None:
+def require_no_container(
+    view: View, spec: ServiceSpec, before: ServiceSpec | None = None, visible: View | None = None
+) -> None:
     """Raises ContainerHasName when a container that a user attached has a name of the service. The spec has its
-    networks by id. The service may keep the names that it had ``before``."""
+    networks by id. The service may keep the names that it had ``before``. The error names only a container
+    in ``visible``, if that is given."""
     for task in view.tasks.by_service(""):
         for attached in task.networks if not task.status.state.ended else ():
             for name in task.own_names:
@@ -45,6 +48,8 @@ def require_no_container(view: View, spec: ServiceSpec, before: ServiceSpec | No
                     continue
                 network = view.networks.get(attached.network_id)
                 where = network.spec.name if network is not None else attached.network_id
+                if visible is not None and task.id not in visible.tasks:
+                    raise ContainerHasName(f"the name {name} is taken on network {where}: choose another name")
                 node = view.nodes.get(task.node_id)
                 host = node.description.hostname if node is not None else task.node_id
                 raise ContainerHasName(

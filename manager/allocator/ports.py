@@ -31,12 +31,12 @@ _OWN: Final = {
 }
 
 
-def allocate_ports(view: View, service: Service) -> tuple[tuple[PortConfig, ...], str]:
+def allocate_ports(view: View, service: Service, visible: View) -> tuple[tuple[PortConfig, ...], str]:
     """The ports of a service, and the id of the network on which those of mode ``ingress`` reach its tasks.
 
     Ports that the service has already are kept without a check: hosts may listen on them because of the service.
     Raises InvalidArgument for a port that is taken or reserved, FailedPrecondition when none is left to choose
-    from."""
+    from. Errors name only services in ``visible``."""
     spec = service.spec.endpoint_spec
     if spec is None or not spec.ports:
         return (), ""
@@ -49,8 +49,8 @@ def allocate_ports(view: View, service: Service) -> tuple[tuple[PortConfig, ...]
     own = own_ports(view)
     for port in spec.ports:
         if port.published_port and (_key(port), port.publish_mode) not in known:
-            _check_free(port, others, nodes, own)
-            _check_not_lent(port, view, others)
+            _check_free(port, others, nodes, own, visible)
+            _check_not_lent(port, view, others, visible)
     taken = {_key(port) for other in others for port in other.endpoint.ports} | own.keys()
     return _choose(spec.ports, held, taken, nodes), _mesh_network(view, service)
 
@@ -67,7 +67,7 @@ def _mesh_network(view: View, service: Service) -> str:
 
 
 def _check_free(
-    port: PortConfig, others: Iterable[Service], nodes: Iterable[Node], own: Mapping[PortKey, str]
+    port: PortConfig, others: Iterable[Service], nodes: Iterable[Node], own: Mapping[PortKey, str], visible: View
 ) -> None:
     number = port.published_port
     owner = own.get((port.protocol, number))
@@ -76,6 +76,7 @@ def _check_free(
     for other in others:
         for held in other.endpoint.ports:
             if _conflict(port, held):
+                _refuse_if_hidden(port, other, visible)
                 kind = "a host-published" if held.publish_mode == "host" else "an ingress"
                 raise _refused(
                     f"port '{number}' is already in use by service '{other.spec.name}' ({other.id}) as {kind} port"
@@ -90,7 +91,7 @@ def _check_free(
             )
 
 
-def _check_not_lent(port: PortConfig, view: View, others: Iterable[Service]) -> None:
+def _check_not_lent(port: PortConfig, view: View, others: Iterable[Service], visible: View) -> None:
     """Checks ports of mode ``host`` whose numbers were chosen by engines. Only the tasks know them."""
     if port.publish_mode == "host":
         return
@@ -99,10 +100,16 @@ def _check_not_lent(port: PortConfig, view: View, others: Iterable[Service]) -> 
             continue
         for task in view.tasks.by_service(other.id):
             if not task.status.state.ended and any(_key(lent) == _key(port) for lent in task.status.port_status):
+                _refuse_if_hidden(port, other, visible)
                 raise _refused(
                     f"port '{port.published_port}' is already in use by service '{other.spec.name}' ({other.id}) "
                     f"as a host-published port of task {task.name}"
                 )
+
+
+def _refuse_if_hidden(port: PortConfig, holder: Service, visible: View) -> None:
+    if holder.id not in visible.services:
+        raise _refused(f"port '{port.published_port}' is already in use by another stack")
 
 
 def _refused(reason: str) -> InvalidArgument:

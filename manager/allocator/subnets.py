@@ -48,10 +48,11 @@ class NetworkAllocation(NamedTuple):
     vni: int
 
 
-def allocate_network(view: View, network: Network) -> Network:
+def allocate_network(view: View, network: Network, visible: View | None = None) -> Network:
     """The network with its subnet, gateway, VNI and MTU; what it already has is kept. Raises InvalidArgument for a
-    subnet that cannot be used, FailedPrecondition when there is none left."""
-    allocation = choose_allocation(view, network.spec)
+    subnet that cannot be used, FailedPrecondition when there is none left. Errors name only networks in
+    ``visible``, if that is given."""
+    allocation = choose_allocation(view, network.spec, visible)
     return msgspec.structs.replace(
         network,
         subnet=network.subnet or allocation.subnet,
@@ -80,13 +81,13 @@ def _choose_mtu(view: View, network: Network) -> int:
     return int(wanted)
 
 
-def choose_allocation(view: View, spec: NetworkSpec) -> NetworkAllocation:
+def choose_allocation(view: View, spec: NetworkSpec, visible: View | None = None) -> NetworkAllocation:
     """What a new network of this spec would be given now; raises as ``allocate_network`` does."""
     if len(spec.ipam) > 1:
         raise InvalidArgument("a network has one subnet; more than one is not supported")
     config = spec.ipam[0] if spec.ipam else IPAMConfig()
     if config.subnet:
-        subnet = check_subnet(view, config)
+        subnet = check_subnet(view, config, visible)
     elif config.gateway or config.ip_range or config.auxiliary_addresses:
         raise InvalidArgument("every ip-range, gateway or aux-address must have a corresponding subnet")
     else:
@@ -95,7 +96,7 @@ def choose_allocation(view: View, spec: NetworkSpec) -> NetworkAllocation:
     return NetworkAllocation(str(subnet), gateway, INGRESS_VNI if spec.ingress else _free_vni(view))
 
 
-def check_subnet(view: View, config: IPAMConfig) -> IPv4Network:
+def check_subnet(view: View, config: IPAMConfig, visible: View | None = None) -> IPv4Network:
     """The subnet that a user asked for. Raises InvalidArgument if it, its gateway or range is malformed or
     taken."""
     subnet = parse_subnet(config.subnet)
@@ -107,6 +108,8 @@ def check_subnet(view: View, config: IPAMConfig) -> IPv4Network:
         raise InvalidArgument(f"subnet {in_the_way}")
     for network in view.networks.values():
         if network.subnet and subnet.overlaps(network_of(network.subnet)):
+            if visible is not None and network.id not in visible.networks:
+                raise InvalidArgument(f"{_OVERLAP}: {subnet} overlaps a network of another stack")
             raise InvalidArgument(f"{_OVERLAP}: {subnet} overlaps {network.subnet} of network {network.spec.name}")
     for node in view.nodes.values():
         for addr in _addresses_of(node.underlay_addr, node.status.addr):

@@ -8,6 +8,7 @@ from pyswarm.common.clock import Clock
 from pyswarm.common.errors import AlreadyExists, InUse
 from pyswarm.common.ids import new_id
 from pyswarm.common.jointoken import new_join_token
+from pyswarm.common.origin import ORIGIN
 from pyswarm.common.types import (
     Cluster,
     ClusterSpec,
@@ -19,6 +20,7 @@ from pyswarm.common.types import (
     TaskState,
 )
 from pyswarm.common.unlockkey import new_unlock_key
+from pyswarm.manager.access import callers_view, require_caller, require_owner
 from pyswarm.manager.allocator.ingress import ingress_network
 from pyswarm.manager.allocator.subnets import allocate_network
 from pyswarm.manager.ca.changes import CAChanges
@@ -44,7 +46,7 @@ def add_network(tx: Transaction, spec: NetworkSpec, network_id: str) -> Network:
         raise AlreadyExists(f"network with name {spec.name} already exists")
     if spec.ingress and (present := ingress_network(tx.view)) is not None:
         raise AlreadyExists(f"ingress network ({present.id}) is already present")
-    network = allocate_network(tx.view, Network(id=network_id, spec=spec))
+    network = allocate_network(tx.view, Network(id=network_id, spec=spec), callers_view(tx.view))
     tx.create(network)
     return network
 
@@ -81,19 +83,19 @@ class Actions:
         await self._raft.read_barrier()
 
         def build(tx: Transaction) -> None:
-            network = tx.view.networks.find(ref)
-            _require_unused(tx.view, network)
-            user = _task_in(tx.view, network)
+            network = _removable(tx.view, ref)
+            user = _task_in(callers_view(tx.view), network)
             if user is not None and user.is_attachment:
                 raise InUse(f"network {network.spec.name} is in use by {_containers_in(tx.view, network)}")
             if user is not None:
                 raise InUse(f"network {network.spec.name} is in use by task {user.name} ({_doing(tx.view, user)})")
+            if _task_in(tx.view, network) is not None:
+                raise InUse(f"network {network.spec.name} is in use outside its stack")
             tx.delete(network)
 
         while self._clock.monotonic() < deadline_s:
             view = self._store.view
-            network = view.networks.find(ref)
-            _require_unused(view, network)
+            network = _removable(view, ref)
             users = view.tasks.by_network(network.id)
             if not users or (self._clock.monotonic() > own_s and all(task.is_attachment for task in users)):
                 break
@@ -150,15 +152,22 @@ def _unlock_key(cluster: Cluster, spec: ClusterSpec, *, rotate: bool) -> bytes:
     return new_unlock_key() if rotate or not cluster.unlock_key else cluster.unlock_key
 
 
-def _require_unused(view: View, network: Network) -> None:
+def _removable(view: View, ref: str) -> Network:
+    """The network, if it is the caller's to remove and no service uses it."""
+    visible = callers_view(view)
+    network = visible.networks.find(ref)
+    require_owner(require_caller(view, ORIGIN.get()), network, view)
     users = [
-        service.spec.name
+        service
         for service in view.services.values()
         if service.endpoint.mesh_network_id == network.id
         or any(a.target == network.id for a in service.spec.task_template.networks)
     ]
+    if names := [service.spec.name for service in users if service.id in visible.services]:
+        raise InUse(f"network {network.spec.name} is in use by {_named('service', names)}")
     if users:
-        raise InUse(f"network {network.spec.name} is in use by {_named('service', users)}")
+        raise InUse(f"network {network.spec.name} is in use outside its stack")
+    return network
 
 
 def _task_in(view: View, network: Network) -> Task | None:

@@ -6,13 +6,13 @@ from contextlib import contextmanager
 from msgspec.structs import replace
 
 from pyswarm.common.clock import Clock
-from pyswarm.common.errors import InUse, InvalidArgument, NotFound, UpdateOutOfSequence
+from pyswarm.common.errors import AlreadyExists, InUse, InvalidArgument, NotFound, UpdateOutOfSequence
 from pyswarm.common.files import FileKind, file_keys, key_of
 from pyswarm.common.fileversions import file_of, split_name, version_id, versioned
 from pyswarm.common.ids import new_id
-from pyswarm.common.origin import ORIGIN
 from pyswarm.common.types import Config, ConfigSpec, Secret, SecretSpec, Service, ServiceSpec, Version
-from pyswarm.manager.access import require_caller, require_owner
+from pyswarm.manager.access import callers_view
+from pyswarm.manager.access.visibility import has_had_users, stack_of
 from pyswarm.manager.control.file_checks import check_file_spec, check_file_update
 from pyswarm.manager.fileversions.deployed import last_deployed, would_undo_update
 from pyswarm.manager.fileversions.keeping import drop, drop_old, services_needing
@@ -42,12 +42,26 @@ def require_files(view: View, spec: ServiceSpec) -> None:
             raise InvalidArgument(f"{kind if len(names) == 1 else kind + 's'} not found: {', '.join(names)}")
 
 
-def _require_unused(obj: Secret | Config, users: list[Service], why: str = "") -> None:
-    """Raises InUse, with the names of the services, while any service uses the object."""
+def _require_unused(view: View, obj: Secret | Config, users: list[Service], why: str = "") -> None:
+    """Raises InUse, with the names of the services that the caller sees, while any service uses the object."""
+    in_use = f"{key_of(obj)[0]} '{obj.spec.name}' is in use"
+    visible = callers_view(view).services
+    if names := sorted(service.spec.name for service in users if service.id in visible):
+        noun = "service" if len(names) == 1 else "services"
+        raise InUse(f"{in_use} by the following {noun}: {', '.join(names)}{why}")
     if users:
-        noun = "service" if len(users) == 1 else "services"
-        names = ", ".join(sorted(service.spec.name for service in users))
-        raise InUse(f"{key_of(obj)[0]} '{obj.spec.name}' is in use by the following {noun}: {names}{why}")
+        raise InUse(f"{in_use} outside its stack")
+
+
+def _require_no_adoption(view: View, found: Secret | Config, stack: str) -> None:
+    """Raises AlreadyExists if a deployment of ``stack`` would give its content to another stack's secret or config
+    of the same name: the services of that stack would follow to it."""
+    owner = stack_of(found, view)
+    if stack and owner not in ("", stack) and has_had_users(view):
+        raise AlreadyExists(
+            f"{key_of(found)[0]} {found.spec.name} belongs to the stack {owner}: remove it, choose another name, "
+            "or declare it as external"
+        )
 
 
 class FileActions:
@@ -78,9 +92,8 @@ class FileActions:
         the content as well if its file has not changed since the last one."""
 
         def build(tx: Transaction) -> str:
-            found = find_file(tx.view, kind, ref)
-            # Before any comparison, or the response would tell a user whether a guess at the content is right.
-            require_owner(require_caller(tx.view, ORIGIN.get()), found)
+            found = find_file(callers_view(tx.view), kind, ref)
+            _require_no_adoption(tx.view, found, stack)
             newest = newest_of(tx.view, kind, found.id)
             name, pinned = split_name(found.spec.name)
             if newest is None or pinned:
@@ -122,13 +135,13 @@ class FileActions:
         """Removes a secret or config that no service needs, or one of its older versions."""
 
         def build(tx: Transaction) -> None:
-            found = find_file(tx.view, kind, ref)
+            found = find_file(callers_view(tx.view), kind, ref)
             if number := split_name(found.spec.name)[1]:
                 with self._keeping_deployed(tx, kind, file_of(found.id)):
                     _remove_version(tx, found, number)
                 return
-            _require_unused(found, users_of(tx.view, found))
-            _require_unused(found, services_needing(tx.view, found, any_version=True), _UNTIL_UPDATED)
+            _require_unused(tx.view, found, users_of(tx.view, found))
+            _require_unused(tx.view, found, services_needing(tx.view, found, any_version=True), _UNTIL_UPDATED)
             # The secret itself comes last, as versions are not left without it.
             for version in reversed(file_versions(tx.view, kind, found.id)):
                 if version.id != found.id:
@@ -157,7 +170,7 @@ class FileActions:
 
 def _is_almost_free(view: View, kind: FileKind, ref: str) -> bool:
     try:
-        file = find_file(view, kind, ref)
+        file = find_file(callers_view(view), kind, ref)
     except NotFound:
         return False  # the removal reports it
     services = services_needing(view, file, any_version=True)
@@ -172,7 +185,7 @@ def _is_almost_free(view: View, kind: FileKind, ref: str) -> bool:
 
 def _remove_version(tx: Transaction, file: Secret | Config, number: int) -> None:
     kind = key_of(file)[0]
-    _require_unused(file, services_needing(tx.view, file, any_version=False))
+    _require_unused(tx.view, file, services_needing(tx.view, file, any_version=False))
     versions = file_versions(tx.view, kind, file_of(file.id))
     if versions[-1].number == number:
         name = split_name(file.spec.name)[0]

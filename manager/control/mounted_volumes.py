@@ -3,6 +3,9 @@
 An engine uses an existing volume even if the mount has other options for it. The data would silently go to the old
 place. So a difference is refused when a service is created or its mounts change. Mounts that a service has already
 are not checked.
+
+Only the engines know some volumes that a removed stack left, so the mounts of a user who is limited to stacks are
+compared with their labels too.
 """
 
 import re
@@ -10,9 +13,12 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.errors import InvalidArgument, PermissionDenied, PyswarmError
+from pyswarm.common.origin import ORIGIN
 from pyswarm.common.types import Service, ServiceSpec, VolumeQuery
 from pyswarm.common.types.container import Mount
+from pyswarm.manager.access import require_caller
+from pyswarm.manager.access.volumes import mounted_volumes, require_own_volumes
 from pyswarm.manager.control.volume_actions import decoded
 from pyswarm.manager.nodequery import QueryBroker
 from pyswarm.manager.scheduler.constraints import fits, readable
@@ -31,37 +37,56 @@ class MountedVolumes:
 
     async def require(self, spec: ServiceSpec, present: Service | None) -> None:
         """Raises InvalidArgument for a mount that the ``present`` service does not have yet, and whose volume
-        exists with other options."""
+        exists with other options; PermissionDenied if it is another stack's."""
         if refused := await self.refused([(spec, present)]):
-            raise InvalidArgument(refused[1])
+            raise refused[1]
 
     async def refused(
         self, changes: Iterable[tuple[ServiceSpec, Service | None]]
-    ) -> tuple[ServiceSpec, str] | None:
+    ) -> tuple[ServiceSpec, PyswarmError] | None:
         """The first spec for which ``require`` would raise, and why. Each node is asked once for all specs, as one
         that does not answer takes long."""
+        caller = require_caller(self._store.view, ORIGIN.get())
+        limited = caller if caller is not None and caller.stacks else None
         wanted = [
-            (spec, readable(spec.task_template.placement.constraints), options)
+            (spec, present, readable(spec.task_template.placement.constraints), options)
             for spec, present in changes
-            if (options := _new_options(spec, present))
+            if (options := _new_options(spec, present)) or (limited and _has_new_volumes(spec, present))
         ]
         if not wanted:
             return None
-        nodes = [n for n in self._store.view.nodes.values() if any(fits(where, n) for _, where, _ in wanted)]
+        # A limited user could change the constraints later, so all nodes count.
+        nodes = [
+            node
+            for node in self._store.view.nodes.values()
+            if limited or any(fits(where, node) for _, _, where, _ in wanted)
+        ]
         query = msgspec.msgpack.encode(VolumeQuery())
         answers = await self._queries.ask_all("volume.list", {node.id: query for node in nodes})
         bodies = ((node, answers.bodies[node.id]) for node in nodes if node.id in answers.bodies)
         there = [(node, volume) for node, body in bodies for volume in decoded(body, node.id, answers)]
-        for spec, where, options in wanted:
+        for spec, present, where, options in wanted:
+            if limited:
+                # First, as the difference would show the options of another stack's volume.
+                try:
+                    before = present.spec if present is not None else None
+                    require_own_volumes(limited, spec, before, self._store.view, (volume for _, volume in there))
+                except PermissionDenied as exc:
+                    return spec, exc
             for node, volume in there:
                 asked = options.get(volume.name, volume.options)
                 if asked == volume.options or volume.driver not in ("", "local") or not fits(where, node):
                     continue
-                return spec, (
+                return spec, InvalidArgument(
                     f"volume {volume.name} is on {node.description.hostname or node.id} with other options: "
                     f"{_difference(volume.options, asked)}; remove it, or give the new one another name"
                 )
         return None
+
+
+def _has_new_volumes(spec: ServiceSpec, present: Service | None) -> bool:
+    known = {names for _, names in mounted_volumes(present.spec)} if present is not None else set()
+    return any(names not in known for _, names in mounted_volumes(spec))
 
 
 def _new_options(spec: ServiceSpec, present: Service | None) -> dict[str, dict[str, str]]:

@@ -25,7 +25,9 @@ from pyswarm.common.types import (
     Version,
     timestamp,
 )
-from pyswarm.manager.access import may_use_logins, require_caller
+from pyswarm.manager.access import callers_view, may_use_logins, require_caller
+from pyswarm.manager.access.aliases import require_no_capture
+from pyswarm.manager.access.volumes import require_no_adoption
 from pyswarm.manager.allocator.endpoints import allocate_endpoint
 from pyswarm.manager.allocator.ingress import ensure_ingress
 from pyswarm.manager.allocator.names import ContainerHasName, require_no_container
@@ -122,10 +124,10 @@ class ServiceActions:
         now = timestamp(self._clock.now())
 
         def build(tx: Transaction) -> Service:
-            service = tx.view.services.find(ref)
+            service = callers_view(tx.view).services.find(ref)
             require_version(service, version)
-            spec = change(tx.view, service)
-            require_no_container(tx.view, spec, service.spec)
+            spec = change(callers_view(tx.view, service), service)
+            require_free_names(tx.view, spec, service.spec)
             ensure_ingress(tx, spec, ingress_id)
             tasks = tx.view.tasks.by_service(service.id)
             on_trial = is_on_trial(service, tasks, tx.view.nodes.get, now) or continues_watch(
@@ -141,7 +143,7 @@ class ServiceActions:
             if is_rollback and not spec.mode.is_job:
                 leave(tx, service, spec.task_template)
                 changed = replace(changed, update_status=rolling_back(tx.now))
-            changed = allocate_endpoint(tx.view, changed)
+            changed = allocate_endpoint(tx.view, changed, callers_view(tx.view))
             tx.update(changed)
             return changed
 
@@ -159,14 +161,14 @@ class ServiceActions:
                 if self._clock.monotonic() >= until_s:
                     raise
             await self._clock.sleep(REMOVED_POLL_S)
-        view = self._store.view
+        view = callers_view(self._store.view, built)
         return StoredService(view.services.get(built.id) or built, cluster_checks.warnings(view, built.spec))
 
     async def remove(self, ref: str) -> None:
         """Removes the service; the orchestrator ends its tasks."""
 
         def build(tx: Transaction) -> None:
-            service = tx.view.services.find(ref)
+            service = callers_view(tx.view).services.find(ref)
             release_service(tx, service)
             tx.delete(service)
 
@@ -220,19 +222,30 @@ def add_service(tx: Transaction, spec: ServiceSpec, new: NewService) -> Service:
             f"service {spec.name} already exists"
         )
     _require_allowed(tx.view, spec)
-    cluster_checks.require_dependencies(tx.view, spec)
+    visible = callers_view(tx.view)
+    cluster_checks.require_dependencies(visible, spec)
     ensure_ingress(tx, spec, new.ingress_id)
-    stored = _stored_spec(tx.view, with_newest(tx.view, spec))
-    require_no_container(tx.view, stored)
+    stored = _stored_spec(visible, with_newest(visible, spec))
+    require_free_names(tx.view, stored)
     service = Service(
         id=new.service_id,
         spec=stored,
         job_status=JobStatus(last_execution=new.now) if spec.mode.is_job else None,
         pull_auth=new.auth,
     )
-    service = allocate_endpoint(tx.view, service)
+    service = allocate_endpoint(tx.view, service, visible)
     tx.create(service)
     return service
+
+
+def require_free_names(view: View, spec: ServiceSpec, before: ServiceSpec | None = None) -> None:
+    """Raises AlreadyExists if a name that a stored spec newly has on a network, or for a volume, is taken."""
+    caller = require_caller(view, ORIGIN.get())
+    require_no_container(view, spec, before, callers_view(view))
+    require_no_capture(caller, view, spec, before)
+    # The error names the other stack. For a limited user, the check of rights refuses such a volume.
+    if caller is None or not caller.stacks:
+        require_no_adoption(view, spec, before)
 
 
 def changed_spec(spec: ServiceSpec, view: View, service: Service) -> ServiceSpec:

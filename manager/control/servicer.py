@@ -7,10 +7,9 @@ from prometheus_client import CollectorRegistry
 
 from pyswarm.common.clock import Clock
 from pyswarm.common.decoding import UNREADABLE_DATA
-from pyswarm.common.errors import InvalidArgument, NotFound
+from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.files import FileKind
 from pyswarm.common.formats import decode_spec
-from pyswarm.common.origin import ORIGIN
 from pyswarm.common.tls import TLSIdentity
 from pyswarm.common.types import (
     ClusterEvent,
@@ -27,7 +26,7 @@ from pyswarm.common.types import (
     User,
     VolumeInfo,
 )
-from pyswarm.manager.access import UserActions, require_caller, sees
+from pyswarm.manager.access import UserActions, callers_view
 from pyswarm.manager.audit import Auditor, AuditTrail
 from pyswarm.manager.ca.changes import CAChanges
 from pyswarm.manager.control.actions import COMMIT_RESERVE_S, Actions
@@ -161,7 +160,7 @@ class ControlServicer(control_pb2_grpc.ControlServicer):
             if request.rollback:
                 return _service(await self._services.rollback(*place, *auth))
             spec = _decode(request.spec, ServiceSpec)
-            present = self._store.view.services.find(request.ref)
+            present = callers_view(self._store.view).services.find(request.ref)
             await self._mounted.require(spec, present)
             typed_at = forwarded_by(context) or self._node_id
             spec, warnings = await self._copies.settle(
@@ -261,10 +260,6 @@ class ControlServicer(control_pb2_grpc.ControlServicer):
         """Explains why tasks of a service do not run."""
 
         async def act(_timeout_s: float) -> Any:
-            view = self._store.view
-            caller = require_caller(view, ORIGIN.get())
-            if caller is not None and not sees(caller, view.services.find(request.ref), view):
-                raise NotFound(f"service {request.ref} not found")
             return _object(await self._why.why(request.ref, request.slot))
 
         return await self._serve("Why", request, context, act, repeat=Repeat.READ)

@@ -8,9 +8,11 @@ from msgspec.structs import replace
 
 from pyswarm.common.clock import Clock
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.files import FileUse
+from pyswarm.common.files import FileKey, FileUse
 from pyswarm.common.formats import format_of
 from pyswarm.common.ids import new_id
+from pyswarm.common.labels import STACK_LABEL
+from pyswarm.common.origin import ORIGIN
 from pyswarm.common.types import (
     Config,
     ConfigSpec,
@@ -23,14 +25,15 @@ from pyswarm.common.types import (
     ServiceSpec,
     timestamp,
 )
+from pyswarm.manager.access import callers_view, check_object, require_caller
 from pyswarm.manager.allocator.endpoints import allocate_endpoint
 from pyswarm.manager.allocator.ingress import ensure_ingress
-from pyswarm.manager.allocator.names import ContainerHasName, require_no_container
+from pyswarm.manager.allocator.names import ContainerHasName
 from pyswarm.manager.control import validate
 from pyswarm.manager.control.actions import add_network
 from pyswarm.manager.control.file_checks import check_file_spec
 from pyswarm.manager.control.mounted_volumes import MountedVolumes
-from pyswarm.manager.control.service_actions import NewService, add_service, changed_spec
+from pyswarm.manager.control.service_actions import NewService, add_service, changed_spec, require_free_names
 from pyswarm.manager.fileversions.present import with_newest
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.state import Store, Transaction
@@ -62,13 +65,14 @@ class StackCheck:
         await self._raft.read_barrier()
         tx = Transaction(self._store.view, timestamp(self._clock.now()))
         for name in removed:
-            service = tx.view.services.by_name(name)
+            service = callers_view(tx.view).services.by_name(name)
             if service is not None:
                 release_service(tx, service)
                 tx.delete(service)
+        made: dict[FileKey, str] = {}
         steps: list[tuple[str, str, Callable[[], Network | Service]]] = [
             *(("network", spec.name, lambda spec=spec: _add_network(tx, spec)) for spec in networks),
-            *(("service", spec.name, lambda spec=spec: _put_service(tx, spec)) for spec in services),
+            *(("service", spec.name, lambda spec=spec: _put_service(tx, spec, made)) for spec in services),
         ]
         newest = 1
         for kind, name, put in steps:
@@ -86,39 +90,57 @@ class StackCheck:
                 if exc.retryable:
                     raise  # another manager leads by now, or will
                 return Refusal(kind, name, str(exc))
-        known = self._store.view.services
+        known = callers_view(self._store.view).services
         refused = await self._mounted.refused((spec, known.by_name(spec.name)) for spec in services)
-        return Refusal("service", refused[0].name, refused[1]) if refused else None
+        return Refusal("service", refused[0].name, str(refused[1])) if refused else None
 
 
 def _add_network(tx: Transaction, spec: NetworkSpec) -> Network:
     validate.check_network(spec)
-    return add_network(tx, spec, new_id())
+    network = add_network(tx, spec, new_id())
+    check_object(require_caller(tx.view, ORIGIN.get()), None, network, tx.view)
+    return network
 
 
-def _put_service(tx: Transaction, spec: ServiceSpec) -> Service:
+def _put_service(tx: Transaction, spec: ServiceSpec, made: dict[FileKey, str]) -> Service:
     validate.check_service(spec)
-    spec = with_newest(tx.view, spec)
-    for use in {use.key: use for use in missing_files(tx.view, spec)}.values():
-        _add_file(tx, use)
-    present = tx.view.services.by_name(spec.name)
+    present = callers_view(tx.view).services.by_name(spec.name)
+    visible = callers_view(tx.view, present)
+    spec = with_newest(visible, spec)
+    for use in missing_files(visible, spec):
+        if use.key not in made:
+            made[use.key] = _add_file(tx, use, spec.labels.get(STACK_LABEL, ""))
+    spec = _with_file_ids(spec, made)
     if present is None:
-        return add_service(tx, spec, NewService(new_id(), new_id(), tx.now, GivenAuth()))
-    stored = changed_spec(spec, tx.view, present)
-    require_no_container(tx.view, stored, present.spec)
-    ensure_ingress(tx, spec, new_id())
-    changed = allocate_endpoint(tx.view, replace(present, spec=stored))
-    tx.update(changed)
-    return changed
-
-
-def _add_file(tx: Transaction, use: FileUse) -> None:
-    """Adds a secret or config that will be made before the services. Its payload is checked then."""
-    if use.kind == "secret":
-        secret = SecretSpec(name=use.name, data=b"-")
-        check_file_spec(secret)
-        tx.create(Secret(id=use.id, spec=secret))
+        service = add_service(tx, spec, NewService(new_id(), new_id(), tx.now, GivenAuth()))
     else:
-        config = ConfigSpec(name=use.name, data=b"-")
+        stored = changed_spec(spec, visible, present)
+        require_free_names(tx.view, stored, present.spec)
+        ensure_ingress(tx, spec, new_id())
+        service = allocate_endpoint(tx.view, replace(present, spec=stored), callers_view(tx.view))
+        tx.update(service)
+    check_object(require_caller(tx.view, ORIGIN.get()), present, service, tx.view)
+    return service
+
+
+def _add_file(tx: Transaction, use: FileUse, stack: str) -> str:
+    """Adds a secret or config that will be made before the services. Its payload is checked then. Returns a new
+    id, as the one in the request may be that of an object which the caller does not see."""
+    file_id, labels = new_id(), {STACK_LABEL: stack}
+    if use.kind == "secret":
+        secret = SecretSpec(name=use.name, labels=labels, data=b"-")
+        check_file_spec(secret)
+        tx.create(Secret(id=file_id, spec=secret))
+    else:
+        config = ConfigSpec(name=use.name, labels=labels, data=b"-")
         check_file_spec(config)
-        tx.create(Config(id=use.id, spec=config))
+        tx.create(Config(id=file_id, spec=config))
+    return file_id
+
+
+def _with_file_ids(spec: ServiceSpec, ids: dict[FileKey, str]) -> ServiceSpec:
+    container = spec.task_template.container_spec
+    secrets = (replace(s, secret_id=ids.get(("secret", s.secret_id), s.secret_id)) for s in container.secrets)
+    configs = (replace(c, config_id=ids.get(("config", c.config_id), c.config_id)) for c in container.configs)
+    container = replace(container, secrets=tuple(secrets), configs=tuple(configs))
+    return replace(spec, task_template=replace(spec.task_template, container_spec=container))

@@ -11,6 +11,7 @@ from pyswarm.common.text import excerpt
 from pyswarm.common.types import ImageQuery, Service
 from pyswarm.common.types.container import Mount
 from pyswarm.common.volumedrivers import lies_elsewhere
+from pyswarm.manager.access import callers_view
 from pyswarm.manager.nodequery import QueryBroker
 from pyswarm.manager.orchestrator.fitness import Fitness
 from pyswarm.manager.state import Store, View
@@ -32,7 +33,9 @@ class VolumeWarnings:
         """The warnings for a service that was just created, or updated from ``former``. Scaling has none."""
         if service.spec.mode.is_job or (former is not None and _is_scaled(former, service)):
             return []
-        left_behind = list(_left_behind_warnings(self._store.view, service)) if former is None else []
+        left_behind = (
+            list(_left_behind_warnings(callers_view(self._store.view), service)) if former is None else []
+        )
         return left_behind + volume_warnings(service, await self._image_volumes(service))
 
     async def _image_volumes(self, service: Service) -> list[str]:

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.clock import Clock
 from pyswarm.common.types import EPOCH, Service, Task, TaskWhy, Why, timestamp
+from pyswarm.manager.access import callers_view
 from pyswarm.manager.control.task_names import tasks_in
 from pyswarm.manager.control.volume_copies import VolumeCopies
 from pyswarm.manager.leading.leadership import RaftLeadership
@@ -36,7 +37,7 @@ class WhyActions:
         one of them or, for a global service, to one node. Raises NotFound for a service, slot or node that does
         not exist."""
         await self._raft.read_barrier()
-        view = self._store.view
+        view = callers_view(self._store.view)
         service = view.services.find(ref)
         asked = tasks_in(view, service, slot) if slot else view.tasks.by_service(service.id)
         slices, now = Slices(self._clock), timestamp(self._clock.now())
@@ -79,7 +80,7 @@ class WhyActions:
             await slices.pause()
         view = self._store.view
         volumes = VolumeIndex(view.volumes.values(), view.services.values())
-        return Snapshot(cluster, policy, volumes, templated=templated_in(view))
+        return Snapshot(cluster, policy, volumes, templated=templated_in(view), visible=callers_view(view).tasks)
 
 
 def _waiting(placing: TaskWhy, own: TaskWhy | None, failures: str) -> TaskWhy:

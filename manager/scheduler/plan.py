@@ -9,7 +9,7 @@ A task that is to take over from a running one, and fits on no node beside it, i
 """
 
 import itertools
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 
 import msgspec
 
@@ -36,6 +36,7 @@ class Snapshot:
         policy: Policy = Policy(),  # noqa: B008 - immutable
         volumes: VolumeIndex | None = None,
         templated: Iterable[FileKey] = (),
+        visible: Container[str] | None = None,
     ) -> None:
         self.cluster = cluster
         self.volumes = volumes if volumes is not None else VolumeIndex()
@@ -43,6 +44,8 @@ class Snapshot:
         self.index = NodeIndex(cluster, policy)
         #: The secrets and configs with templates: not every agent can fill them in.
         self.templated = set(templated)
+        #: The ids of the tasks that an explanation may name; None for all.
+        self.visible = visible
 
     def wants_of(self, task: Task, data_nodes: frozenset[str] | None = None) -> Wants:
         """What a task asks for, which depends on whether its secrets and configs are templates."""

@@ -205,7 +205,7 @@ def _host_port_hint(condition: Filter, nodes: Sequence[NodeLoad], snapshot: Snap
         if holder is not None and holder.service_id == wants.service_id:
             own.append(holder)
         else:
-            others.append(_held_by(load, holder, wants))
+            others.append(_held_by(load, holder, wants, snapshot))
     if not own:
         return _list(others)
     itself = (
@@ -221,10 +221,11 @@ def _holder(load: NodeLoad, wants: Wants, snapshot: Snapshot) -> Task | None:
     return next((task for task in tasks if set(host_ports(task)) & set(wants.host_ports)), None)
 
 
-def _held_by(load: NodeLoad, task: Task | None, wants: Wants) -> str:
+def _held_by(load: NodeLoad, task: Task | None, wants: Wants, snapshot: Snapshot) -> str:
     if task is not None:
         protocol, port = next(key for key in host_ports(task) if key in wants.host_ports)
-        return f"{task.name} has {port}/{protocol} on {_name(load.node)}"
+        name = task.name if snapshot.visible is None or task.id in snapshot.visible else "another stack"
+        return f"{name} has {port}/{protocol} on {_name(load.node)}"
     busy = [f"{port}/{protocol}" for protocol, port in wants.host_ports]
     return f"{_name(load.node)} itself listens on {' or '.join(busy)}"
 

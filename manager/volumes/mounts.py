@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.ids import ID_LENGTH, base36
+from pyswarm.common.labels import STACK_LABEL
 from pyswarm.common.templates import TemplateValues, filled, has_template
 from pyswarm.common.types import ServiceExtras, Task, TaskSpec, VolumeClaim, VolumeSpec
 from pyswarm.common.types.container import ContainerSpec, Mount
@@ -113,10 +114,15 @@ def _volume_of(mount: Mount, task: Task) -> VolumeSpec | None:
         return None
     options = mount.volume_options
     driver = options.driver_config if options is not None else None
+    labels = options.labels if options is not None else {}
+    stack = task.service_labels.get(STACK_LABEL, "")
+    if stack and name.text.startswith(f"{stack}_"):
+        # The data stays that stack's when the service is gone.
+        labels = {STACK_LABEL: stack, **labels}
     return VolumeSpec(
         name=name.text,
         options=driver.options if driver is not None else {},
-        labels=options.labels if options is not None else {},
+        labels=labels,
     )
 
 

@@ -75,7 +75,9 @@ async def test_an_operator_changes_only_what_belongs_to_the_own_stacks(api: User
     with pytest.raises(APIError, match="service blog_web not found"):
         await call(ann.inspect_service, "blog_web")
     label = "only change what belongs to the stack shop"
-    assert label in await refused(ann.remove_service, "blog_web")
+    with pytest.raises(APIError, match="service blog_web not found"):
+        await call(ann.remove_service, "blog_web")
+    assert label in await refused(ann.remove_network, "shared")
     assert label in await refused(ann.create_service, template(), name="free")
     assert label in await refused(ann.create_secret, "free", b"x")
     version = (await call(bob.inspect_secret, key))["Version"]["Index"]
@@ -83,16 +85,18 @@ async def test_an_operator_changes_only_what_belongs_to_the_own_stacks(api: User
     answer = await call(
         ann._post_json, ann._url("/secrets/{0}/update", key), data=forged, params={"version": version}
     )
-    assert answer.status_code == 403, "a new version is a change of the secret"
+    assert answer.status_code == 404, "a new version is a change of the secret"
     for guess in ("aHVzaA==", "d3Jvbmc="):
         spec = {"Name": "blog_key", "Labels": BLOG, "Data": guess}
         url = ann._url("/secrets/{0}/update", key)
         guessed = await call(ann._post_json, url, data=spec, params={"version": version})
-        assert (guessed.status_code, guessed.text) == (403, answer.text), "a right guess looks like a wrong one"
+        assert (guessed.status_code, guessed.text) == (404, answer.text), "a right guess looks like a wrong one"
     stolen = template(secrets=[SecretReference(key, "blog_key")])
-    assert "may not use secret blog_key" in await refused(ann.create_service, stolen, name="x", labels=SHOP)
+    with pytest.raises(APIError, match="secret not found: blog_key"):
+        await call(ann.create_service, stolen, name="x", labels=SHOP)
     other = template(networks=[{"Target": "blog_net"}])
-    assert "may not use network blog_net" in await refused(ann.create_service, other, name="x", labels=SHOP)
+    with pytest.raises(APIError, match="network blog_net not found"):
+        await call(ann.create_service, other, name="x", labels=SHOP)
     data = template(Mount("/data", "blog_data"))
     assert "may not use volume blog_data" in await refused(ann.create_service, data, name="x", labels=SHOP)
     own = template(Mount("/data", "shop_data"), networks=[{"Target": "shared"}])

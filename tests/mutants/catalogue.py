@@ -10,6 +10,7 @@ import of_client
 import of_daemon
 import of_elections
 import of_images
+import of_isolation
 import of_limits
 import of_log
 import of_managers
@@ -32,6 +33,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_orchestrator.MUTANTS,
     *of_scheduler.MUTANTS,
     *of_users.MUTANTS,
+    *of_isolation.MUTANTS,
     *of_revocation.MUTANTS,
     *of_images.MUTANTS,
     *of_calls.MUTANTS,

@@ -1,0 +1,116 @@
+"""Where stacks meet: names that are taken, and what an admin shares between them on purpose."""
+
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support.stack_world import Response, StackWorld, file_spec, labels, stack_world
+from support.virtual_clock import VirtualClock
+from support.volume_hosts import running
+
+from pyswarm.common.csr import new_key_and_request
+from pyswarm.common.errors import PermissionDenied
+from pyswarm.common.origin import ORIGIN, Origin
+from pyswarm.common.types import ContainerSpec, Driver, Mount, ServiceSpec, TaskSpec, User, VolumeOptions
+from pyswarm.manager.access import UserActions
+
+
+@pytest.fixture
+async def world(tmp_path: Path) -> AsyncIterator[StackWorld]:
+    async with stack_world(tmp_path) as running_world:
+        yield running_world
+
+
+def service(name: str, stack: str, *networks: Any, **container: Any) -> dict[str, Any]:
+    attached = [{"Target": one} if isinstance(one, str) else one for one in networks]
+    template = {"ContainerSpec": {"Image": "busybox", **container}, "Networks": attached}
+    return {"Name": name, "Labels": labels(stack), "TaskTemplate": template}
+
+
+def refusal(response: Response) -> tuple[int, str]:
+    return response.status, response.json["message"]
+
+
+async def update(world: StackWorld, name: str, **changes: Any) -> Response:
+    found = (await world.operator("GET", f"/services/{name}")).json
+    path = f"/services/{name}/update?version={found['Version']['Index']}"
+    return await world.operator("POST", path, {**found["Spec"], **changes})
+
+
+async def test_a_deployment_names_what_another_stack_has_taken(world: StackWorld) -> None:
+    async def taken(stack: str, *networks: Any, **container: Any) -> tuple[int, str]:
+        return refusal(await world.deploy(stack, [service(f"{stack}_db", stack, *networks, **container)]))
+
+    await world.operator("POST", "/secrets/create", file_spec("blog_pw", "shop", "mine"))
+    assert await taken("blog") == (
+        409,
+        "secret blog_pw belongs to the stack shop: remove it, choose another name, or declare it as external",
+    )
+    data = [{"Type": "volume", "Source": "shop_eu_data", "Target": "/data"}]
+    first = service(
+        "shop_x", "shop", {"Target": "shared", "Aliases": ["wiki_db.1"]}, Mounts=data, Hostname="crm_db"
+    )
+    assert (await world.operator("POST", "/services/create", first)).status == 201
+    for stack in ("wiki", "crm"):
+        status, message = await taken(stack, "shared")
+        assert (status, "alias or hostname of service shop_x of the stack shop" in message) == (409, True)
+    await world.operator("DELETE", "/services/shop_x")
+    status, message = await taken("shop_eu", Mounts=data)
+    assert (status, message.startswith("volume shop_eu_data belongs to the stack shop:")) == (409, True)
+    external = service("backup_all", "backup", Mounts=data)
+    assert (await world.deploy("backup", [external])).status == 201
+    assert (await world.operator("POST", "/services/create", service("shop_x", "shop", Mounts=data))).status == 201
+
+
+async def test_what_an_admin_shares_works_and_errors_name_nothing_of_the_other_stack(world: StackWorld) -> None:
+    subnet = {"IPAM": {"Config": [{"Subnet": "10.9.0.0/24"}]}, "Driver": "overlay"}
+    await world.admin("POST", "/networks/create", {"Name": "edge_web", "Labels": labels("edge"), **subnet})
+    mine = {"Name": "shop_net", "Labels": labels("shop"), "Driver": "overlay"}
+    overlap = await world.operator("POST", "/networks/create", mine | subnet)
+    assert refusal(overlap)[1].endswith("10.9.0.0/24 overlaps a network of another stack")
+
+    await world.admin("POST", "/services/create", service("shop_web", "shop", "edge_web"))
+    assert (await update(world, "shop_web", Mode={"Replicated": {"Replicas": 3}})).status == 200
+    other_image = service("shop_web", "shop", "edge_web", Image="other")["TaskTemplate"]
+    assert "may not use network edge_web" in (await update(world, "shop_web", TaskTemplate=other_image)).text
+
+    await world.operator("POST", "/networks/create", mine)
+    key = (await world.operator("POST", "/secrets/create", file_spec("shop_key", "shop", "1"))).json["ID"]
+    secrets = [{"SecretID": key, "SecretName": "shop_key", "File": {"Name": "key"}}]
+    proxy = service("edge_proxy", "edge", "shop_net", "edge_web", Secrets=secrets)
+    assert (await world.admin("POST", "/services/create", proxy)).status == 201
+    for path in ("/networks/shop_net", "/secrets/shop_key"):
+        assert refusal(await world.operator("DELETE", path))[1].endswith("is in use outside its stack")
+    version = (await world.operator("GET", "/secrets/shop_key")).json["Version"]["Index"]
+    path = f"/secrets/shop_key/update?version={version}"
+    assert refusal(await world.operator("POST", path, file_spec("shop_key", "shop", "2"))) == (
+        403,
+        "user ann may not update this secret: a service of another stack uses it; ask an admin",
+    )
+
+
+async def test_a_volume_that_only_an_engine_knows_stays_its_stacks() -> None:
+    async with running(1) as (cluster, (host,)):
+        host.has("shop_eu_files", labels=labels("shop_eu"), options={"type": "tmpfs", "o": "size=7m"})
+        host.has("shop_files", labels=labels("shop"))
+        ann = User(name="ann", role="operator", stacks=("shop",))
+        made = await UserActions(cluster.store, VirtualClock()).create(ann, new_key_and_request()[1])
+        assert made.user is not None
+
+        def mounting(source: str, **options: str) -> ServiceSpec:
+            given = VolumeOptions(driver_config=Driver(options=options)) if options else None
+            mount = Mount(type="volume", source=source, target="/data", volume_options=given)
+            container = ContainerSpec(image="busybox", mounts=(mount,))
+            return ServiceSpec(
+                name="shop_x", labels=labels("shop"), task_template=TaskSpec(container_spec=container)
+            )
+
+        client, token = cluster.client(), ORIGIN.set(Origin("user ann", "", made.user.certificate))
+        try:
+            for spec in (mounting("shop_eu_files"), mounting("shop_eu_files", type="tmpfs")):
+                with pytest.raises(PermissionDenied, match="may not use volume shop_eu_files"):
+                    await client.create_service(spec)
+            await client.create_service(mounting("shop_files"))
+        finally:
+            ORIGIN.reset(token)
