@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 from pyswarm.cli.endpoint import DEFAULT_CONTEXT, Endpoint, TlsFiles, docker_directory
 from pyswarm.cli.errors import CliError
+from pyswarm.cli.input_files import MAX_CREDENTIAL_BYTES, MAX_SETTINGS_BYTES, read_file
 from pyswarm.common.text_files import text_of
 
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.+-]+")
@@ -71,7 +72,7 @@ def create_context(context: Context) -> None:
         for source, target in zip(tls[:3], _TLS_NAMES, strict=True):
             if source:
                 copies.mkdir(mode=0o700, parents=True, exist_ok=True)
-                write_durably(copies / target, Path(source).read_bytes())
+                write_durably(copies / target, read_file(source, MAX_CREDENTIAL_BYTES))
         path.parent.mkdir(parents=True)
         write_durably(path, json.dumps(meta).encode(), 0o644)
     except OSError as exc:
@@ -120,7 +121,7 @@ def _parse(path: Path) -> Context:
 
 def _read(path: Path) -> dict[str, Any]:
     try:
-        found = json.loads(text_of(path.read_bytes()).strip() or "{}")
+        found = json.loads(text_of(read_file(path, MAX_SETTINGS_BYTES)).strip() or "{}")
     except OSError as exc:
         raise CliError(f"cannot read {path}: {exc.strerror}") from exc
     except (ValueError, RecursionError) as exc:

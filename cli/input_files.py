@@ -14,6 +14,8 @@ KIB = 1024
 MIB = 1024 * KIB
 #: The limit for passwords, passphrases, keys and certificates.
 MAX_CREDENTIAL_BYTES = MIB
+#: The limit for Docker's ``config.json`` and contexts.
+MAX_SETTINGS_BYTES = 4 * MIB
 _CHUNK_BYTES = 64 * KIB
 
 

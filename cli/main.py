@@ -186,7 +186,7 @@ def main() -> int:
     except click.UsageError as exc:
         where = f"\nSee '{exc.ctx.command_path} --help'." if exc.ctx else ""
         text = f"unknown flag: {exc.option_name}" if isinstance(exc, click.NoSuchOption) else exc.format_message()
-        _complain(f"Error: {text}{where}")
+        _complain(f"Error: {escaped(text)}{where}")
         return 2
     except click.ClickException as exc:
         _complain(f"Error: {exc.format_message()}")

@@ -11,13 +11,12 @@ from pathlib import Path
 from typing import Any
 
 from pyswarm.cli.errors import CliError
-from pyswarm.cli.input_files import MIB, read_file
+from pyswarm.cli.input_files import MAX_SETTINGS_BYTES, read_file
 from pyswarm.common.image import registry_of
 from pyswarm.common.registryauth import address_of, encoded_auth
 from pyswarm.common.text import one_line
 
 _HELPER_TIMEOUT_S = 30.0
-_MAX_CONFIG_BYTES = 4 * MIB
 #: Every credential helper prints this for a registry that it has no credentials for.
 _NOT_FOUND = "credentials not found in native keychain"
 _VARIABLE = "DOCKER_AUTH_CONFIG"
@@ -40,7 +39,7 @@ def _from_environment(address: str) -> dict[str, str]:
 def _from_file(address: str) -> dict[str, str]:
     path = Path(os.environ.get("DOCKER_CONFIG") or os.path.expanduser("~/.docker"), "config.json")
     try:
-        config = _decode(read_file(path, _MAX_CONFIG_BYTES))
+        config = _decode(read_file(path, MAX_SETTINGS_BYTES))
         helper = _object(config, "credHelpers").get(address, _string(config, "credsStore"))
         return _from_helper(helper, address) if helper else _stored(config, address)
     except FileNotFoundError:

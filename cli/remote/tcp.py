@@ -5,10 +5,12 @@ import ssl
 import threading
 from contextlib import suppress
 from io import BufferedReader, RawIOBase
+from pathlib import Path
 from typing import Any, Literal
 
 from pyswarm.cli.endpoint import TlsFiles
 from pyswarm.cli.errors import CliError
+from pyswarm.cli.input_files import MAX_CREDENTIAL_BYTES, read_file
 from pyswarm.cli.localhttp import ConnectionFailed, HungUp, Stream
 from pyswarm.cli.remote.address import parse_address
 
@@ -55,7 +57,9 @@ class TcpTransport:
 def _client_context(files: TlsFiles) -> ssl.SSLContext:
     for path in filter(None, (files.ca, files.cert, files.key)):
         try:
-            open(path, "rb").close()
+            # OpenSSL would read any size, and not name the file. A pipe can be read only once, so it gets that.
+            if not Path(path).is_fifo():
+                read_file(path, MAX_CREDENTIAL_BYTES)
         except OSError as exc:
             raise CliError(
                 f"cannot read {path}: {exc.strerror}. TLS needs the three files that 'pyswarm user create' writes"

@@ -97,6 +97,13 @@ def test_huge_standard_input_is_refused_with_its_limit(command: str, limit: str)
     assert limit in refusal(command, b"x" * (4 * MIB + 1))
 
 
+def test_files_of_contexts_and_tls_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("DOCKER_CONFIG", ".")
+    Path("config.json").write_bytes(bytes(4 * MIB + 1))
+    assert "config.json: it is larger than the limit of 4 MiB" in refusal("context ls")
+    assert "limit of 1 MiB" in refusal("context create far --docker host=tcp://127.0.0.1:1,ca=config.json")
+
+
 def test_names_in_an_environment_file_count_with_their_values() -> None:
     Path("v.env").write_text("A\n" * 50)
     with pytest.raises(CliError, match=r"exceed the limit of 4 MiB \(v.env\)"):
