@@ -22,7 +22,7 @@ from pyswarm.manager.orchestrator.fitness import Fitness
 from pyswarm.manager.state import Store, Transaction, View
 from pyswarm.manager.volumes import move_claims, volume_id
 from pyswarm.manager.volumes.mounts import follows
-from pyswarm.manager.volumes.stranded import is_gone
+from pyswarm.manager.volumes.stranded import hostname_of, is_gone
 
 #: How long ``service why`` waits for nodes that do not list their volumes.
 LIST_TIMEOUT_S = 2.0
@@ -121,7 +121,7 @@ def _with_copies(view: View, slot: str, volume: Volume, names: Mapping[str, Coll
         slot=slot,
         name=name,
         node_id=volume.node_id,
-        hostname=_hostname(view, volume),
+        hostname=hostname_of(view, volume),
         text=f"current, but {state}" if state else "current",
         hint=f"to start without this data: {give_up}" if state else "",
     )
@@ -140,12 +140,6 @@ def _with_copies(view: View, slot: str, volume: Volume, names: Mapping[str, Coll
     return [current, *copies]
 
 
-def _hostname(view: View, volume: Volume) -> str:
-    if volume.removed_node is not None:
-        return volume.removed_node.hostname
-    return view.nodes.find(volume.node_id).description.hostname
-
-
 def _adopt(tx: Transaction, slot_ref: str, name: str, target: str, names: Collection[str]) -> list[str]:
     view = tx.view
     node = view.nodes.find(target)
@@ -161,7 +155,7 @@ def _adopt(tx: Transaction, slot_ref: str, name: str, target: str, names: Collec
             raise FailedPrecondition(f"{hostname}/{own} holds the data of {', '.join(users)}: choose another copy")
         _require_open(view, volume, node)
     notes = [
-        f"{_hostname(view, volume)}/{volume.spec.name} is no longer used; 'pyswarm volume rm' deletes it"
+        f"{hostname_of(view, volume)}/{volume.spec.name} is no longer used; 'pyswarm volume rm' deletes it"
         for volume in volumes
         if not is_gone(view, volume.node_id)
     ]

@@ -16,6 +16,7 @@ from pyswarm.manager.nodequery import QueryBroker
 from pyswarm.manager.orchestrator.fitness import Fitness
 from pyswarm.manager.state import Store, View
 from pyswarm.manager.volumes.mounts import keeps_data, outlives_task
+from pyswarm.manager.volumes.stranded import hostname_of
 
 #: How many nodes are asked for the volumes of an image, and how long a user waits for them.
 MAX_ASKED, ANSWER_TIMEOUT_S = 10, 0.5
@@ -96,12 +97,12 @@ def _left_behind_warnings(view: View, service: Service) -> Iterator[str]:
         return
     fitness = Fitness(service, {})
     closed = [
-        f"{node.description.hostname}/{volume.spec.name}"
+        f"{hostname_of(view, volume)}/{volume.spec.name}"
         for volume in view.volumes.values()
         if any(
             not c.service_id and c.service_name == spec.name and 0 < c.slot <= spec.replicas for c in volume.claims
         )
-        and not fitness.is_open(node := view.nodes.find(volume.node_id))
+        and not fitness.is_open(view.nodes.get(volume.node_id))
     ]
     if closed:
         yield (

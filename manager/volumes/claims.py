@@ -64,9 +64,7 @@ def keep(tx: Transaction, task: Task, node_id: str) -> None:
 
 
 def _put(tx: Transaction, volume: Volume) -> None:
-    """Stores a volume. That of a removed node is kept only as long as a slot waits for it."""
-    if volume.removed_node is not None:
-        volume = replace(volume, claims=tuple(claim for claim in volume.claims if claim.service_id))
+    """Stores a volume. That of a removed node is kept only as long as it has a claim."""
     if volume.removed_node is not None and not volume.claims:
         tx.delete(volume)
     elif volume.id in tx.view.volumes:

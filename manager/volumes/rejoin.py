@@ -22,6 +22,7 @@ from pyswarm.manager.ca.rotation import all_roots
 from pyswarm.manager.nodequery import QueryBroker
 from pyswarm.manager.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.volumes.claims import move_claims
+from pyswarm.manager.volumes.mounts import volume_id
 from pyswarm.manager.volumes.stranded import last_seen_at, stranded_volumes
 
 log = get_logger("volumes")
@@ -114,10 +115,16 @@ def take_over(tx: Transaction, node_id: str, proof: NodeProof, names: Collection
     if not _is_genuine(tx.view, proof):
         raise PermissionDenied(f"its proof was not made with a key of node {proof.node_id}")
     _require_no_clone(node, proof, last_seen_at(tx.view, volumes[0]))
-    present = [volume for volume in volumes if volume.spec.name in names]
+    present = [v for v in volumes if v.spec.name in names and not _is_used(tx.view, node_id, v.spec.name)]
     for volume in present:
         move_claims(tx, volume, node_id)
     return sorted(volume.spec.name for volume in present)
+
+
+def _is_used(view: View, node_id: str, name: str) -> bool:
+    """Whether a slot was placed on the node before its proof arrived. Two slots must not write to one volume."""
+    volume = view.volumes.get(volume_id(node_id, name))
+    return volume is not None and any(claim.service_id and claim.slot for claim in volume.claims)
 
 
 def _require_no_clone(node: Node, proof: NodeProof, seen_at: datetime) -> None:

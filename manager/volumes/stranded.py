@@ -18,6 +18,13 @@ def stranded_volumes(view: View) -> list[Volume]:
     return [v for v in view.volumes.values() if any(c.slot for c in v.claims) and is_gone(view, v.node_id)]
 
 
+def hostname_of(view: View, volume: Volume) -> str:
+    """The host name of a volume's node, which may have been removed."""
+    if volume.removed_node is not None:
+        return volume.removed_node.hostname
+    return view.nodes.find(volume.node_id).description.hostname
+
+
 def last_seen_at(view: View, volume: Volume) -> datetime:
     """Until when the node of a stranded volume is known to have run."""
     if volume.removed_node is not None:

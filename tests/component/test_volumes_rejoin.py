@@ -26,6 +26,7 @@ from pyswarm.manager.control.node_actions import NodeActions
 from pyswarm.manager.control.service_actions import ServiceActions
 from pyswarm.manager.control.volume_actions import VolumeActions
 from pyswarm.manager.control.volume_copies import VolumeCopies
+from pyswarm.manager.control.volume_warnings import VolumeWarnings
 from pyswarm.manager.dispatcher.liveness import LEFT_MESSAGE
 from pyswarm.manager.nodequery import Answers
 from pyswarm.manager.nodequery.broker import Silent
@@ -76,6 +77,9 @@ class Hosts(Swarm):
             except PyswarmError as exc:
                 answers.failed[node_id] = exc
         return answers
+
+    def listening(self) -> list[str]:
+        return []
 
     def has(self, node_id: str, *names: str) -> None:
         for name in names:
@@ -248,6 +252,19 @@ async def test_neither_a_name_nor_a_wrong_proof_gets_a_slot(hosts: Hosts) -> Non
     assert await hosts.places() == {}
 
 
+async def test_a_volume_that_another_slot_has_taken_meanwhile_is_not_shared(hosts: Hosts) -> None:
+    await hosts.database("data")
+    proof = hosts.proof()
+    await hosts.lose()
+    await hosts.agents.set_availability("node-h2", NodeAvailability.DRAIN)
+    hosts.silent.add("node-again")
+    await hosts.join("again", proof)
+    await hosts.scale(2)
+    hosts.silent.clear()
+    await hosts.clock.advance(30)
+    assert await hosts.places() == {2: "again"}
+
+
 async def test_a_clone_that_ran_beside_the_node_gets_no_slot(hosts: Hosts) -> None:
     await hosts.database("data")
     await hosts.join("clone", hosts.proof())
@@ -359,12 +376,23 @@ async def test_a_placement_that_was_planned_before_the_claims_moved_is_not_store
     assert not await hosts.store.update(lambda tx: _carry_out(tx, planned))
 
 
-async def test_the_volume_of_a_removed_node_is_forgotten_with_its_service(hosts: Hosts) -> None:
-    await hosts.database("data")
+@pytest.mark.parametrize("rejoins", [True, False])
+async def test_a_service_that_is_created_again_finds_the_data_of_a_removed_node(
+    hosts: Hosts, rejoins: bool
+) -> None:
+    service, proof = await hosts.database("data"), hosts.proof()
     await hosts.lose()
     await hosts.nodes.remove(OLD, force=True)
     await ServiceActions(hosts.store, hosts.clock).remove("db")
-    assert len(hosts.store.view.volumes) == 0
+    if rejoins:
+        await hosts.join("later", proof)
+    broker: Any = hosts
+    again = replace(service, id="db2")
+    warnings = await VolumeWarnings(hosts.store, broker).of(again, None)
+    assert ["an earlier service db kept data in h1/data" in text for text in warnings] == [True] * (not rejoins)
+    await hosts.store.update(lambda tx: tx.create(again))
+    await hosts.clock.advance(SETTLE_S)
+    assert [v.node_id for v in hosts.store.view.volumes.values()] == ["node-later" if rejoins else "node-h2"]
 
 
 async def test_among_managers_of_the_last_release_a_removal_gives_the_data_up(

@@ -138,8 +138,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "slot-for-an-empty-host",
         "a host gets back only the volumes that it still has",
         "manager/volumes/rejoin.py",
-        " if volume.spec.name in names]",
-        "]",
+        " v.spec.name in names and",
+        "",
         f"{REJOIN}::test_neither_a_name_nor_a_wrong_proof_gets_a_slot",
     ),
     safeguard(
