@@ -389,8 +389,8 @@ async def test_a_missing_daemon_and_a_wrong_host_are_explained(rig: Rig) -> None
         f"Cannot connect to the pyswarm daemon at {host}. Is it running? "
         "Start it with: systemctl start pyswarmd (or: pyswarmd)\n"
     )
-    code, _, error = await run("pyswarm", "-H", "tcp://1.2.3.4:5", "node", "ls")
-    assert (code, error) == (1, "Error: the host must be a unix socket (unix:///path), not tcp://1.2.3.4:5\n")
+    code, _, error = await run("pyswarm", "-H", "ftp://127.0.0.1:5", "node", "ls")
+    assert (code, error.startswith("Error: invalid host ftp://127.0.0.1:5: it must be unix://")) == (1, True)
     code, _, error = await run("pyswarm", "node", "ls", DOCKER_HOST=f"unix://{rig.engine_socket}")
     assert (code, "is not pyswarm but" in error) == (1, True)
 
