@@ -10,7 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
-from pyswarm.common.types import Node, PortConfig, Service
+from pyswarm.common.types import Node, PortConfig, Service, Task
 from pyswarm.manager.allocator.ingress import ingress_network, ingress_ports
 from pyswarm.manager.state.view import View
 
@@ -47,10 +47,15 @@ def allocate_ports(view: View, service: Service, visible: View) -> tuple[tuple[P
     # A host that is away does not count as listening on anything.
     nodes = [node for node in view.nodes.values() if not node.status.is_away]
     own = own_ports(view)
-    for port in spec.ports:
-        if port.published_port and (_key(port), port.publish_mode) not in known:
-            _check_free(port, others, nodes, own, visible)
-            _check_not_lent(port, view, others, visible)
+    if new := [
+        port for port in spec.ports if port.published_port and (_key(port), port.publish_mode) not in known
+    ]:
+        # Indexed, as there may be a thousand new ports.
+        holders, lent = _holders(others), _lent(view, others)
+        listeners = {text: node for node in reversed(nodes) for text in node.description.listening}
+        for port in new:
+            _check_free(port, holders.get(_key(port), ()), listeners, own, visible)
+            _check_not_lent(port, lent, visible)
     taken = {_key(port) for other in others for port in other.endpoint.ports} | own.keys()
     return _choose(spec.ports, held, taken, nodes), _mesh_network(view, service)
 
@@ -66,45 +71,63 @@ def _mesh_network(view: View, service: Service) -> str:
     return network.id
 
 
+def _holders(services: Iterable[Service]) -> dict[PortKey, list[tuple[Service, PortConfig]]]:
+    found: dict[PortKey, list[tuple[Service, PortConfig]]] = {}
+    for service in services:
+        for port in service.endpoint.ports:
+            found.setdefault(_key(port), []).append((service, port))
+    return found
+
+
+def _lent(view: View, services: Iterable[Service]) -> dict[PortKey, tuple[Service, Task]]:
+    """Ports of mode ``host`` whose numbers were chosen by engines. Only the tasks know them."""
+    found: dict[PortKey, tuple[Service, Task]] = {}
+    for service in services:
+        if not any(p.publish_mode == "host" and not p.published_port for p in service.endpoint.ports):
+            continue
+        for task in view.tasks.by_service(service.id):
+            for port in () if task.status.state.ended else task.status.port_status:
+                found.setdefault(_key(port), (service, task))
+    return found
+
+
 def _check_free(
-    port: PortConfig, others: Iterable[Service], nodes: Iterable[Node], own: Mapping[PortKey, str], visible: View
+    port: PortConfig,
+    holders: Iterable[tuple[Service, PortConfig]],
+    listeners: Mapping[str, Node],
+    own: Mapping[PortKey, str],
+    visible: View,
 ) -> None:
     number = port.published_port
     owner = own.get((port.protocol, number))
     if owner is not None:
         raise _refused(f"port '{number}' is used by pyswarm itself ({owner}, {port.protocol})")
-    for other in others:
-        for held in other.endpoint.ports:
-            if _conflict(port, held):
-                _refuse_if_hidden(port, other, visible)
-                kind = "a host-published" if held.publish_mode == "host" else "an ingress"
-                raise _refused(
-                    f"port '{number}' is already in use by service '{other.spec.name}' ({other.id}) as {kind} port"
-                )
+    for other, held in holders:
+        # Services may share a port in ``host`` mode, as their tasks then run on different nodes.
+        if "ingress" in (port.publish_mode, held.publish_mode):
+            _refuse_if_hidden(port, other, visible)
+            kind = "a host-published" if held.publish_mode == "host" else "an ingress"
+            raise _refused(
+                f"port '{number}' is already in use by service '{other.spec.name}' ({other.id}) as {kind} port"
+            )
     if port.publish_mode == "host":
         return  # the scheduler looks for a node where the port is free
-    for node in nodes:
-        if f"{port.protocol}/{number}" in node.description.listening:
-            name = node.description.hostname or node.id
-            raise _refused(
-                f"port '{number}' is already in use on host '{name}', which listens on it ({port.protocol})"
-            )
+    if (node := listeners.get(f"{port.protocol}/{number}")) is not None:
+        name = node.description.hostname or node.id
+        raise _refused(
+            f"port '{number}' is already in use on host '{name}', which listens on it ({port.protocol})"
+        )
 
 
-def _check_not_lent(port: PortConfig, view: View, others: Iterable[Service], visible: View) -> None:
-    """Checks ports of mode ``host`` whose numbers were chosen by engines. Only the tasks know them."""
-    if port.publish_mode == "host":
+def _check_not_lent(port: PortConfig, lent: Mapping[PortKey, tuple[Service, Task]], visible: View) -> None:
+    if port.publish_mode == "host" or _key(port) not in lent:
         return
-    for other in others:
-        if not any(p.publish_mode == "host" and not p.published_port for p in other.endpoint.ports):
-            continue
-        for task in view.tasks.by_service(other.id):
-            if not task.status.state.ended and any(_key(lent) == _key(port) for lent in task.status.port_status):
-                _refuse_if_hidden(port, other, visible)
-                raise _refused(
-                    f"port '{port.published_port}' is already in use by service '{other.spec.name}' ({other.id}) "
-                    f"as a host-published port of task {task.name}"
-                )
+    other, task = lent[_key(port)]
+    _refuse_if_hidden(port, other, visible)
+    raise _refused(
+        f"port '{port.published_port}' is already in use by service '{other.spec.name}' ({other.id}) "
+        f"as a host-published port of task {task.name}"
+    )
 
 
 def _refuse_if_hidden(port: PortConfig, holder: Service, visible: View) -> None:
@@ -114,14 +137,6 @@ def _refuse_if_hidden(port: PortConfig, holder: Service, visible: View) -> None:
 
 def _refused(reason: str) -> InvalidArgument:
     return InvalidArgument(f"rpc error: code = InvalidArgument desc = {reason}")
-
-
-def _conflict(port: PortConfig, held: PortConfig) -> bool:
-    """Whether two ports cannot both be published. Services may share a port in ``host`` mode, as their tasks then
-    run on different nodes."""
-    if _key(port) != _key(held):
-        return False
-    return "ingress" in (port.publish_mode, held.publish_mode)
 
 
 def _key(port: PortConfig) -> PortKey:
@@ -156,27 +171,25 @@ def _choose(
 ) -> tuple[PortConfig, ...]:
     """Replaces each ``ingress`` port 0 by the number that it had, or by the first free one. In ``host`` mode the
     engine of each task's host chooses."""
-    dynamic = [port for port in wanted if port.publish_mode == "ingress" and not port.published_port]
+    dynamic = {port for port in wanted if port.publish_mode == "ingress" and not port.published_port}
     if not dynamic:
         return tuple(wanted)
     taken = taken | {_key(port) for port in wanted if port.published_port}
     kept = [port for port in held if _in_range(port) and _key(port) not in taken]
     taken |= {_key(port) for port in kept}
     listening = {text for node in nodes for text in node.description.listening}
+    free = {port.protocol: _free_numbers(port.protocol, taken, listening) for port in dynamic}
+    former: dict[PortConfig, list[int]] = {}
+    for port in kept:
+        former.setdefault(replace(port, published_port=0), []).append(port.published_port)
     chosen: list[PortConfig] = []
     for port in wanted:
         if port in dynamic:
-            former = next((p for p in kept if replace(p, published_port=0) == port), None)
-            if former is not None:
-                kept.remove(former)
-                number = former.published_port
-            else:
-                number = next(_free_numbers(port.protocol, taken, listening), 0)
+            number = former[port].pop(0) if former.get(port) else next(free[port.protocol], 0)
             if not number:
                 raise FailedPrecondition(
                     f"no free port is left from {FIRST_DYNAMIC} to {LAST_DYNAMIC} ({port.protocol}) to publish"
                 )
-            taken.add((port.protocol, number))
             port = replace(port, published_port=number)
         chosen.append(port)
     return tuple(chosen)
