@@ -18,6 +18,7 @@ MAX_STEPS_IN_ALL = 20_000
 MAX_CHARS_IN_ALL = 4_000_000
 #: Linux starts no process with a longer variable or argument.
 MAX_TEMPLATE_CHARS = 128 * 1024
+_SOME_ID = "0" * 25
 
 
 class TemplateValues(msgspec.Struct, frozen=True):
@@ -69,6 +70,22 @@ def template_values(task: Task, node: NodeDescription) -> TemplateValues:
         task_id=task.id,
         task_name=task.container_name,
         task_slot=task.slot_name,
+    )
+
+
+def sample_values(service_name: str, service_labels: dict[str, str]) -> TemplateValues:
+    """The values of a made-up task, on a node with the shortest possible name, with which templates are tried."""
+    return TemplateValues(
+        service_id=_SOME_ID,
+        service_name=service_name,
+        service_labels=service_labels,
+        node_id=_SOME_ID,
+        node_hostname="n",
+        node_arch="x86_64",
+        node_os="linux",
+        task_id=_SOME_ID,
+        task_name=f"{service_name}.1.{_SOME_ID}",
+        task_slot="1",
     )
 
 

@@ -25,9 +25,10 @@ from pyswarm.manager.allocator.ingress import ingress_network
 from pyswarm.manager.allocator.subnets import allocate_network
 from pyswarm.manager.ca.changes import CAChanges
 from pyswarm.manager.control import validate
+from pyswarm.manager.control.check_thread import run_check
 from pyswarm.manager.control.node_actions import cluster_of, require_version
 from pyswarm.manager.control.service_actions import REMOVED_PATIENCE_S
-from pyswarm.manager.control.size_checks import check_log_driver
+from pyswarm.manager.control.size_checks import check_log_driver, check_policy_size
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.state import Store, Transaction, View
 
@@ -69,7 +70,7 @@ class Actions:
 
     async def create_network(self, spec: NetworkSpec) -> Network:
         """Stores a new network, with its subnet and VNI."""
-        validate.check_network(spec)
+        await run_check(validate.check_network, spec)
         network_id = new_id()
 
         built = await self._store.update(lambda tx: add_network(tx, spec, network_id), reason="network create")
@@ -116,11 +117,13 @@ class Actions:
         """Changes settings and, if asked, makes new join tokens and a new unlock key, which replace the old ones
         at once, or begins to replace the root certificate."""
         if spec is not None:
-            validate.check_cluster(spec)
+            await run_check(validate.check_cluster, spec)
         await self._raft.read_barrier()
         present = cluster_of(self._store.view)
         if spec is not None and spec.log_driver != present.spec.log_driver:  # the first release had no limit
             check_log_driver(spec)
+        if spec is not None and spec.pyswarm.policy.nodes != present.spec.pyswarm.policy.nodes:
+            check_policy_size(spec.pyswarm.policy)
         change = await self._ca.prepare(present, spec or present.spec, ca_cert, ca_key)
 
         def build(tx: Transaction) -> None:

@@ -1,6 +1,6 @@
 """Checks a spec's resources and placement. Pure; error texts are Docker's where Docker has one."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from pyswarm.common.errors import InvalidArgument
@@ -13,6 +13,8 @@ MIN_NANO_CPUS: Final = 1_000_000
 #: Larger numbers are not exact in every client.
 MAX_AMOUNT: Final = 2**53
 MAX_CONSTRAINTS: Final = 100
+#: More than a swarm has hosts. The leader's event loop reads them.
+MAX_CONSTRAINT_VALUES: Final = 5_000
 _SPREAD_OVER = ("node.labels.", "engine.labels.")
 
 
@@ -80,6 +82,14 @@ def check_number_of_constraints(texts: Sequence[str]) -> None:
     """Raises InvalidArgument for more constraints than anybody needs. Each is compared with every node."""
     if len(texts) > MAX_CONSTRAINTS:
         raise InvalidArgument(f"{len(texts)} constraints are given, at most {MAX_CONSTRAINTS} are allowed")
+
+
+def too_many_values(texts: Iterable[str]) -> str:
+    """The error for constraints that list more values than anybody needs; empty if they do not."""
+    count = sum(text.count(",") + 1 for text in texts)
+    if count <= MAX_CONSTRAINT_VALUES:
+        return ""
+    return f"the constraints have {count} values, at most {MAX_CONSTRAINT_VALUES} are allowed"
 
 
 def check_placement(placement: Placement, mode: ServiceMode) -> None:

@@ -32,6 +32,7 @@ from pyswarm.manager.allocator.endpoints import allocate_endpoint
 from pyswarm.manager.allocator.ingress import ensure_ingress
 from pyswarm.manager.allocator.names import ContainerHasName, require_no_container
 from pyswarm.manager.control import cluster_checks, validate
+from pyswarm.manager.control.check_thread import run_check
 from pyswarm.manager.control.file_actions import require_files
 from pyswarm.manager.control.mode_checks import check_same_mode, with_numbers
 from pyswarm.manager.control.names import new_service_name
@@ -73,7 +74,7 @@ class ServiceActions:
         if not spec.name:
             services = self._store.view.services
             spec = replace(spec, name=new_service_name(lambda name: services.by_name(name) is not None))
-        validate.check_service(spec)
+        await run_check(validate.check_service, spec)
         auth = _auth(registry_auth)
         service_id, ingress_id = new_id(), new_id()
         now = timestamp(self._clock.now())
@@ -88,7 +89,8 @@ class ServiceActions:
         self, ref: str, version: int, spec: ServiceSpec, registry_auth: str = "", auth_from: str = ""
     ) -> StoredService:
         """Gives a service a new spec. Its present one becomes the previous one."""
-        validate.check_service(spec)
+        present = callers_view(self._store.view).services.find(ref)
+        await run_check(validate.check_service, spec, present.spec)
 
         return await self._change(ref, version, partial(changed_spec, spec), _auth(registry_auth), auth_from)
 

@@ -9,7 +9,8 @@ from typing import Final
 import msgspec
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.types import ClusterSpec, ServiceSpec
+from pyswarm.common.types import ClusterSpec, Policy, ServiceSpec
+from pyswarm.manager.control.placement_checks import too_many_values
 
 MAX_SPEC_BYTES: Final = 640 * 1024
 #: The swarm's log driver, with its options, is in the record of each task as well.
@@ -52,3 +53,9 @@ def check_log_driver(spec: ClusterSpec) -> None:
         raise InvalidArgument(
             f"the log driver and its options have {size} bytes, at most {MAX_LOG_DRIVER_BYTES} are allowed"
         )
+
+
+def check_policy_size(policy: Policy) -> None:
+    """Raises InvalidArgument if the constraints of all permissions together have more values than a service's."""
+    if message := too_many_values(text for texts in policy.nodes.values() for text in texts):
+        raise InvalidArgument(message)

@@ -1,7 +1,6 @@
 """Checks all parts of a stack before the first of them is made."""
 
-import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -31,6 +30,7 @@ from pyswarm.manager.allocator.ingress import ensure_ingress
 from pyswarm.manager.allocator.names import ContainerHasName
 from pyswarm.manager.control import validate
 from pyswarm.manager.control.actions import add_network
+from pyswarm.manager.control.check_thread import run_check
 from pyswarm.manager.control.file_checks import check_file_spec
 from pyswarm.manager.control.mounted_volumes import MountedVolumes
 from pyswarm.manager.control.service_actions import NewService, add_service, changed_spec, require_free_names
@@ -70,19 +70,17 @@ class StackCheck:
                 release_service(tx, service)
                 tx.delete(service)
         made: dict[FileKey, str] = {}
-        steps: list[tuple[str, str, Callable[[], Network | Service]]] = [
+        steps: list[tuple[str, str, Callable[[], Awaitable[Network | Service]]]] = [
             *(("network", spec.name, lambda spec=spec: _add_network(tx, spec)) for spec in networks),
             *(("service", spec.name, lambda spec=spec: _put_service(tx, spec, made)) for spec in services),
         ]
         newest = 1
         for kind, name, put in steps:
             try:
-                needed = format_of(put())
+                needed = format_of(await put())
                 if needed > newest:
                     newest = needed
                     await self._store.require_readers(newest)
-                # A large stack takes seconds. Others get their turn meanwhile.
-                await asyncio.sleep(0)
             except ContainerHasName:
                 # The container may just have been removed. The service will wait for its name.
                 continue
@@ -95,15 +93,17 @@ class StackCheck:
         return Refusal("service", refused[0].name, str(refused[1])) if refused else None
 
 
-def _add_network(tx: Transaction, spec: NetworkSpec) -> Network:
-    validate.check_network(spec)
+async def _add_network(tx: Transaction, spec: NetworkSpec) -> Network:
+    await run_check(validate.check_network, spec)
     network = add_network(tx, spec, new_id())
     check_object(require_caller(tx.view, ORIGIN.get()), None, network, tx.view)
     return network
 
 
-def _put_service(tx: Transaction, spec: ServiceSpec, made: dict[FileKey, str]) -> Service:
-    validate.check_service(spec)
+async def _put_service(tx: Transaction, spec: ServiceSpec, made: dict[FileKey, str]) -> Service:
+    present = callers_view(tx.view).services.by_name(spec.name)
+    await run_check(validate.check_service, spec, present.spec if present is not None else None)
+    # The service may have changed meanwhile.
     present = callers_view(tx.view).services.by_name(spec.name)
     visible = callers_view(tx.view, present)
     spec = with_newest(visible, spec)

@@ -26,6 +26,7 @@ from pyswarm.manager.control.container_checks import check_container
 from pyswarm.manager.control.host_checks import check_host_options, check_networks
 from pyswarm.manager.control.label_checks import check_labels, check_prefer_local
 from pyswarm.manager.control.mode_checks import check_extras, check_mode, check_restart_policy, check_update_config
+from pyswarm.manager.control.new_value_checks import check_new_values
 from pyswarm.manager.control.placement_checks import (
     check_number_of_constraints,
     check_placement,
@@ -46,17 +47,17 @@ MAX_NAME_CHARS = 63
 MAX_ALIAS_CHARS = 253
 # The last one is the engines' own bridge, through which containers of tasks reach other networks.
 _PREDEFINED_NETWORKS = ("bridge", "host", "none", "default", "ingress", "docker_gwbridge")
-#: A made-up id, with which templates are tried.
-_SOME_ID = "0" * 25
 
 
-def check_service(spec: ServiceSpec) -> None:
-    """Checks a service's spec, without looking at the cluster."""
+def check_service(spec: ServiceSpec, present: ServiceSpec | None = None) -> None:
+    """Checks a spec for a new service, or for one with the ``present`` spec, without looking at the cluster. This
+    may take seconds: see ``check_thread``."""
     check_amounts(spec)
     check_service_name(spec.name)
     check_labels(spec.labels)
     check_prefer_local(spec.labels)
     check_mode(spec)
+    check_new_values(spec, present)
     _check_task(spec)
     if spec.update_config is not None:
         check_update_config(spec.update_config)
@@ -85,29 +86,13 @@ def _check_task(spec: ServiceSpec) -> None:
         raise unsupported(f"the runtime {template.runtime} is")
     if template.force_update < 0:
         raise InvalidArgument("TaskSpec: force-update cannot be negative")
-    check_container(template.container_spec, templates.expander(_surroundings(spec)))
+    check_container(template.container_spec, templates.expander(templates.sample_values(spec.name, spec.labels)))
     check_resources(template.resources)
     check_placement(template.placement, spec.mode)
     for attachment in template.networks:
         _check_aliases(attachment.aliases)
     check_restart_policy(template.restart_policy)
     check_host_options(template)
-
-
-def _surroundings(spec: ServiceSpec) -> templates.TemplateValues:
-    """The values for templates of a made-up task, on a node with the shortest possible name."""
-    return templates.TemplateValues(
-        service_id=_SOME_ID,
-        service_name=spec.name,
-        service_labels=spec.labels,
-        node_id=_SOME_ID,
-        node_hostname="n",
-        node_arch="x86_64",
-        node_os="linux",
-        task_id=_SOME_ID,
-        task_name=f"{spec.name}.1.{_SOME_ID}",
-        task_slot="1",
-    )
 
 
 def _check_aliases(aliases: tuple[str, ...]) -> None:

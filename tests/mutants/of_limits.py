@@ -2,6 +2,7 @@
 
 from safeguard import Mutant, safeguard
 
+_CHECKS = "component/test_control_checks.py"
 _GATEWAY = "component/test_gateway_limits.py"
 _QUOTAS = "unit/test_quotas.py"
 
@@ -37,5 +38,37 @@ MUTANTS: tuple[Mutant, ...] = (
         "self._readers.slot(ORIGIN.get())",
         "self._readers.slot(None)",
         "component/test_logs_service.py::test_a_user_gets_a_share_of_the_readers_through_any_manager",
+    ),
+    safeguard(
+        "connections-without-shares",
+        "one user cannot hold all connections over TCP",
+        "gateway/tlsdoor.py",
+        "self._connections.slot(origin)",
+        "self._connections.slot(None)",
+        f"{_GATEWAY}::test_a_user_gets_a_share_of_the_connections",
+    ),
+    safeguard(
+        "specs-checked-on-the-loop",
+        "checking a spec does not delay Raft's heartbeats",
+        "manager/control/check_thread.py",
+        "await asyncio.get_running_loop().run_in_executor(_THREAD, check, *args)",
+        "check(*args)",
+        f"{_CHECKS}::test_no_spec_is_checked_on_the_event_loop",
+    ),
+    safeguard(
+        "stored-values-refused",
+        "a service that an earlier release stored can be changed, whatever is refused today",
+        "manager/control/new_value_checks.py",
+        "if violation not in tolerated:",
+        "if True:",
+        f"{_CHECKS}::test_a_service_with_values_of_an_earlier_release_can_be_changed",
+    ),
+    safeguard(
+        "large-entries-without-a-pause",
+        "the event loop runs between large entries",
+        "manager/raft/applier.py",
+        " or len(command) > _LARGE_ENTRY_BYTES",
+        "",
+        "unit/test_raft_applier.py::test_the_loop_runs_between_large_entries",
     ),
 )

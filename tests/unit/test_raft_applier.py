@@ -66,3 +66,20 @@ async def test_the_number_of_entries_between_snapshots_can_be_configured(tmp_pat
     applier.take([fx.Committed([(REGULAR + b"x", 8, 1)], {})])
     await applier.stop()
     assert saved.empty()
+
+
+async def test_the_loop_runs_between_large_entries(tmp_path: Path) -> None:
+    ledger = Ledger()
+    applier = Applier(
+        RaftConfig(str(tmp_path), "me", "me:2377"),
+        ledger,
+        SnapshotStore(tmp_path, Disk(), Keyring(tmp_path, Disk())),
+        SnapshotInfo(1, 0, ()),
+        lambda _snapshot: None,
+        lambda _failure: None,
+        lambda: float(len(ledger.commands)),  # each entry takes a second
+    )
+    applier.take([fx.Committed([(REGULAR + b"x" * 100_000, index, 1) for index in range(2, 7)], {})])
+    assert len(ledger.commands) == 1
+    await applier.stop()
+    assert len(ledger.commands) == 5
