@@ -192,7 +192,7 @@ async def test_pyswarm_gives_a_secret_or_config_a_new_version_and_waits_for_serv
     for line, text in (
         ("nope @payload", f"{kind} nope not found"),
         ("tok @empty", "data is empty"),
-        ("tok @large", f"{kind} data must be larger than 0 and less than "),
+        ("tok @large", f"{kind} data must be larger than 0 and at most "),
         ("tok @nowhere", "o such file or directory"),
     ):
         code, out, err = await pyswarm(f"{kind} update {line}")
