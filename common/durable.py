@@ -1,6 +1,7 @@
 """Writes small files so that they are complete after any crash."""
 
 import os
+import shutil
 from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar
@@ -63,6 +64,13 @@ def remove_durably(path: Path) -> None:
     """Removes a file, if it exists, so that a crash does not bring it back."""
     path.unlink(missing_ok=True)
     _sync_folder(path.parent)
+
+
+def remove_tree_durably(path: Path) -> None:
+    """Removes as much of a directory as it can, so that a crash does not bring it back."""
+    shutil.rmtree(path, ignore_errors=True)
+    with suppress(OSError):
+        _sync_folder(path.parent)
 
 
 def _sync_folder(path: Path) -> None:

@@ -6,7 +6,7 @@ import contextlib
 import msgspec
 
 from pyswarm.common.clock import SystemClock
-from pyswarm.common.durable import write_durably
+from pyswarm.common.durable import remove_durably, write_durably
 from pyswarm.common.errors import ONLY_A_WORKER, NotAManager, PyswarmError, Unavailable
 from pyswarm.common.ids import new_id
 from pyswarm.common.log import get_logger
@@ -80,7 +80,7 @@ async def _give_up(current: RunningMembership, membership: Membership, folders: 
     """Restores the node after a rescue that never began, as its swarm may be well."""
     await current.halt()
     with contextlib.suppress(OSError):
-        folders.rescue_order.unlink(missing_ok=True)
+        remove_durably(folders.rescue_order)
         current.adopt(membership)
     current.resume(membership)
     await current.run()

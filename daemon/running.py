@@ -1,7 +1,6 @@
 """The membership in force on this node, and what runs because of it: agent, data plane, manager and renewal."""
 
 import asyncio
-import shutil
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
@@ -11,6 +10,7 @@ from prometheus_client import CollectorRegistry
 from pyswarm.agent.agent import Agent
 from pyswarm.agent.engine import DockerEngine
 from pyswarm.common.clock import Clock
+from pyswarm.common.durable import remove_tree_durably
 from pyswarm.common.errors import FailedPrecondition, Unavailable
 from pyswarm.common.log import get_logger
 from pyswarm.common.metrics import CurrentMetrics
@@ -280,7 +280,7 @@ class RunningMembership:
         """Removes a manager's data, which no later manager here may use: the swarm's log goes on without it."""
         self._lock.forget()
         for folder in (self._folders.manager, self._folders.etcd):
-            shutil.rmtree(folder, ignore_errors=True)
+            remove_tree_durably(folder)
 
     async def renew(self, role: str = "") -> bool:
         """Gets a new certificate, of that role if one is given. Returns whether that worked."""

@@ -1,11 +1,10 @@
 """What a node stores about itself: its cluster, its role and its addresses."""
 
-import shutil
 from pathlib import Path
 
 import msgspec
 
-from pyswarm.common.durable import read_struct, write_durably
+from pyswarm.common.durable import read_struct, remove_durably, remove_tree_durably, write_durably
 from pyswarm.common.errors import FailedPrecondition
 
 
@@ -114,9 +113,9 @@ class Folders:
 
     def forget_membership(self) -> None:
         """Removes all that belongs to the cluster that this node was in."""
-        self.membership.unlink(missing_ok=True)
+        remove_durably(self.membership)
         for folder in (self.certs, self.run / "certs", self.manager, self.etcd, self.agent):
-            shutil.rmtree(folder, ignore_errors=True)
+            remove_tree_durably(folder)
 
     def create(self) -> None:
         """Makes both folders, closed to others. Raises FailedPrecondition when that is impossible."""

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from pyswarm.common.durable import write_durably
+from pyswarm.daemon.state import Folders
 
 
 def test_a_write_that_takes_only_a_part_goes_on_until_all_is_written(
@@ -36,3 +37,15 @@ def test_a_write_that_fails_leaves_the_old_content(tmp_path: Path, monkeypatch: 
     with pytest.raises(OSError, match="No space left"):
         write_durably(path, b"new content")
     assert path.read_bytes() == b"old"
+
+
+def test_a_node_that_leaves_flushes_the_removal_of_its_membership_and_then_of_its_data(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    folders = Folders(str(tmp_path), str(tmp_path / "run"))
+    folders.raft.mkdir(parents=True)
+    folders.membership.touch()
+    flushed: list[list[str]] = []
+    monkeypatch.setattr(os, "fsync", lambda fd: flushed.append(os.listdir(fd)))
+    folders.forget_membership()
+    assert (flushed[0], flushed[-1]) == (["manager"], [])
