@@ -13,6 +13,23 @@ MUTANTS: tuple[Mutant, ...] = (
         CORE,
     ),
     safeguard(
+        "journal-without-fdatasync",
+        "what was acknowledged survives a power cut of all managers",
+        "manager/raft/journal.py",
+        "            self._disk.write(self._fd, data, self._end)\n            self._disk.sync(self._fd)\n",
+        "            self._disk.write(self._fd, data, self._end)\n",
+        "e2e/test_power_cut.py::test_no_acknowledged_write_is_lost",
+        JOURNAL,  # without root, the first is skipped
+    ),
+    safeguard(
+        "removal-not-synced",
+        "a power cut does not bring back the data of a node that has left or was demoted",
+        "common/durable.py",
+        "    with suppress(OSError):\n        _sync_folder(path.parent)\n",
+        "",
+        "unit/test_durable.py",
+    ),
+    safeguard(
         "early-without-term",
         "a leader's entries leave early only in a term that is durable",
         "manager/raft/core.py",

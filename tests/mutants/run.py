@@ -23,6 +23,8 @@ ROOT = Path(__file__).resolve().parent.parent.parent
 TIME_LIMIT_S = 180
 #: For the tests of all mutants in one run.
 TIME_LIMIT_OF_ALL_S = 1200
+#: The exit code of `timeout`.
+TIMED_OUT = 124
 #: The folders that are imported as ``pyswarm.<folder>``.
 ROOMS = ("agent", "cli", "common", "daemon", "gateway", "manager", "overlay", "proto")
 
@@ -69,11 +71,10 @@ def mutated(mutant: Mutant) -> dict[str, str]:
 def _run(argv: list[str], path: Path, limit_s: float) -> tuple[bool, str]:
     """(did it pass, its output)."""
     env = {**os.environ, "PYTHONPATH": str(path), "PYTHONDONTWRITEBYTECODE": "1", "PYTHONHASHSEED": "0"}
-    try:
-        done = subprocess.run(
-            argv, env=env, cwd=ROOT, capture_output=True, text=True, timeout=limit_s, check=False
-        )
-    except subprocess.TimeoutExpired:
+    # Interrupted before it is killed, so that a test can take its lab down.
+    limited = ["timeout", "--foreground", "--signal=INT", "--kill-after=60", str(limit_s), *argv]
+    done = subprocess.run(limited, env=env, cwd=ROOT, capture_output=True, text=True, check=False)
+    if done.returncode == TIMED_OUT:
         return False, f"no end within {limit_s:g} s"
     return done.returncode == 0, done.stdout + done.stderr
 
