@@ -139,7 +139,11 @@ class _Session(RawIOBase):
             if (code := self._process.wait(_EXIT_TIMEOUT_S)) and not self.closed:
                 self._errors.seek(0)
                 lines = self._errors.read().decode(errors="replace").strip().splitlines()
-                raise ConnectionFailed(" ".join(lines[-2:]) or f"ssh ended with exit code {code}")
+                reason = " ".join(lines[-2:]) or f"ssh ended with exit code {code}"
+                # With a shared connection, ssh discards what its proxy prints, and names it UNKNOWN.
+                if "closed by UNKNOWN" in reason:
+                    reason = "the jump host or ProxyCommand failed. Log in with ssh itself to see why"
+                raise ConnectionFailed(reason)
 
     def shutdown(self, how: int, /) -> None:
         self._input.shutdown(how)

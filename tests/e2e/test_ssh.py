@@ -92,4 +92,6 @@ def test_a_swarm_is_managed_over_ssh_with_one_login_for_each_command(single: Clu
         assert odd in error_of("-H", f"ssh://root@manager{odd}")
         (laptop.home / "known_hosts").write_text(f"{single.lab.ip('h1')} {(laptop.home / 'key.pub').read_text()}")
         assert "Host key verification failed" in error_of()
+        config.write_text(f"{usual}ProxyCommand false\n")
+        assert "the jump host or ProxyCommand failed" in error_of()
         assert len(single.running("web")) == REPLICAS

@@ -15,6 +15,7 @@ import of_limits
 import of_log
 import of_managers
 import of_orchestrator
+import of_remote
 import of_replication
 import of_revocation
 import of_scheduler
@@ -39,5 +40,6 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_calls.MUTANTS,
     *of_limits.MUTANTS,
     *of_agents.MUTANTS,
+    *of_remote.MUTANTS,
     *of_client.MUTANTS,
 )
