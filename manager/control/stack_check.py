@@ -1,6 +1,7 @@
 """Checks all parts of a stack before the first of them is made."""
 
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -30,13 +31,14 @@ from pyswarm.manager.allocator.ingress import ensure_ingress
 from pyswarm.manager.allocator.names import ContainerHasName
 from pyswarm.manager.control import validate
 from pyswarm.manager.control.actions import add_network
-from pyswarm.manager.control.check_thread import run_check
+from pyswarm.manager.control.check_thread import first_failure
 from pyswarm.manager.control.file_checks import check_file_spec
 from pyswarm.manager.control.mounted_volumes import MountedVolumes
 from pyswarm.manager.control.service_actions import NewService, add_service, changed_spec, require_free_names
 from pyswarm.manager.fileversions.present import with_newest
 from pyswarm.manager.leading.leadership import RaftLeadership
-from pyswarm.manager.state import Store, Transaction
+from pyswarm.manager.state import Store, Transaction, View
+from pyswarm.manager.state.loop import Slices
 from pyswarm.manager.state.references import missing_files
 from pyswarm.manager.volumes import release_service
 
@@ -63,21 +65,28 @@ class StackCheck:
     ) -> Refusal | None:
         """The first of these parts that would be refused once the services ``removed`` are gone."""
         await self._raft.read_barrier()
+        failure = await first_failure(_spec_checks(callers_view(self._store.view), networks, services))
         tx = Transaction(self._store.view, timestamp(self._clock.now()))
+        # A large stack takes seconds. Others get their turn meanwhile.
+        slices = Slices(self._clock)
         for name in removed:
+            await slices.pause()
             service = callers_view(tx.view).services.by_name(name)
             if service is not None:
                 release_service(tx, service)
                 tx.delete(service)
         made: dict[FileKey, str] = {}
-        steps: list[tuple[str, str, Callable[[], Awaitable[Network | Service]]]] = [
+        steps: list[tuple[str, str, Callable[[], Network | Service]]] = [
             *(("network", spec.name, lambda spec=spec: _add_network(tx, spec)) for spec in networks),
             *(("service", spec.name, lambda spec=spec: _put_service(tx, spec, made)) for spec in services),
         ]
         newest = 1
-        for kind, name, put in steps:
+        for position, (kind, name, put) in enumerate(steps):
+            if failure is not None and position == failure[0]:
+                return Refusal(kind, name, str(failure[1]))
+            await slices.pause()
             try:
-                needed = format_of(await put())
+                needed = format_of(put())
                 if needed > newest:
                     newest = needed
                     await self._store.require_readers(newest)
@@ -93,17 +102,24 @@ class StackCheck:
         return Refusal("service", refused[0].name, str(refused[1])) if refused else None
 
 
-async def _add_network(tx: Transaction, spec: NetworkSpec) -> Network:
-    await run_check(validate.check_network, spec)
+def _spec_checks(
+    view: View, networks: Sequence[NetworkSpec], services: Sequence[ServiceSpec]
+) -> list[Callable[[], None]]:
+    """The check of each part that does not look at the cluster."""
+    checks: list[Callable[[], None]] = [partial(validate.check_network, spec) for spec in networks]
+    for spec in services:
+        present = view.services.by_name(spec.name)
+        checks.append(partial(validate.check_service, spec, present.spec if present is not None else None))
+    return checks
+
+
+def _add_network(tx: Transaction, spec: NetworkSpec) -> Network:
     network = add_network(tx, spec, new_id())
     check_object(require_caller(tx.view, ORIGIN.get()), None, network, tx.view)
     return network
 
 
-async def _put_service(tx: Transaction, spec: ServiceSpec, made: dict[FileKey, str]) -> Service:
-    present = callers_view(tx.view).services.by_name(spec.name)
-    await run_check(validate.check_service, spec, present.spec if present is not None else None)
-    # The service may have changed meanwhile.
+def _put_service(tx: Transaction, spec: ServiceSpec, made: dict[FileKey, str]) -> Service:
     present = callers_view(tx.view).services.by_name(spec.name)
     visible = callers_view(tx.view, present)
     spec = with_newest(visible, spec)

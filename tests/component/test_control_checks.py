@@ -12,7 +12,7 @@ from support.managers import TestCluster, running_cluster
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.ids import new_id
 from pyswarm.common.origin import ORIGIN, Origin
-from pyswarm.common.types import ContainerSpec, Policy, Service, TaskSpec
+from pyswarm.common.types import ContainerSpec, NetworkAttachmentConfig, NetworkSpec, Policy, Service, TaskSpec
 from pyswarm.manager.control import validate
 from pyswarm.manager.control.check_thread import run_check
 
@@ -34,6 +34,15 @@ async def test_no_spec_is_checked_on_the_event_loop(cluster: TestCluster, monkey
     await client.update_cluster(spec=(await client.get_cluster()).spec)
     assert len(threads) == 4
     assert threading.get_ident() not in threads
+
+
+async def test_a_stack_is_refused_for_its_first_wrong_part(cluster: TestCluster) -> None:
+    client, web, invalid = cluster.client(), service_spec("web"), service_spec("a b")
+    unattachable = replace(
+        web, task_template=replace(web.task_template, networks=(NetworkAttachmentConfig(target="no"),))
+    )
+    assert (await client.check_stack([], [NetworkSpec(name="app")], [web, invalid]))[:2] == ("service", "a b")
+    assert await client.check_stack([], [], [unattachable, invalid]) == ("service", "web", "network no not found")
 
 
 async def test_callers_take_turns() -> None:

@@ -51,8 +51,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "specs-checked-on-the-loop",
         "checking a spec does not delay Raft's heartbeats",
         "manager/control/check_thread.py",
-        "await asyncio.get_running_loop().run_in_executor(_THREAD, check, *args)",
-        "check(*args)",
+        "await asyncio.get_running_loop().run_in_executor(_THREAD, work)",
+        "work()",
         f"{_CHECKS}::test_no_spec_is_checked_on_the_event_loop",
     ),
     safeguard(
