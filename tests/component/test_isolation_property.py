@@ -87,9 +87,6 @@ class Requests:
     def _stack(self) -> str:
         return MINE if self._rng.random() < 0.9 else self._rng.choice([*OTHERS, ""])
 
-    def _some(self, kind: str, share: float, foreign: float = 0.3) -> list[str]:
-        return [self._name(kind, foreign)] if self._rng.random() < share else []
-
     def _found(self, world: StackWorld, kind: str, name: str) -> Any:
         """The object in this swarm, or else that of another stack."""
         tables = (getattr(each.store.view, f"{kind}s") for each in (world, self._crowded))
@@ -119,16 +116,23 @@ class Requests:
     def _service(self, name: str) -> Callable[[StackWorld], dict[str, Any]]:
         rng = self._rng
         given = {**labels(self._stack()), "region": rng.choice(["eu", "us"])}
-        files = {kind: self._some(kind.lower(), 0.3, 0.5) for kind in ("Secret", "Config")}
-        mounts = [{"Type": "volume", "Source": one, "Target": "/d"} for one in self._some("volume", 0.4, 0.6)]
-        networks = [self._ref("network", one) for one in self._some("network", 0.4)]
-        networks = networks or [lambda _world: "shared"][: rng.random() < 0.5]
-        aliases = rng.choice([[], [], ["db"], [self._name("service", 1)]])
-        ports = [{"TargetPort": 80, "PublishedPort": rng.choice([0, 8000, 8001])}] if rng.random() < 0.2 else []
-        needs = [{"Service": one, "Condition": "started"} for one in self._some("service", 0.1, 0.7)]
-        for need in needs:
-            need["Condition"] = rng.choice(["started", "completed"])
-        image = "busybox" if rng.random() < 0.9 else ""
+        # At most one part aims at another stack, so that the refusal of one does not hide that of the next.
+        aim = rng.choice(
+            ["", "secret", "config", "volume", "volume", "network", "service", "alias", "port", "image"]
+        )
+
+        def some(kind: str, share: float) -> list[str]:
+            return [self._name(kind, kind == aim)] if kind == aim or rng.random() < share else []
+
+        files = {kind: some(kind.lower(), 0.05) for kind in ("Secret", "Config")}
+        mounts = [{"Type": "volume", "Source": one, "Target": "/d"} for one in some("volume", 0.3)]
+        networks = [self._ref("network", one) for one in (["shared"] if aim == "alias" else some("network", 0.3))]
+        aliases = [self._name("service", 1) if aim == "alias" else "db"]
+        numbers = [rng.choice(list(OTHERS.values()))] if aim == "port" else rng.choice([[], [], [0], [8000]])
+        ports = [{"TargetPort": 80, "PublishedPort": number} for number in numbers]
+        condition = rng.choice(["started", "completed"])
+        needs = [{"Service": one, "Condition": condition} for one in some("service", 0.05)]
+        image = "" if aim == "image" else "busybox"
 
         def spec(world: StackWorld) -> dict[str, Any]:
             container: dict[str, Any] = {"Image": image, "Mounts": mounts}
@@ -165,7 +169,7 @@ class Requests:
         return self._update("service", name, body, "&rollback=previous" if way == "rollback" else "")
 
     def check_stack(self) -> Request:
-        spec, removed = self._service(self._name("service", 0.3)), self._some("service", 0.5, 0.7)
+        spec, removed = self._service(self._name("service", 0.3)), [self._name("service", 0.7)]
         return lambda world: ("POST", "/pyswarm/stacks/check", {"Removed": removed, "Services": [spec(world)]})
 
     def create_network(self) -> Request:

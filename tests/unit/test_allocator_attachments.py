@@ -118,6 +118,8 @@ def test_a_service_cannot_take_a_name_from_a_container(view: LiveView) -> None:
     for spec in (service("mine"), service("web", "db"), service("DB")):
         with pytest.raises(ContainerHasName, match="is that of container mine on n1, on network open"):
             require_no_container(view, spec)
+    with pytest.raises(ContainerHasName, match=r"^the name db is taken on network open: choose another name$"):
+        require_no_container(view, service("web", "db"), visible=LiveView())
     require_no_container(view, service("web", "db"), before=service("web", "db"))
     require_no_container(view, service("db", network="net-shut"))
     require_no_container(view, service("d"))

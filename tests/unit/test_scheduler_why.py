@@ -222,3 +222,11 @@ def test_why_of_a_global_services_task_names_only_its_node() -> None:
     why = ask(preassigned, node("h1"), node("h2"))
     assert why.text == "no suitable node (scheduling constraints not satisfied on 1 node)"
     assert why.rejections[0].names == ("h2",)
+
+
+def test_a_task_that_the_user_does_not_see_is_not_named_as_the_holder_of_a_port() -> None:
+    ports = (PortConfig(target_port=80, published_port=80, publish_mode="host"),)
+    host = Node(id="n", description=NodeDescription(hostname="h1"), status=NodeStatus(state=NodeState.READY))
+    holder = replace(task("running"), id="other", service_id="other", node_id="n", ports=ports)
+    why = why_task(replace(task(), ports=ports), Snapshot(ClusterLoad([host], [holder]), visible=()))
+    assert [rejection.hint for rejection in why.rejections] == ["another stack has 80/tcp on h1"]
