@@ -19,6 +19,8 @@ from pyswarm.common.types import Service, ServiceSpec, VolumeQuery
 from pyswarm.common.types.container import Mount
 from pyswarm.manager.access import require_caller
 from pyswarm.manager.access.volumes import mounted_volumes, require_own_volumes
+from pyswarm.manager.control.check_thread import run_check
+from pyswarm.manager.control.new_value_checks import check_new_values
 from pyswarm.manager.control.volume_actions import decoded
 from pyswarm.manager.nodequery import QueryBroker
 from pyswarm.manager.scheduler.constraints import fits, readable
@@ -38,6 +40,10 @@ class MountedVolumes:
     async def require(self, spec: ServiceSpec, present: Service | None) -> None:
         """Raises InvalidArgument for a mount that the ``present`` service does not have yet, and whose volume
         exists with other options; PermissionDenied if it is another stack's."""
+        caller = require_caller(self._store.view, ORIGIN.get())
+        if caller is not None and caller.stacks:
+            # The names' templates are filled in on the event loop below, so their limit is checked first.
+            await run_check(check_new_values, spec, present.spec if present is not None else None)
         if refused := await self.refused([(spec, present)]):
             raise refused[1]
 

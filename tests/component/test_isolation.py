@@ -90,6 +90,12 @@ async def test_what_an_admin_shares_works_and_errors_name_nothing_of_the_other_s
     )
 
 
+async def test_templates_beyond_the_limit_are_refused_before_any_is_filled_in(world: StackWorld) -> None:
+    mounts = [{"Type": "volume", "Source": "blog_" + "{{.Task.Slot}}" * 16, "Target": f"/{n}"} for n in range(500)]
+    response = await world.operator("POST", "/services/create", service("shop_x", "shop", Mounts=mounts))
+    assert (response.status, "may have 4096 characters together" in response.text) == (400, True)
+
+
 async def test_a_volume_that_only_an_engine_knows_stays_its_stacks() -> None:
     async with running(1) as (cluster, (host,)):
         host.has("shop_eu_files", labels=labels("shop_eu"), options={"type": "tmpfs", "o": "size=7m"})

@@ -79,6 +79,14 @@ MUTANTS: tuple[Mutant, ...] = (
         _EXAMPLES,
     ),
     safeguard(
+        "templates-before-their-limit",
+        "the leader fills in an operator's volume names only within their limit",
+        "manager/control/mounted_volumes.py",
+        "await run_check(check_new_values, spec, present.spec if present is not None else None)",
+        "pass",
+        _EXAMPLES,
+    ),
+    safeguard(
         "labels-in-templates",
         "labels that templates use are checked like the tasks' spec",
         "manager/access/rights.py",
