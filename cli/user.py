@@ -144,7 +144,7 @@ def _save(client: Client, made: dict[str, Any], folder: Path) -> None:
             write_durably(folder / name, content.encode())
     except OSError as exc:
         raise CliError(f"cannot write into {folder}: {exc.strerror}") from exc
-    emit(f"The certificate is in {folder}. To use it with docker:")
+    emit(f"The certificate is in {folder}. To use it with pyswarm or docker:")
     addr = client.get("/info")["Swarm"]["NodeAddr"]
     host = f"tcp://{addr}:{made['Port'] or 2376}"
     emit(f"  export DOCKER_HOST={host} DOCKER_TLS_VERIFY=1 DOCKER_CERT_PATH={folder.resolve()}")
