@@ -25,7 +25,7 @@ _COLUMNS = {
 }
 _ROLE = "viewer: sees; operator: also changes services, networks, secrets, configs; admin: everything, as root"
 _STACK = "Only what belongs to this stack (repeatable)"
-_ALLOW = "Let an operator's services use an option of their hosts, as 'swarm update --allow' does for all"
+_ALLOW = "Let an operator's services use an option of their hosts, such as bind; 'exec' lets them enter tasks"
 _FOLDER = click.option("-o", "--output", metavar="FOLDER", help="Where to write the files [./NAME]")
 
 

@@ -29,6 +29,7 @@ from pyswarm.gateway import (
     routes_system,
     routes_users,
     routes_volumes,
+    user_containers,
     versions,
 )
 from pyswarm.gateway.backend import ASKED, BACKEND, OFFERED, Backend, error_response
@@ -84,6 +85,7 @@ def make_app(backend: Backend) -> web.Application:
     """Creates the application, which answers through ``backend``."""
     app = web.Application(middlewares=[_errors], client_max_size=_MAX_BODY_BYTES)
     app[BACKEND] = backend
+    app[user_containers.EXECS] = {}
     app[routes_events.WATCHERS] = Quota(EVENT_WATCHERS)
     app.on_response_prepare.append(_headers)
     app.on_shutdown.append(_stop)

@@ -12,9 +12,10 @@ KNOWN = frozenset({*_CLUSTER_KINDS, *_ENGINE_KINDS, "event", "label", "name", "s
 
 
 class EventFilter:
-    """``filters`` as parsed: values of one filter are alternatives, and all filters must match."""
+    """``filters`` as parsed: values of one filter are alternatives, and all filters must match. Without
+    ``with_engine``, only events of the cluster pass."""
 
-    def __init__(self, filters: Mapping[str, Sequence[str]]) -> None:
+    def __init__(self, filters: Mapping[str, Sequence[str]], *, with_engine: bool = True) -> None:
         self._filters = filters
         types, scopes = filters.get("type", ()), filters.get("scope", ())
         #: Whether events of the cluster, or of the engine, can pass at all.
@@ -23,8 +24,10 @@ class EventFilter:
             and (not types or any(kind in types for kind in _CLUSTER_KINDS))
             and (not scopes or "swarm" in scopes)
         )
-        self.wants_engine = (not scopes or "local" in scopes) and (
-            not types or any(kind in types for kind in (*_ENGINE_KINDS, "network", "builder"))
+        self.wants_engine = (
+            with_engine
+            and (not scopes or "local" in scopes)
+            and (not types or any(kind in types for kind in (*_ENGINE_KINDS, "network", "builder")))
         )
         #: The filters for the engine, which does not have ``name``.
         self.for_engine = {name: list(values) for name, values in filters.items() if name != "name"}

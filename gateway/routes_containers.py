@@ -2,65 +2,29 @@
 
 This host's engine is asked first. If it has no such container, a task of the cluster may have it. The request then
 goes to the engine of that node, by way of the manager. Requests to start, stop or remove a container stay on this
-host, as the cluster does that itself.
+host, as the cluster does that itself. Viewers and operators are served by ``user_containers`` instead.
 """
 
 import signal
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import NamedTuple
 from urllib.parse import quote
 
 from aiohttp import web
 
-from pyswarm.common.errors import InvalidArgument, Leaderless, NotFound, Unavailable
-from pyswarm.common.nodecontrol import NodeInfo
-from pyswarm.common.types import ContainerStatus, Task
-from pyswarm.gateway.backend import ASKED, BACKEND, Backend, Route, json_response
+from pyswarm.common.errors import InvalidArgument, Unavailable
+from pyswarm.gateway import user_containers
+from pyswarm.gateway.backend import ASKED, BACKEND, Route, json_response
+from pyswarm.gateway.container_location import EXEC_CREATE_TIMEOUT_S, locate
 from pyswarm.gateway.container_networks import with_cluster_ids, with_engine_ids
 from pyswarm.gateway.engine import NotAnswered
 from pyswarm.gateway.fields import decode_json
-from pyswarm.manager.control.client import ControlClient
+from pyswarm.gateway.rights import may_use_engine
 
 #: How many processes on other hosts are remembered; the oldest are forgotten first.
 _MAX_EXECS = 10_000
-#: An engine that starts a hundred shells at once answers late.
-_CREATE_TIMEOUT_S = 60.0
 
-
-class _Location(NamedTuple):
-    """A container as its engine knows it."""
-
-    node_id: str
-    engine: str
-    container: str
-
-
-async def _elsewhere(backend: Backend, info: NodeInfo, ref: str) -> _Location | None:
-    """Where the cluster has the container; None if it does not know it. Raises Unavailable when its node cannot be
-    reached."""
-    control = await backend.control(info)
-    task = await _task(control, ref)
-    if task is None or not task.node_id:
-        return None
-    engine = info.engine if task.node_id == info.node_id else await control.reach_engine(task.node_id)
-    known = task.status.container_status
-    return _Location(task.node_id, engine, (known.container_id if known else "") or task.container_name)
-
-
-async def _task(control: ControlClient, ref: str) -> Task | None:
-    """The task whose container has this name, or an id that begins so."""
-    try:
-        try:
-            # This manager's own store is enough for all but the newest, as containers never move.
-            task = await control.reading(stale=True).get_task(ref)
-        except NotFound:
-            task = await control.get_task(ref)
-    except (NotFound, InvalidArgument, Leaderless):
-        return None
-    # The name of a task is not one of its container: ``docker inspect`` tries all kinds of objects in turn.
-    found = ref == task.container_name or (task.status.container_status or ContainerStatus()).is_called(ref)
-    return task if found else None
+_Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 async def listing(request: web.Request) -> web.StreamResponse:
@@ -92,7 +56,7 @@ async def enter(request: web.Request) -> web.StreamResponse:
             request, info.engine, look_further=info.is_manager, rewrite=rewrite(info.engine)
         )
     except NotAnswered as exc:
-        place = await _elsewhere(backend, info, ref) if exc.http_status == 404 else None
+        place = await locate(backend, info, ref) if exc.http_status == 404 else None
         if place is None:
             raise
     action = request.raw_path.partition("/containers/")[2].partition("/")[2]
@@ -108,20 +72,20 @@ async def create_exec(request: web.Request) -> web.StreamResponse:
     try:
         return await backend.engine.forward(request, info.engine, body, look_further=info.is_manager)
     except NotAnswered:
-        place = await _elsewhere(backend, info, ref)
+        place = await locate(backend, info, ref)
         if place is None:
             raise
     path = f"/containers/{place.container}/exec"
     try:
         created = await backend.engine.ask_json(
-            place.engine, "POST", path, decode_json(body), api=request[ASKED], timeout_s=_CREATE_TIMEOUT_S
+            place.engine, "POST", path, decode_json(body), api=request[ASKED], timeout_s=EXEC_CREATE_TIMEOUT_S
         )
     except Unavailable as exc:
         raise Unavailable(f"the engine that has container {ref} does not answer") from exc
     execs = backend.execs_elsewhere
     while len(execs) >= _MAX_EXECS:
         del execs[next(iter(execs))]
-    execs[str(created["Id"])] = place.node_id
+    execs[str(created["Id"])] = place.task.node_id
     return json_response(created, 201)
 
 
@@ -142,19 +106,33 @@ async def signal_exec(request: web.Request) -> web.StreamResponse:
     if f"SIG{name}" not in signal.Signals.__members__:
         raise InvalidArgument(f"invalid signal: {name or 'it is missing'}")
     info = await backend.node.info()
-    node_id = backend.execs_elsewhere.get(exec_id, info.node_id)
+    if may_use_engine(request):
+        node_id = backend.execs_elsewhere.get(exec_id, info.node_id)
+    else:
+        node_id = user_containers.node_of_exec(request)
     await (await backend.control(info)).signal_exec(node_id, exec_id, signal.Signals[f"SIG{name}"])
     return web.Response(status=204)
 
 
+def _by_role(for_admins: _Handler, for_others: _Handler) -> _Handler:
+    async def handle(request: web.Request) -> web.StreamResponse:
+        return await (for_admins if may_use_engine(request) else for_others)(request)
+
+    return handle
+
+
+_with_exec = _by_role(with_exec, user_containers.with_exec)
+
 ROUTES = (
     Route("GET", "/containers/json", listing),
     Route("POST", "/pyswarm/exec/{id}/kill", signal_exec),
-    Route("POST", "/containers/{ref}/exec", create_exec),
-    Route("POST", "/exec/{id}/start", with_exec),
-    Route("POST", "/exec/{id}/resize", with_exec),
-    Route("GET", "/exec/{id}/json", with_exec),
-    *(Route("GET", f"/containers/{{ref}}/{what}", enter) for what in ("json", "top", "stats", "logs", "changes")),
+    Route("POST", "/containers/{ref}/exec", _by_role(create_exec, user_containers.create_exec)),
+    Route("POST", "/exec/{id}/start", _with_exec),
+    Route("POST", "/exec/{id}/resize", _with_exec),
+    Route("GET", "/exec/{id}/json", _with_exec),
+    Route("GET", "/containers/{ref}/json", _by_role(enter, user_containers.inspect)),
+    Route("GET", "/containers/{ref}/stats", _by_role(enter, user_containers.stats)),
+    *(Route("GET", f"/containers/{{ref}}/{what}", enter) for what in ("top", "logs", "changes")),
     *(Route(method, "/containers/{ref}/archive", enter) for method in ("HEAD", "GET", "PUT")),
     Route("GET", "/containers/{ref}/export", enter),
     *(Route("POST", f"/containers/{{ref}}/{what}", enter) for what in ("attach", "resize")),

@@ -1,4 +1,5 @@
-"""``/events``: on a manager those of cluster and engine, elsewhere the engine's."""
+"""``/events``: on a manager those of cluster and engine, elsewhere the engine's. Viewers and operators get none of
+the engine's."""
 
 import re
 from contextlib import aclosing
@@ -13,6 +14,7 @@ from pyswarm.gateway.backend import ASKED, BACKEND, Route
 from pyswarm.gateway.eventfilter import KNOWN, EventFilter
 from pyswarm.gateway.events import EventStream
 from pyswarm.gateway.querytimes import moment_of, nanoseconds
+from pyswarm.gateway.rights import may_use_engine
 
 #: The stream's content types, in the order in which Docker prefers them.
 _LINES, _LINES_API = "application/jsonl", (1, 52)
@@ -47,7 +49,7 @@ async def events(request: web.Request) -> web.StreamResponse:
     info = await backend.node.info()
     if not info.is_manager:
         return await backend.forward(request, endless=True)
-    wanted = EventFilter(filters.parse(request.query.get("filters"), KNOWN))
+    wanted = EventFilter(filters.parse(request.query.get("filters"), KNOWN), with_engine=may_use_engine(request))
     if not wanted.wants_cluster:
         return await backend.forward(request, endless=True)
     with request.app[WATCHERS].slot(ORIGIN.get()):

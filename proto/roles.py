@@ -50,6 +50,7 @@ ROLES: dict[str, frozenset[str]] = {
     "/pyswarm.v1.Control/LoginRegistry": _MANAGERS,
     "/pyswarm.v1.Control/LogoutRegistry": _MANAGERS,
     "/pyswarm.v1.Control/ReachEngine": _MANAGERS,
+    "/pyswarm.v1.Control/CreateExec": _MANAGERS,
     "/pyswarm.v1.Control/SignalExec": _MANAGERS,
     "/pyswarm.v1.Control/ListImages": _MANAGERS,
     "/pyswarm.v1.Control/PruneImages": _MANAGERS,

@@ -5,18 +5,27 @@ certificate of the users' own authority.
 """
 
 from pyswarm.manager.access.actions import UserActions
-from pyswarm.manager.access.rights import check_change, check_object, may_use_logins, require_method, require_owner
-from pyswarm.manager.access.visibility import callers_view, require_caller, sees, view_for
+from pyswarm.manager.access.rights import (
+    check_change,
+    check_exec,
+    check_object,
+    may_use_logins,
+    require_method,
+    require_owner,
+)
+from pyswarm.manager.access.visibility import callers_view, require_caller, sees, sees_event, view_for
 
 __all__ = [
     "UserActions",
     "callers_view",
     "check_change",
+    "check_exec",
     "check_object",
     "may_use_logins",
     "require_caller",
     "require_method",
     "require_owner",
     "sees",
+    "sees_event",
     "view_for",
 ]

@@ -24,8 +24,11 @@ _FOR_OPERATORS = frozenset(
 )
 #: Lets an operator's services use the swarm's own credentials for registries.
 LOGINS = "registry-login"
+#: Lets an operator start processes in containers, and send them signals.
+_EXEC = "exec"
+_EXEC_METHODS = frozenset({"CreateExec", "SignalExec"})
 #: Permissions that only users need: the swarm's policy has no say in them.
-USER_PERMISSIONS = ("host-port", "oom-score-adj", "ulimit", LOGINS)
+USER_PERMISSIONS = (_EXEC, "host-port", "oom-score-adj", "ulimit", LOGINS)
 #: The usual ports of Docker's API, which a host may not report while its daemon starts.
 _API_PORTS = frozenset({"tcp/2375", "tcp/2376"})
 #: The highest ulimits that take nothing from other processes: the kernel's defaults.
@@ -41,6 +44,13 @@ def require_method(user: User, method: str) -> None:
     something."""
     if user.role == "admin" or (user.role == "operator" and method in _FOR_OPERATORS):
         return
+    if user.role == "operator" and method in _EXEC_METHODS:
+        if _EXEC in user.allowed:
+            return
+        raise PermissionDenied(
+            f"user {user.name} may not start processes in containers; "
+            f"'pyswarm user update {user.name} --allow {_EXEC}' by an admin allows it"
+        )
     may = "services, networks, secrets and configs" if user.role == "operator" else "nothing"
     raise PermissionDenied(f"user {user.name} has the role {user.role}, which may change {may}")
 
@@ -81,6 +91,14 @@ def check_object(user: User | None, old: Stored | None, new: Stored, view: View)
         _check_service(user, old if isinstance(old, Service) else None, new.spec, view)
     elif isinstance(new, Secret | Config) and old is None and new.number > 1:
         _check_followers(user, new, view)
+
+
+def check_exec(user: User, service: Service, running: ServiceSpec, view: View) -> None:
+    """Raises PermissionDenied if a container of ``service``, created from the spec ``running``, has anything that
+    the user could not give to a service. A process in it would have that too."""
+    _check_tasks(user, running, service.spec, view)
+    for name, what in sorted(_at_the_hosts_cost(running, view)):
+        _require_permission(user, name, what)
 
 
 def _check_service(user: User, old: Service | None, spec: ServiceSpec, view: View) -> None:

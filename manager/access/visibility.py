@@ -7,12 +7,12 @@ as names, ports and addresses that are taken.
 from collections.abc import Callable, Iterable
 from typing import Any, TypeVar
 
-from pyswarm.common.errors import PermissionDenied
+from pyswarm.common.errors import PermissionDenied, Unavailable
 from pyswarm.common.files import file_keys, key_of
 from pyswarm.common.fileversions import file_of
 from pyswarm.common.labels import STACK_LABEL
 from pyswarm.common.origin import ORIGIN, Origin
-from pyswarm.common.types import Config, Network, Secret, Service, ServiceSpec, Task, User, Volume
+from pyswarm.common.types import ClusterEvent, Config, Network, Secret, Service, ServiceSpec, Task, User, Volume
 from pyswarm.manager.state import Stored, View
 from pyswarm.manager.state.references import file_versions
 from pyswarm.manager.state.tables import FileT, FileTable, Index, K, ServiceTable, Table, TaskTable, VolumeTable
@@ -25,8 +25,10 @@ def require_caller(view: View, origin: Origin | None) -> User | None:
     for a certificate that is not a user's, or was replaced."""
     if origin is None or not origin.certificate:
         return None
-    users = view.cluster.access.users if view.cluster is not None else ()
-    found = next((user for user in users if user.certificate == origin.certificate), None)
+    if view.cluster is None:
+        # Not a refusal, which would end the user's streams and be audited.
+        raise Unavailable("this manager is still starting; try again in a moment")
+    found = next((user for user in view.cluster.access.users if user.certificate == origin.certificate), None)
     if found is None:
         raise PermissionDenied(
             f"{origin.who} was removed or has a newer certificate: this one is not valid any more"
@@ -54,8 +56,18 @@ def sees(user: User, obj: object, view: View) -> bool:
     nobody's. ``view`` is the whole store."""
     if not user.stacks or not isinstance(obj, Service | Task | Network | Secret | Config | Volume):
         return True
-    stack = stack_of(obj, view)
-    return stack in user.stacks or (isinstance(obj, Network) and not stack)
+    return _sees_stack(user, stack_of(obj, view), is_network=isinstance(obj, Network))
+
+
+def sees_event(user: User, event: ClusterEvent) -> bool:
+    """As ``sees``, by the labels that the object had at the event: it may be gone by now."""
+    if not user.stacks or event.type == "node":
+        return True
+    return _sees_stack(user, event.labels.get(STACK_LABEL, ""), is_network=event.type == "network")
+
+
+def _sees_stack(user: User, stack: str, *, is_network: bool) -> bool:
+    return stack in user.stacks or (is_network and not stack)
 
 
 def stack_of(obj: Stored, view: View) -> str:

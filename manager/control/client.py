@@ -180,6 +180,11 @@ class ControlClient:
         reply = await self._call("ReachEngine", request, repeatable=True)
         return f"unix://{reply.socket}"
 
+    async def create_exec(self, container: str) -> None:
+        """Raises PermissionDenied unless the present caller may start a process in a task's container. The answer
+        is audited."""
+        await self._call("CreateExec", control_pb2.CreateExecRequest(ref=container))
+
     async def signal_exec(self, node_id: str, exec_id: str, number: int) -> None:
         """Sends a signal to a process that a user started in a container on a node."""
         request = control_pb2.SignalExecRequest(node_id=node_id, exec_id=exec_id, signal=number)
@@ -452,8 +457,9 @@ class ControlClient:
         """Events as the first manager sees them. The first list, which may be empty, has those since
         ``since_ns``."""
         request = events_pb2.WatchEventsRequest(since_ns=since_ns)
+        origin = origin_metadata()
         messages = messages_of(
-            self._identity, self._addrs[0], lambda c: events_pb2_grpc.EventsStub(c).Watch(request)
+            self._identity, self._addrs[0], lambda c: events_pb2_grpc.EventsStub(c).Watch(request, metadata=origin)
         )
         async with aclosing(messages):
             async for message in messages:

@@ -1,14 +1,20 @@
 """What users ask of a node whose containers they enter: that it listens to their manager, so that they reach its
-engine, and to pass signals on."""
+engine, and to pass signals on. And whether an operator may enter one."""
 
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
-from pyswarm.common.errors import NotLeader, PyswarmError, Unavailable
-from pyswarm.common.types import ExecSignal
+from pyswarm.common.errors import NotLeader, PermissionDenied, PyswarmError, Unavailable
+from pyswarm.common.origin import ORIGIN
+from pyswarm.common.types import EndpointSpec, ExecSignal
+from pyswarm.manager.access import check_exec, require_caller, view_for
+from pyswarm.manager.control.node_actions import cluster_of
+from pyswarm.manager.control.task_names import find_task
+from pyswarm.manager.control.validate import check_policy
 from pyswarm.manager.enginelinks import EngineSockets
 from pyswarm.manager.nodequery import QueryBroker
 from pyswarm.manager.state import Store
@@ -48,6 +54,28 @@ class EngineReach:
         except PyswarmError as exc:
             name = node.description.hostname or node.id
             raise Unavailable(f"node {name} cannot be reached: {exc}") from exc
+
+    def authorise_exec(self, ref: str) -> None:
+        """Raises NotFound for a task that the caller does not see, and PermissionDenied for one with rights that
+        they could not grant."""
+        view = self._store.view
+        user = require_caller(view, ORIGIN.get())
+        if user is None or user.role == "admin":
+            return
+        task = find_task(view_for(user, view), ref)
+        service = view.services.find(task.service_id)
+        # A container keeps what it was created with, whatever its service has by now.
+        running = replace(
+            service.spec,
+            task_template=task.spec,
+            labels=task.service_labels,
+            endpoint_spec=EndpointSpec(ports=task.ports),
+        )
+        try:
+            check_exec(user, service, running, view)
+            check_policy(running, cluster_of(view).spec.pyswarm.policy)
+        except PermissionDenied as exc:
+            raise PermissionDenied(f"no exec into service {service.spec.name}: {exc}") from exc
 
     async def signal(self, node_id: str, exec_id: str, number: int) -> None:
         """Sends a signal to a process in a container. Raises the node's error, or Unavailable."""

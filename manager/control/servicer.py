@@ -424,6 +424,15 @@ class ControlServicer(control_pb2_grpc.ControlServicer):
             return await self._serve("ReachEngine", request, context, link, repeat=Repeat.READ)
         return await self._serve("ReachEngine", request, context, reach, stale=True)
 
+    async def CreateExec(self, request: control_pb2.CreateExecRequest, context: Any) -> Any:
+        """Authorises an operator to start a process in a container."""
+
+        async def act(_timeout_s: float) -> Any:
+            self._reach.authorise_exec(request.ref)
+            return control_pb2.Empty()
+
+        return await self._serve("CreateExec", request, context, act, repeat=Repeat.READ)
+
     async def SignalExec(self, request: control_pb2.SignalExecRequest, context: Any) -> Any:
         """Sends a signal to a process that a user started in a container."""
 

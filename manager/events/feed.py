@@ -13,8 +13,10 @@ from prometheus_client import CollectorRegistry, Gauge
 
 from pyswarm.common.clock import Clock
 from pyswarm.common.errors import Unavailable
+from pyswarm.common.origin import Origin
 from pyswarm.common.quotas import EVENT_WATCHERS
 from pyswarm.common.types import ClusterEvent
+from pyswarm.manager.access import require_caller, sees_event
 from pyswarm.manager.events.changes import Told, described, leader_changed
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.state import Store, View, Watch
@@ -111,19 +113,24 @@ class EventFeed:
 
     # --- who watches ---
 
-    async def watch(self, since_ns: int) -> AsyncGenerator[list[ClusterEvent], None]:
+    async def watch(self, since_ns: int, origin: Origin | None = None) -> AsyncGenerator[list[ClusterEvent], None]:
         """The events since a time, then new ones as they happen. The first list may be empty, and is for time
-        0."""
+        0. A user gets only those of what they see."""
         if len(self._watchers) >= MAX_WATCHERS:
             raise Unavailable(f"{MAX_WATCHERS} clients watch events already, which is as many as there may be")
         watcher = _Watcher()
         self._watchers.add(watcher)
         try:
-            yield [event for event in self._ring if since_ns and event.time_ns >= since_ns]
+            yield self._seen_by(origin, [event for event in self._ring if since_ns and event.time_ns >= since_ns])
             while True:
-                yield await watcher.get()
+                if events := self._seen_by(origin, await watcher.get()):
+                    yield events
         finally:
             self._watchers.discard(watcher)
+
+    def _seen_by(self, origin: Origin | None, events: list[ClusterEvent]) -> list[ClusterEvent]:
+        user = require_caller(self._store.view, origin)
+        return events if user is None else [event for event in events if sees_event(user, event)]
 
 
 class _Watcher:

@@ -6,6 +6,7 @@ from typing import Any
 
 import msgspec
 
+from pyswarm.common.origin import origin_in
 from pyswarm.manager.events.feed import EventFeed
 from pyswarm.proto.errors import errors_to_caller
 from pyswarm.proto.v1 import events_pb2 as pb
@@ -19,7 +20,8 @@ class EventsServicer(events_pb2_grpc.EventsServicer):
         self._feed = feed
 
     async def Watch(self, request: pb.WatchEventsRequest, context: Any) -> AsyncIterator[pb.WatchEventsMessage]:
-        """Events, as they happen."""
-        async with errors_to_caller(context), aclosing(self._feed.watch(request.since_ns)) as batches:
+        """Events of what the caller sees, as they happen."""
+        origin = origin_in(context.invocation_metadata() or ())
+        async with errors_to_caller(context), aclosing(self._feed.watch(request.since_ns, origin)) as batches:
             async for batch in batches:
                 yield pb.WatchEventsMessage(events=[msgspec.msgpack.encode(event) for event in batch])

@@ -235,6 +235,12 @@ class ReachEngineRequest(_message.Message):
     manager_id: str
     def __init__(self, node_id: _Optional[str] = ..., manager_id: _Optional[str] = ...) -> None: ...
 
+class CreateExecRequest(_message.Message):
+    __slots__ = ("ref",)
+    REF_FIELD_NUMBER: _ClassVar[int]
+    ref: str
+    def __init__(self, ref: _Optional[str] = ...) -> None: ...
+
 class SignalExecRequest(_message.Message):
     __slots__ = ("node_id", "exec_id", "signal")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]

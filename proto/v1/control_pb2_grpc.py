@@ -203,6 +203,11 @@ class ControlStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ReachEngineRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ReachEngineReply.FromString,
                 _registered_method=True)
+        self.CreateExec = channel.unary_unary(
+                '/pyswarm.v1.Control/CreateExec',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.CreateExecRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+                _registered_method=True)
         self.SignalExec = channel.unary_unary(
                 '/pyswarm.v1.Control/SignalExec',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.SignalExecRequest.SerializeToString,
@@ -463,6 +468,13 @@ class ControlServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def CreateExec(self, request, context):
+        """Authorises an operator to start a process in a task's container. The gateway then asks the engine.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def SignalExec(self, request, context):
         """Sends a signal to a process that a user started in a container. Engines cannot do that.
         """
@@ -683,6 +695,11 @@ def add_ControlServicer_to_server(servicer, server):
                     servicer.ReachEngine,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ReachEngineRequest.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ReachEngineReply.SerializeToString,
+            ),
+            'CreateExec': grpc.unary_unary_rpc_method_handler(
+                    servicer.CreateExec,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.CreateExecRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
             ),
             'SignalExec': grpc.unary_unary_rpc_method_handler(
                     servicer.SignalExec,
@@ -1619,6 +1636,33 @@ class Control:
             '/pyswarm.v1.Control/ReachEngine',
             pyswarm_dot_proto_dot_v1_dot_control__pb2.ReachEngineRequest.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_control__pb2.ReachEngineReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CreateExec(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/CreateExec',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.CreateExecRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
             options,
             channel_credentials,
             insecure,

@@ -270,7 +270,7 @@ async def test_users_reach_only_the_endpoints_of_their_role(api: UserApi, role: 
     context = context_of(await api.new_user("ann", role))
     reached = set()
     async with aiohttp.ClientSession() as session:
-        engines = ("GET /containers/json", "POST /images/create", "POST /exec/x/start", "GET /system/df")
+        engines = ("GET /containers/json", "POST /images/create", "POST /containers/x/start", "GET /system/df")
         for endpoint in (*endpoints(), *engines, "GET /distribution/../containers/x/json"):
             method, path = endpoint.split()
             path = re.sub(r"{\w+}", "x", path)

@@ -2,6 +2,7 @@
 
 from safeguard import Mutant, safeguard
 
+_OPERATORS = "component/test_operator_containers.py"
 _REVOCATION = "component/test_revocation.py"
 
 MUTANTS: tuple[Mutant, ...] = (
@@ -36,5 +37,45 @@ MUTANTS: tuple[Mutant, ...] = (
         'replace(user, certificate="", expires_at',
         "replace(user, expires_at",
         f"{_REVOCATION}::test_a_new_ca_revokes_all_certificates_and_renewed_ones_work_at_once",
+    ),
+    safeguard(
+        "exec-for-all-operators",
+        "an operator starts processes in containers only if an admin allows it",
+        "manager/access/rights.py",
+        "if _EXEC in user.allowed:",
+        "if True:",
+        f"{_OPERATORS}::test_exec_needs_the_permission_and_is_audited",
+    ),
+    safeguard(
+        "exec-by-the-newest-spec",
+        "exec is decided by what the container has, not by what its service has now",
+        "manager/control/engine_reach.py",
+        "            task_template=task.spec,\n",
+        "",
+        f"{_OPERATORS}::test_no_exec_into_a_task_with_rights_that_the_operator_could_not_grant",
+    ),
+    safeguard(
+        "privileged-exec",
+        "only admins start privileged processes",
+        "gateway/user_containers.py",
+        "if config.privileged:",
+        "if False:",
+        f"{_OPERATORS}::test_an_operator_starts_no_privileged_process_however_it_is_spelled",
+    ),
+    safeguard(
+        "exec-after-lost-rights",
+        "an exec instance is not started once its user has lost rights",
+        "gateway/user_containers.py",
+        " or lost_rights(found.user, user)",
+        "",
+        f"{_OPERATORS}::test_an_exec_instance_is_only_for_its_creator_while_their_rights_last",
+    ),
+    safeguard(
+        "events-of-other-stacks",
+        "a user who is limited to stacks gets no events of others",
+        "manager/events/feed.py",
+        " if sees_event(user, event)]",
+        "]",
+        f"{_OPERATORS}::test_an_operator_gets_the_events_of_their_stacks_and_none_of_the_engine",
     ),
 )

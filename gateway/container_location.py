@@ -1,0 +1,55 @@
+"""Finds the engine that has a task's container. Tasks are looked up in the caller's view of the swarm."""
+
+from typing import NamedTuple
+
+from pyswarm.common.errors import InvalidArgument, Leaderless, NotFound
+from pyswarm.common.nodecontrol import NodeInfo
+from pyswarm.common.types import ContainerStatus, Task
+from pyswarm.gateway.backend import Backend
+from pyswarm.manager.control.client import ControlClient
+
+#: An engine that starts a hundred shells at once answers late.
+EXEC_CREATE_TIMEOUT_S = 60.0
+
+
+class Location(NamedTuple):
+    """A container as its engine knows it."""
+
+    task: Task
+    engine: str
+    container: str
+
+
+async def locate(backend: Backend, info: NodeInfo, ref: str) -> Location | None:
+    """Where the cluster has the container; None if it does not know it. Raises Unavailable when its node cannot be
+    reached."""
+    task = await task_of(await backend.control(info), ref)
+    if task is None:
+        return None
+    return Location(task, await engine_of(backend, info, task.node_id), container_of(task))
+
+
+async def engine_of(backend: Backend, info: NodeInfo, node_id: str) -> str:
+    """The URL of a node's engine on this host. Raises Unavailable when the node cannot be reached."""
+    return info.engine if node_id == info.node_id else await (await backend.control(info)).reach_engine(node_id)
+
+
+def container_of(task: Task) -> str:
+    """The id of a task's container, or its name until the id is reported."""
+    known = task.status.container_status
+    return (known.container_id if known else "") or task.container_name
+
+
+async def task_of(control: ControlClient, ref: str) -> Task | None:
+    """The task on a node whose container has this name, or an id that begins so."""
+    try:
+        try:
+            # This manager's own store is enough for all but the newest, as containers never move.
+            task = await control.reading(stale=True).get_task(ref)
+        except NotFound:
+            task = await control.get_task(ref)
+    except (NotFound, InvalidArgument, Leaderless):
+        return None
+    # The name of a task is not one of its container: ``docker inspect`` tries all kinds of objects in turn.
+    found = ref == task.container_name or (task.status.container_status or ContainerStatus()).is_called(ref)
+    return task if found and task.node_id else None
