@@ -178,4 +178,5 @@ async def test_an_operator_gets_the_events_of_their_stacks_and_none_of_the_engin
         stream.close()
     assert names == ["shared_past", "shop_past", "shared_live", "shop_live"]
     assert not [path for _, path, _ in swarm.api.rig.engine.seen if "/events" in path]
-    assert (await error_of(lambda: next(ann.events(filters={"type": "container"}))))[0] == 403
+    of_engine = {"filters": json.dumps({"type": ["container"]}), "until": "1"}
+    assert (await asyncio.to_thread(ann._get, ann._url("/events"), params=of_engine)).status_code == 403
