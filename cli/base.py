@@ -2,8 +2,9 @@
 refused."""
 
 import importlib
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing
+from fnmatch import fnmatchcase
 from functools import update_wrapper
 from typing import Any, NamedTuple
 
@@ -53,10 +54,32 @@ class LazyGroup(click.Group):
 class Command(click.Command):
     """A command with an example, whose switches also accept ``=true`` and ``=false`` as Docker's do."""
 
-    def __init__(self, *args: Any, example: str = "", **kwargs: Any) -> None:
+    def __init__(
+        self, *args: Any, example: str = "", option_groups: Mapping[str, str] | None = None, **kwargs: Any
+    ) -> None:
         super().__init__(*args, **kwargs)
         self.example = example
+        self._option_groups = option_groups or {}
         complete_names(self)
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        if not self._option_groups:
+            super().format_options(ctx, formatter)
+            return
+        sections: dict[str, list[tuple[str, str]]] = {heading: [] for heading in ("Options", *self._option_groups)}
+        for param in sorted(self.get_params(ctx), key=_long_name):
+            if row := param.get_help_record(ctx):
+                sections[self._heading(_long_name(param))].append(row)
+        for heading, rows in sections.items():
+            with formatter.section(heading):
+                formatter.write_dl(rows)
+
+    def _heading(self, name: str) -> str:
+        name = name.removesuffix("-add").removesuffix("-rm")
+        for heading, patterns in self._option_groups.items():
+            if any(fnmatchcase(name, pattern) for pattern in patterns.split()):
+                return heading
+        return "Options"
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         formatter.write_paragraph()
@@ -109,6 +132,10 @@ class Command(click.Command):
         )
 
 
+def _long_name(param: click.Parameter) -> str:
+    return max(param.opts, key=len).removeprefix("--")
+
+
 def command(name: str, example: str, **kwargs: Any) -> Callable[[Callable[..., Any]], click.Command]:
     """Declares a command; every one has an example."""
     settings = {"help_option_names": ["--help"], **kwargs.pop("context_settings", {})}
@@ -146,7 +173,7 @@ def may_be_stale(function: Callable[..., Any]) -> Callable[..., Any]:
             text = f"{exc} To list what this manager last knew, add --stale."
             raise DaemonError(exc.status, text, exc.code) from exc
 
-    option = click.option("--stale", is_flag=True, help="What this manager knows, without asking the leader")
+    option = click.option("--stale", is_flag=True, help="Read this manager's own state instead of the leader's")
     return option(update_wrapper(run, function))
 
 

@@ -118,7 +118,7 @@ def _rate_option(name: str, unit: str, type: Parsed) -> ListOption:
     if name.endswith("iops"):
         words[-1] = "Iops"
     path = (*_HOST, "".join(words))
-    what = f"a limit of {unit} per second for a block device of the host"
+    what = f"a limit on the {unit} per second of a block device"
     return ListOption(name, "PATH:RATE", what, path, _by(lambda v: str(v["Path"])), type, "PATH")
 
 
@@ -130,11 +130,11 @@ OPTIONS: tuple[ListOption, ...] = (
         _sorted_constraints,
     ),
     ListOption(
-        "depends-on", "SERVICE[:CONDITION]", "a service that must be started, healthy or completed first",
+        "depends-on", "SERVICE[:CONDITION]", "a dependency: started, healthy or completed",
         ("Pyswarm", "DependsOn"), _by(lambda value: str(value["Service"]), in_order=True), DEPENDENCY, "SERVICE",
     ),
     ListOption(
-        "device", "HOST[:CONTAINER][:PERMISSIONS]", "a device of the host", (*_HOST, "Devices"),
+        "device", "HOST[:CONTAINER][:PERMISSIONS]", "a host device", (*_HOST, "Devices"),
         _by(lambda value: str(value["PathOnHost"]), in_order=True), DEVICE, "HOST",
     ),
     _rate_option("device-read-bps", "bytes read", BYTE_RATE),
@@ -151,7 +151,7 @@ OPTIONS: tuple[ListOption, ...] = (
         SEARCH_DOMAIN,
     ),
     ListOption(
-        "generic-resource", "KIND=NUMBER", "a reservation of a resource that nodes offer",
+        "generic-resource", "KIND=NUMBER", "a reservation of a user-defined resource",
         ("TaskTemplate", "Resources", "Reservations", "GenericResources"), _resources, GENERIC_RESOURCE, "KIND",
     ),
     ListOption(
@@ -167,7 +167,7 @@ OPTIONS: tuple[ListOption, ...] = (
         SECURITY_OPTION,
     ),
     ListOption(
-        "sysctl", "KEY=VALUE", "a kernel parameter of the container", (*_CONTAINER, "Sysctls"), _sysctls, SYSCTL,
+        "sysctl", "KEY=VALUE", "a kernel parameter (sysctl)", (*_CONTAINER, "Sysctls"), _sysctls, SYSCTL,
         "KEY", dict,
     ),
     ListOption(
@@ -187,7 +187,7 @@ def _declared(options: Iterable[tuple[str, str, Parsed | None, str]]) -> Callabl
 
 def create_options(function: Function) -> Function:
     """Declares the options for ``create``."""
-    rows = [(o.name, o.metavar, o.type, f"Give {o.what}; repeatable") for o in OPTIONS]
+    rows = [(o.name, o.metavar, o.type, f"Add {o.what}") for o in OPTIONS]
     return _declared(rows)(function)
 
 

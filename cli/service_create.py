@@ -12,6 +12,7 @@ from pyswarm.cli.images import ImageResolver, unless_spread
 from pyswarm.cli.key_values import environment, environment_files, pairs, without_doubles
 from pyswarm.cli.list_options import apply_created, create_options
 from pyswarm.cli.network_options import attachments
+from pyswarm.cli.option_groups import SERVICE_OPTION_GROUPS
 from pyswarm.cli.option_values import LABEL
 from pyswarm.cli.output import emit, warn
 from pyswarm.cli.ports import ports_to_publish
@@ -29,6 +30,7 @@ from pyswarm.cli.service_spec import Spec, apply_shared
     "pyswarm service create --name db --mount source=data,target=/data --depends-on init:completed postgres:15\n"
     "pyswarm service create --name probe --mode global --constraint node.labels.disk==ssd busybox:latest top\n"
     "pyswarm service create --name init --mode replicated-job --replicas 8 --max-concurrent 2 busybox:latest true",
+    option_groups=SERVICE_OPTION_GROUPS,
     # All that follows the image belongs to the service's own command line, options included.
     context_settings={"allow_interspersed_args": False},
 )
@@ -48,7 +50,7 @@ from pyswarm.cli.service_spec import Spec, apply_shared
 )
 @click.option("--name", default="", help="Service name")
 @click.option(
-    "--network", multiple=True, metavar="NETWORK", help="Network attachments; host, none or bridge alone"
+    "--network", multiple=True, metavar="NETWORK", help="Attach to a network; host, none and bridge exclude others"
 )
 @click.option(
     "-p",
@@ -56,7 +58,7 @@ from pyswarm.cli.service_spec import Spec, apply_shared
     callback=ports_to_publish,
     multiple=True,
     metavar="PORT",
-    help="Publish a port as a node port",
+    help="Publish a port on every node through the routing mesh",
 )
 @click.option("--secret", multiple=True, type=SECRET, help="Secrets to expose to the service")
 @create_options

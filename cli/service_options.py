@@ -45,19 +45,19 @@ def _update_options(kind: str, done: str, actions: list[str]) -> tuple[Declare, 
             f"--{kind}-max-failure-ratio", type=_RATIO, help=f"Failure rate to tolerate during a task {done} [0]"
         ),
         _option(
-            f"--{kind}-monitor", type=POSITIVE_DURATION, help="How long each new task is watched for failure [5s]"
+            f"--{kind}-monitor", type=POSITIVE_DURATION, help="Time to monitor each new task for failure [5s]"
         ),
         _option(
             f"--{kind}-order",
             type=click.Choice(["start-first", "stop-first"]),
-            help=f"Order of the steps of a task {done} [stop-first]",
+            help=f"{done.capitalize()} order [stop-first]",
         ),
-        _option(f"--{kind}-parallelism", type=_UINT, help=f"Tasks in {done} at once, 0 for all [1]"),
+        _option(f"--{kind}-parallelism", type=_UINT, help=f"Tasks per {done} batch, 0 for all [1]"),
     )
 
 
 _SHARED = (
-    _option("--blkio-weight", type=BLKIO_WEIGHT, help="Weight of the block IO of the container, 10 to 1000"),
+    _option("--blkio-weight", type=BLKIO_WEIGHT, help="Block IO weight, 10 to 1000"),
     _option("--cap-add", multiple=True, metavar="CAPABILITY", help="Add Linux capabilities"),
     _option("--cap-drop", multiple=True, metavar="CAPABILITY", help="Drop Linux capabilities"),
     _option("--cpu-shares", type=CPU_SHARES, help="CPU shares, a weight relative to other containers"),
@@ -76,24 +76,24 @@ _SHARED = (
     _option("--ipc", type=click.Choice(["", "host", "private", "shareable"]), help="IPC namespace"),
     _option("--isolation", help="Only default is accepted; the others are for Windows"),
     _option("--limit-cpu", type=_CPUS, help="Limit CPUs"),
-    _option("--limit-egress", type=_BIT_RATE, help="Limit what a task sends, over all its networks (10mbit)"),
-    _option("--limit-ingress", type=_BIT_RATE, help="Limit what a task receives, over all its networks (10mbit)"),
+    _option("--limit-egress", type=_BIT_RATE, help="Limit a task's total outgoing bandwidth (e.g. 10mbit)"),
+    _option("--limit-ingress", type=_BIT_RATE, help="Limit a task's total incoming bandwidth (e.g. 10mbit)"),
     _option("--limit-memory", type=_SIZE, help="Limit Memory"),
     _option("--limit-pids", type=_UINT, help="Limit maximum number of processes [0: unlimited]"),
     _option("--log-driver", metavar="DRIVER", help="Logging driver for the service"),
     _option("--log-opt", multiple=True, type=LOG_OPTION, metavar="KEY=VALUE", help="Logging driver options"),
-    _option("--max-concurrent", type=_UINT, help="Tasks of a job to run at once [as many as replicas]"),
-    _option("--memory-reservation", type=_SIZE, help="Memory that the container keeps when the host runs short"),
+    _option("--max-concurrent", type=_UINT, help="Job tasks to run concurrently [same as --replicas]"),
+    _option("--memory-reservation", type=_SIZE, help="Memory soft limit"),
     _option("--memory-swap", type=SWAP, help="Swap in addition to the memory limit, -1 for unlimited"),
     _option("--memory-swappiness", type=SWAPPINESS, help="Swappiness on cgroup v1 (0-100, -1: the host's)"),
     _option("--no-healthcheck", is_flag=True, help="Disable any container-specified HEALTHCHECK"),
-    _option("--no-resolve-image", is_flag=True, help="Do not ask the registry which version a tag means"),
+    _option("--no-resolve-image", is_flag=True, help="Do not resolve the image tag to a digest"),
     _option("--oom-score-adj", type=OOM_SCORE, help="Tune the host's OOM preferences (-1000 to 1000)"),
     _option("--pid", type=click.Choice(["", "host"]), help="PID namespace"),
     _option("--privileged", is_flag=True, default=None, help="Give extended privileges to the container"),
     _option("-q", "--quiet", is_flag=True, help="Suppress progress output"),
     _option("--read-only", is_flag=True, default=None, help="Mount the container's root filesystem as read only"),
-    _option("--replicas", type=_UINT, help="Number of tasks; of a job, how many are to complete"),
+    _option("--replicas", type=_UINT, help="Number of tasks; for a job, the number of completions"),
     _option("--replicas-max-per-node", type=_UINT, help="Maximum number of tasks per node [0: unlimited]"),
     _option("--reserve-cpu", type=_CPUS, help="Reserve CPUs"),
     _option("--reserve-memory", type=_SIZE, help="Reserve Memory"),
@@ -116,7 +116,7 @@ _SHARED = (
     _option(
         "--update-progress-deadline",
         type=POSITIVE_DURATION,
-        help="How long an update may go without progress, 0 for ever [10m]",
+        help="Time an update may make no progress, 0 for no limit [10m]",
     ),
     _option("-u", "--user", help="Username or UID (format: <name|uid>[:<group|gid>])"),
     _option(

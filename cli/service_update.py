@@ -12,6 +12,7 @@ from pyswarm.cli.images import ImageResolver, unless_spread
 from pyswarm.cli.key_values import changed_environment, changed_labels
 from pyswarm.cli.list_options import apply_updated, update_options
 from pyswarm.cli.network_options import changed_attachments
+from pyswarm.cli.option_groups import SERVICE_OPTION_GROUPS
 from pyswarm.cli.option_values import LABEL
 from pyswarm.cli.output import emit, warn
 from pyswarm.cli.ports import changed_ports, ports_to_publish, ports_to_remove, unpublished
@@ -29,6 +30,7 @@ from pyswarm.common.text import escaped
     "pyswarm service update --env-add A=1 --publish-add 8443:443 web\n"
     "pyswarm service update --image busybox:1.36 --update-parallelism 2 --update-delay 5s web\n"
     "pyswarm service update --mount-add source=cache,target=/cache --constraint-rm node.role==worker web",
+    option_groups=SERVICE_OPTION_GROUPS,
 )
 @click.argument("service", metavar="SERVICE")
 @click.option("--args", type=SHELL_WORDS, help="Service command args")

@@ -1,0 +1,21 @@
+"""The headings under which ``service create --help`` and ``service update --help`` list their options."""
+
+#: Each heading with the glob patterns of its options' long names. The first match wins, and ``--X-add`` and
+#: ``--X-rm`` are listed with ``--X``. Options that match nothing come first, under "Options".
+SERVICE_OPTION_GROUPS = {
+    "Replicas and placement": (
+        "mode replicas* max-concurrent constraint placement-pref depends-on volume-placement"
+    ),
+    "Image and container": (
+        "image no-resolve-image with-registry-auth args entrypoint env* container-label hostname init tty workdir "
+        "isolation log-*"
+    ),
+    "Networks and ports": "publish network endpoint-mode dns* host",
+    "Storage, secrets and configs": "mount secret config read-only shm-size",
+    "Health checks": "health-* no-healthcheck",
+    "Restarting and stopping": "restart-* stop-*",
+    "Rolling updates": "update-* force",
+    "Rollbacks": "rollback*",
+    "Resources": "limit-* reserve-* generic-resource cpu* memory-* blkio-* device-* oom-* ulimit",
+    "Privileges": "user group cap cap-drop privileged security-opt device ipc pid sysctl",
+}
