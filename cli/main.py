@@ -64,9 +64,12 @@ _TASK = {
 _NETWORK = {
     "capture": Entry("network_capture", "capture", "Show the frames of a network that pass this host"),
     "check": Entry("network_check", "check", "Check, repair and probe networks on all hosts"),
+    "connect": Entry("network_connect", "connect", "Connect a container to a network"),
     "create": Entry("network", "create", "Create a network"),
+    "disconnect": Entry("network_connect", "disconnect", "Disconnect a container from a network"),
     "inspect": Entry("network", "inspect", "Display detailed information on one or more networks"),
     "ls": Entry("network", "ls", "List networks", "list"),
+    "prune": Entry("network", "prune", "Remove all unused networks"),
     "rm": Entry("network", "rm", "Remove one or more networks", "remove"),
 }
 _SECRET = {

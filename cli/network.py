@@ -1,5 +1,6 @@
 """``pyswarm network``."""
 
+import json
 from collections.abc import Iterator
 from ipaddress import ip_address, ip_network
 from typing import Any
@@ -74,9 +75,9 @@ def _within(addr: str, subnet: str) -> bool:
 @click.option(
     "--aux-address", multiple=True, metavar="NAME=IP", help="Addresses in use elsewhere, never allocated"
 )
-@click.option("-d", "--driver", default="bridge", show_default=True, help="overlay: across the swarm's hosts")
+@click.option("-d", "--driver", default="bridge", show_default=True, help="overlay for a multi-host network")
 @click.option("--gateway", multiple=True, help="IPv4 gateway for the subnet")
-@click.option("--ingress", is_flag=True, help="Create the network through which services are published")
+@click.option("--ingress", is_flag=True, help="Create the routing mesh network")
 @click.option("--internal", is_flag=True, help="Restrict external access to the network")
 @click.option("--ip-range", multiple=True, help="Allocate container IPs from a sub-range")
 @click.option("--label", multiple=True, metavar="KEY=VALUE", help="Set metadata on a network")
@@ -169,3 +170,21 @@ def rm(client: Client, networks: tuple[str, ...], force: bool) -> None:
                 raise
 
     each(networks, remove)
+
+
+@command("prune", "pyswarm network prune\npyswarm network prune --force --filter until=24h")
+@click.option("-f", "--force", is_flag=True, help="Do not prompt for confirmation")
+@click.option("--filter", "filters", multiple=True, help='Provide filter values ("label=KEY", "until=24h")')
+@pass_client
+def prune(client: Client, force: bool, filters: tuple[str, ...]) -> None:
+    """Remove the unused networks of the swarm and of this host."""
+    wanted = parse_filters(filters)
+    if not force:
+        emit("WARNING! This will remove all custom networks not used by at least one container or service.")
+        if not click.confirm("Are you sure you want to continue?"):
+            return
+    if deleted := client.post("/networks/prune", None, filters=json.dumps(wanted))["NetworksDeleted"]:
+        emit("Deleted Networks:")
+        for name in deleted:
+            emit(name)
+        emit("")

@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from pyswarm.cli.base import command, pass_client
+from pyswarm.cli.base import command, may_be_stale, pass_client
 from pyswarm.cli.client import Client
 from pyswarm.cli.output import Row, emit, fail_with, list_rows, natural, parse_filters, truncated_id, warn
 from pyswarm.cli.progress import Display
@@ -40,6 +40,7 @@ _POLL_S = 0.5
 @click.option("--no-trunc", is_flag=True, help="Don't truncate output")
 @click.option("-q", "--quiet", is_flag=True, help="Only show image IDs")
 @pass_client
+@may_be_stale
 def ls(
     client: Client,
     name: str,

@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 import click
 
-from pyswarm.cli.base import command, pass_client
+from pyswarm.cli.base import command, may_be_stale, pass_client
 from pyswarm.cli.client import Client
 from pyswarm.cli.errors import CliError
 from pyswarm.cli.output import Row, each, emit, list_rows
@@ -82,6 +82,7 @@ def update(
 @command("ls", "pyswarm user ls")
 @click.option("--format", "form", help="'json', 'table TEMPLATE' or a Go template")
 @pass_client
+@may_be_stale
 def ls(client: Client, form: str | None) -> None:
     """List users."""
     print_users(client.listed("pyswarm/users"), form)

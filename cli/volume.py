@@ -6,7 +6,7 @@ from urllib.parse import quote
 
 import click
 
-from pyswarm.cli.base import command, pass_client
+from pyswarm.cli.base import command, may_be_stale, pass_client
 from pyswarm.cli.client import Client
 from pyswarm.cli.errors import DaemonError, UsageError
 from pyswarm.cli.output import Row, each, emit, list_rows, natural, parse_filters, warn
@@ -57,6 +57,7 @@ def _used_by(volume: Any) -> str:
 @click.option("--format", "form", help="'json', 'table TEMPLATE' or a Go template")
 @click.option("-q", "--quiet", is_flag=True, help="Only display NODE/NAME")
 @pass_client
+@may_be_stale
 def ls(client: Client, filters: tuple[str, ...], form: str | None, quiet: bool) -> None:
     """List the volumes, sorted by node and name."""
     wanted = parse_filters(filters)

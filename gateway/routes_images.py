@@ -1,13 +1,16 @@
 """``/pyswarm/images``: the images of all hosts. ``/images`` is this host's engine, which must not remove what
 services need."""
 
+import json
 from typing import Any
+from urllib.parse import urlencode
 
 from aiohttp import web
 
+from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.types import ImageArrival, ImageFilter, ImageInfo
 from pyswarm.gateway import filters
-from pyswarm.gateway.backend import BACKEND, Route, error_response, flag, json_response
+from pyswarm.gateway.backend import BACKEND, Backend, Route, error_response, flag, json_response
 from pyswarm.gateway.specs import EXTRAS
 
 
@@ -15,9 +18,35 @@ async def listing(request: web.Request) -> web.Response:
     """Lists the images of all nodes; ``node`` in the query selects one."""
     control = await request.app[BACKEND].control()
     wanted = filters.parse(request.query.get("filters"), filters.IMAGES)
+    if flag(request, "stale"):
+        if request.query.get("node"):
+            raise InvalidArgument(
+                "a stale list of images cannot be filtered by node: run the command on that node"
+            )
+        return await _stale_listing(request.app[BACKEND], wanted)
     warnings: list[str] = []
     images = await control.list_images(wanted, request.query.get("node", ""), warnings.append)
     return json_response({"Images": [_shown(image) for image in images], "Warnings": warnings})
+
+
+async def _stale_listing(backend: Backend, wanted: dict[str, list[str]]) -> web.Response:
+    """Lists this node's images, as managers store no list and only the leader can query other nodes."""
+    info = await backend.node.info()
+    node = await (await backend.control(info)).reading(stale=True).get_node(info.node_id)
+    extras = {"NodeID": node.id, "Hostname": node.description.hostname, "Key": ""}
+    query = urlencode(
+        {"filters": json.dumps({key: dict.fromkeys(values, True) for key, values in wanted.items()})}
+    )
+    images = [
+        {
+            **{key: image.get(key) for key in ("Id", "Created", "Size", "Labels")},
+            # Older engines give untagged images the names <none>:<none> and <none>@<none>.
+            **{key: [n for n in image.get(key) or () if "<none>" not in n] for key in ("RepoTags", "RepoDigests")},
+            EXTRAS: extras,
+        }
+        for image in await backend.engine.get_json(info.engine, f"/images/json?{query}")
+    ]
+    return json_response({"Images": images, "Warnings": ["only the images of this node are listed"]})
 
 
 def _shown(image: ImageInfo) -> dict[str, Any]:

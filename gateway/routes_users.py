@@ -23,7 +23,7 @@ class _Rights(msgspec.Struct, rename="pascal"):
 
 async def listing(request: web.Request) -> web.Response:
     """Lists all users."""
-    control = await request.app[BACKEND].control()
+    control = await request.app[BACKEND].reader(request)
     return json_response([_shown(user) for user in await control.list_users()])
 
 

@@ -14,6 +14,7 @@ from typing import Any
 from urllib.parse import quote
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from pyswarm.common.errors import InvalidArgument, Leaderless, NotAManager, NotFound, Unavailable
 from pyswarm.common.types import VolumeInfo
@@ -242,13 +243,43 @@ def _shown(volume: VolumeInfo, own: str = "") -> dict[str, Any]:
 
 async def cluster_listing(request: web.Request) -> web.Response:
     """Lists the volumes of all nodes; ``node`` and ``name`` in the query select some."""
-    control = await request.app[BACKEND].control()
+    control = await request.app[BACKEND].reader(request)
     wanted = filters.parse(request.query.get("filters"), filters.VOLUMES)
+    if flag(request, "stale"):
+        if wanted or request.query.get("node") or request.query.get("name"):
+            raise InvalidArgument("a stale list of volumes cannot be filtered: leave out the filter or --stale")
+        return await _stale_listing(control)
     warnings: list[str] = []
     volumes = await control.list_volumes(
         wanted, request.query.get("node", ""), request.query.get("name", ""), warnings.append
     )
     return json_response({"Volumes": [_shown(volume) for volume in volumes], "Warnings": warnings})
+
+
+async def _stale_listing(control: ControlClient) -> web.Response:
+    """Lists the volumes that this manager has stored, as only the leader can query nodes."""
+    hostnames = {node.id: node.description.hostname for node in await control.list_nodes()}
+    services = {service.id: service for service in await control.list_services()}
+    volumes = [
+        VolumeInfo(
+            node_id=volume.node_id,
+            hostname=hostnames.get(volume.node_id) or volume.node_id,
+            name=volume.spec.name,
+            driver=volume.spec.driver,
+            scope="local",
+            labels=volume.spec.labels,
+            options=volume.spec.options,
+            claims=tuple(
+                # Users see the slots of jobs numbered from 0.
+                replace(claim, slot=max(claim.slot - service.spec.mode.is_job, 0))
+                for claim in volume.claims
+                if (service := services.get(claim.service_id))
+            ),
+        )
+        for volume in await control.kept_volumes()
+    ]
+    warning = "only volumes in which services keep data are listed"
+    return json_response({"Volumes": [_shown(volume) for volume in volumes], "Warnings": [warning]})
 
 
 async def cluster_remove(request: web.Request) -> web.Response:

@@ -11,8 +11,13 @@ from pyswarm.cli.compose.value import ComposeError, Value
 #: Keys of a service that have no effect in a swarm.
 _IGNORED = (
     "build", "cgroup_parent", "cgroupns_mode", "domainname", "external_links", "ipv4_address", "ipv6_address",
-    "links", "mac_address", "mode", "recursive", "restart", "selinux", "userns_mode",
+    "links", "mac_address", "restart", "userns_mode",
 )  # fmt: skip
+_IGNORED_WITHIN: tuple[tuple[str, Callable[[str], bool]], ...] = (
+    ("services.*.networks.*", lambda key: key in _IGNORED),
+    ("services.*.volumes.*.bind", lambda key: key != "propagation"),
+    ("services.*.volumes.*.tmpfs", lambda key: key != "size"),
+)
 _DEPRECATED = {
     "container_name": "Setting the container name is not supported.",
     "expose": "Exposing ports is unnecessary - services on the same network can access each other's containers on "
@@ -67,9 +72,8 @@ def _refusal(path: str, given: Any, accepts: Accepts) -> str:
 def warnings(files: list[Value]) -> list[str]:
     """Docker's warnings about ignored keys, and warnings about some that docker ignores silently."""
     used = {key for file in files for _, service in matching(file, "services.*") for key, _ in service.items()}
-    used |= {name for file in files for name in _passed_over(file)}
     found = [text for file in files for text in (*_addresses(file), *_tags(file, ""))]
-    if ignored := sorted(used.intersection(_IGNORED)):
+    if ignored := sorted(used.intersection(_IGNORED).union(*map(_passed_over, files))):
         found.append(f"Ignoring unsupported options: {', '.join(ignored)}\n")
     if deprecated := sorted(used.intersection(_DEPRECATED)):
         described = "\n\n".join(f"{key}: {_DEPRECATED[key]}" for key in deprecated)
@@ -78,10 +82,10 @@ def warnings(files: list[Value]) -> list[str]:
 
 
 def _passed_over(file: Value) -> Iterator[str]:
-    """Keys with a value within a service's networks and volumes."""
-    for pattern in ("services.*.networks.*", "services.*.volumes.*.bind", "services.*.volumes.*.tmpfs"):
+    """Keys with a value, within a service's networks and volumes, that have no effect."""
+    for pattern, is_ignored in _IGNORED_WITHIN:
         for _, mapping in matching(file, pattern):
-            yield from (key for key, item in mapping.items() if item.data not in (None, ""))
+            yield from (key for key, item in mapping.items() if item.data not in (None, "") and is_ignored(key))
 
 
 def _addresses(file: Value) -> Iterator[str]:
