@@ -32,7 +32,7 @@ from pyswarm.common.credentials import credentials_in, with_credentials
 from pyswarm.common.errors import PyswarmError, Unavailable
 from pyswarm.common.formats import NEWEST_FORMAT
 from pyswarm.common.log import get_logger
-from pyswarm.common.nodecontrol import AttachOptions, NetworkPlace
+from pyswarm.common.nodecontrol import AttachOptions, ContainerAttachment
 from pyswarm.common.nodeformats import with_format
 from pyswarm.common.nodeproof import NodeProof
 from pyswarm.common.tasks import TaskGroupOwner, until_first_ends
@@ -236,7 +236,7 @@ class Agent:
         except PyswarmError as exc:
             log.warning("left without removing the overlay's devices", reason=str(exc))
 
-    async def attach(self, options: AttachOptions) -> NetworkPlace:
+    async def attach(self, options: AttachOptions) -> ContainerAttachment:
         """Reserves a place on a network for a container that a user is about to create here. Raises the leader's
         refusal, or Unavailable."""
         task_id = await self._session.attach(options)
@@ -245,7 +245,7 @@ class Agent:
                 attachment = await self._worker.attached(task_id, options.container_id)
             network = attachment.network
             outside = not self._worker.is_internal(network.network_id)
-            return NetworkPlace(
+            return ContainerAttachment(
                 place_id=task_id,
                 network=network.name,
                 addr=attachment.addr,

@@ -69,12 +69,12 @@ class ChildProcess:
         """Sends SIGTERM, unless the process has ended."""
         self.send_signal(signal.SIGTERM)
 
-    async def end(self, patience_s: float) -> bool:
-        """Asks the process to end, and kills it after ``patience_s``. Returns when it has ended, and says whether
+    async def end(self, timeout_s: float) -> bool:
+        """Asks the process to end, and kills it after ``timeout_s``. Returns when it has ended, and says whether
         it did so by itself."""
         self.ask_to_end()
         try:
-            async with asyncio.timeout(patience_s):
+            async with asyncio.timeout(timeout_s):
                 await self.wait()
         except TimeoutError:
             self.send_signal(signal.SIGKILL)

@@ -1,8 +1,8 @@
 """Encrypts what lies on a disk: with AES-256-GCM, so that without the key it can neither be read nor be changed.
 
 Each file has a key of its own, derived from a data key and the file's random salt. So a part of one file does not
-open in another, and nonces have to differ only within a file. Each part is bound to its ``place``, so that parts
-cannot change places either.
+open in another, and nonces have to differ only within a file. Each part is bound to its ``associated_data``, so
+that parts cannot be swapped either.
 """
 
 import os
@@ -34,15 +34,15 @@ class FileCipher:
         self._begin = os.urandom(8)
         self._count = 0
 
-    def encrypt(self, data: bytes, place: bytes) -> bytes:
+    def encrypt(self, data: bytes, associated_data: bytes) -> bytes:
         """Returns the data as it may lie on the disk."""
         nonce = self._begin + self._count.to_bytes(4, "little")
         self._count += 1
-        return nonce + self._cipher.encrypt(nonce, data, place)
+        return nonce + self._cipher.encrypt(nonce, data, associated_data)
 
-    def decrypt(self, data: bytes, place: bytes) -> bytes:
+    def decrypt(self, data: bytes, associated_data: bytes) -> bytes:
         """Returns what ``encrypt`` was given for the same place. Raises WrongKeyError."""
         try:
-            return self._cipher.decrypt(data[:_NONCE_BYTES], data[_NONCE_BYTES:], place)
+            return self._cipher.decrypt(data[:_NONCE_BYTES], data[_NONCE_BYTES:], associated_data)
         except (InvalidTag, ValueError) as exc:
             raise WrongKeyError from exc

@@ -11,12 +11,12 @@ from pyswarm.common.listener import bind_socket
 _ANSWER_LIMIT_S = 5.0
 
 
-def received_from(door: Path, connection: socket.socket, count: int) -> list[socket.socket]:
-    """Connects to ``door``, and returns the ``count`` sockets that are held there. Returns none if nothing
+def received_from(control_path: Path, connection: socket.socket, count: int) -> list[socket.socket]:
+    """Connects to ``control_path``, and returns the ``count`` sockets that are held there. Returns none if nothing
     holds them. Blocks."""
     connection.settimeout(_ANSWER_LIMIT_S)
     try:
-        connection.connect(str(door))
+        connection.connect(str(control_path))
         _, fds, _, _ = socket.recv_fds(connection, 1, count)
     except OSError:
         return []
@@ -24,10 +24,10 @@ def received_from(door: Path, connection: socket.socket, count: int) -> list[soc
     return [socket.socket(fileno=fd) for fd in fds]
 
 
-def start_holder(script: Path, held: Sequence[socket.socket], door: Path, *arguments: str) -> int:
-    """Starts ``script`` with the descriptors of the sockets and of a listener at ``door``, then ``arguments``.
-    Returns its process id."""
-    with bind_socket(door, group="") as listener:
+def start_holder(script: Path, held: Sequence[socket.socket], control_path: Path, *arguments: str) -> int:
+    """Starts ``script`` with the descriptors of the sockets and of a listener at ``control_path``, then
+    ``arguments``. Returns its process id."""
+    with bind_socket(control_path, group="") as listener:
         fds = tuple(each.fileno() for each in (*held, listener))
         # In a session of its own and no child of the daemon, so that it stays when the daemon ends.
         holder = subprocess.Popen(

@@ -76,7 +76,7 @@ class AttachOptions(msgspec.Struct, frozen=True, kw_only=True):
     hostname: str = ""
 
 
-class NetworkPlace(msgspec.Struct, frozen=True, kw_only=True):
+class ContainerAttachment(msgspec.Struct, frozen=True, kw_only=True):
     """What a container gets: ``network`` and ``egress`` are the engine's names of networks, the second empty
     without an egress bridge; ``addr`` has no mask, and ``mac`` belongs to it. ``nameservers`` are for the
     container, in this order."""
@@ -139,7 +139,7 @@ class NodeControl(Protocol):
         """Says whether the image with this name or id may be removed from this host."""
         ...
 
-    async def attach(self, options: AttachOptions) -> NetworkPlace:
+    async def attach(self, options: AttachOptions) -> ContainerAttachment:
         """Reserves a place on a cluster network for a container on this host; the network is ready when this
         returns. The place is given back when no such container appears soon, or when the container is removed."""
         ...

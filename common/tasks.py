@@ -84,8 +84,8 @@ class TaskGroupOwner:
         while self._tasks:
             await asyncio.wait(self._tasks)
 
-    async def stop(self, patience_s: float = 10.0) -> None:
-        """Cancels every task and waits for all of them, at most ``patience_s`` seconds."""
+    async def stop(self, timeout_s: float = 10.0) -> None:
+        """Cancels every task and waits for all of them, at most ``timeout_s`` seconds."""
         self._stopping = True
         current = asyncio.current_task()
         waiting = [t for t in self._tasks if t is not current]
@@ -93,6 +93,6 @@ class TaskGroupOwner:
             task.cancel()
         if not waiting:
             return
-        _, stuck = await asyncio.wait(waiting, timeout=patience_s)
+        _, stuck = await asyncio.wait(waiting, timeout=timeout_s)
         for task in stuck:
             log.error("task does not stop", task=task.get_name())

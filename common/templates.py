@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.gotemplate import Filled, Record, TemplateError, execute, parse
+from pyswarm.common.gotemplate import Record, RenderResult, TemplateError, execute, parse
 from pyswarm.common.text import MAX_EXCERPT_CHARS, excerpt, one_line
 from pyswarm.common.types import NodeDescription, Task
 
@@ -122,10 +122,10 @@ def expander(values: TemplateValues) -> Callable[[str, str], str]:
     return expand_one
 
 
-def filled(text: str, values: TemplateValues, where: str) -> Filled:
+def filled(text: str, values: TemplateValues, where: str) -> RenderResult:
     """The same as ``expand``, with the fields that the result depends on."""
     if not has_template(text):
-        return Filled(text, frozenset())
+        return RenderResult(text, frozenset())
     try:
         return execute(parse(text), values.record())
     except TemplateError as exc:

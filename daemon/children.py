@@ -24,7 +24,7 @@ _RESTART_FIRST_S, _RESTART_LONGEST_S = 0.1, 5.0
 #: After a child has run this long, its next restart is quick again.
 _HEALTHY_AFTER_S = 10.0
 #: How long a process may take to end.
-_PATIENCE_S = 10.0
+_STOP_TIMEOUT_S = 10.0
 
 
 class Child:
@@ -64,26 +64,26 @@ class Child:
         self._owner = TaskGroupOwner(self.name)
         self._owner.spawn(self._supervise(), "supervise")
 
-    async def stop(self, patience_s: float = _PATIENCE_S) -> None:
-        """Asks the process to end, and kills it after ``patience_s``. Returns when it has ended."""
+    async def stop(self, timeout_s: float = _STOP_TIMEOUT_S) -> None:
+        """Asks the process to end, and kills it after ``timeout_s``. Returns when it has ended."""
         self._stopping = True
         if self._process is not None:
-            await self._end(self._process, patience_s)
-        await asyncio.gather(*(self._end(process, patience_s) for process in self._draining))
+            await self._end(self._process, timeout_s)
+        await asyncio.gather(*(self._end(process, timeout_s) for process in self._draining))
         await self._owner.stop()
 
-    def restart(self, patience_s: float = _PATIENCE_S) -> None:
+    def restart(self, timeout_s: float = _STOP_TIMEOUT_S) -> None:
         """Ends the process in the same way. It is then started again with new arguments."""
         if self._process is not None and self._process.runs:
             self._expected = True
-            self._owner.spawn(self._end(self._process, patience_s), "end")
+            self._owner.spawn(self._end(self._process, timeout_s), "end")
 
-    async def replace(self, patience_s: float = _PATIENCE_S) -> None:
+    async def replace(self, timeout_s: float = _STOP_TIMEOUT_S) -> None:
         """Like ``restart``, but the old process may stay to finish its users' connections. Returns once the next
         one can start."""
         if self._process is not None and self._process.runs:
             self._expected = True
-            self._owner.spawn(self._ask_to_release(self._process, self._released, patience_s), "replace")
+            self._owner.spawn(self._ask_to_release(self._process, self._released, timeout_s), "replace")
             await self._released.wait()
 
     async def _ask_to_release(self, process: ChildProcess, released: asyncio.Event, timeout_s: float) -> None:
@@ -94,8 +94,8 @@ class Child:
             log.warning("child did not stop and was killed", child=self.name)
             process.send_signal(signal.SIGKILL)
 
-    async def _end(self, process: ChildProcess, patience_s: float) -> None:
-        if not await process.end(patience_s):
+    async def _end(self, process: ChildProcess, timeout_s: float) -> None:
+        if not await process.end(timeout_s):
             log.warning("child did not stop and was killed", child=self.name)
 
     async def _supervise(self) -> None:

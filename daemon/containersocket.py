@@ -26,8 +26,8 @@ def containers_socket(path: Path, group: str = DOCKER_GROUP) -> socket.socket:
     Blocks.
     """
     path.parent.mkdir(mode=0o755, exist_ok=True)
-    door = path.with_name("keeper.sock")
-    held = _ask_keeper(door) or _start_keeper(path, door)
+    control_path = path.with_name("keeper.sock")
+    held = _ask_keeper(control_path) or _start_keeper(path, control_path)
     with contextlib.suppress(FileNotFoundError):  # only containers that have the socket already can reach it
         admit_group(path, group)
     return held
@@ -35,20 +35,20 @@ def containers_socket(path: Path, group: str = DOCKER_GROUP) -> socket.socket:
 
 def end_keeper(path: Path) -> None:
     """Ends the process that holds the socket at ``path``. Containers that have it cannot connect from then on."""
-    door = os.fsencode(path.with_name("keeper.sock"))
+    control_path = os.fsencode(path.with_name("keeper.sock"))
     for command in Path("/proc").glob("[0-9]*/cmdline"):
         with contextlib.suppress(OSError):  # the process has ended meanwhile
-            if command.read_bytes().endswith(b"\0" + door + b"\0"):
+            if command.read_bytes().endswith(b"\0" + control_path + b"\0"):
                 os.kill(int(command.parent.name), signal.SIGTERM)
 
 
-def _ask_keeper(door: Path) -> socket.socket | None:
+def _ask_keeper(control_path: Path) -> socket.socket | None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as asking:
-        return next(iter(received_from(door, asking, 1)), None)
+        return next(iter(received_from(control_path, asking, 1)), None)
 
 
-def _start_keeper(path: Path, door: Path) -> socket.socket:
+def _start_keeper(path: Path, control_path: Path) -> socket.socket:
     held = bind_socket(path, group="")
-    pid = start_holder(_KEEPER, [held], door, str(door))
+    pid = start_holder(_KEEPER, [held], control_path, str(control_path))
     log.info("started a process that holds the socket for containers", socket=str(path), pid=pid)
     return held

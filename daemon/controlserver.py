@@ -150,7 +150,7 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
         """Gives a user's container an address on a network."""
 
         async def call() -> node_pb2.AttachNetworkReply:
-            place = await self._node.attach(
+            attachment = await self._node.attach(
                 AttachOptions(
                     network=request.network,
                     addr=request.addr,
@@ -161,7 +161,7 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
                     hostname=request.hostname,
                 )
             )
-            return node_pb2.AttachNetworkReply(**msgspec.structs.asdict(place))
+            return node_pb2.AttachNetworkReply(**msgspec.structs.asdict(attachment))
 
         return await self._guarded(context, call)
 

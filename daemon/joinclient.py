@@ -15,7 +15,7 @@ from pyswarm.manager.state.entry import SCHEMA
 
 
 @dataclass(frozen=True)
-class Joined:
+class JoinResult:
     """A verified answer, and the identity that it makes with the key, which never left this host."""
 
     reply: CertificateReply
@@ -37,7 +37,7 @@ async def join_cluster(
     port: int = 2377,
     availability: str,
     check_data_path_port: Callable[[int], None] = lambda _port: None,
-) -> Joined:
+) -> JoinResult:
     """Asks the managers at ``remote_addrs`` in turn for a certificate.
 
     The root certificate is fetched first and compared with the digest in the token; the token itself is sent only
@@ -62,9 +62,9 @@ async def join_cluster(
     failure: PyswarmError | None = None
     async with JoinPort.session() as session:
         for remote in remote_addrs:
-            door = JoinPort(session, remote)
+            join_port = JoinPort(session, remote)
             try:
-                root = await door.root()
+                root = await join_port.root()
                 # Only the certificate with the token's digest is believed, whatever else the answer has.
                 known = [each for each in roots_in(root.root_ca_pem.encode()) if digest_of(each) == digest]
                 if not known:
@@ -74,12 +74,12 @@ async def join_cluster(
                     )
                 check_data_path_port(root.data_path_port)
                 trusted = trusted_roots(root, known)
-                reply = await door.ask(CERTIFICATE_PATH, request, CertificateReply, trusted, cluster_in(root))
+                reply = await join_port.ask(CERTIFICATE_PATH, request, CertificateReply, trusted, cluster_in(root))
             except Unavailable as exc:
                 failure = _with_usual_port(exc, remote)
                 continue
             identity = TLSIdentity(reply.root_ca_pem.encode(), reply.certificate_pem.encode(), key_pem)
-            return Joined(reply, identity)
+            return JoinResult(reply, identity)
     raise failure or Unavailable("no manager answered")
 
 

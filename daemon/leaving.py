@@ -21,12 +21,12 @@ COUNT_OUT_LIMIT_S, COUNT_OUT_LIMIT_ALL_S = 10.0, 20.0
 
 _PARTICIPATES = "You are attempting to leave the swarm on a node that is participating as a manager. "
 _LAST = "Removing the last manager erases all current state of the swarm. Use `--force` to ignore this message."
-_ONLY_WAY = (
+_RECOVERY_HINT = (
     "The only way to restore a swarm that has lost consensus is to reinitialize it with `--force-new-cluster`."
 )
 
 
-class Reach(NamedTuple):
+class Reachability(NamedTuple):
     """How many other managers are reached, and how many managers there are with this one."""
 
     others: int
@@ -41,22 +41,22 @@ class Reach(NamedTuple):
         )
 
 
-def leave_refusal(reach: Reach | None) -> str:
+def leave_refusal(reach: Reachability | None) -> str:
     """Returns in Docker's words why a manager does not leave without ``--force``."""
     if reach is not None and reach.managers == 1:
         return _PARTICIPATES + _LAST
     lost = reach is not None and reach.others * 2 <= reach.managers - 1
     loss = reach.loss if reach is not None and lost else ""
-    return f"{_PARTICIPATES}{loss}{_ONLY_WAY} Use `--force` to suppress this message."
+    return f"{_PARTICIPATES}{loss}{_RECOVERY_HINT} Use `--force` to suppress this message."
 
 
-def leave_warning(node_id: str, reach: Reach | None, *, counted_out: bool) -> str:
+def leave_warning(node_id: str, reach: Reachability | None, *, counted_out: bool) -> str:
     """Returns what a manager that left with ``--force`` means for the others; empty when they are well."""
     if reach is not None:
         # A manager that could not be removed still counts in the majority that the others need.
         voters = reach.managers - 1 if counted_out else reach.managers
         if reach.others * 2 <= voters:
-            return reach.loss + _ONLY_WAY
+            return reach.loss + _RECOVERY_HINT
     if counted_out:
         return ""
     text = (
@@ -66,7 +66,7 @@ def leave_warning(node_id: str, reach: Reach | None, *, counted_out: bool) -> st
     return text if reach is not None else f"{text} Whether they are a quorum without it could not be found out."
 
 
-async def managers_reached(identity: TLSIdentity, membership: Membership) -> Reach | None:
+async def managers_reached(identity: TLSIdentity, membership: Membership) -> Reachability | None:
     """Returns how many managers are reached, as the leader says, or None when no manager answers.
 
     Any manager may pass the question on, as this node's own may be the one that fails. While nobody leads, the
@@ -86,7 +86,7 @@ def _endpoints(membership: Membership) -> list[tuple[str, str]]:
     return [(membership.manager_addr, membership.node_id), *((addr, "manager") for addr in others)]
 
 
-async def _reach(identity: TLSIdentity, node_id: str, addr: str, expect: str, stale: bool) -> Reach | None:
+async def _reach(identity: TLSIdentity, node_id: str, addr: str, expect: str, stale: bool) -> Reachability | None:
     request = control_pb2.ListRequest(kind="node", stale=stale)
     nodes: list[Node] = []
     try:
@@ -100,7 +100,7 @@ async def _reach(identity: TLSIdentity, node_id: str, addr: str, expect: str, st
     except grpc.aio.AioRpcError:
         return None
     others = [node.manager_status for node in nodes if node.manager_status is not None and node.id != node_id]
-    return Reach(sum(status.reachability == "reachable" for status in others), len(others) + 1)
+    return Reachability(sum(status.reachability == "reachable" for status in others), len(others) + 1)
 
 
 async def leave_raft(identity: TLSIdentity, membership: Membership) -> bool:

@@ -16,7 +16,7 @@ from pyswarm.common.clock import Clock
 from pyswarm.common.errors import FailedPrecondition, SwarmLocked, Unavailable, WrongMembership
 from pyswarm.common.jointoken import token_digest
 from pyswarm.common.log import get_logger
-from pyswarm.common.nodecontrol import AttachOptions, InitOptions, JoinOptions, NetworkPlace, NodeInfo
+from pyswarm.common.nodecontrol import AttachOptions, ContainerAttachment, InitOptions, JoinOptions, NodeInfo
 from pyswarm.common.tls import TLSIdentity
 from pyswarm.common.types import NetworkMap, timestamp
 from pyswarm.common.types.image import ImageFilter, ImagesPruned, RemovalCheck
@@ -28,6 +28,7 @@ from pyswarm.daemon.addresses import (
     host_addresses,
     port_of,
 )
+from pyswarm.daemon.certificate_recovery import leads_to
 from pyswarm.daemon.firstcertificate import with_external_root
 from pyswarm.daemon.former_nodes import save_proof
 from pyswarm.daemon.hostsettings import Defaults, HostSettings
@@ -51,7 +52,6 @@ from pyswarm.daemon.preflight import (
 )
 from pyswarm.daemon.rescue import force_new_cluster
 from pyswarm.daemon.restore import SwarmRestore, refuse_data, settle
-from pyswarm.daemon.returning import leads_to
 from pyswarm.daemon.rolefollower import RoleFollower
 from pyswarm.daemon.running import RunningMembership
 from pyswarm.daemon.state import Folders, Membership, load_membership
@@ -65,7 +65,7 @@ log = get_logger("node")
 
 READY_TIMEOUT_S = 30.0
 #: A new swarm cannot go on in the background if this host is slow, as a node that joins can.
-FOUNDING_TIMEOUT_S = 120.0
+BOOTSTRAP_TIMEOUT_S = 120.0
 
 _ALREADY_MEMBER = (
     'This node is already part of a swarm. Use "pyswarm swarm leave" to leave this swarm and join another one.'
@@ -112,7 +112,7 @@ class NodeService:
             defaults=defaults,
             clock=clock,
             mtu=settings.mtu,
-            begin=lambda membership, identity: self._begin(membership, identity, founding=True),
+            begin=lambda membership, identity: self._begin(membership, identity, bootstrap=True),
         )
         self._pending = False
 
@@ -245,7 +245,7 @@ class NodeService:
             keys = self._lock.keyring()
             keys.protect(bootstrap.cluster.unlock_key, as_of=0)
             save_bootstrap(self._folders.bootstrap, bootstrap, keys)
-            await self._begin(membership, identity, founding=True)
+            await self._begin(membership, identity, bootstrap=True)
             return membership.node_id
 
     async def restore(self, backup: bytes, options: InitOptions) -> str:
@@ -305,7 +305,7 @@ class NodeService:
                 managers=tuple(m.addr for m in reply.managers),
                 data_path_port=reply.data_path_port,
             )
-            await self._begin(membership, joined.identity, founding=False)
+            await self._begin(membership, joined.identity, bootstrap=False)
             return await self.info()
 
     async def advertise(self, addr: str) -> str:
@@ -362,7 +362,7 @@ class NodeService:
             else:
                 raise FailedPrecondition("swarm is not locked")
 
-    async def attach(self, options: AttachOptions) -> NetworkPlace:
+    async def attach(self, options: AttachOptions) -> ContainerAttachment:
         """Gives a user's container an address on a network of the cluster."""
         return await self._current.agent.attach(options)
 
@@ -445,12 +445,12 @@ class NodeService:
         if self._current.membership is not None:
             raise WrongMembership(_ALREADY_MEMBER)
 
-    async def _begin(self, membership: Membership, identity: TLSIdentity, *, founding: bool) -> None:
+    async def _begin(self, membership: Membership, identity: TLSIdentity, *, bootstrap: bool) -> None:
         """Stores the new membership and runs it, and undoes both when that fails.
 
         Only a node that has joined a cluster, and has no session with it yet, goes on trying.
         """
-        limit_s = FOUNDING_TIMEOUT_S if founding else READY_TIMEOUT_S
+        limit_s = BOOTSTRAP_TIMEOUT_S if bootstrap else READY_TIMEOUT_S
         identity.save(self._folders.certs)
         self._current.adopt(membership)
         try:
@@ -460,7 +460,7 @@ class NodeService:
                     await self._current.manager_ready()
                 await self._current.session_ready()
         except TimeoutError as exc:
-            if not founding:
+            if not bootstrap:
                 raise Unavailable(
                     "Timeout was reached before node joined. The attempt to join the swarm will continue in the "
                     'background. Use the "pyswarm info" command to see the current swarm status of your node.'
@@ -470,7 +470,7 @@ class NodeService:
                 f"the manager did not become ready within {limit_s:g} s; the daemon's log says why"
             ) from exc
         except Exception:
-            if founding:
+            if bootstrap:
                 # A swarm that is restored may have containers here, which must go on.
                 await self._take_back()
             else:

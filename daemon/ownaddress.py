@@ -16,7 +16,7 @@ from pyswarm.overlay.api import OverlayError, own_addrs
 log = get_logger("node")
 
 #: A host without its address hears nothing, and counts as down after three missed heartbeats.
-LOOK_S = 1.0
+POLL_INTERVAL_S = 1.0
 _DISCARD_PORT = 9
 
 
@@ -73,19 +73,19 @@ class OwnAddress:
         self._here = here
         self._source = source
         self.addr = joined()
-        self.addr = self._look()
+        self.addr = self._poll()
 
     async def run(self) -> None:
         """Looks until it is cancelled."""
         while True:
-            await self._clock.sleep(LOOK_S)
-            addr = self._look()
+            await self._clock.sleep(POLL_INTERVAL_S)
+            addr = self._poll()
             if addr != self.addr:
                 log.warning("this host's address has changed", before=self.addr, now=addr)
                 self.addr = addr
                 await self._on_change(addr)
 
-    def _look(self) -> str:
+    def _poll(self) -> str:
         try:
             here = self._here()
         except OverlayError as exc:

@@ -29,13 +29,13 @@ async def force_new_cluster(
     membership: Membership,
     folders: Folders,
     options: InitOptions,
-    patience_s: float,
+    timeout_s: float,
     unlock_keys: UnlockKeys,
 ) -> str:
     """Makes this manager the only one of its swarm. Returns the node's id.
 
     If it is interrupted at any point, it can be asked for again. Raises Unavailable when the manager is not ready
-    after ``patience_s``.
+    after ``timeout_s``.
     """
     if membership.role != "manager":
         raise NotAManager(ONLY_A_WORKER)
@@ -51,7 +51,7 @@ async def force_new_cluster(
         await replace_expired(folders, rescued, unlock_keys)
         current.adopt(rescued)
         await current.run()
-        await _until_rescued(current, membership, rescued, patience_s)
+        await _until_rescued(current, membership, rescued, timeout_s)
     except (OSError, PyswarmError) as exc:
         if not has_begun(folders.raft, order):
             await _give_up(current, membership, folders)
@@ -87,10 +87,10 @@ async def _give_up(current: RunningMembership, membership: Membership, folders: 
 
 
 async def _until_rescued(
-    current: RunningMembership, membership: Membership, rescued: Membership, patience_s: float
+    current: RunningMembership, membership: Membership, rescued: Membership, timeout_s: float
 ) -> None:
     try:
-        async with asyncio.timeout(patience_s):
+        async with asyncio.timeout(timeout_s):
             await current.manager_ready()
             if rescued.advertise_addr != membership.advertise_addr:
                 # etcd's members know one another by the address in the certificate.
@@ -98,6 +98,6 @@ async def _until_rescued(
             await current.session_ready()
     except TimeoutError as exc:
         raise Unavailable(
-            f"the manager did not become ready within {patience_s:g} s; it goes on trying, and the "
+            f"the manager did not become ready within {timeout_s:g} s; it goes on trying, and the "
             "daemon's log says why"
         ) from exc

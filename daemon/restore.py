@@ -45,8 +45,8 @@ from pyswarm.daemon.preflight import (
 )
 from pyswarm.daemon.state import Folders, Membership
 from pyswarm.manager.control.backups import backup_of_folder
-from pyswarm.manager.membership.knock import Knock, knock
 from pyswarm.manager.membership.rescue import RescueOrder
+from pyswarm.manager.membership.tcp_probe import TcpProbeResult, tcp_probe
 from pyswarm.manager.raft import Keyring, RaftGeneration
 from pyswarm.manager.raft.disk import Disk
 from pyswarm.manager.raft.entries import SnapshotInfo
@@ -60,7 +60,7 @@ log = get_logger("node")
 #: More than there are elections in the life of a swarm. The swarm may have gone on after the backup, and an etcd
 #: that the user runs refuses a leader of an earlier term than it has seen.
 _LATER_TERMS = 1_000_000
-_KNOCK_LIMIT_S = 1.5
+_PROBE_TIMEOUT_S = 1.5
 
 
 class EngineContents(Protocol):
@@ -176,9 +176,9 @@ def managers_elsewhere(view: View, own_addrs: Collection[str]) -> dict[str, str]
 async def refuse_second_swarm(managers: Mapping[str, str]) -> None:
     """Raises FailedPrecondition if one of these managers answers. Otherwise two swarms would run the same
     services, with the same certificates."""
-    answers = await asyncio.gather(*(knock(addr, _KNOCK_LIMIT_S) for addr in managers))
+    answers = await asyncio.gather(*(tcp_probe(addr, _PROBE_TIMEOUT_S) for addr in managers))
     for (addr, hostname), answer in zip(managers.items(), answers, strict=True):
-        if answer is Knock.HEARD:
+        if answer is TcpProbeResult.CONNECTED:
             raise FailedPrecondition(
                 f"{hostname} ({addr}), a manager of this swarm, still answers: join it with 'pyswarm swarm join'. "
                 "If something else has that address now, add --force"

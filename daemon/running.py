@@ -17,6 +17,7 @@ from pyswarm.common.metrics import CurrentMetrics
 from pyswarm.common.roots import root_ids
 from pyswarm.common.tasks import TaskGroupOwner
 from pyswarm.common.tls import TLSIdentity
+from pyswarm.daemon.certificate_recovery import CertificateRecovery
 from pyswarm.daemon.children import Child
 from pyswarm.daemon.hostsettings import HostSettings
 from pyswarm.daemon.managerlock import ManagerLock
@@ -24,14 +25,13 @@ from pyswarm.daemon.managerprocess import POLL_S, until_ready
 from pyswarm.daemon.member import MemberServices
 from pyswarm.daemon.ownaddress import OwnAddress
 from pyswarm.daemon.renewal import CertificateRenewal
-from pyswarm.daemon.returning import WayBack
 from pyswarm.daemon.state import Folders, Membership, save_membership
 from pyswarm.overlay.api import Overlay
 
 log = get_logger("node")
 
 #: How long the agent keeps its former certificate while the manager on its host starts anew.
-MANAGER_PATIENCE_S = 30.0
+MANAGER_TIMEOUT_S = 30.0
 
 
 class RunningMembership:
@@ -67,7 +67,7 @@ class RunningMembership:
         self._manager: Child | None = None
         self._renewal: CertificateRenewal | None = None
         self._address: OwnAddress | None = None
-        self._looking = TaskGroupOwner("address", on_failure)
+        self._recovery_tasks = TaskGroupOwner("address", on_failure)
         self.error = ""
         #: Whether the leader said that this node was removed from the cluster.
         self.is_removed = False
@@ -75,7 +75,7 @@ class RunningMembership:
         #: Whether this node is a manager that waits for the unlock key.
         self.is_locked = False
         self._newest = TLSIdentity(b"", b"", b"")
-        self._way_back: WayBack | None = None
+        self._recovery: CertificateRecovery | None = None
 
     @property
     def membership(self) -> Membership | None:
@@ -106,8 +106,8 @@ class RunningMembership:
     @property
     def lost_managers(self) -> str:
         """Why this node has no session, if somebody has to do something about it; otherwise empty."""
-        if self._way_back is not None and self._way_back.refusal:
-            return self._way_back.refusal
+        if self._recovery is not None and self._recovery.refusal:
+            return self._recovery.refusal
         if self._membership is None or self._membership.role == "manager" or self._member is None:
             return ""
         agent = self._member.agent
@@ -170,7 +170,7 @@ class RunningMembership:
         membership = self._membership
         if membership is None:
             return
-        self._looking = TaskGroupOwner("address", self._on_failure)
+        self._recovery_tasks = TaskGroupOwner("address", self._on_failure)
         self.error, self.is_locked, self.is_removed = "", False, False
         if membership.role == "manager":
             try:
@@ -229,8 +229,8 @@ class RunningMembership:
         )
         await self._member.start()
         renewal.start()
-        self._looking.spawn(self._address.run(), "look")
-        self._way_back = WayBack(
+        self._recovery_tasks.spawn(self._address.run(), "look")
+        self._recovery = CertificateRecovery(
             load=lambda: self._newest,
             managers=lambda: self._member.agent.managers if self._member is not None else (),
             is_connected=lambda: self._member is not None and self._member.agent.connected,
@@ -238,7 +238,7 @@ class RunningMembership:
             take=renewal.take,
             on_removed=self._member.agent.removed,
         )
-        self._looking.spawn(self._way_back.run(), "way-back")
+        self._recovery_tasks.spawn(self._recovery.run(), "certificate-recovery")
 
     @property
     def agent(self) -> Agent:
@@ -259,8 +259,8 @@ class RunningMembership:
         renewal, self._renewal = self._renewal, None
         if renewal is not None:
             await renewal.stop()
-        await self._looking.stop()
-        self._address = self._way_back = None
+        await self._recovery_tasks.stop()
+        self._address = self._recovery = None
         if self._member is not None:
             await self._member.stop()
             self._member = None
@@ -307,9 +307,9 @@ class RunningMembership:
         Raises the managers' refusal.
         """
         self.agent.look_for(managers)
-        if self._way_back is not None:
+        if self._recovery is not None:
             with suppress(Unavailable):
-                await self._way_back.ask(managers)
+                await self._recovery.ask(managers)
 
     async def session_ready(self) -> None:
         """Waits until the agent has a session with the leader. Raises Unavailable when the manager cannot run."""
@@ -377,7 +377,7 @@ class RunningMembership:
         if self._member is not None and set(root_ids(before.ca_pem)) != set(root_ids(identity.ca_pem)):
             self._member.renew_trust()
         if self._manager is not None and identity.role == "manager":
-            self._looking.spawn(self._renew_manager(self._manager), "identity")
+            self._recovery_tasks.spawn(self._renew_manager(self._manager), "identity")
         elif self._member is not None:
             self._member.set_identity(identity)
 
@@ -390,7 +390,7 @@ class RunningMembership:
         """
         await manager.replace()
         with suppress(TimeoutError, Unavailable):
-            async with asyncio.timeout(MANAGER_PATIENCE_S):
+            async with asyncio.timeout(MANAGER_TIMEOUT_S):
                 await self.manager_ready()
         if self._member is not None:
             self._member.set_identity(self._newest)

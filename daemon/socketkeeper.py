@@ -1,6 +1,6 @@
-"""Holds the socket that containers have, as long as the host runs: ``python socketkeeper.py HELD DOOR PATH``.
+"""Holds the socket that containers have, as long as the host runs: ``python socketkeeper.py HELD CONTROL PATH``.
 
-HELD and DOOR are descriptors of listening sockets, and DOOR is at PATH. Whoever connects to DOOR receives HELD.
+HELD and CONTROL are descriptors of listening sockets, and CONTROL is at PATH. A client of CONTROL receives HELD.
 The process ends when PATH is gone, because nobody can connect any more.
 
 It imports little, and only from the standard library, to need little memory.
@@ -11,13 +11,13 @@ import socket
 import sys
 
 #: How often it checks that ``path`` still exists.
-LOOK_S = 60.0
+CHECK_INTERVAL_S = 60.0
 
 
-def main(held: int, door: int, path: str) -> None:
+def main(held: int, control: int, path: str) -> None:
     """Serves one caller after the other."""
-    listener = socket.socket(fileno=door)
-    listener.settimeout(LOOK_S)
+    listener = socket.socket(fileno=control)
+    listener.settimeout(CHECK_INTERVAL_S)
     while True:
         try:
             caller, _ = listener.accept()

@@ -7,7 +7,7 @@ import grpc.aio
 import msgspec
 
 from pyswarm.common.errors import PyswarmError, Unavailable
-from pyswarm.common.nodecontrol import AttachOptions, InitOptions, JoinOptions, NetworkPlace, NodeInfo
+from pyswarm.common.nodecontrol import AttachOptions, ContainerAttachment, InitOptions, JoinOptions, NodeInfo
 from pyswarm.common.types import NetworkMap
 from pyswarm.common.types.image import ImageFilter, ImagesPruned, RemovalCheck
 from pyswarm.proto.errors import answered, error_from_rpc
@@ -165,7 +165,7 @@ class NodeClient:
             raise _translated(exc) from exc
         return RemovalCheck(needed_by=reply.needed_by, keeps_parents=reply.keeps_parents)
 
-    async def attach(self, options: AttachOptions) -> NetworkPlace:
+    async def attach(self, options: AttachOptions) -> ContainerAttachment:
         """Reserves a place on a cluster network for a container on this host."""
         request = node_pb2.AttachNetworkRequest(
             network=options.network,
@@ -180,7 +180,7 @@ class NodeClient:
             reply = await self._stub.Attach(request, timeout=ATTACH_TIMEOUT_S)
         except grpc.aio.AioRpcError as exc:
             raise _translated(exc) from exc
-        return NetworkPlace(
+        return ContainerAttachment(
             place_id=reply.place_id,
             network=reply.network,
             addr=reply.addr,

@@ -11,7 +11,7 @@ from urllib.parse import quote
 from aiohttp import web
 
 from pyswarm.common.errors import InvalidArgument, NotFound
-from pyswarm.common.nodecontrol import AttachOptions, NetworkPlace
+from pyswarm.common.nodecontrol import AttachOptions, ContainerAttachment
 from pyswarm.common.types import ENGINE_NETWORKS
 from pyswarm.gateway.backend import ASKED, BACKEND, Backend, Route, json_response
 from pyswarm.gateway.fields import decode_json
@@ -78,7 +78,7 @@ def _options(
     )
 
 
-def _settled(settings: dict[str, Any], place: NetworkPlace, mac: object = None) -> dict[str, Any]:
+def _settled(settings: dict[str, Any], place: ContainerAttachment, mac: object = None) -> dict[str, Any]:
     """``settings`` with the cluster's address, and with its MAC address unless the user wants another, in
     ``settings`` or as ``mac``."""
     mac = settings.get("MacAddress") or mac or place.mac
@@ -139,7 +139,11 @@ class _Making:
         self._asked = asked
 
     async def run(
-        self, body: dict[str, Any], place: NetworkPlace | None, others: dict[str, Any], clusters: dict[str, str]
+        self,
+        body: dict[str, Any],
+        place: ContainerAttachment | None,
+        others: dict[str, Any],
+        clusters: dict[str, str],
     ) -> Any:
         """``others``: settings for further networks; ``clusters``: all networks that are the cluster's, by
         name."""
@@ -193,7 +197,7 @@ async def connect(request: web.Request) -> web.StreamResponse:
     return web.Response(status=200)
 
 
-async def _place(backend: Backend, network: str, body: dict[str, Any]) -> NetworkPlace:
+async def _place(backend: Backend, network: str, body: dict[str, Any]) -> ContainerAttachment:
     """Reserves a place on a cluster network for the container that the request names."""
     settings = _object(body, "EndpointConfig", "endpoint config")
     engine = (await backend.node.info()).engine
@@ -203,7 +207,7 @@ async def _place(backend: Backend, network: str, body: dict[str, Any]) -> Networ
     return await backend.node.attach(options)
 
 
-async def _connect(backend: Backend, place: NetworkPlace, body: dict[str, Any], asked: Api) -> None:
+async def _connect(backend: Backend, place: ContainerAttachment, body: dict[str, Any], asked: Api) -> None:
     new = {**body, "EndpointConfig": _settled(_object(body, "EndpointConfig", "endpoint config"), place)}
     engine = (await backend.node.info()).engine
     try:

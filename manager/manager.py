@@ -25,7 +25,7 @@ from pyswarm.manager.dispatcher import Dispatcher, DispatcherServicer
 from pyswarm.manager.dispatcher.withdrawals import Withdrawals
 from pyswarm.manager.enginelinks import EngineLinks, EngineLinksServicer, EngineSockets
 from pyswarm.manager.events import EventFeed, EventsServicer
-from pyswarm.manager.images import ImageNeeds, ImagesServicer, ImageSupply, Shelf
+from pyswarm.manager.images import ImageNeeds, ImagesServicer, ImageSupply, LayerCache
 from pyswarm.manager.leading.components import Component, LeaderComponents
 from pyswarm.manager.locking.disklock import DiskLock
 from pyswarm.manager.locking.hostidentity import HostIdentity
@@ -142,16 +142,16 @@ class Manager:
         self._control: ControlServicer | None = None
         self._links = EngineLinks(self._store, clock)
         self._engines = EngineSockets(self._links, config.run_dir / "engines")
-        self._shelf = Shelf(config.data_dir / "images", clock)
+        self._layer_cache = LayerCache(config.data_dir / "images", clock)
         self._client = ControlClient(identity, config.advertise)
-        self._supply = ImageSupply(self._shelf, self._client, identity.node_id, clock)
+        self._supply = ImageSupply(self._layer_cache, self._client, identity.node_id, clock)
         self._leader: LeaderComponents | None = None
 
     async def start(self) -> None:
         """Opens the log, listens, and takes part. Raises PyswarmError when that is impossible."""
         self._peers.start()
-        await asyncio.to_thread(self._shelf.clear)
-        self._owner.spawn(self._shelf.run(), "images")
+        await asyncio.to_thread(self._layer_cache.clear)
+        self._owner.spawn(self._layer_cache.run(), "images")
         order = self._rescue_order()
         members = await self._membership.initial_members(self._config.peers, founds=self._bootstrap_path.exists())
         raft = self._raft = self._open_log(order, members)
@@ -162,7 +162,7 @@ class Manager:
         self._follow_lock(raft)
         self._owner.spawn(formats.record_upgrades(lambda: self._keys.is_plain), "upgrades")
         parts = self._make_parts(raft, group)
-        raft.on_leader(parts.events.look_at_leader)
+        raft.on_leader(parts.events.check_leader)
         self._owner.spawn(parts.events.run(), "events")
         self._leader = LeaderComponents(self._leaders_loops(parts), prepare=self._prepare_leadership)
         raft.on_leadership(self._leadership_changed)
@@ -364,7 +364,7 @@ class Manager:
         dispatcher_pb2_grpc.add_DispatcherServicer_to_server(dispatcher, server)
         enginelink_pb2_grpc.add_EngineLinksServicer_to_server(EngineLinksServicer(self._links), server)
         needs = ImageNeeds(self._store, self._client.list_images, self._clock)
-        images = ImagesServicer(self._supply, self._shelf, needs, self._store, raft, self._identity.node_id)
+        images = ImagesServicer(self._supply, self._layer_cache, needs, self._store, raft, self._identity.node_id)
         images_pb2_grpc.add_ImagesServicer_to_server(images, server)
         events_pb2_grpc.add_EventsServicer_to_server(EventsServicer(parts.events), server)
         logs_pb2_grpc.add_LogBrokerServicer_to_server(LogBrokerServicer(parts.logs), server)

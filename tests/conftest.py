@@ -24,7 +24,7 @@ from pyswarm.manager.state import Store
 sys.path[:0] = [str(Path(__file__).parent), str(Path(__file__).parent.parent / "deploy")]
 
 from support import daemon_warnings, stock_client, tiers  # noqa: E402
-from support.enough import Enough  # noqa: E402
+from support.enough import FixtureTeardown  # noqa: E402
 from support.names import NOTES  # noqa: E402
 
 if TYPE_CHECKING:
@@ -91,7 +91,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         for thing in (SHARED[fixture] for fixture in used[path]):
             for test in tests:
                 test.add_marker(pytest.mark.xdist_group(f"{thing}:{path.name}"))
-    config.pluginmanager.register(Enough(used))
+    config.pluginmanager.register(FixtureTeardown(used))
 
 
 def pytest_collection_finish() -> None:

@@ -4,8 +4,8 @@
 predefines.
 """
 
-from pyswarm.common.gotemplate.execute import Filled, Record, execute
+from pyswarm.common.gotemplate.execute import Record, RenderResult, execute
 from pyswarm.common.gotemplate.lex import TemplateError
 from pyswarm.common.gotemplate.parse import parse, parse_once
 
-__all__ = ["Filled", "Record", "TemplateError", "execute", "parse", "parse_once"]
+__all__ = ["Record", "RenderResult", "TemplateError", "execute", "parse", "parse_once"]

@@ -31,7 +31,7 @@ class Record:
         return "{" + " ".join(text_of(value) for value in self.fields.values()) + "}"
 
 
-class Filled(NamedTuple):
+class RenderResult(NamedTuple):
     """The filled-in text, the paths of the fields it was made from, such as ``.Node.ID``, and how many steps that
     took."""
 
@@ -48,14 +48,14 @@ def execute(
     *,
     max_steps: int = MAX_STEPS,
     missing_allowed: bool = False,
-) -> Filled:
+) -> RenderResult:
     """Fills in the blocks, with ``functions`` in addition to Go's; raises TemplateError.
 
     A key that a map does not have is an error, or with ``missing_allowed`` has no value.
     """
     run = _Run(data, {**FUNCTIONS, **functions}, max_chars, max_steps, missing_allowed)
     run.all(blocks, data)
-    return Filled("".join(run.written), frozenset(run.read), run.steps)
+    return RenderResult("".join(run.written), frozenset(run.read), run.steps)
 
 
 class _Break(Exception):

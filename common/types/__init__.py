@@ -77,8 +77,8 @@ from pyswarm.common.types.netcheck import (
     NetworkMap,
     NodeCheck,
     NodeReport,
-    Reached,
-    Unanswered,
+    ProbeResult,
+    UnreachableContainer,
 )
 from pyswarm.common.types.network import (
     IPAMConfig,
@@ -162,9 +162,9 @@ from pyswarm.common.types.volume import (
 )
 from pyswarm.common.types.why import (
     Rejection,
+    ServiceDiagnosis,
     ServiceStatus,
-    TaskWhy,
-    Why,
+    TaskDiagnosis,
 )
 
 __all__ = [
@@ -251,8 +251,8 @@ __all__ = [
     "Policy",
     "PortConfig",
     "Privileges",
+    "ProbeResult",
     "RaftSettings",
-    "Reached",
     "RegistryAuth",
     "RegistryLogin",
     "Rejection",
@@ -269,6 +269,7 @@ __all__ = [
     "SecretReference",
     "SecretSpec",
     "Service",
+    "ServiceDiagnosis",
     "ServiceExtras",
     "ServiceMode",
     "ServiceSpec",
@@ -276,15 +277,15 @@ __all__ = [
     "Since",
     "SpreadOver",
     "Task",
+    "TaskDiagnosis",
     "TaskEvent",
     "TaskNetwork",
     "TaskSpec",
     "TaskState",
     "TaskStatus",
-    "TaskWhy",
     "TmpfsOptions",
     "Ulimit",
-    "Unanswered",
+    "UnreachableContainer",
     "UpdateConfig",
     "UpdateStatus",
     "User",
@@ -298,6 +299,5 @@ __all__ = [
     "VolumePrune",
     "VolumeQuery",
     "VolumeSpec",
-    "Why",
     "timestamp",
 ]

@@ -17,7 +17,7 @@ class Finding(Object, frozen=True, omit_defaults=False):
     age_seconds: float = 0.0
 
 
-class Reached(Object, frozen=True, omit_defaults=False):
+class ProbeResult(Object, frozen=True, omit_defaults=False):
     """Whether a packet came back through the tunnel from another host, and after how many milliseconds; if not,
     ``error`` says why."""
 
@@ -35,14 +35,14 @@ class NodeCheck(Object, frozen=True, omit_defaults=False):
     node_id: str = ""
     hostname: str = ""
     error: str = ""
-    reached: tuple[Reached, ...] = ()
+    reached: tuple[ProbeResult, ...] = ()
     findings: tuple[Finding, ...] = ()
     more: int = 0
     compared: int = 0
     asked: int = 0
 
 
-class Unanswered(Object, frozen=True):
+class UnreachableContainer(Object, frozen=True):
     """A container of another host, ``node_id``, that did not answer on a network. ``own``: it is a user's own,
     which keeps its address even when it is stopped."""
 
@@ -58,7 +58,7 @@ class NodeReport(NodeCheck, frozen=True):
     """A host's results for the leader, who compares them with those of the others. ``idle``: addresses of its
     containers that do not run; None from hosts of the first release, which do not report them."""
 
-    unanswered: tuple[Unanswered, ...] = ()
+    unanswered: tuple[UnreachableContainer, ...] = ()
     idle: tuple[str, ...] | None = None
 
 

@@ -15,7 +15,7 @@ class Rejection(Object, frozen=True):
     hint: str = ""
 
 
-class TaskWhy(Object, frozen=True):
+class TaskDiagnosis(Object, frozen=True):
     """Why one task is not running. ``what`` says what it has been doing ``since`` then: it waits, is held, or is
     in a state before running; empty if it ended. ``due`` is when the next attempt is made, if there is one."""
 
@@ -40,13 +40,13 @@ class VolumeCopy(Object, frozen=True):
     hint: str = ""
 
 
-class Why(Object, frozen=True):
+class ServiceDiagnosis(Object, frozen=True):
     """The tasks of one service that are wanted but do not run; ``more`` counts those left out. ``text`` is what
     holds up the service as a whole. ``copies`` are listed for slots whose data may be in more than one place."""
 
     service_id: str = ""
     service_name: str = ""
-    tasks: tuple[TaskWhy, ...] = ()
+    tasks: tuple[TaskDiagnosis, ...] = ()
     more: int = 0
     text: str = ""
     copies: tuple[VolumeCopy, ...] = ()

@@ -38,7 +38,7 @@ class Problem(msgspec.Struct, frozen=True):
 
 def diagnose(facts: Facts) -> list[Problem]:
     """Returns all problems, those that are ``broken`` first."""
-    found = [problem for look in _LOOKS for problem in look(facts)]
+    found = [problem for check in _CHECKS for problem in check(facts)]
     return sorted(found, key=lambda problem: not problem.broken)
 
 
@@ -261,7 +261,7 @@ def _disks(facts: Facts) -> Iterator[Problem]:
             yield _warning(f"the disk with {disk.path} has {disk.free_bytes // 1024**2} MB left: make space")
 
 
-_LOOKS = (
+_CHECKS = (
     _configuration, _programs, _engine, _daemon, _ports, _metrics, _addresses, _mtu, _clock, _managers, _firewall,
     _names, _disks,
 )  # fmt: skip

@@ -227,12 +227,12 @@ def _disks(paths: Sequence[str]) -> Iterator[DiskSpace]:
     """Yields each file system once."""
     seen = set()
     for path in paths:
-        place = next((each for each in (Path(path), *Path(path).parents) if each.exists()), Path("/"))
-        device = place.stat().st_dev
+        existing = next((each for each in (Path(path), *Path(path).parents) if each.exists()), Path("/"))
+        device = existing.stat().st_dev
         if device in seen:
             continue
         seen.add(device)
-        found = os.statvfs(place)
+        found = os.statvfs(existing)
         # Some file systems do not count their files.
         files = found.f_favail if found.f_files else DiskSpace("", 0, 0).free_files
         yield DiskSpace(path, found.f_bavail * found.f_frsize, found.f_blocks * found.f_frsize, files)

@@ -14,7 +14,7 @@ from pyswarm.manager.access import require_caller, require_method
 from pyswarm.manager.audit.request import READS, AuditedRequest, attributed, hostname_of
 from pyswarm.manager.audit.trail import AuditTrail
 from pyswarm.manager.state import Store
-from pyswarm.manager.state.behalf import acting_for
+from pyswarm.manager.state.requester import acting_for
 
 T = TypeVar("T")
 

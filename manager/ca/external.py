@@ -57,7 +57,7 @@ class _Answer(msgspec.Struct, frozen=True):
     errors: tuple[_Error, ...] | None = None
 
 
-class Wanted(msgspec.Struct, frozen=True):
+class CertificateSubject(msgspec.Struct, frozen=True):
     """What the certificate of a node has to say."""
 
     csr_pem: bytes
@@ -67,7 +67,9 @@ class Wanted(msgspec.Struct, frozen=True):
     names: x509.SubjectAlternativeName
 
 
-async def sign_externally(cas: Sequence[ExternalCA], wanted: Wanted, identity: TLSIdentity | None) -> bytes:
+async def sign_externally(
+    cas: Sequence[ExternalCA], wanted: CertificateSubject, identity: TLSIdentity | None
+) -> bytes:
     """Asks the CAs in turn. Raises Unavailable with the last one's reason when none signs.
 
     Only the first manager of a swarm has no ``identity`` yet.
@@ -88,7 +90,9 @@ async def sign_externally(cas: Sequence[ExternalCA], wanted: Wanted, identity: T
     raise failure
 
 
-async def _ask(session: aiohttp.ClientSession, context: ssl.SSLContext, url: str, wanted: Wanted) -> bytes:
+async def _ask(
+    session: aiohttp.ClientSession, context: ssl.SSLContext, url: str, wanted: CertificateSubject
+) -> bytes:
     def named(oid: x509.ObjectIdentifier) -> str:
         return str(wanted.subject.get_attributes_for_oid(oid)[0].value)
 
@@ -120,7 +124,7 @@ def _errors_in(text: bytes) -> str:
     return "; ".join(error.message for error in errors or ())
 
 
-def certificate_from(text: bytes, wanted: Wanted) -> bytes:
+def certificate_from(text: bytes, wanted: CertificateSubject) -> bytes:
     """The certificate in a CA's answer, if it says what was asked for. Raises ValueError."""
     try:
         answer = msgspec.json.decode(text, type=_Answer)

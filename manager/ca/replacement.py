@@ -11,10 +11,10 @@ from pyswarm.manager.state import Store, Transaction
 
 log = get_logger("ca")
 
-LOOK_S = 0.5
+POLL_INTERVAL_S = 0.5
 #: How long a manager that has reported may take until it works again. One that cannot must not keep the others
 #: waiting for ever.
-PATIENCE_S = 60.0
+STEP_TIMEOUT_S = 60.0
 
 
 class RootReplacement:
@@ -44,7 +44,7 @@ class RootReplacement:
         while True:
             while await self._step():
                 pass
-            await self._clock.sleep(LOOK_S)
+            await self._clock.sleep(POLL_INTERVAL_S)
 
     async def _step(self) -> bool:
         """Takes the next step, if there is one now."""
@@ -80,4 +80,4 @@ class RootReplacement:
         now_s = self._clock.monotonic()
         since_s = self._followed_at_s.setdefault(node_id, now_s)
         works = self._is_reachable(node_id) and self._etcd_healthy_at_s(node_id) > since_s
-        return works or now_s - since_s > PATIENCE_S
+        return works or now_s - since_s > STEP_TIMEOUT_S

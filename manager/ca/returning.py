@@ -38,7 +38,7 @@ from pyswarm.manager.state import View
 READMISSION = timedelta(hours=1)
 
 
-class Returning(NamedTuple):
+class ReturningNode(NamedTuple):
     """A member that may have a new certificate, and whether that is for the host of a locked manager."""
 
     node: Node
@@ -59,7 +59,7 @@ def proven(cluster_id: str, request: ReturnRequest) -> x509.Certificate:
     return certificate
 
 
-def returning_node(view: View, certificate: x509.Certificate, now: datetime) -> Returning:
+def returning_node(view: View, certificate: x509.Certificate, now: datetime) -> ReturningNode:
     """The member with this certificate, if it may have a new one now.
 
     Raises NodeRemoved, PermissionDenied for strangers, and FailedPrecondition when an operator has to decide.
@@ -83,7 +83,7 @@ def returning_node(view: View, certificate: x509.Certificate, now: datetime) -> 
     is_valid = expires_s > now.timestamp()
     if (reported is not None and is_valid) or (node.readmit_until is not None and node.readmit_until > now):
         is_hosts_key = is_locked(said) and reported == credentials_of(said)
-        return Returning(node, peer.is_locked or is_hosts_key)
+        return ReturningNode(node, peer.is_locked or is_hosts_key)
     name = said.hostname or node.id
     expired = f"expired on {datetime.fromtimestamp(expires_s, UTC):%Y-%m-%d}"
     reason = "has a key that the managers do not know" if is_valid else expired

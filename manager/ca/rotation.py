@@ -23,7 +23,7 @@ from pyswarm.common.types import Cluster, JoinTokens, Node, NodeRole, NodeState,
 from pyswarm.manager.ca.authority import succession
 
 #: How long a silent node is waited for. It may only have lost its session as a manager started anew.
-PATIENCE = timedelta(seconds=30)
+NODE_TIMEOUT = timedelta(seconds=30)
 #: How many replaced roots are remembered, for nodes that were away.
 MAX_SUCCESSORS = 16
 
@@ -63,11 +63,11 @@ def begin(cluster: Cluster, nodes: Iterable[Node], new_cert: bytes, new_key: byt
     nodes = tuple(nodes)
     if (rotation := cluster.root_rotation) is not None:
         names = ", ".join(node.description.hostname or node.id for node in unfinished(cluster, nodes, now))
-        way_back = "; 'swarm ca --rotate --ca-cert FILE' with the present one undoes that"
+        undo_hint = "; 'swarm ca --rotate --ca-cert FILE' with the present one undoes that"
         raise FailedPrecondition(
             "the swarm's root certificate is being replaced already"
             + (f"; it waits for {names}" if names else "")
-            + (way_back if _is_open(rotation, cluster) else "")
+            + (undo_hint if _is_open(rotation, cluster) else "")
         )
     earlier = sorted(
         n.description.hostname for n in nodes if _is_there(n) and credentials_of(n.description) is None
@@ -188,5 +188,5 @@ def _is_there(node: Node) -> bool:
 
 def _is_awaited(node: Node, now: datetime) -> bool:
     fell_silent = node.status.since if node.status.is_away else None
-    is_there = _is_there(node) or (fell_silent is not None and fell_silent + PATIENCE > now)
+    is_there = _is_there(node) or (fell_silent is not None and fell_silent + NODE_TIMEOUT > now)
     return is_there and credentials_of(node.description) is not None

@@ -6,7 +6,7 @@ from pyswarm.common.roots import id_of_key, key_id, roots_in
 from pyswarm.common.tls import TLSIdentity, locked_name
 from pyswarm.common.types import Cluster, ExternalCA, Node, NodeRole
 from pyswarm.manager.ca.authority import node_names, node_subject, requested_key, sign_node_certificate
-from pyswarm.manager.ca.external import Wanted, sign_externally
+from pyswarm.manager.ca.external import CertificateSubject, sign_externally
 from pyswarm.manager.ca.rotation import signer
 
 
@@ -20,7 +20,7 @@ async def certify(
     """
     root_cert, root_key = signer(cluster)
     if cas := external_cas(cluster, root_cert):
-        wanted = Wanted(
+        wanted = CertificateSubject(
             csr_pem=csr_pem,
             root=roots_in(root_cert)[0],
             key=id_of_key(requested_key(csr_pem)),

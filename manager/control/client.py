@@ -38,6 +38,7 @@ from pyswarm.common.types import (
     Secret,
     SecretSpec,
     Service,
+    ServiceDiagnosis,
     ServiceSpec,
     ServiceStatus,
     Task,
@@ -45,7 +46,6 @@ from pyswarm.common.types import (
     UserCertificate,
     Volume,
     VolumeInfo,
-    Why,
 )
 from pyswarm.manager.control.managercalls import RESTART_PATIENCE_S, ManagerCalls
 from pyswarm.manager.control.streams import messages_of
@@ -149,11 +149,11 @@ class ControlClient:
         """Removes a service. Returns once that is stored; the tasks stop later."""
         await self._call("RemoveService", control_pb2.RemoveRequest(ref=ref))
 
-    async def why(self, ref: str, slot: str = "") -> Why:
+    async def why(self, ref: str, slot: str = "") -> ServiceDiagnosis:
         """Why tasks of a service do not run. ``slot`` limits this to one of them or, for a global service, to a
         node."""
         request = control_pb2.WhyRequest(ref=ref, slot=slot)
-        return _decode(await self._call("Why", request, repeatable=True), Why)
+        return _decode(await self._call("Why", request, repeatable=True), ServiceDiagnosis)
 
     async def check_stack(
         self, removed: Sequence[str], networks: Sequence[NetworkSpec], services: Sequence[ServiceSpec]

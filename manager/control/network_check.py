@@ -6,7 +6,15 @@ import msgspec
 
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.types import Finding, NetworkCheck, NetworkCheckQuery, Node, NodeCheck, NodeReport, Unanswered
+from pyswarm.common.types import (
+    Finding,
+    NetworkCheck,
+    NetworkCheckQuery,
+    Node,
+    NodeCheck,
+    NodeReport,
+    UnreachableContainer,
+)
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.nodequery import Answers, QueryBroker
 from pyswarm.manager.state import Store
@@ -49,7 +57,7 @@ def with_paths(report: NodeReport, reports: Mapping[str, NodeReport]) -> NodeChe
     return NodeCheck(**{**given, "findings": (*findings[:MAX_NAMED], *report.findings), "more": more})
 
 
-def _may_be_idle(silent: Unanswered, reports: Mapping[str, NodeReport]) -> bool:
+def _may_be_idle(silent: UnreachableContainer, reports: Mapping[str, NodeReport]) -> bool:
     """Whether the container may not run. If its host did not report that, only a container that a user attached
     may be idle; a service's task should run."""
     there = reports.get(silent.node_id)
@@ -58,7 +66,7 @@ def _may_be_idle(silent: Unanswered, reports: Mapping[str, NodeReport]) -> bool:
     return silent.addr in there.idle
 
 
-def _unanswered(silent: Unanswered, reports: Mapping[str, NodeReport]) -> Finding:
+def _unanswered(silent: UnreachableContainer, reports: Mapping[str, NodeReport]) -> Finding:
     there = reports.get(silent.node_id)
     host = there.hostname if there is not None else silent.node_id
     text = f"no answer from {silent.name} on {host} at {silent.addr}, {silent.mac}"

@@ -13,7 +13,7 @@ from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
 from pyswarm.manager.control.volume_filters import Filters, check_filters, passes, prune_order
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.nodequery import Answers, QueryBroker
-from pyswarm.manager.nodequery.broker import Silent
+from pyswarm.manager.nodequery.broker import NodeUnreachable
 from pyswarm.manager.state import Store, Transaction, View
 from pyswarm.manager.volumes import give_up_volume, release_volume, volume_id
 from pyswarm.manager.volumes.stranded import stranded_volumes
@@ -106,7 +106,7 @@ class VolumeActions:
             await self._queries.ask(volume.node_id, "volume.remove", query, REMOVAL_EXTRA_S)
         except NotFound:
             pass  # it is removed already, perhaps by an earlier try
-        except Silent as exc:
+        except NodeUnreachable as exc:
             if not force:
                 return Unavailable(
                     f"remove {volume.name}: {volume.hostname} does not answer ({exc}); "

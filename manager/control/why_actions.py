@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from pyswarm.common.clock import Clock
-from pyswarm.common.types import EPOCH, Service, Task, TaskWhy, Why, timestamp
+from pyswarm.common.types import EPOCH, Service, ServiceDiagnosis, Task, TaskDiagnosis, timestamp
 from pyswarm.manager.access import callers_view
 from pyswarm.manager.control.task_names import tasks_in
 from pyswarm.manager.control.volume_copies import VolumeCopies
@@ -32,7 +32,7 @@ class WhyActions:
         self._clock = clock
         self._copies = copies
 
-    async def why(self, ref: str, slot: str = "") -> Why:
+    async def why(self, ref: str, slot: str = "") -> ServiceDiagnosis:
         """Explains the slots of a service in which no task runs, or the newest does not. ``slot`` limits this to
         one of them or, for a global service, to one node. Raises NotFound for a service, slot or node that does
         not exist."""
@@ -42,7 +42,7 @@ class WhyActions:
         asked = tasks_in(view, service, slot) if slot else view.tasks.by_service(service.id)
         slices, now = Slices(self._clock), timestamp(self._clock.now())
         snapshot: Snapshot | None = None
-        found: list[TaskWhy] = []
+        found: list[TaskDiagnosis] = []
         more = 0
         for tasks in _by_slot(service, asked):
             await slices.pause()
@@ -61,7 +61,7 @@ class WhyActions:
                 found.append(own)
             else:
                 more += 1
-        return Why(
+        return ServiceDiagnosis(
             service_id=service.id,
             service_name=service.spec.name,
             tasks=tuple(found),
@@ -83,7 +83,7 @@ class WhyActions:
         return Snapshot(cluster, policy, volumes, templated=templated_in(view), visible=callers_view(view).tasks)
 
 
-def _waiting(placing: TaskWhy, own: TaskWhy | None, failures: str) -> TaskWhy:
+def _waiting(placing: TaskDiagnosis, own: TaskDiagnosis | None, failures: str) -> TaskDiagnosis:
     """Why a task without a node waits. If there are nodes for it, it only waits for its restart delay."""
     if own is not None and own.due != EPOCH and not placing.rejections:
         return own

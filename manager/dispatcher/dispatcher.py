@@ -41,14 +41,14 @@ from pyswarm.manager.dispatcher.liveness import (
 from pyswarm.manager.dispatcher.routing import Router
 from pyswarm.manager.dispatcher.session import AgentSession, Feed
 from pyswarm.manager.dispatcher.silence import SilenceWatch
-from pyswarm.manager.dispatcher.statuses import Observed, StatusWriter
+from pyswarm.manager.dispatcher.statuses import StatusReport, StatusWriter
 from pyswarm.manager.dispatcher.takeover import HostProbe, TakeoverWatch, host_answers
 from pyswarm.manager.dispatcher.underlay import check_free, check_underlay_addr
 from pyswarm.manager.dispatcher.wire import decode_description, in_parts, observed
 from pyswarm.manager.dispatcher.withdrawals import Withdrawals
 from pyswarm.manager.leading.leadership import RaftLeadership, not_leader
 from pyswarm.manager.state import Store, Transaction
-from pyswarm.manager.state.behalf import acting_for
+from pyswarm.manager.state.requester import acting_for
 from pyswarm.proto.errors import SessionInvalid
 from pyswarm.proto.v1 import dispatcher_pb2 as pb
 
@@ -88,7 +88,7 @@ class Dispatcher:
         self._takeover_grace_s = takeover_grace_s
         self._probe = probe
         self._active = False
-        self._look: Callable[[], None] = lambda: None
+        self._check: Callable[[], None] = lambda: None
         self._sessions: dict[str, AgentSession] = {}
         self._liveness = Liveness(jitter_s, restart_grace_s)
         self._statuses = StatusWriter(store, clock)
@@ -126,9 +126,14 @@ class Dispatcher:
             settled=self._count,
         )
         takeover = TakeoverWatch(
-            self._store, self._clock, self._liveness, period_s=self._period_s, probe=self._probe, look=silence.look
+            self._store,
+            self._clock,
+            self._liveness,
+            period_s=self._period_s,
+            probe=self._probe,
+            check=silence.check,
         )
-        self._look = silence.look
+        self._check = silence.check
         self._active = True
         try:
             async with asyncio.TaskGroup() as group:
@@ -156,13 +161,13 @@ class Dispatcher:
         sent: pb.SessionMessage | None = None
         try:
             while not session.ended:
-                session.message_bell.clear()
+                session.message_ready.clear()
                 message = self._session_message(session)
                 if message is not None and message != sent:
                     sent = message
                     yield message
                 if not session.ended:
-                    await session.message_bell.wait()
+                    await session.message_ready.wait()
         finally:
             if not session.ended:
                 self._hung_up(session)
@@ -235,7 +240,7 @@ class Dispatcher:
                     yield message
                     if feed.closed:
                         break
-                await feed.bell.wait()
+                await feed.trigger.wait()
         finally:
             session.close_feed(feed)
         if session.error is not None:
@@ -277,10 +282,10 @@ class Dispatcher:
 
     def _of_its_own(
         self, node_id: str, updates: Sequence[pb.TaskStatusUpdate]
-    ) -> tuple[dict[str, Observed], PyswarmError | None]:
+    ) -> tuple[dict[str, StatusReport], PyswarmError | None]:
         """Returns what to store, and why the first report that was refused was refused."""
         tasks, now = self._store.view.tasks, timestamp(self._clock.now())
-        heard: dict[str, Observed] = {}
+        heard: dict[str, StatusReport] = {}
         refusal: PyswarmError | None = None
         for update in updates:
             task_id, task = update.task_id, tasks.get(update.task_id)
@@ -375,7 +380,7 @@ class Dispatcher:
         del self._sessions[session.node_id]
         session.end(SessionInvalid("the session's stream was closed; open a new one"))
         self._liveness.hung_up(session.node_id, self._clock.monotonic())
-        self._look()
+        self._check()
         self._count()
 
     def _heard(self, node_id: str) -> None:

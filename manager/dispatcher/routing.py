@@ -33,7 +33,7 @@ class Router:
 
     async def _follow(self, watch: Watch) -> None:
         for session in self._sessions.values():
-            session.message_bell.set()
+            session.message_ready.set()
             if session.feed is not None:
                 session.feed.anything_changed()
         async for batch in watch:
@@ -54,11 +54,11 @@ class Router:
         elif isinstance(subject, Network) or (isinstance(subject, (Secret, Config)) and new is None):
             for session in self._sessions.values():
                 if session.feed is not None:
-                    session.feed.bell.ring()  # the feed compares all networks and files it needs anyway
+                    session.feed.trigger.notify()  # the feed compares all networks and files it needs anyway
         elif isinstance(subject, Node):
             self._route_node(old if isinstance(old, Node) else None, new if isinstance(new, Node) else None)
         elif isinstance(subject, Cluster):
-            self._ring_all()
+            self._notify_all()
             if isinstance(old, Cluster) and old.registries != subject.registries:
                 for session in self._sessions.values():
                     if session.feed is not None:
@@ -88,10 +88,10 @@ class Router:
             self._on_removed(node.id)
         statuses = [each.manager_status if each is not None else None for each in (old, new)]
         if statuses[0] != statuses[1]:  # both are None for a worker, which other nodes need not know
-            self._ring_all()
+            self._notify_all()
         elif node.id in self._sessions:
-            self._sessions[node.id].message_bell.set()
+            self._sessions[node.id].message_ready.set()
 
-    def _ring_all(self) -> None:
+    def _notify_all(self) -> None:
         for session in self._sessions.values():
-            session.message_bell.set()
+            session.message_ready.set()

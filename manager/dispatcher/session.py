@@ -6,7 +6,7 @@ from pyswarm.common.clock import Clock
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.manager.dispatcher.assignments import AssignmentSet
-from pyswarm.manager.dispatcher.batching import BatchBell
+from pyswarm.manager.dispatcher.batching import BatchTrigger
 
 
 class Feed:
@@ -14,19 +14,19 @@ class Feed:
 
     def __init__(self, node_id: str, clock: Clock) -> None:
         self.sent = AssignmentSet(node_id)
-        self.bell = BatchBell(clock)
+        self.trigger = BatchTrigger(clock)
         self.sequence = 0
         self.closed = False
 
     def task_changed(self, task_id: str) -> None:
         """Notes that a task may have to be sent, or taken back."""
         self.sent.dirty_tasks.add(task_id)
-        self.bell.ring()
+        self.trigger.notify()
 
     def anything_changed(self) -> None:
         """Has everything compared, because events were missed or are not about a single task."""
         self.sent.dirty_all = True
-        self.bell.ring()
+        self.trigger.notify()
 
 
 class AgentSession:
@@ -38,7 +38,7 @@ class AgentSession:
         #: Whether the manager on the node is locked.
         self.is_locked = is_locked
         #: Set when the session message may differ from the last one sent, and at the end.
-        self.message_bell = asyncio.Event()
+        self.message_ready = asyncio.Event()
         self.feed: Feed | None = None
         self.ended = False
         self.error: PyswarmError | None = None
@@ -53,7 +53,7 @@ class AgentSession:
         """Ends a stream of this session; nothing is kept for an agent that does not listen."""
         if feed is not None:
             feed.closed = True
-            feed.bell.ring()
+            feed.trigger.notify()
             if self.feed is feed:
                 self.feed = None
 
@@ -61,5 +61,5 @@ class AgentSession:
         """Ends both streams, with ``error`` or, when the agent itself opened a newer session, without one."""
         self.ended = True
         self.error = error
-        self.message_bell.set()
+        self.message_ready.set()
         self.close_feed(self.feed)

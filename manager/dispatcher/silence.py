@@ -50,7 +50,7 @@ class SilenceWatch:
         self._settled = settled
         self._news = asyncio.Event()
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Checks soon, because a node hung up or was given up, instead of when the next one may fall silent."""
         self._news.set()
 

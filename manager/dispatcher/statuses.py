@@ -14,7 +14,7 @@ from pyswarm.common.clock import Clock
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PyswarmError
 from pyswarm.common.log import get_logger
 from pyswarm.common.types import Task, TaskState, TaskStatus
-from pyswarm.manager.dispatcher.batching import BatchBell
+from pyswarm.manager.dispatcher.batching import BatchTrigger
 from pyswarm.manager.dispatcher.macs import networks_with
 from pyswarm.manager.state import MAX_CHANGES, Store, Transaction
 from pyswarm.manager.volumes import release_rejected
@@ -25,7 +25,7 @@ Refused = dict[str, PyswarmError]
 log = get_logger("dispatcher")
 
 
-class Observed(msgspec.Struct, frozen=True):
+class StatusReport(msgspec.Struct, frozen=True):
     """What an agent reports of a task.
 
     ``macs`` are the MAC addresses of its container, by network id, where they are not those of the task.
@@ -58,11 +58,11 @@ class StatusWriter:
 
     def __init__(self, store: Store, clock: Clock) -> None:
         self._store = store
-        self._pending: dict[str, Observed] = {}
-        self._bell = BatchBell(clock)
+        self._pending: dict[str, StatusReport] = {}
+        self._trigger = BatchTrigger(clock)
         self._committed: asyncio.Future[Refused] | None = None
 
-    async def report(self, observed: dict[str, Observed]) -> None:
+    async def report(self, observed: dict[str, StatusReport]) -> None:
         """Returns once these reports are stored, or superseded.
 
         Raises what the commit raised, or why one of them cannot be stored.
@@ -73,7 +73,7 @@ class StatusWriter:
             waiting, rank = self._pending.get(task_id), heard.status.state.rank
             if waiting is None or rank >= waiting.status.state.rank:
                 self._pending[task_id] = heard
-            self._bell.ring(urgent=rank >= TaskState.RUNNING.rank)
+            self._trigger.notify(urgent=rank >= TaskState.RUNNING.rank)
         if self._committed is None:
             self._committed = asyncio.get_running_loop().create_future()
         # Several reports wait for one commit; one caller that hangs up must not cancel it for the others.
@@ -84,7 +84,7 @@ class StatusWriter:
     async def run(self) -> None:
         """Commits batches until cancelled."""
         while True:
-            await self._bell.wait()
+            await self._trigger.wait()
             committed, self._committed = self._committed, None
             batch, self._pending = self._pending, {}
             if committed is None:
@@ -106,14 +106,14 @@ class StatusWriter:
         if committed is not None:
             _settle(committed, error)
 
-    async def _commit(self, batch: dict[str, Observed]) -> Refused:
+    async def _commit(self, batch: dict[str, StatusReport]) -> Refused:
         """Writes all that can be written; a status that cannot be stored does not stop the others."""
         items, refused = list(batch.items()), Refused()
         for start in range(0, len(items), MAX_CHANGES):
             await self._write(items[start : start + MAX_CHANGES], refused)
         return refused
 
-    async def _write(self, items: list[tuple[str, Observed]], refused: Refused) -> None:
+    async def _write(self, items: list[tuple[str, StatusReport]], refused: Refused) -> None:
         def build(tx: Transaction) -> None:
             for task_id, heard in items:
                 task = tx.view.tasks.get(task_id)

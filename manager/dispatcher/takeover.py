@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from pyswarm.common.clock import Clock
 from pyswarm.common.log import get_logger
 from pyswarm.manager.dispatcher.liveness import Liveness
-from pyswarm.manager.membership.knock import Knock, knock
+from pyswarm.manager.membership.tcp_probe import TcpProbeResult, tcp_probe
 from pyswarm.manager.state import Store
 
 log = get_logger("dispatcher")
@@ -23,13 +23,13 @@ PROBE_LIMIT_S = 1.5
 
 async def host_answers(addr: str) -> bool:
     """Whether the host of ``ip:port`` is there: it accepts a connection, or its kernel refuses one."""
-    return await knock(addr, PROBE_LIMIT_S) is not Knock.SILENCE
+    return await tcp_probe(addr, PROBE_LIMIT_S) is not TcpProbeResult.UNREACHABLE
 
 
 class TakeoverWatch:
     """Gives up managers whose hosts do not answer.
 
-    ``period_s`` returns the seconds between two heartbeats; ``look`` is called when a node was given up.
+    ``period_s`` returns the seconds between two heartbeats; ``check`` is called when a node was given up.
     """
 
     def __init__(
@@ -40,14 +40,14 @@ class TakeoverWatch:
         *,
         period_s: Callable[[], float],
         probe: HostProbe,
-        look: Callable[[], None],
+        check: Callable[[], None],
     ) -> None:
         self._store = store
         self._clock = clock
         self._liveness = liveness
         self._period_s = period_s
         self._probe = probe
-        self._look = look
+        self._check = check
 
     async def run(self) -> None:
         """Asks the hosts of managers that have not reported, until no node is expected.
@@ -62,5 +62,5 @@ class TakeoverWatch:
             for node_id, answered in zip(addrs, answers, strict=True):
                 if not answered and self._liveness.give_up(node_id, self._clock.monotonic()):
                     log.warning("a manager's host does not answer; its daemon is not waited for", node=node_id)
-                    self._look()
+                    self._check()
             await self._clock.sleep(self._period_s())

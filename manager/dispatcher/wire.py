@@ -26,7 +26,7 @@ from pyswarm.common.types.node import MAX_LISTENING, MAX_ROUTES, GenericResource
 from pyswarm.manager.allocator.attachments import AttachmentWish
 from pyswarm.manager.allocator.subnets import MAX_MTU, MIN_MTU, SHORTEST_PREFIX
 from pyswarm.manager.dispatcher.assignments import AssignmentChange
-from pyswarm.manager.dispatcher.statuses import Observed
+from pyswarm.manager.dispatcher.statuses import StatusReport
 from pyswarm.proto.v1 import dispatcher_pb2 as pb
 
 MAX_DESCRIPTION_BYTES = 64 * 1024
@@ -205,13 +205,13 @@ def decode_status(data: bytes, now: datetime) -> TaskStatus:
     )
 
 
-def observed(update: pb.TaskStatusUpdate, now: datetime) -> Observed:
+def observed(update: pb.TaskStatusUpdate, now: datetime) -> StatusReport:
     """Reads an agent's report of a task. Raises InvalidArgument for what it cannot have seen."""
     macs = dict(update.macs)
     for mac in macs.values():
         if not _MAC.fullmatch(mac) or int(mac[:2], 16) & 1:
             raise InvalidArgument(f'the report has an impossible MAC address: "{one_line(mac, 32)}"')
-    return Observed(decode_status(update.status, now), macs)
+    return StatusReport(decode_status(update.status, now), macs)
 
 
 def _check_container(status: ContainerStatus) -> None:

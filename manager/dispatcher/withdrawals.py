@@ -2,12 +2,12 @@
 
 Clients find a running task on every host by name, by its service's virtual IP and through published ports. So its
 agent is told to stop it only after the leader has written to etcd that it is not ready (``synced``), and every
-host that is not lost has reported that this is in force there (``applied``), or after ``PATIENCE_S``. Until then
+host that is not lost has reported that this is in force there (``applied``), or after ``TIMEOUT_S``. Until then
 the agent is shown a task that keeps running. Hosts without a session count too: after an election, and on a busy
 machine, agents open theirs anew.
 
 A host that comes back sends clients to tasks that were replaced meanwhile, until its daemon has read the present
-state. Its report is waited for until ``RETURN_PATIENCE_S``.
+state. Its report is waited for until ``RECONNECT_TIMEOUT_S``.
 
 An unhealthy task is withdrawn in the same way, though the store wants it to run. Its agent reports that it is
 unhealthy, and gets the order to end it. So it ends as a failed task, and the restart policy decides about its
@@ -29,9 +29,9 @@ from pyswarm.common.types import Task, TaskState
 
 #: A host whose etcd or data plane is not in order must not keep tasks from stopping for ever; one that is only
 #: busy answers within this time. Docker's swarm always waits 2 s, and asks no host.
-PATIENCE_S = 5.0
+TIMEOUT_S = 5.0
 #: A daemon that starts on a busy host takes its time.
-RETURN_PATIENCE_S = 15.0
+RECONNECT_TIMEOUT_S = 15.0
 LINGER_S = 0.2
 #: How often deadlines are checked while tasks are held.
 TICK_S = 0.05
@@ -41,7 +41,7 @@ REMEMBERED = 64
 _NOTHING: Fence = (0, 0)
 
 
-class _Held(msgspec.Struct):
+class _HeldTask(msgspec.Struct):
     """A task whose agent does not know yet that it has to stop.
 
     ``index`` is the store's index when the task was told to stop. ``fence`` is the write to etcd that hosts must
@@ -80,16 +80,16 @@ class Withdrawals:
         self,
         clock: Clock,
         *,
-        patience_s: float = PATIENCE_S,
-        return_patience_s: float = RETURN_PATIENCE_S,
+        timeout_s: float = TIMEOUT_S,
+        reconnect_timeout_s: float = RECONNECT_TIMEOUT_S,
         linger_s: float = LINGER_S,
     ) -> None:
         self._clock = clock
-        self._patience_s = patience_s
-        self._return_patience_s = return_patience_s
+        self._timeout_s = timeout_s
+        self._reconnect_timeout_s = reconnect_timeout_s
         self._linger_s = linger_s
         self._holding = asyncio.Event()
-        self._held: dict[str, _Held] = {}
+        self._held: dict[str, _HeldTask] = {}
         self._applied: dict[str, Fence] = {}
         #: What every host had in force at the last look.
         self._everywhere = _NOTHING
@@ -108,7 +108,7 @@ class Withdrawals:
         while True:
             await self._holding.wait()
             await self._clock.sleep(TICK_S)
-            self.look()
+            self.check()
             if all(held.released for held in self._held.values()):
                 self._holding.clear()
 
@@ -120,9 +120,9 @@ class Withdrawals:
             return told
         held = self._held.get(task.id)
         if held is None:
-            patience_s = self._patience_s if task.node_id in self._applied else self._return_patience_s
-            until_s = self._clock.monotonic() + patience_s
-            held = self._held[task.id] = _Held(task.node_id, task.version.index, until_s)
+            timeout_s = self._timeout_s if task.node_id in self._applied else self._reconnect_timeout_s
+            until_s = self._clock.monotonic() + timeout_s
+            held = self._held[task.id] = _HeldTask(task.node_id, task.version.index, until_s)
             self._note_fence(held)
             self._holding.set()
         held.released = held.released or self._is_free(held)
@@ -136,9 +136,9 @@ class Withdrawals:
         self._synced.append((index, fence))
         for held in self._held.values():
             self._note_fence(held)
-        self.look()
+        self.check()
 
-    def _note_fence(self, held: _Held) -> None:
+    def _note_fence(self, held: _HeldTask) -> None:
         """Sets the fence of the first write that includes the task's end."""
         if held.fence is None:
             held.fence = next((fence for index, fence in self._synced if held.index <= index), None)
@@ -154,9 +154,9 @@ class Withdrawals:
         # Until the slowest host has answered, no report frees a task. Looking at all tasks for each host's report
         # would take the leader seconds when a large service ends.
         if self._oldest_applied() > self._everywhere:
-            self.look()
+            self.check()
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Releases the tasks that can be released now. Called after news, when a host is lost, and at
         intervals."""
         self._everywhere = self._oldest_applied()
@@ -172,7 +172,7 @@ class Withdrawals:
     def _oldest_applied(self) -> Fence:
         return min((self._applied.get(host, _NOTHING) for host in self._hosts()), default=_NOTHING)
 
-    def _is_free(self, held: _Held) -> bool:
+    def _is_free(self, held: _HeldTask) -> bool:
         now_s = self._clock.monotonic()
         if held.free_at_s is None and held.fence is not None and held.fence <= self._everywhere:
             held.free_at_s = now_s + self._linger_s

@@ -23,7 +23,7 @@ from pyswarm.proto.errors import SessionInvalid
 from pyswarm.proto.v1 import enginelink_pb2 as pb
 
 #: How long a node has to open a connection that it was asked for. A hundred users may come at once.
-PATIENCE_S = 20.0
+CONNECT_TIMEOUT_S = 20.0
 #: A link that no connection has needed for so long is given up.
 IDLE_S = 60.0
 #: How many connections may be open at once, to all nodes together.
@@ -36,7 +36,7 @@ class _Link:
 
     def __init__(self) -> None:
         self.orders: deque[str] = deque()
-        self.bell = asyncio.Event()
+        self.wakeup = asyncio.Event()
         self.replaced = False
 
 
@@ -72,13 +72,13 @@ class EngineLinks:
         """Tells the nodes that no further connections will be needed. Those that are open continue."""
         for link in self._links.values():
             link.replaced = True
-            link.bell.set()
+            link.wakeup.set()
 
     def is_linked(self, node_id: str) -> bool:
         """Whether the node listens. If it does, it is not given up for a while."""
         link = self._links.get(node_id)
         if link is not None:
-            link.bell.set()
+            link.wakeup.set()
         return link is not None
 
     async def connect(self, node_id: str, sock: socket.socket) -> None:
@@ -94,9 +94,9 @@ class EngineLinks:
         connection_id, connection = new_id(), _Connection(node_id)
         self._connections[connection_id] = connection
         link.orders.append(connection_id)
-        link.bell.set()
+        link.wakeup.set()
         try:
-            await wait_at_most(connection.taken, self._clock, PATIENCE_S)
+            await wait_at_most(connection.taken, self._clock, CONNECT_TIMEOUT_S)
             if not connection.taken.is_set():
                 raise Unavailable(f"node {name} does not answer")
             if connection.call is not None:
@@ -126,16 +126,16 @@ class EngineLinks:
         if (earlier := self._links.get(node_id)) is not None:
             link.orders = earlier.orders
             earlier.replaced = True
-            earlier.bell.set()
+            earlier.wakeup.set()
         self._links[node_id] = link
         try:
             yield pb.ConnectOrder()
             while not link.replaced:
-                link.bell.clear()
+                link.wakeup.clear()
                 while link.orders and not link.replaced:
                     yield pb.ConnectOrder(connection_id=link.orders.popleft())
-                await wait_at_most(link.bell, self._clock, IDLE_S)
-                if not link.bell.is_set() and not self._is_used(node_id):
+                await wait_at_most(link.wakeup, self._clock, IDLE_S)
+                if not link.wakeup.is_set() and not self._is_used(node_id):
                     return
         finally:
             if self._links.get(node_id) is link:

@@ -30,7 +30,7 @@ START_POLL_S = 0.05
 
 
 class EventFeed:
-    """``run`` it as long as the manager runs, and call ``look_at_leader`` when the leader may have changed.
+    """``run`` it as long as the manager runs, and call ``check_leader`` when the leader may have changed.
     ``caught_up`` returns whether the store is current."""
 
     def __init__(
@@ -85,7 +85,7 @@ class EventFeed:
             self._known[object_id] = new
         self._tell(event)
 
-    def look_at_leader(self) -> None:
+    def check_leader(self) -> None:
         """Makes events if another manager leads now."""
         old_id, leader_id = self._leader_id, self._present_leader()
         if old_id is None or not leader_id or leader_id == old_id:
@@ -138,7 +138,7 @@ class _Watcher:
 
     def __init__(self) -> None:
         self._waiting: list[ClusterEvent] = []
-        self._bell = asyncio.Event()
+        self._wakeup = asyncio.Event()
         self._lost = False
 
     def put(self, event: ClusterEvent) -> None:
@@ -147,14 +147,14 @@ class _Watcher:
             self._lost = True
         else:
             self._waiting.append(event)
-        self._bell.set()
+        self._wakeup.set()
 
     async def get(self) -> list[ClusterEvent]:
         """Waits for events and returns all there are. Raises Unavailable after the last one if others were
         lost."""
         while not self._waiting and not self._lost:
-            self._bell.clear()
-            await self._bell.wait()
+            self._wakeup.clear()
+            await self._wakeup.wait()
         if not self._waiting:
             raise Unavailable("too far behind the events; ask again for those since the last one")
         events, self._waiting = self._waiting, []

@@ -16,7 +16,7 @@ from pyswarm.common.imagecontent import is_key
 from pyswarm.common.types import ImageCopy, ImageOrder, ImageQuery, Node, Service, ServiceSpec
 from pyswarm.manager.images.choice import difference, in_order, is_decided, is_newer_than_tasks, is_outdated
 from pyswarm.manager.nodequery import QueryBroker
-from pyswarm.manager.nodequery.broker import Silent
+from pyswarm.manager.nodequery.broker import NodeUnreachable
 from pyswarm.manager.state import Store
 from pyswarm.manager.state.tables import Table
 
@@ -36,14 +36,14 @@ _STAYS_ON_WORKERS = (
 SETTLE_S = 1.0
 
 
-class Settled(NamedTuple):
+class ResolvedSpec(NamedTuple):
     """A service's spec with the key of its image, and warnings for the user."""
 
     spec: ServiceSpec
     warnings: Sequence[str] = ()
 
 
-class Found(NamedTuple):
+class SearchResult(NamedTuple):
     """The nodes' images of one name, the one that counts first. ``problem`` says why a node's image may be missing
     among them."""
 
@@ -66,43 +66,43 @@ class ImageCopies:
         *,
         resolve: bool = False,
         may_resolve: bool = False,
-    ) -> Settled:
+    ) -> ResolvedSpec:
         """Finds out what the image of a service means, when the service is created or may get a new image.
         ``typed_at`` is the manager that the user talks to. With ``resolve`` the user has named the image again;
         ``may_resolve`` says that the request does not show whether that is so."""
         image = spec.image
         if "@" in image or not is_image_reference(image):
             # A registry's digest says it already; an invalid name is refused later.
-            return Settled(_with_key(spec, ""))
+            return ResolvedSpec(_with_key(spec, ""))
         if present is not None and not _may_be_new(spec, present.spec):
             kept = _with_key(spec, present.spec.pyswarm.image_key, rebuilt=present.spec.pyswarm.image_rebuilt)
             if resolve:
                 return await self._with_newest_build(kept, present.id, typed_at)
             warns = may_resolve or spec.task_template != present.spec.task_template
-            return Settled(kept, await self._unused_build(kept, typed_at) if warns else [])
+            return ResolvedSpec(kept, await self._unused_build(kept, typed_at) if warns else [])
         copies, problem = await self.everywhere(image, typed_at)
         key = copies[0].key if copies and await self._can_be_stored() else ""
         warnings = [problem] if problem else _differences(image, copies)
         if copies and not key and copies[0].node_id not in self._managers():
             warnings.append(_STAYS_ON_WORKERS.format(image))
-        return Settled(_with_key(spec, key), warnings)
+        return ResolvedSpec(_with_key(spec, key), warnings)
 
-    async def _with_newest_build(self, spec: ServiceSpec, service_id: str, typed_at: str) -> Settled:
+    async def _with_newest_build(self, spec: ServiceSpec, service_id: str, typed_at: str) -> ResolvedSpec:
         """Gives the spec another key if its image was built again. Otherwise no task is replaced for the image."""
         name, key = spec.image, spec.pyswarm.image_key
         copies, problem = await self.everywhere(name, typed_at)
         if problem or not copies or copies[0].key == key:
-            return Settled(spec, [problem] if problem else _differences(name, copies))
+            return ResolvedSpec(spec, [problem] if problem else _differences(name, copies))
         first = copies[0]
         if not key and not is_newer_than_tasks(copies, self._store.view.tasks.by_service(service_id)):
-            return Settled(_with_key(spec, first.key) if await self._can_be_stored() else spec)
+            return ResolvedSpec(_with_key(spec, first.key) if await self._can_be_stored() else spec)
         if key and is_outdated(copies, key, self._managers(), typed_at):
             said = _STAYS.format(name=name, why=f"that of {first.hostname} is older", remedy="takes that one")
-            return Settled(spec, [] if first.from_swarm else [said])
+            return ResolvedSpec(spec, [] if first.from_swarm else [said])
         if not self._store.can_store(REBUILDS_FORMAT):
             why = "a manager has an earlier release or does not answer"
-            return Settled(spec, [_STAYS.format(name=name, why=why, remedy="takes the new one")])
-        return Settled(_with_key(spec, first.key, rebuilt=True), _differences(name, copies))
+            return ResolvedSpec(spec, [_STAYS.format(name=name, why=why, remedy="takes the new one")])
+        return ResolvedSpec(_with_key(spec, first.key, rebuilt=True), _differences(name, copies))
 
     async def _unused_build(self, spec: ServiceSpec, typed_at: str) -> list[str]:
         """Warns if the user's host has a new build. Client 29 does not show whether an update names the image."""
@@ -115,7 +115,7 @@ class ImageCopies:
     def _managers(self) -> set[str]:
         return {node.id for node in self._store.view.nodes.values() if node.manager_status is not None}
 
-    async def everywhere(self, name: str, typed_at: str) -> Found:
+    async def everywhere(self, name: str, typed_at: str) -> SearchResult:
         """The nodes with an image of that name. Nodes that are between two sessions are waited for until
         ``is_decided``."""
         search = _Search(self._store, self._queries, name, SETTLE_S)
@@ -134,7 +134,7 @@ class ImageCopies:
             copies += await again.ask([typed_at])
             if not again.has_answered(typed_at):
                 problem = f"the engine of this host did not say whether it has a new image {name}; try again"
-        return Found(in_order(copies, managers, typed_at), problem)
+        return SearchResult(in_order(copies, managers, typed_at), problem)
 
     async def _can_be_stored(self) -> bool:
         try:
@@ -206,9 +206,9 @@ class _Search:
         unasked = [node_id for node_id in node_ids if node_id not in known]
         if unasked:
             query = msgspec.msgpack.encode(ImageQuery(name=self._name, key=key))
-            questions = dict.fromkeys(unasked, query)
-            answers = await self._queries.ask_all("image.find", questions, at_most_s=self._at_most_s)
-            if any(isinstance(error, Silent) for error in answers.failed.values()):
+            queries = dict.fromkeys(unasked, query)
+            answers = await self._queries.ask_all("image.find", queries, at_most_s=self._at_most_s)
+            if any(isinstance(error, NodeUnreachable) for error in answers.failed.values()):
                 # Silent nodes get further questions, and waiting in full for each would outlast the caller.
                 self._at_most_s = SETTLE_S
             answered = (node_id for node_id in unasked if not isinstance(answers.failed.get(node_id), Unavailable))

@@ -11,8 +11,8 @@ from pyswarm.common.image import is_image_reference
 from pyswarm.common.text import excerpt
 from pyswarm.common.tls import peer_identity
 from pyswarm.common.types import ImageInfo
+from pyswarm.manager.images.layer_cache import LayerCache
 from pyswarm.manager.images.needs import ImageNeeds
-from pyswarm.manager.images.shelf import Shelf
 from pyswarm.manager.images.supply import ImageSupply
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.state import Store, View
@@ -33,7 +33,7 @@ class ImagesServicer(images_pb2_grpc.ImagesServicer):
     def __init__(
         self,
         supply: ImageSupply,
-        shelf: Shelf,
+        layer_cache: LayerCache,
         needs: ImageNeeds,
         store: Store,
         raft: RaftLeadership,
@@ -41,7 +41,7 @@ class ImagesServicer(images_pb2_grpc.ImagesServicer):
     ) -> None:
         self._needs = needs
         self._supply = supply
-        self._shelf = shelf
+        self._layer_cache = layer_cache
         self._store = store
         self._raft = raft
         self._node_id = node_id
@@ -67,7 +67,9 @@ class ImagesServicer(images_pb2_grpc.ImagesServicer):
                 return pb.ImageDescription(busy=True)
             self._coming.add(node_id)
             asyncio.get_running_loop().call_later(BEGINS_S, self._coming.discard, node_id)
-            layers = [pb.DescribedLayer(digest=layer, size=self._shelf.size(layer)) for layer in image.layers]
+            layers = [
+                pb.DescribedLayer(digest=layer, size=self._layer_cache.size(layer)) for layer in image.layers
+            ]
             return pb.ImageDescription(
                 key=image.key, configuration=image.configuration, layers=layers, giver=image.giver
             )
@@ -105,7 +107,7 @@ class ImagesServicer(images_pb2_grpc.ImagesServicer):
             async with errors_to_caller(context):
                 if self._readers[node_id] > MOST_OF_A_NODE:
                     raise Unavailable("this node reads several layers already")
-                pieces = self._shelf.read(request.key, request.digest, request.offset)
+                pieces = self._layer_cache.read(request.key, request.digest, request.offset)
                 async with self._turns, aclosing(pieces):
                     async for piece in pieces:
                         yield pb.LayerData(data=piece)

@@ -1,7 +1,7 @@
 """Gets images from the nodes that have them, for others that ask this manager.
 
-Each layer comes here once, and stays for a while (``shelf``). The leader says which nodes have an image, and has
-one of them send it; if that fails, the next one.
+Each layer comes here once, and stays for a while (``layer_cache``). The leader says which nodes have an image, and
+asks one of them to send it; if that fails, the next one.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ from pyswarm.common.log import get_logger
 from pyswarm.common.tasks import TaskGroupOwner, wait_at_most
 from pyswarm.common.text import one_line
 from pyswarm.common.types import ImageCopy
-from pyswarm.manager.images.shelf import Shelf, ShelvedImage
+from pyswarm.manager.images.layer_cache import CachedImage, LayerCache
 from pyswarm.proto.errors import SessionInvalid
 from pyswarm.proto.v1 import images_pb2 as pb
 
@@ -48,25 +48,25 @@ class _Order:
 class ImageSupply:
     """The images that one manager can pass on, whose node is ``node_id``."""
 
-    def __init__(self, shelf: Shelf, leader: Leader, node_id: str, clock: Clock) -> None:
-        self._shelf = shelf
+    def __init__(self, layer_cache: LayerCache, leader: Leader, node_id: str, clock: Clock) -> None:
+        self._layer_cache = layer_cache
         self._leader = leader
         self._node_id = node_id
         self._clock = clock
         # Those who wait for an image get its error.
         self._tasks = TaskGroupOwner("images", on_failure=lambda _name, _error: None)
-        self._gathering: dict[tuple[str, str], asyncio.Task[ShelvedImage]] = {}
+        self._gathering: dict[tuple[str, str], asyncio.Task[CachedImage]] = {}
         self._orders: dict[str, _Order] = {}
 
     async def stop(self) -> None:
         """Ends all transfers to this manager."""
         await self._tasks.stop()
 
-    async def image(self, name: str, key: str) -> ShelvedImage:
+    async def image(self, name: str, key: str) -> CachedImage:
         """The image, once all of it is here. Without a ``key``, only a manager's copy counts. Raises NotFound if
         no node has it, FailedPrecondition if none can send it, and Unavailable. All who want the same image at the
         same time wait for one transfer."""
-        found = self._shelf.image(key)
+        found = self._layer_cache.image(key)
         if found is not None:
             return found
         wanted = name, key
@@ -75,11 +75,11 @@ class ImageSupply:
             task.add_done_callback(lambda _: self._gathering.pop(wanted))
         return await asyncio.shield(self._gathering[wanted])
 
-    async def _gathered(self, name: str, key: str) -> ShelvedImage:
+    async def _gathered(self, name: str, key: str) -> CachedImage:
         copies = sources(name, key, await self._leader.find_image(name, key), self._node_id)
         failure: PyswarmError = Unavailable("no node could send the image")
         for copy in copies:
-            found = self._shelf.image(copy.key)
+            found = self._layer_cache.image(copy.key)
             try:
                 return found or await self._ordered(name, copy)
             except PyswarmError as exc:
@@ -88,7 +88,7 @@ class ImageSupply:
                 failure = kind(f"{copy.hostname} did not send the image: {exc}")
         raise failure
 
-    async def _ordered(self, name: str, copy: ImageCopy) -> ShelvedImage:
+    async def _ordered(self, name: str, copy: ImageCopy) -> CachedImage:
         order_id, order = new_id(), _Order(copy)
         self._orders[order_id] = order
         try:
@@ -101,7 +101,7 @@ class ImageSupply:
         finally:
             order.ended = True
             del self._orders[order_id]
-        found = self._shelf.image(copy.key)
+        found = self._layer_cache.image(copy.key)
         if found is None:
             raise order.failure or Unavailable("the connection broke")
         return found
@@ -120,10 +120,10 @@ class ImageSupply:
         try:
             _check(first)
             content = described(first.content, order.copy.key)
-            lacking = self._shelf.lacking(content.layers)
+            lacking = self._layer_cache.lacking(content.layers)
             yield pb.LackingLayers(digests=lacking)
             configuration = await self._take(order, messages, content, lacking)
-            self._shelf.put(ShelvedImage(content.key, configuration, content.layers, order.copy.hostname))
+            self._layer_cache.put(CachedImage(content.key, configuration, content.layers, order.copy.hostname))
         except PyswarmError as exc:
             order.failure = exc
             raise
@@ -134,7 +134,7 @@ class ImageSupply:
     async def _take(
         self, order: _Order, messages: AsyncIterator[pb.GivenData], content: ImageContent, lacking: Sequence[str]
     ) -> bytes:
-        """Adds the layers to the shelf as they come; returns the configuration."""
+        """Adds the layers to the cache as they come; returns the configuration."""
         configuration, left = b"", set(lacking)
         message = await self._next(order, messages)
         while message is not None:
@@ -146,11 +146,11 @@ class ImageSupply:
             if message.layer not in left:
                 raise InvalidArgument("a layer was sent that is not lacking")
             left.remove(message.layer)
-            async with self._shelf.adding(message.layer) as layer:
+            async with self._layer_cache.adding(message.layer) as layer:
                 message = await self._next(order, messages)
                 while message is not None and not message.layer and not message.configuration:
                     if message.data:
-                        await self._shelf.write(layer, message.data, content.layers)
+                        await self._layer_cache.write(layer, message.data, content.layers)
                     message = await self._next(order, messages)
         if left or not configuration:
             raise InvalidArgument("a part of the image is missing")

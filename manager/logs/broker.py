@@ -100,12 +100,12 @@ class LogBroker:
         self._streams.require_leading()
         with self._readers.slot(ORIGIN.get()):
             subscription = LogSubscription(
-                request, lambda: self._store.view, clock=self._clock, notify=self._streams.ring
+                request, lambda: self._store.view, clock=self._clock, notify=self._streams.notify
             )
             self._subscriptions[subscription.id] = subscription
             self._reading.set()
             for node_id in subscription.target.feeds:
-                self._streams.ring(node_id)
+                self._streams.notify(node_id)
             try:
                 async for message in subscription.messages():
                     yield message
@@ -120,7 +120,7 @@ class LogBroker:
             closed = self._closed.get(node_id)
             if closed is not None:
                 closed.add(subscription.id)
-                self._streams.ring(node_id)
+                self._streams.notify(node_id)
 
     # --- what agents call ---
 

@@ -37,7 +37,7 @@ class State(Enum):
     DONE = auto()
 
 
-class CaughtUp:
+class BacklogEnd:
     """Marks the end of the lines that existed when the reader began."""
 
 
@@ -83,7 +83,7 @@ class NodeFeed:
         self._options = options
         self._changed = changed
         self._notify = notify
-        self._waiting: deque[Chunk | CaughtUp] = deque()
+        self._waiting: deque[Chunk | BacklogEnd] = deque()
         self._waiting_bytes = 0
         self._room = asyncio.Event()
         self._stream = 0
@@ -173,7 +173,7 @@ class NodeFeed:
             if end.failure:
                 self.failures[end.task_id] = one_line(end.failure, MAX_FAILURE_CHARS)
         if message.caught_up:
-            self._waiting.append(CaughtUp())
+            self._waiting.append(BacklogEnd())
         self._changed()
 
     def _check(self, message: pb.PublishLogsMessage) -> None:
@@ -238,7 +238,7 @@ class NodeFeed:
         """Whether something waits for the reader."""
         return bool(self._waiting)
 
-    def take(self) -> Chunk | CaughtUp | None:
+    def take(self) -> Chunk | BacklogEnd | None:
         """The next item for the reader; None if nothing waits."""
         if not self._waiting:
             return None

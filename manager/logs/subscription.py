@@ -13,7 +13,7 @@ from pyswarm.common.ids import new_id
 from pyswarm.common.log import get_logger
 from pyswarm.common.logmerge import Chunk, Merge
 from pyswarm.common.tasks import wait_at_most
-from pyswarm.manager.logs.nodefeed import CaughtUp, NodeFeed, State
+from pyswarm.manager.logs.nodefeed import BacklogEnd, NodeFeed, State
 from pyswarm.manager.logs.target import LogTarget
 from pyswarm.manager.state import View
 from pyswarm.proto.v1 import logs_pb2 as pb
@@ -21,9 +21,9 @@ from pyswarm.proto.v1 import logs_pb2 as pb
 log = get_logger("logs")
 
 #: A node that does not open its stream within this time counts as absent.
-OPEN_PATIENCE_S = 5.0
+OPEN_TIMEOUT_S = 5.0
 #: For how long a node that sends nothing holds up the lines of the others.
-ORDER_PATIENCE_S = 3.0
+ORDER_TIMEOUT_S = 3.0
 MESSAGE_BYTES = 256 * 1024
 
 
@@ -40,31 +40,31 @@ class LogSubscription:
         self.id = new_id()
         self._view = view
         self._clock = clock
-        self._bell = asyncio.Event()
+        self._wakeup = asyncio.Event()
         self._began_ns = request.began_ns or round(clock.now() * 1e9)
         self._error: PyswarmError | None = None
-        self.target = LogTarget(request, view(), began_ns=self._began_ns, changed=self._bell.set, notify=notify)
+        self.target = LogTarget(request, view(), began_ns=self._began_ns, changed=self._wakeup.set, notify=notify)
         self._merge: Merge | None = Merge(self.target.feeds)
         self._owed_since_s: dict[str, float] = {}
 
     def sync(self) -> None:
         """Compares with the store, which has changed."""
         self.target.sync(self._view())
-        self._bell.set()
+        self._wakeup.set()
 
     def end(self, error: PyswarmError | None = None) -> None:
         """Ends the subscription. With an error, the reader gets it."""
         self._error = error
         for feed in self.target.feeds.values():
             feed.close()
-        self._bell.set()
+        self._wakeup.set()
 
     async def messages(self) -> AsyncGenerator[pb.ReadLogsMessage, None]:
         """The messages for the reader, until nothing more is to come. Raises the error that ended the
         subscription."""
         yield pb.ReadLogsMessage(began_ns=self._began_ns)
         while True:
-            self._bell.clear()
+            self._wakeup.clear()
             message = self._next_message()
             if message is not None:
                 yield message
@@ -77,33 +77,33 @@ class LogSubscription:
         if notice := self.target.notice(self._view()):
             yield pb.ReadLogsMessage(notice=notice)
 
-    # --- patience ---
+    # --- timeouts ---
 
     async def _wait(self) -> None:
-        deadlines = [since_s + ORDER_PATIENCE_S for since_s in self._owed_since_s.values()]
+        deadlines = [since_s + ORDER_TIMEOUT_S for since_s in self._owed_since_s.values()]
         deadlines += [
-            feed.waiting_since_s + OPEN_PATIENCE_S for feed in self._unopened() if feed.waiting_since_s is not None
+            feed.waiting_since_s + OPEN_TIMEOUT_S for feed in self._unopened() if feed.waiting_since_s is not None
         ]
         if deadlines:
-            await wait_at_most(self._bell, self._clock, max(min(deadlines) - self._clock.monotonic(), 0.0))
+            await wait_at_most(self._wakeup, self._clock, max(min(deadlines) - self._clock.monotonic(), 0.0))
         else:
-            await self._bell.wait()
+            await self._wakeup.wait()
 
     def _unopened(self) -> list[NodeFeed]:
         return [feed for feed in self.target.feeds.values() if feed.state in (State.WAITING, State.BROKEN)]
 
-    def _lose_patience(self, now_s: float) -> None:
+    def _expire_timeouts(self, now_s: float) -> None:
         for feed in self._unopened():
             if feed.waiting_since_s is None:
                 feed.waiting_since_s = now_s
-            elif now_s - feed.waiting_since_s >= OPEN_PATIENCE_S:
+            elif now_s - feed.waiting_since_s >= OPEN_TIMEOUT_S:
                 feed.give_up()
 
     # --- what comes next ---
 
     def _next_message(self) -> pb.ReadLogsMessage | None:
         now_s = self._clock.monotonic()
-        self._lose_patience(now_s)
+        self._expire_timeouts(now_s)
         message = pb.ReadLogsMessage()
         if self._merge is not None:
             chunks = self._in_order(self._merge, message, now_s)
@@ -126,12 +126,12 @@ class LogSubscription:
             self._advance(merge, self.target.feeds[node_id], message)
         self._owed_since_s = {node_id: self._owed_since_s.get(node_id, now_s) for node_id in merge.owing}
         for node_id, since_s in self._owed_since_s.items():
-            if now_s - since_s >= ORDER_PATIENCE_S:
+            if now_s - since_s >= ORDER_TIMEOUT_S:
                 merge.end(node_id)
         chunks = merge.take()
         if merge.done:
             self._merge, self._owed_since_s = None, {}
-            self._bell.set()
+            self._wakeup.set()
         return chunks
 
     def _advance(self, merge: Merge, feed: NodeFeed, message: pb.ReadLogsMessage) -> None:
@@ -145,7 +145,7 @@ class LogSubscription:
                     log.warning("a node's logs cannot be read", node=feed.node_id, reason=str(exc))
                     feed.failures[item.task_id] = "its node sent lines that cannot be read"
                     feed.give_up()
-            elif isinstance(item, CaughtUp):
+            elif isinstance(item, BacklogEnd):
                 message.positions.extend(feed.lineless())
                 merge.end(feed.node_id)
             elif feed.is_exhausted:
@@ -163,7 +163,7 @@ class LogSubscription:
                 if isinstance(item, Chunk):
                     chunks.append(item)
                     size += len(item.frames)
-                elif isinstance(item, CaughtUp):
+                elif isinstance(item, BacklogEnd):
                     message.positions.extend(feed.lineless())
             feeds = [feed for feed in feeds if feed.has_news]
         return chunks

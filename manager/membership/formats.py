@@ -22,7 +22,7 @@ from pyswarm.manager.state import Store, Transaction
 log = get_logger("formats")
 
 #: How long a leader waits for managers that have not said yet what they read, as it may have just begun to lead.
-PATIENCE_S = 3.0
+REPORT_TIMEOUT_S = 3.0
 _POLL_S = 0.1
 #: How often a leader checks whether all managers are upgraded, until they are.
 UPGRADE_CHECK_S = 10.0
@@ -52,9 +52,9 @@ class Formats:
     async def admit(self, newest: int) -> AsyncIterator[None]:
         """Wraps the first change that is stored in the format ``newest``. Raises FailedPrecondition, with the
         names of managers that cannot read it or do not answer, and NotLeader."""
-        patience_until_s = self._clock.monotonic() + PATIENCE_S
+        deadline_s = self._clock.monotonic() + REPORT_TIMEOUT_S
         while self._raft.is_leader and 0 in self._others().values():
-            if self._clock.monotonic() >= patience_until_s:
+            if self._clock.monotonic() >= deadline_s:
                 break
             await self._clock.sleep(_POLL_S)
         if not self._raft.is_leader:

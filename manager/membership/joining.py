@@ -55,9 +55,9 @@ from pyswarm.manager.ca.signing import certify, recertify
 from pyswarm.manager.dispatcher.underlay import check_underlay_addr
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.membership.formats import require_reader
-from pyswarm.manager.membership.joindoor import JoinDoor
+from pyswarm.manager.membership.join_listener import JoinListener
 from pyswarm.manager.state import Store, Transaction
-from pyswarm.manager.state.behalf import acting_for
+from pyswarm.manager.state.requester import acting_for
 
 log = get_logger("joining")
 
@@ -109,7 +109,7 @@ class JoinServer:
         self._guesses = GuessLimit(clock)
         self._admission = asyncio.Lock()
         self._runner: web.AppRunner | None = None
-        self._door: JoinDoor | None = None
+        self._listener: JoinListener | None = None
 
     async def start(self, host: str, port: int) -> None:
         """Listens. Raises Unavailable when the port is taken."""
@@ -121,19 +121,19 @@ class JoinServer:
         await runner.setup()
         make = runner.server
         assert make is not None  # noqa: S101 - ``setup`` has made it
-        door = JoinDoor(make, self._identity.joining_context(), self._clock)
+        listener = JoinListener(make, self._identity.joining_context(), self._clock)
         try:
-            door.listen(host, port)
+            listener.listen(host, port)
         except OSError as exc:
             await runner.cleanup()
             raise Unavailable(f"cannot listen for joining nodes on {host}:{port}: {exc.strerror or exc}") from exc
-        self._runner, self._door = runner, door
+        self._runner, self._listener = runner, listener
 
     async def stop(self) -> None:
         """Stops listening."""
-        if self._door is not None:
-            await self._door.close()
-            self._door = None
+        if self._listener is not None:
+            await self._listener.close()
+            self._listener = None
         if self._runner is not None:
             await self._runner.cleanup()
             self._runner = None

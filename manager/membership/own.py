@@ -18,7 +18,7 @@ from pyswarm.proto.v1 import raft_pb2, raft_pb2_grpc
 log = get_logger("membership")
 
 JOIN_TIMEOUT_S = 10.0
-PATIENCE_S = 30.0
+RETRY_TIMEOUT_S = 30.0
 RETRY_S = 0.3
 MOVE_RETRY_S = 2.0
 
@@ -110,7 +110,7 @@ class OwnMembership:
                 )
                 return reply
 
-        deadline_s = self._clock.monotonic() + PATIENCE_S
+        deadline_s = self._clock.monotonic() + RETRY_TIMEOUT_S
         while True:
             try:
                 return await ask_leader(addrs, join, final=FailedPrecondition)

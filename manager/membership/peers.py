@@ -19,7 +19,7 @@ from pyswarm.common.loopcalls import LoopCalls
 from pyswarm.common.tasks import TaskGroupOwner
 from pyswarm.common.text import is_number
 from pyswarm.common.tls import TLSIdentity, peer_identity
-from pyswarm.manager.membership.knock import Knock, knock
+from pyswarm.manager.membership.tcp_probe import TcpProbeResult, tcp_probe
 from pyswarm.manager.raft import RaftGeneration, parse_raft_generation
 from pyswarm.manager.state.entry import SCHEMA
 from pyswarm.proto.errors import answered, error_from_rpc
@@ -175,7 +175,7 @@ class PeerNetwork:
                 was_connected, peer.connected = peer.connected, False
                 await channel.close(grace=None)
             # A stream also breaks when the network does. Only a refused connection proves that the process ended.
-            if was_connected and await knock(peer.addr, RECONNECT_DELAY_S) is Knock.REFUSED:
+            if was_connected and await tcp_probe(peer.addr, RECONNECT_DELAY_S) is TcpProbeResult.REFUSED:
                 self.on_ended(peer.node_id)
             # Messages that waited for a peer that was away are outdated. Raft sends what is needed now.
             while not peer.queue.empty():

@@ -27,18 +27,18 @@ from pyswarm.proto.errors import SessionInvalid
 from pyswarm.proto.v1 import nodequery_pb2 as pb
 
 #: How long a node's answer is waited for. A node that just lost its stream opens it again within this time.
-PATIENCE_S = 5.0
+QUERY_TIMEOUT_S = 5.0
 #: For how long a node is expected to open another stream after one has ended, as it does with a new certificate.
 RETURN_S = 2.0
 #: The same after an election: nodes take seconds to notice that the former leader has fallen silent.
 FOLLOW_S = 4.0
 #: After an election hundreds of nodes come back, so callers learn of them in batches and not one by one.
-_LOOK_S = 0.1
+_POLL_INTERVAL_S = 0.1
 _MAX_ERROR_CHARS = 300
 _HEARD_OF = (NodeState.READY, NodeState.DISCONNECTED)
 
 
-class Silent(Unavailable):
+class NodeUnreachable(Unavailable):
     """The node did not answer, so it is not known whether it did what it was asked to."""
 
 
@@ -54,12 +54,12 @@ class _Stream(NamedTuple):
 
 
 @dataclass
-class _Question:
+class _PendingQuery:
     """A question, and what came of it. ``over`` is set once nothing else can."""
 
     query: pb.NodeQuery
     sent_on: _Stream | None = None
-    result: bytes | PyswarmError = field(default_factory=lambda: Silent("the node does not answer"))
+    result: bytes | PyswarmError = field(default_factory=lambda: NodeUnreachable("the node does not answer"))
     over: asyncio.Event = field(default_factory=asyncio.Event)
 
     def end(self, result: bytes | PyswarmError) -> None:
@@ -86,15 +86,15 @@ class QueryBroker:
         clock: Clock,
         *,
         is_reachable: Callable[[str], bool],
-        patience_s: float = PATIENCE_S,
+        timeout_s: float = QUERY_TIMEOUT_S,
     ) -> None:
         self._store = store
         self._raft = raft
         self._clock = clock
         self._is_reachable = is_reachable
-        self._patience_s = patience_s
+        self._timeout_s = timeout_s
         self._streams = NodeStreams(store, raft)
-        self._waiting: dict[str, dict[str, _Question]] = {}
+        self._waiting: dict[str, dict[str, _PendingQuery]] = {}
         self._quotas: dict[str, Quota] = {}
         self._stream_numbers = itertools.count()
         #: Until when each node is expected to open a stream.
@@ -109,10 +109,10 @@ class QueryBroker:
                 await asyncio.Event().wait()
         finally:
             error = not_leader(self._raft)
-            for questions in self._waiting.values():
-                for question in questions.values():
-                    if not question.over.is_set():
-                        question.end(error)
+            for queries in self._waiting.values():
+                for pending in queries.values():
+                    if not pending.over.is_set():
+                        pending.end(error)
 
     def listening(self) -> list[str]:
         """The ids of the nodes that can be asked now; none while another manager leads."""
@@ -128,7 +128,7 @@ class QueryBroker:
             }
             if not any(map(self._may_return, self._expected_s.keys() - known)):
                 return False
-            await self._clock.sleep(_LOOK_S)
+            await self._clock.sleep(_POLL_INTERVAL_S)
         return True
 
     def _may_return(self, node_id: str) -> bool:
@@ -148,21 +148,21 @@ class QueryBroker:
         self._streams.require_leading()
         node = self._store.view.nodes.get(node_id)
         if node is None or node.status.is_away:
-            raise Silent("the node is down" if node is not None else "the node is not in the swarm")
-        question = _Question(pb.NodeQuery(id=new_id(), kind=kind, body=body))
+            raise NodeUnreachable("the node is down" if node is not None else "the node is not in the swarm")
+        pending = _PendingQuery(pb.NodeQuery(id=new_id(), kind=kind, body=body))
         with self._quotas.setdefault(node_id, Quota(NODE_QUERIES)).slot(ORIGIN.get()):
-            questions = self._waiting.setdefault(node_id, {})
-            questions[question.query.id] = question
-            self._streams.ring(node_id)
+            queries = self._waiting.setdefault(node_id, {})
+            queries[pending.query.id] = pending
+            self._streams.notify(node_id)
             try:
-                await wait_at_most(question.over, self._clock, min(self._patience_s + extra_s, at_most_s))
+                await wait_at_most(pending.over, self._clock, min(self._timeout_s + extra_s, at_most_s))
             finally:
-                del questions[question.query.id]
-                if not questions:
+                del queries[pending.query.id]
+                if not queries:
                     del self._waiting[node_id], self._quotas[node_id]
-        if isinstance(question.result, PyswarmError):
-            raise question.result
-        return question.result
+        if isinstance(pending.result, PyswarmError):
+            raise pending.result
+        return pending.result
 
     async def ask_all(
         self, kind: str, bodies: Mapping[str, bytes], extra_s: float = 0.0, at_most_s: float = math.inf
@@ -198,19 +198,19 @@ class QueryBroker:
             self._expected_s[node_id] = self._clock.monotonic() + RETURN_S
 
     def _due(self, node_id: str, stream: _Stream) -> Iterator[pb.NodeQuery]:
-        for question in list(self._waiting.get(node_id, {}).values()):
-            if not question.over.is_set() and (question.sent_on is None or stream.continues(question.sent_on)):
-                question.sent_on = stream
-                yield question.query
+        for pending in list(self._waiting.get(node_id, {}).values()):
+            if not pending.over.is_set() and (pending.sent_on is None or stream.continues(pending.sent_on)):
+                pending.sent_on = stream
+                yield pending.query
 
     def answer(self, node_id: str, answer: pb.QueryAnswer) -> None:
         """Takes a node's answer. Raises SessionInvalid if nobody waits for it."""
         self._streams.require_leading()
-        question = self._waiting.get(node_id, {}).get(answer.id)
-        if question is None or question.over.is_set():
+        pending = self._waiting.get(node_id, {}).get(answer.id)
+        if pending is None or pending.over.is_set():
             raise SessionInvalid("nobody is waiting for this answer")
         if answer.error_code or answer.error:
             text = one_line(answer.error, _MAX_ERROR_CHARS)
-            question.end(error_from_code(answer.error_code, text))
+            pending.end(error_from_code(answer.error_code, text))
         else:
-            question.end(answer.body)
+            pending.end(answer.body)

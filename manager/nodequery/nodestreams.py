@@ -16,13 +16,13 @@ class _NodeStream:
     """The stream of one node."""
 
     def __init__(self) -> None:
-        self.bell = asyncio.Event()
+        self.wakeup = asyncio.Event()
         self.ended = False
         self.error: PyswarmError | None = None
 
     def end(self, error: PyswarmError | None) -> None:
         self.ended, self.error = True, error
-        self.bell.set()
+        self.wakeup.set()
 
 
 class NodeStreams:
@@ -62,14 +62,14 @@ class NodeStreams:
         """The ids of the nodes that listen."""
         return list(self._streams)
 
-    def ring(self, node_id: str) -> None:
+    def notify(self, node_id: str) -> None:
         """Has the node's stream look for new messages."""
         stream = self._streams.get(node_id)
         if stream is not None:
-            stream.bell.set()
+            stream.wakeup.set()
 
     async def listen(self, node_id: str, due: Callable[[], Iterable[T]]) -> AsyncGenerator[T, None]:
-        """The messages that ``due`` returns, now and each time ``ring`` is called. Raises the error that the
+        """The messages that ``due`` returns, now and each time ``notify`` is called. Raises the error that the
         stream was ended with."""
         earlier = self._streams.get(node_id)
         if earlier is not None:
@@ -77,11 +77,11 @@ class NodeStreams:
         stream = self._streams[node_id] = _NodeStream()
         try:
             while not stream.ended:
-                stream.bell.clear()
+                stream.wakeup.clear()
                 for message in due():
                     yield message
                 if not stream.ended:
-                    await stream.bell.wait()
+                    await stream.wakeup.wait()
         finally:
             if self._streams.get(node_id) is stream:
                 del self._streams[node_id]

@@ -7,7 +7,7 @@ from pyswarm.manager.orchestrator import actions as act
 from pyswarm.manager.scheduler import constraints
 from pyswarm.manager.scheduler.filters import ResourceFilter
 from pyswarm.manager.scheduler.nodes import NodeLoad
-from pyswarm.manager.scheduler.wants import wants_of
+from pyswarm.manager.scheduler.requirements import requirements_of
 from pyswarm.manager.volumes.mounts import keeps_data
 
 START_FIRST = "start-first"
@@ -156,7 +156,7 @@ def overbooked(node: Node, tasks: Iterable[Task]) -> frozenset[str]:
     ids = {task.id for task in placed}
     # A successor may share the room of the task that it replaces.
     for task in sorted((t for t in placed if t.replaces not in ids), key=lambda t: (t.created_at, t.id)):
-        if load.still_has(task.generic_resources) and ResourceFilter(wants_of(task)).check(load):
+        if load.still_has(task.generic_resources) and ResourceFilter(requirements_of(task)).check(load):
             load.add(task)
         else:
             evicted.add(task.id)

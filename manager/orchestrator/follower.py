@@ -18,17 +18,17 @@ from pyswarm.manager.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.state.references import users_of
 
 #: How long the client of a deployment may need for its next step, such as asking a registry for an image.
-DEPLOYMENT_PATIENCE_S = 30.0
+DEPLOYMENT_TIMEOUT_S = 30.0
 
 
-class Due(NamedTuple):
+class PendingUpdate(NamedTuple):
     """A spec with newer versions, and the stacks whose deployments brought them, with the time."""
 
     spec: ServiceSpec
     deployed: dict[str, float]
 
 
-def due_for(view: View, service: Service) -> Due | None:
+def due_for(view: View, service: Service) -> PendingUpdate | None:
     """What a service should follow to; None if it has what it should have. A job gets new versions with its next
     run, as an update would run it again."""
     if service.spec.mode.is_job:
@@ -41,7 +41,7 @@ def due_for(view: View, service: Service) -> Due | None:
         newest = newest_of(view, kind, file_id)
         if newest is not None and newest.deployed_with and version != present.get((kind, file_id)):
             deployed[newest.deployed_with] = newest.created_at.timestamp()
-    return Due(spec, deployed)
+    return PendingUpdate(spec, deployed)
 
 
 class VersionFollower(StoreLoop):
@@ -96,7 +96,7 @@ class VersionFollower(StoreLoop):
         now_s = self.clock.monotonic()
         # Only its time of day is known of a version from before this manager led, and that may be in the future.
         last_s = self._deployed_s.setdefault(stack, now_s - max(self.clock.now() - created_s, 0.0))
-        return last_s + DEPLOYMENT_PATIENCE_S - now_s
+        return last_s + DEPLOYMENT_TIMEOUT_S - now_s
 
 
 def _carry_out(tx: Transaction, service_id: str) -> bool:

@@ -17,8 +17,8 @@ from pyswarm.manager.orchestrator.fitness import Fitness, overbooked
 from pyswarm.manager.orchestrator.plan import plan_removed, plan_service, plan_touched
 from pyswarm.manager.orchestrator.plan_dependencies import is_gated, waits_for
 from pyswarm.manager.orchestrator.plan_rollback import is_active
+from pyswarm.manager.orchestrator.timers import PlanTimers
 from pyswarm.manager.orchestrator.version_order import dependency_gone_back, waits_for_versions
-from pyswarm.manager.orchestrator.wakes import Wakes
 from pyswarm.manager.state import MAX_CHANGES, Event, Store, StoreLoop, View
 
 #: A service with more tasks than this is planned in a thread, as it would hold up the event loop.
@@ -38,7 +38,7 @@ class Orchestrator(StoreLoop):
         self._dirty: dict[str, Slots] = {}
         self._calm: set[str] = set()
         self._global: set[str] = set()
-        self._wakes = Wakes()
+        self._wakes = PlanTimers()
         #: By node, the tasks for which it became too small.
         self._overbooked: dict[str, frozenset[str]] = {}
         self._dependents = Dependents()
@@ -54,7 +54,7 @@ class Orchestrator(StoreLoop):
         self._dirty = dict.fromkeys(service.id for service in services)
         self._calm = set()
         self._global = {service.id for service in services if service.spec.mode.is_global}
-        self._wakes = Wakes()
+        self._wakes = PlanTimers()
         self._dependents = Dependents(services)
         self._dirty.update(dict.fromkeys(t.service_id for t in tasks if t.service_id))
         self._overbooked = {}

@@ -9,7 +9,7 @@ from pyswarm.manager.orchestrator.plan_dependencies import is_gated
 from pyswarm.manager.orchestrator.plan_global import plan_global, plan_nodes_only
 from pyswarm.manager.orchestrator.plan_jobs import plan_job
 from pyswarm.manager.orchestrator.plan_replicated import plan_replicated, plan_slots_only
-from pyswarm.manager.orchestrator.plan_slots import Planning
+from pyswarm.manager.orchestrator.plan_slots import PlanContext
 from pyswarm.manager.orchestrator.version_watch import has_new_crash
 
 
@@ -33,7 +33,7 @@ def plan_service(
     """
     if is_gated(service) and not waits_for:
         return Plan((Step(service, (act.MeetDependencies(),)),))
-    planning = Planning(service, nodes, now_s, waits_for, overbooked, leading_since_s, is_upgraded)
+    planning = PlanContext(service, nodes, now_s, waits_for, overbooked, leading_since_s, is_upgraded)
     if planning.is_job:
         return plan_job(planning, tasks)
     return plan_global(planning, tasks) if service.spec.mode.is_global else plan_replicated(planning, tasks)
@@ -54,7 +54,7 @@ def plan_touched(
     since, ``tasks`` all of their tasks. Returns None if the whole service has to be planned."""
     if service.spec.mode.is_job or is_gated(service):
         return None
-    planning = Planning(service, nodes, now_s, "", overbooked, leading_since_s, is_upgraded)
+    planning = PlanContext(service, nodes, now_s, "", overbooked, leading_since_s, is_upgraded)
     if has_new_crash(planning, tasks):
         return None
     if service.spec.mode.is_global:

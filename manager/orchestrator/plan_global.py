@@ -11,11 +11,11 @@ from pyswarm.common.types import Task
 from pyswarm.manager.orchestrator import actions as act
 from pyswarm.manager.orchestrator.actions import Plan
 from pyswarm.manager.orchestrator.plan_replicated import is_calm
-from pyswarm.manager.orchestrator.plan_slots import Planning, Slot, steps_of
+from pyswarm.manager.orchestrator.plan_slots import PlanContext, Slot, steps_of
 from pyswarm.manager.orchestrator.plan_update import begin_update, conclude, hand_over, plan_update
 
 
-def plan_global(planning: Planning, tasks: Sequence[Task]) -> Plan:
+def plan_global(planning: PlanContext, tasks: Sequence[Task]) -> Plan:
     """The steps that bring the service closer to its spec, for all nodes."""
     failure = begin_update(planning, tasks)
     slots = _slots(planning, tasks, planning.nodes)
@@ -29,7 +29,7 @@ def plan_global(planning: Planning, tasks: Sequence[Task]) -> Plan:
     return conclude(planning, status, steps_of(planning.service, slots), calm=is_calm(planning, open_slots))
 
 
-def plan_nodes_only(planning: Planning, tasks: Sequence[Task], node_ids: Iterable[str]) -> Plan | None:
+def plan_nodes_only(planning: PlanContext, tasks: Sequence[Task], node_ids: Iterable[str]) -> Plan | None:
     """The plan for these nodes of a calm service; ``tasks`` are all their tasks. Returns None if the whole service
     has to be planned."""
     begin_update(planning, tasks)
@@ -41,7 +41,7 @@ def plan_nodes_only(planning: Planning, tasks: Sequence[Task], node_ids: Iterabl
     return Plan(steps_of(planning.service, slots), planning.wake_at_s, calm=True)
 
 
-def plan_global_job(planning: Planning, tasks: Sequence[Task], former: Sequence[Task]) -> Sequence[Slot]:
+def plan_global_job(planning: PlanContext, tasks: Sequence[Task], former: Sequence[Task]) -> Sequence[Slot]:
     """The slots of a job's present run, for all nodes; ``former`` are the tasks of earlier runs."""
     slots = _slots(planning, tasks, planning.nodes, former)
     for slot in slots:
@@ -50,7 +50,7 @@ def plan_global_job(planning: Planning, tasks: Sequence[Task], former: Sequence[
 
 
 def _slots(
-    planning: Planning, tasks: Sequence[Task], node_ids: Iterable[str], former: Sequence[Task] = ()
+    planning: PlanContext, tasks: Sequence[Task], node_ids: Iterable[str], former: Sequence[Task] = ()
 ) -> list[Slot]:
     """The slots of these nodes and of those that have tasks, with a new task wherever one is missing."""
     members: dict[str, list[Task]] = {node_id: [] for node_id in node_ids}

@@ -11,10 +11,10 @@ from pyswarm.common.types import Task, TaskState
 from pyswarm.manager.orchestrator import actions as act
 from pyswarm.manager.orchestrator.actions import Plan, Step
 from pyswarm.manager.orchestrator.plan_global import plan_global_job
-from pyswarm.manager.orchestrator.plan_slots import Planning, Slot, grouped, steps_of
+from pyswarm.manager.orchestrator.plan_slots import PlanContext, Slot, grouped, steps_of
 
 
-def plan_job(planning: Planning, tasks: Sequence[Task]) -> Plan:
+def plan_job(planning: PlanContext, tasks: Sequence[Task]) -> Plan:
     """The steps that bring the job closer to its end; none when it only has to be waited for."""
     status = planning.service.job_status
     iteration = status.job_iteration.index if status is not None else 0
@@ -32,7 +32,7 @@ def plan_job(planning: Planning, tasks: Sequence[Task]) -> Plan:
     return Plan((*removals, *steps_of(planning.service, slots)), planning.wake_at_s)
 
 
-def _replicated_job(planning: Planning, tasks: Sequence[Task], former: Sequence[Task]) -> Sequence[Slot]:
+def _replicated_job(planning: PlanContext, tasks: Sequence[Task], former: Sequence[Task]) -> Sequence[Slot]:
     spec = planning.service.spec
     earlier = grouped(former)
     slots: dict[int, Slot] = {}

@@ -11,13 +11,13 @@ from collections.abc import Sequence
 from pyswarm.common.types import Task, TaskState
 from pyswarm.manager.orchestrator import actions as act
 from pyswarm.manager.orchestrator.actions import Plan
+from pyswarm.manager.orchestrator.capacity import count_room
 from pyswarm.manager.orchestrator.plan_rollback import config_of, is_active
-from pyswarm.manager.orchestrator.plan_slots import NO_ROOM, Planning, Slot, grouped, steps_of
+from pyswarm.manager.orchestrator.plan_slots import NO_ROOM, PlanContext, Slot, grouped, steps_of
 from pyswarm.manager.orchestrator.plan_update import begin_update, conclude, hand_over, plan_update
-from pyswarm.manager.orchestrator.room import count_room
 
 
-def plan_replicated(planning: Planning, tasks: Sequence[Task]) -> Plan:
+def plan_replicated(planning: PlanContext, tasks: Sequence[Task]) -> Plan:
     """The steps that bring the service closer to its spec; none when it is as it should be."""
     service = planning.service
     failure = begin_update(planning, tasks)
@@ -38,7 +38,7 @@ def plan_replicated(planning: Planning, tasks: Sequence[Task]) -> Plan:
     return conclude(planning, status, steps_of(service, slots.values()), calm=is_calm(planning, alive))
 
 
-def plan_slots_only(planning: Planning, tasks: Sequence[Task]) -> Plan | None:
+def plan_slots_only(planning: PlanContext, tasks: Sequence[Task]) -> Plan | None:
     """The plan for some slots of a calm service; ``tasks`` are all their tasks. Returns None if the whole service
     has to be planned."""
     begin_update(planning, tasks)
@@ -50,14 +50,14 @@ def plan_slots_only(planning: Planning, tasks: Sequence[Task]) -> Plan | None:
     return Plan(steps_of(planning.service, slots), planning.wake_at_s, calm=True)
 
 
-def is_calm(planning: Planning, slots: Sequence[Slot]) -> bool:
+def is_calm(planning: PlanContext, slots: Sequence[Slot]) -> bool:
     """No update is under way or due, nothing waits for other services, and no task waits to leave its node."""
     if planning.waits_for or is_active(planning.service):
         return False
     return not any(slot.is_dirty() or slot.leaving or slot.successor for slot in slots)
 
 
-def _make_room(planning: Planning, slots: Sequence[Slot]) -> None:
+def _make_room(planning: PlanContext, slots: Sequence[Slot]) -> None:
     """Counts the room on the nodes. If there is too little for new tasks to run beside those that they replace,
     some old tasks end first, as the new ones would wait for ever."""
     # A successor needs no room of its own, as it can take that of the task that it replaces.
@@ -69,7 +69,7 @@ def _make_room(planning: Planning, slots: Sequence[Slot]) -> None:
             planning.room.give()
 
 
-def _leave_drained(planning: Planning, slots: Sequence[Slot]) -> None:
+def _leave_drained(planning: PlanContext, slots: Sequence[Slot]) -> None:
     """Starts replacements for tasks on nodes that are drained start-first, as many at once as the service's
     updates replace."""
     waiting = [slot for slot in slots if slot.waits_to_leave]
@@ -82,7 +82,7 @@ def _leave_drained(planning: Planning, slots: Sequence[Slot]) -> None:
         slot.create(act.NODE_DRAINED)
 
 
-def _fill(planning: Planning, slots: dict[int, Slot], missing: int) -> None:
+def _fill(planning: PlanContext, slots: dict[int, Slot], missing: int) -> None:
     """Creates tasks in the lowest free slots. Where a former task still stops, the new one waits for it."""
     number = 0
     while missing:

@@ -17,12 +17,12 @@ from pyswarm.common.types import (
     timestamp,
 )
 from pyswarm.manager.orchestrator import actions as act
+from pyswarm.manager.orchestrator.capacity import Capacity
 from pyswarm.manager.orchestrator.details import changes_of, end_of
 from pyswarm.manager.orchestrator.dirty import is_clean
 from pyswarm.manager.orchestrator.fitness import Fitness
 from pyswarm.manager.orchestrator.plan_dependencies import is_gated
-from pyswarm.manager.orchestrator.room import Room
-from pyswarm.manager.scheduler.wants import host_ports
+from pyswarm.manager.scheduler.requirements import host_ports
 from pyswarm.manager.state.taskhistory import told_to_end_at
 from pyswarm.manager.volumes.mounts import finds_data
 
@@ -34,7 +34,7 @@ HANGS_AFTER_S = 60.0
 NO_ROOM = "no other node may have one more"
 
 
-class Planning:
+class PlanContext:
     """What one plan for one service is made from, and what the planning of its slots has found so far."""
 
     def __init__(
@@ -66,7 +66,7 @@ class Planning:
         self.waits_for = waits_for if is_gated(service) else ""
         self.paused = False
         #: How many tasks may run beside those that they replace.
-        self.room = Room()
+        self.room = Capacity()
         self.wake_at_s: float | None = None
 
     def wake_at(self, at_s: float) -> None:
@@ -139,7 +139,7 @@ class Slot:
 
     def __init__(
         self,
-        planning: Planning,
+        planning: PlanContext,
         number: int,
         tasks: Iterable[Task] = (),
         *,

@@ -12,7 +12,7 @@ from pyswarm.common.types import SECOND_NS, Task, TaskState, UpdateConfig, times
 from pyswarm.manager.orchestrator import actions as act
 from pyswarm.manager.orchestrator import plan_rollback as rollback
 from pyswarm.manager.orchestrator.details import changes_of, ended_unasked
-from pyswarm.manager.orchestrator.plan_slots import Planning, Slot
+from pyswarm.manager.orchestrator.plan_slots import PlanContext, Slot
 from pyswarm.manager.orchestrator.version_watch import crashed, has_new_crash
 from pyswarm.manager.state.taskhistory import held_for
 
@@ -22,7 +22,7 @@ StatusAction = act.SetUpdateStatus | act.RollBack
 _MORE = (act.SCALE, act.NODE_FITS)
 
 
-def begin_update(planning: Planning, tasks: Sequence[Task]) -> StatusAction | None:
+def begin_update(planning: PlanContext, tasks: Sequence[Task]) -> StatusAction | None:
     """Must be called before the slots are examined. Returns the new status of an update of which too many tasks
     ended early, None when it goes on. An update to new versions of secrets can fail after it was completed."""
     is_judged = rollback.is_active(planning.service) or has_new_crash(planning, tasks)
@@ -31,7 +31,7 @@ def begin_update(planning: Planning, tasks: Sequence[Task]) -> StatusAction | No
     return failure
 
 
-def _judge_failures(planning: Planning, tasks: Sequence[Task]) -> StatusAction | None:
+def _judge_failures(planning: PlanContext, tasks: Sequence[Task]) -> StatusAction | None:
     config = rollback.config_of(planning.service)
     if config.failure_action == "continue":
         return None
@@ -50,7 +50,7 @@ def _judge_failures(planning: Planning, tasks: Sequence[Task]) -> StatusAction |
     return rollback.when_failed(planning.service, f" due to failure or early termination of task {failed[-1].id}")
 
 
-def _failed_early(planning: Planning, task: Task, config: UpdateConfig) -> bool:
+def _failed_early(planning: PlanContext, task: Task, config: UpdateConfig) -> bool:
     if not _failed(planning, task):
         return False
     since, ended = task.status.running_since, task.status.ended_at
@@ -60,12 +60,12 @@ def _failed_early(planning: Planning, task: Task, config: UpdateConfig) -> bool:
     return 0 <= (ended - since).total_seconds() < rollback.monitor_s(config)
 
 
-def _failed(planning: Planning, task: Task) -> bool:
+def _failed(planning: PlanContext, task: Task) -> bool:
     """Whether the update made the task, and it ended without being told to."""
     return ended_unasked(task) and _made_by_update(planning, task)
 
 
-def plan_update(planning: Planning, slots: Sequence[Slot], closed: Sequence[Slot] = ()) -> StatusAction | None:
+def plan_update(planning: PlanContext, slots: Sequence[Slot], closed: Sequence[Slot] = ()) -> StatusAction | None:
     """Adds to the slots what the update does now; returns the update's new status, None if it stays. ``closed``
     are slots that it must not touch; tasks that it started there before still count as under way."""
     service = planning.service
@@ -104,7 +104,7 @@ def plan_update(planning: Planning, slots: Sequence[Slot], closed: Sequence[Slot
     return None
 
 
-def _waits_otherwise(planning: Planning) -> bool:
+def _waits_otherwise(planning: PlanContext) -> bool:
     """Whether the update waits for something else than its status says. Its time then begins anew. The text
     changes often, so it is updated once a second at most."""
     waits_for = planning.update_waits_for
@@ -119,7 +119,7 @@ def _waits_otherwise(planning: Planning) -> bool:
 
 
 def conclude(
-    planning: Planning, status: StatusAction | None, steps: Sequence[act.Step], *, calm: bool
+    planning: PlanContext, status: StatusAction | None, steps: Sequence[act.Step], *, calm: bool
 ) -> act.Plan:
     """The whole plan. If the service is rolled back, the steps for its present spec are dropped. ``calm`` says
     that from now on slots can be planned one by one."""
@@ -129,12 +129,12 @@ def conclude(
     return act.Plan((first,) if isinstance(status, act.RollBack) else (first, *steps), planning.wake_at_s)
 
 
-def _needs_host_port(planning: Planning) -> bool:
+def _needs_host_port(planning: PlanContext) -> bool:
     """Whether a new task could wait for ever for the host port of the old one, so that it cannot start first."""
     return any(p.publish_mode == "host" and p.published_port for p in planning.service.endpoint.ports)
 
 
-def _replace(planning: Planning, slot: Slot, *, start_first: bool) -> None:
+def _replace(planning: PlanContext, slot: Slot, *, start_first: bool) -> None:
     """Ends the slot's tasks and makes a new one. With ``start_first`` one running task goes on until the new one
     runs, and otherwise until it is prepared. A second one, which an overtaken update started, is ended."""
     running = [task for task in slot.wanted if task.status.state is TaskState.RUNNING]
@@ -148,7 +148,7 @@ def _replace(planning: Planning, slot: Slot, *, start_first: bool) -> None:
     slot.create(act.UPDATE, detail=detail, replaces=kept[0].id if kept and not start_first else "")
 
 
-def hand_over(planning: Planning, slots: Sequence[Slot]) -> None:
+def hand_over(planning: PlanContext, slots: Sequence[Slot]) -> None:
     """Stops running tasks whose successors are prepared. An image can take minutes to arrive, so the update may
     have been paused since it made them, or other slots may have become empty."""
     waiting = [slot for slot in slots if slot.successor is not None]
@@ -165,12 +165,12 @@ def hand_over(planning: Planning, slots: Sequence[Slot]) -> None:
             capacity -= 1
 
 
-def _is_awaited(planning: Planning, slot: Slot, config: UpdateConfig) -> bool:
+def _is_awaited(planning: PlanContext, slot: Slot, config: UpdateConfig) -> bool:
     """Whether the update waits for the task of a slot in which none runs."""
     return any(task.replaces for task in slot.wanted) or _in_progress(planning, slot, config)
 
 
-def _in_progress(planning: Planning, slot: Slot, config: UpdateConfig) -> bool:
+def _in_progress(planning: PlanContext, slot: Slot, config: UpdateConfig) -> bool:
     """Whether the slot counts towards the update's parallelism: its new task does not run yet, or has run for less
     than the delay. This includes replacements of tasks that were lost or failed, so that the update does not empty
     more slots while others are empty."""
@@ -192,7 +192,7 @@ def _in_progress(planning: Planning, slot: Slot, config: UpdateConfig) -> bool:
     return False
 
 
-def _was_judged(planning: Planning, slot: Slot, config: UpdateConfig) -> bool:
+def _was_judged(planning: PlanContext, slot: Slot, config: UpdateConfig) -> bool:
     """Whether the slot's task failed early and the update went on nevertheless. Then it does not wait for the next
     attempt, which may fail as well. A restarted task without any record before it counts as such an attempt."""
     wanted = {task.id for task in slot.wanted}
@@ -202,7 +202,7 @@ def _was_judged(planning: Planning, slot: Slot, config: UpdateConfig) -> bool:
     return any(task.reason == act.RESTART for task in slot.wanted)
 
 
-def _has_held(planning: Planning, slots: Sequence[Slot], config: UpdateConfig) -> bool:
+def _has_held(planning: PlanContext, slots: Sequence[Slot], config: UpdateConfig) -> bool:
     """Whether every slot that the update touched runs, the last one for the monitor period. A slot whose task
     failed is not waited for if the update goes on nevertheless, as it may restart for ever."""
     latest_s = 0.0
@@ -224,7 +224,7 @@ def _has_held(planning: Planning, slots: Sequence[Slot], config: UpdateConfig) -
     return True
 
 
-def _is_given_up(planning: Planning, slot: Slot, config: UpdateConfig) -> bool:
+def _is_given_up(planning: PlanContext, slot: Slot, config: UpdateConfig) -> bool:
     """Whether a task of this slot failed and the update tolerates failures. A restarted task counts too, as the
     record of the failed one may be deleted by now."""
     may_fail = config.failure_action == "continue" or config.max_failure_ratio > 0
@@ -234,7 +234,7 @@ def _is_given_up(planning: Planning, slot: Slot, config: UpdateConfig) -> bool:
     )
 
 
-def _late(planning: Planning, slots: Sequence[Slot], config: UpdateConfig) -> str:
+def _late(planning: PlanContext, slots: Sequence[Slot], config: UpdateConfig) -> str:
     """The message of an update that made no progress within its deadline; empty while there is time left.
 
     Progress is taken from the store: the update began, what it depends on was there, it made a task, or a task of
@@ -265,7 +265,7 @@ def _late(planning: Planning, slots: Sequence[Slot], config: UpdateConfig) -> st
     return f"{rollback.NO_PROGRESS}{go_duration(deadline_ns)}{_obstacle(planning, (first, *waiting))}"
 
 
-def _obstacle(planning: Planning, waiting: Iterable[Slot]) -> str:
+def _obstacle(planning: PlanContext, waiting: Iterable[Slot]) -> str:
     """The first task that does not come up, and its error."""
     for slot in waiting:
         for task in _made_and_wanted(planning, slot):
@@ -275,15 +275,15 @@ def _obstacle(planning: Planning, waiting: Iterable[Slot]) -> str:
     return ""
 
 
-def _is_updated(planning: Planning, slot: Slot) -> bool:
+def _is_updated(planning: PlanContext, slot: Slot) -> bool:
     return any(planning.is_clean(t) and t.is_serving for t in slot.wanted)
 
 
-def _made_and_wanted(planning: Planning, slot: Slot) -> Iterator[Task]:
+def _made_and_wanted(planning: PlanContext, slot: Slot) -> Iterator[Task]:
     return (task for task in slot.wanted if _made_by_update(planning, task))
 
 
-def _made_by_update(planning: Planning, task: Task) -> bool:
+def _made_by_update(planning: PlanContext, task: Task) -> bool:
     """Whether the task was made from the present spec to replace another one.
 
     Tasks of a slot that was removed do not count, or an update's course would depend on when they are deleted.

@@ -20,7 +20,7 @@ from pyswarm.manager.state import View
 from pyswarm.manager.state.references import file_content
 
 
-class _Shared(NamedTuple):
+class _SharedVersion(NamedTuple):
     """A dependency that follows a secret or config of which the dependent service gets ``version``."""
 
     dependency: Service
@@ -56,13 +56,13 @@ def dependency_gone_back(view: View, service: Service, now: datetime) -> str:
     return name if is_updating or is_watched(service, view.tasks.by_service(service.id), now) else ""
 
 
-def _shared(view: View, service: Service) -> Iterator[_Shared]:
+def _shared(view: View, service: Service) -> Iterator[_SharedVersion]:
     versions = newer_versions(service) if service.spec.pyswarm.depends_on and not service.spec.mode.is_job else {}
     for dependency in _dependencies(view, service) if versions else ():
         # A job gets a version only when it runs again.
         if not dependency.spec.mode.is_job:
             for file in versions.keys() & followed(dependency.spec.task_template).keys():
-                yield _Shared(dependency, file, versions[file])
+                yield _SharedVersion(dependency, file, versions[file])
 
 
 def _dependencies(view: View, service: Service) -> list[Service]:
@@ -77,7 +77,7 @@ def _dependencies(view: View, service: Service) -> list[Service]:
     return found[1:]
 
 
-def _is_pending(view: View, shared: _Shared) -> bool:
+def _is_pending(view: View, shared: _SharedVersion) -> bool:
     """Whether the dependency is about to get the version, or is being updated to it."""
     dependency, file = shared.dependency, shared.file
     own = followed(dependency.spec.task_template)[file]
@@ -92,6 +92,6 @@ def _is_pending(view: View, shared: _Shared) -> bool:
     return bool(running) and own not in running
 
 
-def _went_back(view: View, shared: _Shared) -> bool:
+def _went_back(view: View, shared: _SharedVersion) -> bool:
     content = file_content(view, shared.file[0], shared.version)
     return shared.is_behind and content is not None and has_left(content, shared.dependency.id)

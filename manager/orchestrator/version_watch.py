@@ -14,7 +14,7 @@ from pyswarm.manager.fileversions.following import newer_versions, only_brings_v
 from pyswarm.manager.orchestrator import actions as act
 from pyswarm.manager.orchestrator.details import ended_unasked
 from pyswarm.manager.orchestrator.plan_rollback import COMPLETED, UPDATING, is_aside
-from pyswarm.manager.orchestrator.plan_slots import Planning
+from pyswarm.manager.orchestrator.plan_slots import PlanContext
 
 WATCH_S: Final = 60.0
 
@@ -44,7 +44,7 @@ def continues_watch(service: Service, spec: ServiceSpec, tasks: Iterable[Task], 
     return (spec == service.spec or is_aside(spec, service.spec)) and is_watched(service, tasks, now)
 
 
-def crashed(planning: Planning, task: Task) -> bool:
+def crashed(planning: PlanContext, task: Task) -> bool:
     """Whether the task got new versions and crashed within its first minute."""
     status = task.status
     if status.state is not TaskState.FAILED or status.was_interrupted or not ended_unasked(task):
@@ -59,7 +59,7 @@ def crashed(planning: Planning, task: Task) -> bool:
     return in_time and tries_versions(planning.service) and _is_of_update(planning.service, task)
 
 
-def has_new_crash(planning: Planning, tasks: Iterable[Task]) -> bool:
+def has_new_crash(planning: PlanContext, tasks: Iterable[Task]) -> bool:
     """Whether such a crash was not judged yet. The plan that judges it also gives up its task."""
     return any(task.is_wanted and crashed(planning, task) for task in tasks)
 

@@ -4,7 +4,7 @@ used up, a task on its way. ``scheduler.why`` explains why a task has no node. P
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime, timedelta
 
-from pyswarm.common.types import EPOCH, Node, NodeState, Service, Task, TaskState, TaskWhy
+from pyswarm.common.types import EPOCH, Node, NodeState, Service, Task, TaskDiagnosis, TaskState
 from pyswarm.manager.orchestrator import actions as act
 from pyswarm.manager.orchestrator.details import ended_unasked
 from pyswarm.manager.orchestrator.fitness import Fitness
@@ -16,7 +16,7 @@ _HALTED = {"paused": "its update is paused", "rollback_paused": "its rollback is
 
 def why_slot(
     service: Service, tasks: Sequence[Task], node_of: Callable[[str], Node | None], now: datetime
-) -> TaskWhy | None:
+) -> TaskDiagnosis | None:
     """Why no task of the slot runs, or why the newest one does not; None if nothing is wrong. ``tasks`` are all
     tasks on record, oldest first."""
     newest = tasks[-1]
@@ -82,7 +82,7 @@ def _closed_to(service: Service, nodes: Sequence[Node]) -> str:
     return f"no node takes a task of it: of {len(nodes)}, {causes}"
 
 
-def _ended(newest: Task, tasks: Sequence[Task], due: datetime) -> TaskWhy | None:
+def _ended(newest: Task, tasks: Sequence[Task], due: datetime) -> TaskDiagnosis | None:
     gave_up = newest.stop_reason.startswith(act.NOT_RESTARTED)
     if newest.desired_state is TaskState.REMOVE or not (newest.is_wanted or gave_up):
         return None
@@ -116,5 +116,7 @@ def _why_ended(task: Task) -> str:
     return text.removeprefix("task: ").partition("\n")[0]
 
 
-def _about(task: Task, text: str, *, what: str = "", since: datetime = EPOCH, due: datetime = EPOCH) -> TaskWhy:
-    return TaskWhy(task_id=task.id, name=task.name, since=since, text=text, what=what, due=due)
+def _about(
+    task: Task, text: str, *, what: str = "", since: datetime = EPOCH, due: datetime = EPOCH
+) -> TaskDiagnosis:
+    return TaskDiagnosis(task_id=task.id, name=task.name, since=since, text=text, what=what, due=due)

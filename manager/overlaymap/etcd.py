@@ -38,7 +38,7 @@ log = get_logger("etcd")
 
 TICK_S = 1.0
 #: How often a healthy etcd is checked. Each check makes five calls to its members.
-LOOK_S = 3.0
+CHECK_INTERVAL_S = 3.0
 #: Managers that read this format relay the map to workers.
 RELAYS_SINCE = 2
 
@@ -186,13 +186,13 @@ async def keep(keeper: Keeper, store: Store, self_id: str, clock: Clock, release
     """Lets the keeper act within a second after managers, nodes or the plan changed, and check etcd from time to
     time."""
     settled: object = None
-    looked_s = clock.monotonic()
+    checked_s = clock.monotonic()
     while True:
         view, now_s = store.view, clock.monotonic()
         if view.cluster is not None:
             wanted = (decode_plan(view.cluster.etcd_plan), managers_of(view, self_id, releases), roles_of(view))
-            if wanted != settled or now_s - looked_s >= LOOK_S:
-                settled, looked_s = None, now_s
+            if wanted != settled or now_s - checked_s >= CHECK_INTERVAL_S:
+                settled, checked_s = None, now_s
                 try:
                     if isinstance(await keeper.tick(*wanted), Settled):
                         settled = wanted

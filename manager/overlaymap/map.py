@@ -18,7 +18,7 @@ V = TypeVar("V")
 
 class OverlayMap:
     """``state`` has all nodes, networks and services, and the endpoint of every task that may run, as of the last
-    call of ``follow``. It is empty before ``look_at_all``.
+    call of ``follow``. It is empty before ``scan_all``.
 
     A task has an endpoint from its assignment on, so that other hosts know the way before its first packet. When a
     node is away, its tasks get no new connections but keep their endpoints: perhaps only the daemon is away, and
@@ -28,9 +28,9 @@ class OverlayMap:
     def __init__(self, store: Store) -> None:
         self._store = store
         self.state = OverlayState()
-        self._places: dict[str, set[str]] = {}  # task -> the networks on which it has an endpoint
+        self._network_ids: dict[str, set[str]] = {}  # task -> the networks on which it has an endpoint
 
-    def look_at_all(self) -> Iterator[dict[EntryKey, object]]:
+    def scan_all(self) -> Iterator[dict[EntryKey, object]]:
         """Compares all entries with the store. Yields after each object what changed, as ``follow`` returns it.
 
         The store may change between two objects, if ``follow`` gets these changes afterwards.
@@ -47,7 +47,7 @@ class OverlayMap:
                 self._take(kind, object_id, changed)
                 yield changed
         # Each task is looked at, so those that ``_take`` returned need no look of their own.
-        for task_id in _ids(view.tasks, self._places):
+        for task_id in _ids(view.tasks, self._network_ids):
             changed = {}
             self._take_task(task_id, changed)
             yield changed
@@ -95,14 +95,14 @@ class OverlayMap:
         found: dict[tuple[str, str], EndpointEntry] = {}
         if task is not None and node is not None and node.id in state.nodes:
             found = endpoints_of(task, node, state.networks, state.services.get(task.service_id))
-        places = {network_id for network_id, _ in found}
-        for network_id in self._places.get(task_id, set()) | places:
+        network_ids = {network_id for network_id, _ in found}
+        for network_id in self._network_ids.get(task_id, set()) | network_ids:
             key = (network_id, task_id)
             _put(state.endpoints, "endpoints", key, found.get(key), changed)
-        if places:
-            self._places[task_id] = places
+        if network_ids:
+            self._network_ids[task_id] = network_ids
         else:
-            self._places.pop(task_id, None)
+            self._network_ids.pop(task_id, None)
 
 
 def withdraws(changed: Mapping[EntryKey, object], present: OverlayState) -> bool:

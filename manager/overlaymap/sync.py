@@ -68,7 +68,7 @@ class OverlaySync:
         self._synced_fence: Fence | None = None
         self._map = OverlayMap(store)
         self._slices = Slices(clock)
-        self._look_due_s = 0.0
+        self._scan_due_s = 0.0
         #: The entries that changed since the last write, with what they were before.
         self._changed: dict[EntryKey, object] = {}
         #: Whether hosts have to confirm the next write. True at first, as an earlier leader may have been about to
@@ -86,18 +86,18 @@ class OverlaySync:
         self._synced_fence, self._asks = None, True
         await self._store.follow(self._follow)
 
-    async def _look_at_all(self) -> None:
-        for changed in self._map.look_at_all():
+    async def _scan_all(self) -> None:
+        for changed in self._map.scan_all():
             self._note(changed)
             await self._slices.pause()
-        self._look_due_s = self._clock.monotonic() + FULL_SYNC_S
+        self._scan_due_s = self._clock.monotonic() + FULL_SYNC_S
 
     def _note(self, changed: Mapping[EntryKey, object]) -> None:
         for key, before in changed.items():
             self._changed.setdefault(key, before)
 
     async def _follow(self, watch: Watch) -> None:
-        await self._look_at_all()
+        await self._scan_all()
         await self._sync_until_done(watch)
         changes = aiter(watch)
         while True:
@@ -105,8 +105,8 @@ class OverlaySync:
                 async with asyncio.timeout(FULL_SYNC_S):
                     self._note(self._map.follow(await anext(changes)))
             await self._clock.sleep(self._pace.pause_s(self._clock.monotonic()))
-            if self._clock.monotonic() >= self._look_due_s:
-                await self._look_at_all()
+            if self._clock.monotonic() >= self._scan_due_s:
+                await self._scan_all()
                 self._writer.invalidate()
             await self._sync_until_done(watch)
 

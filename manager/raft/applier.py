@@ -22,7 +22,7 @@ log = get_logger("raft")
 _SLICE_S = 0.005
 #: The time is checked after each entry of this size, and otherwise after 32 entries.
 _LARGE_ENTRY_BYTES = 16 * 1024
-_ANSWERS = (fx.Readable, fx.Resolve, fx.Fail)
+_ANSWERS = (fx.ReadIndex, fx.Resolve, fx.Fail)
 
 
 class Applier:
@@ -60,8 +60,8 @@ class Applier:
         self._snapshot_wanted = False
         self._saving: asyncio.Future[None] | None = None
         self._executor = concurrent.futures.ThreadPoolExecutor(1, "raft-snapshot")
-        self._leading: fx.Leading | None = None
-        self._readers: list[fx.Readable] = []
+        self._leading: fx.LeadershipGained | None = None
+        self._readers: list[fx.ReadIndex] = []
         self._callbacks: list[Callable[[bool, int], None]] = []
         #: The term in which this node leads with a state that is current; None otherwise.
         self.leads_in: int | None = None
@@ -99,7 +99,7 @@ class Applier:
         queued, self._position = list(self._queue), 0
         self._queue.clear()
         for effect in queued:
-            waiters = effect.waiters.values() if isinstance(effect, fx.Committed) else ()
+            waiters = effect.waiters.values() if isinstance(effect, fx.CommittedEntries) else ()
             for waiter in (*waiters, *([effect.waiter] if isinstance(effect, _ANSWERS) else ())):
                 if not waiter.future.done():
                     waiter.future.set_exception(OutcomeUnknown(f"this manager stopped: {exc}"))
@@ -107,17 +107,17 @@ class Applier:
     def _carry_out(self, effect: fx.Effect, until: float) -> bool:
         """Carries out one effect; returns False if the rest of it is for the next slice."""
         match effect:
-            case fx.Committed():
+            case fx.CommittedEntries():
                 return self._apply(effect, until)
             case fx.Restore():
                 self._restore(effect)
-            case fx.Leading():
+            case fx.LeadershipGained():
                 if effect.term != self.leads_in:
                     self._leading = effect
                     self._progressed()
-            case fx.Lost():
+            case fx.LeadershipLost():
                 self._lose()
-            case fx.Readable():
+            case fx.ReadIndex():
                 self._readers.append(effect)
                 self._progressed()
             case fx.Resolve():
@@ -127,7 +127,7 @@ class Applier:
                     effect.waiter.future.set_exception(effect.error)
         return True
 
-    def _apply(self, batch: fx.Committed, until: float) -> bool:
+    def _apply(self, batch: fx.CommittedEntries, until: float) -> bool:
         entries = batch.entries
         while self._position < len(entries):
             command, index, term = entries[self._position]

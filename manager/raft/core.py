@@ -179,7 +179,7 @@ class RaftCore:
 
         The next ``step`` comes when the disk works again, and takes the leadership up if nobody else did.
         """
-        self._emit([fx.Lost(self.status.term)])
+        self._emit([fx.LeadershipLost(self.status.term)])
         # Set last: a step that begins meanwhile must not take the leadership up before it is reported as lost.
         self._withheld = True
 
@@ -187,12 +187,12 @@ class RaftCore:
         """Answers all callers that still wait, as the node stops. Nothing is sent that was not made durable."""
         withheld, self._effects = self._effects, []
         for effect in withheld:
-            if isinstance(effect, fx.Committed):
+            if isinstance(effect, fx.CommittedEntries):
                 for waiter in effect.waiters.values():
                     self._fail(waiter, OutcomeUnknown("this manager stopped before the change was durable here"))
-            elif isinstance(effect, fx.Readable | fx.Resolve):
+            elif isinstance(effect, fx.ReadIndex | fx.Resolve):
                 self._fail(effect.waiter, Unavailable("this manager is stopping"))
-            elif isinstance(effect, fx.Fail | fx.Lost):
+            elif isinstance(effect, fx.Fail | fx.LeadershipLost):
                 self._effects.append(effect)
         for index, (_, waiter) in sorted(self._pending.items()):
             self._effects.append(
@@ -208,7 +208,7 @@ class RaftCore:
         self._effects += [fx.Fail(w, Unavailable("this manager is stopping")) for w in waiting]
         self._changes.abandon(Unavailable("this manager is stopping"))
         if self._led_term is not None:
-            self._effects.append(fx.Lost(self._led_term))
+            self._effects.append(fx.LeadershipLost(self._led_term))
             self._led_term = None
         effects, self._effects = self._effects, []
         self._emit(effects)
@@ -284,24 +284,24 @@ class RaftCore:
                     waiters[index] = waiting[1]
                 else:
                     self._fail(waiting[1], OutcomeUnknown("another leader took over while the change was stored"))
-        self._effects.append(fx.Committed(entries, waiters))
+        self._effects.append(fx.CommittedEntries(entries, waiters))
 
     def _note_leadership(self) -> None:
         leading = self.engine.term if self.engine.state == LEADER else None
         if leading == self._led_term:
             return
         if self._led_term is not None:
-            self._effects.append(fx.Lost(self._led_term))
+            self._effects.append(fx.LeadershipLost(self._led_term))
             self._fail_all_waiting()
         self._led_term = leading
         if leading is not None:
-            self._effects.append(fx.Leading(leading, self.engine.noop_index))
+            self._effects.append(fx.LeadershipGained(leading, self.engine.noop_index))
 
     def _take_up_leadership(self) -> None:
         if self._withheld:
             self._withheld = False
             if self._led_term is not None:
-                self._effects.append(fx.Leading(self._led_term, self.engine.noop_index))
+                self._effects.append(fx.LeadershipGained(self._led_term, self.engine.noop_index))
 
     def _fail_all_waiting(self) -> None:
         for index, (_, waiter) in sorted(self._pending.items()):
@@ -322,7 +322,7 @@ class RaftCore:
         waiting = []
         for barrier in self._barriers:
             if self.engine.quorum_since(barrier.seq):
-                self._effects.append(fx.Readable(barrier, barrier.index))
+                self._effects.append(fx.ReadIndex(barrier, barrier.index))
             elif not barrier.future.done():
                 waiting.append(barrier)
         self._barriers = waiting

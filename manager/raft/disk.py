@@ -13,11 +13,11 @@ from pyswarm.manager.raft.types import RaftStorageError, StorageFullError
 
 _FULL = (errno.ENOSPC, errno.EDQUOT)
 #: The remedy for a data folder that cannot be trusted.
-START_ANEW = (
+REJOIN_HINT = (
     "on another manager run 'pyswarm node demote' and then 'pyswarm node promote' for this node, and it starts "
     "anew from what the others have"
 )
-REMEDY = f"nothing was changed; {START_ANEW}"
+REMEDY = f"nothing was changed; {REJOIN_HINT}"
 
 
 def is_full(exc: OSError) -> bool:

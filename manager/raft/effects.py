@@ -7,7 +7,7 @@ from pyswarm.manager.raft.types import Member
 from pyswarm.manager.raft.waiters import Waiter
 
 
-class Committed(msgspec.Struct, gc=False):
+class CommittedEntries(msgspec.Struct, gc=False):
     """Entries to apply, and the callers that wait for them, by index."""
 
     entries: list[LogEntry]
@@ -21,20 +21,20 @@ class Restore(msgspec.Struct):
     data: bytes
 
 
-class Leading(msgspec.Struct):
+class LeadershipGained(msgspec.Struct):
     """This node leads, and announces it once the loop has applied ``index``."""
 
     term: int
     index: int
 
 
-class Lost(msgspec.Struct):
+class LeadershipLost(msgspec.Struct):
     """This node no longer leads."""
 
     term: int
 
 
-class Readable(msgspec.Struct):
+class ReadIndex(msgspec.Struct):
     """Leadership is confirmed; the reader goes on once the loop has applied ``index``."""
 
     waiter: Waiter
@@ -55,7 +55,7 @@ class Fail(msgspec.Struct):
     error: Exception
 
 
-Effect = Committed | Restore | Leading | Lost | Readable | Resolve | Fail
+Effect = CommittedEntries | Restore | LeadershipGained | LeadershipLost | ReadIndex | Resolve | Fail
 
 
 class Status(msgspec.Struct, frozen=True):

@@ -10,13 +10,13 @@ from collections.abc import Callable
 from pyswarm.manager.raft.journal import GENESIS_INDEX
 from pyswarm.manager.raft.messages import Message, Vote, VoteReply
 from pyswarm.manager.raft.stock import CANDIDATE, LEADER, StockEngine
-from pyswarm.manager.raft.witness import Standing
+from pyswarm.manager.raft.witness import VotingEligibility
 
 #: A voter listens to candidates after this part of the shortest election timeout without its leader.
 _STICKINESS = 0.9
 #: Two more parts of that timeout. A follower without messages wakes after the first, which is a little more than
 #: the time between two heartbeats. After the second without a tick, its process did not run.
-LOOKS = 0.4
+WAKE_FRACTION = 0.4
 _STOOD_STILL = 0.65
 #: Times after the end of the leader's process, in heartbeats: until when voters wait for a last message of it,
 #: when the first of the others may ask for votes, and how much later each next one may.
@@ -26,7 +26,9 @@ _LAST_WORD, _FIRST_TURN, _TURN = 1.2, 1.6, 1.0
 class Election:
     """One node's part in elections."""
 
-    def __init__(self, engine: StockEngine, standing: Standing, send: Callable[[str, Message], None]) -> None:
+    def __init__(
+        self, engine: StockEngine, standing: VotingEligibility, send: Callable[[str, Message], None]
+    ) -> None:
         self._engine = engine
         self._standing = standing
         self._send = send

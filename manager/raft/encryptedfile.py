@@ -28,7 +28,9 @@ class Encryptor:
     def parts(self, data: bytes, first: int = 0) -> list[bytes]:
         """Returns the encrypted parts of ``data``, which begins with the part of number ``first``."""
         pieces = (data[start : start + PART_BYTES] for start in range(0, len(data), PART_BYTES))
-        return [self._cipher.encrypt(piece, _place(first + number)) for number, piece in enumerate(pieces)]
+        return [
+            self._cipher.encrypt(piece, _associated_data(first + number)) for number, piece in enumerate(pieces)
+        ]
 
 
 def part_offset(number: int) -> int:
@@ -55,7 +57,7 @@ def _decryptor(head: bytes, keys: Keyring, purpose: str) -> FileCipher:
 
 def decrypt_part(head: bytes, stored: bytes, number: int, keys: Keyring, purpose: str) -> bytes:
     """Returns the content of one part. Raises WrongKeyError, also if the file is damaged."""
-    return _decryptor(head, keys, purpose).decrypt(stored, _place(number))
+    return _decryptor(head, keys, purpose).decrypt(stored, _associated_data(number))
 
 
 def decrypt_all(content: bytes, keys: Keyring, purpose: str) -> bytes:
@@ -64,8 +66,8 @@ def decrypt_all(content: bytes, keys: Keyring, purpose: str) -> bytes:
         raise WrongKeyError
     cipher = _decryptor(content, keys, purpose)
     stored = (content[at : at + _STORED_BYTES] for at in range(HEAD_BYTES, len(content), _STORED_BYTES))
-    return b"".join(cipher.decrypt(part, _place(number)) for number, part in enumerate(stored))
+    return b"".join(cipher.decrypt(part, _associated_data(number)) for number, part in enumerate(stored))
 
 
-def _place(number: int) -> bytes:
+def _associated_data(number: int) -> bytes:
     return number.to_bytes(8, "little")

@@ -13,23 +13,23 @@ from typing import Any
 
 from pysyncobj.node import Node
 
-from pyswarm.manager.raft.election import LOOKS, Election
+from pyswarm.manager.raft.election import WAKE_FRACTION, Election
 from pyswarm.manager.raft.entries import SnapshotInfo
 from pyswarm.manager.raft.follower import Follower
+from pyswarm.manager.raft.last_seen import LastSeenExchange
 from pyswarm.manager.raft.messages import (
     Append,
     AppendAck,
+    LastSeenReply,
+    LastSeenRequest,
     Marks,
     Message,
-    Recall,
-    Recalled,
     SnapshotAck,
     SnapshotChunk,
     TimeoutNow,
     Vote,
     VoteReply,
 )
-from pyswarm.manager.raft.recollection import Recollection
 from pyswarm.manager.raft.replication import Replicator
 from pyswarm.manager.raft.stock import FOLLOWER, LEADER, StockEngine
 from pyswarm.manager.raft.storage import Storage
@@ -57,7 +57,7 @@ class RaftEngine(StockEngine):
         self._next_beat = 0.0
         self._follower = Follower(self, storage.snapshots, send)
         self._election = Election(self, storage.standing, send)
-        self._recollection = Recollection(self, storage, send)
+        self._last_seen = LastSeenExchange(self, storage, send)
         super().__init__(config, storage.journal, self._from_stock, monotonic)
         self._replicator = Replicator(
             config, storage.journal, storage.snapshots, self.next_index, self.match_index, self.answered_at, send
@@ -77,13 +77,13 @@ class RaftEngine(StockEngine):
         if not self.is_voter:
             return self._ticked_at + 1.0
         # Wakes in between, too, so that ``tick`` can tell a long pause of this process from a silent leader.
-        return min(self.election_deadline, self._ticked_at + self.config.election_min_s * LOOKS)
+        return min(self.election_deadline, self._ticked_at + self.config.election_min_s * WAKE_FRACTION)
 
     # -- what drives it ----------------------------------------------------------------------------------------
 
     def tick(self, now: float) -> None:
         """Runs elections, the commit rule and heartbeats."""
-        self._recollection.ask(now)
+        self._last_seen.ask(now)
         if self.state != LEADER:
             self._election.tick(now, self._ticked_at)
         self._ticked_at = now
@@ -188,37 +188,37 @@ class RaftEngine(StockEngine):
         Requests of a node that is not known as a member here are judged by their term and log like any other: the
         entry that makes it a member may still be missing here, and could never arrive if they were dropped.
         """
-        if isinstance(message, AppendAck | VoteReply | SnapshotAck | Recalled):
+        if isinstance(message, AppendAck | VoteReply | SnapshotAck | LastSeenReply):
             if self.is_member(sender) or Node(sender) in self.learners:
                 self._on_answer(sender, message)
             return
         self.heard_addr[sender] = message.addr
-        if isinstance(message, Recall):
-            self._recollection.asked(sender, message)
+        if isinstance(message, LastSeenRequest):
+            self._last_seen.asked(sender, message)
             return
         if isinstance(message, Marks):
-            self._recollection.told(sender, message)
+            self._last_seen.told(sender, message)
             return
-        self._recollection.saw(sender, message)
+        self._last_seen.saw(sender, message)
         if isinstance(message, Append | SnapshotChunk):
             if self._follower.accepts(sender, message):
                 self._election.leader_heard()
                 self._follower.receive(sender, message)
                 self.adopt_membership()
             if isinstance(message, Append):
-                self._recollection.saw_commit(sender, message)
+                self._last_seen.saw_commit(sender, message)
         elif isinstance(message, Vote):
             self._election.on_request(sender, message)
         elif message.term == self.term and sender == self.leader_id and self.is_voter:
             self._election.take_over()
 
-    def _on_answer(self, sender: str, message: AppendAck | VoteReply | SnapshotAck | Recalled) -> None:
+    def _on_answer(self, sender: str, message: AppendAck | VoteReply | SnapshotAck | LastSeenReply) -> None:
         promised = isinstance(message, VoteReply) and message.pre and message.granted
         if not promised:
-            self._recollection.saw(sender, message)
-        if isinstance(message, Recalled):
+            self._last_seen.saw(sender, message)
+        if isinstance(message, LastSeenReply):
             # Before the answer's term is taken over: it is compared with what this node itself knew.
-            self._recollection.answered(sender, message)
+            self._last_seen.answered(sender, message)
         if message.term > self.term and not promised:
             self.become_follower(message.term)
         elif isinstance(message, VoteReply):
@@ -274,7 +274,7 @@ class RaftEngine(StockEngine):
         for node in (*self.others, *self.learners):
             self._replicator.feed(node, self.term, self.commit_index, now, beat)
         if beat:
-            self._recollection.tell(now)
+            self._last_seen.tell(now)
 
     def may_campaign(self) -> bool:
         """Only a member of the newest membership, alone or after a pre-vote."""

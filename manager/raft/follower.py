@@ -8,7 +8,7 @@ message, so that only a real conflict truncates, and the acknowledgement is ours
 from collections.abc import Callable
 
 from pyswarm.common.log import get_logger
-from pyswarm.manager.raft.disk import START_ANEW
+from pyswarm.manager.raft.disk import REJOIN_HINT
 from pyswarm.manager.raft.entries import LogEntry, SnapshotInfo
 from pyswarm.manager.raft.messages import Append, AppendAck, Message, SnapshotAck, SnapshotChunk
 from pyswarm.manager.raft.snapshots import SnapshotStore
@@ -20,7 +20,7 @@ log = get_logger("raft")
 
 def _diverged(leader: str, index: int) -> RaftInvariantError:
     return RaftInvariantError(
-        f"the leader {leader} disagrees about committed entry {index}: the logs have diverged; {START_ANEW}"
+        f"the leader {leader} disagrees about committed entry {index}: the logs have diverged; {REJOIN_HINT}"
     )
 
 

@@ -33,7 +33,7 @@ def parse_raft_generation(text: str) -> RaftGeneration:
     return RaftGeneration(int(number), group_id)
 
 
-class Forced(msgspec.Struct, frozen=True):
+class ForcedMembership(msgspec.Struct, frozen=True):
     """A rescue: the entry that makes one node the only member. Everything before it counts as committed."""
 
     index: int

@@ -119,7 +119,7 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
         if follows and self.key_ids == {self._keys.newest_id}:
             self._cipher = header.cipher(self._keys) if header.key_id else None
         else:
-            self._begin_anew(self._commit_floor)
+            self._reset_to(self._commit_floor)
 
     @staticmethod
     def _replay(entries: list[LogEntry], base: tuple[int, int] | None, record: records.JournalRecord) -> bool:
@@ -356,7 +356,7 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
         segment.max_index = max((item[1] for item in first), default=0)
         self._segments.append(segment)
 
-    def _begin_anew(self, index: int) -> None:
+    def _reset_to(self, index: int) -> None:
         """Puts the entries after ``index`` into one new segment, and removes all others."""
         later = self._log[index - self.base_index + 1 :]
         reset = (records.RESET, index, self.term_at(index), b"")
@@ -383,7 +383,7 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
         """
         self._drop_segments(index)
         try:
-            self._begin_anew(index)
+            self._reset_to(index)
         except StorageFullError as exc:
             log.warning("no space to make the journal shorter; the next snapshot does it", reason=str(exc))
 

@@ -89,7 +89,7 @@ class TimeoutNow(msgspec.Struct, frozen=True, array_like=True, tag=7, gc=False):
     term: int
 
 
-class Recall(msgspec.Struct, frozen=True, array_like=True, tag=8, gc=False):
+class LastSeenRequest(msgspec.Struct, frozen=True, array_like=True, tag=8, gc=False):
     """A member that was started asks how far the others have seen it with the data folder it runs on."""
 
     addr: str
@@ -99,8 +99,8 @@ class Recall(msgspec.Struct, frozen=True, array_like=True, tag=8, gc=False):
     folder_id: str
 
 
-class Recalled(msgspec.Struct, frozen=True, array_like=True, tag=9, gc=False):
-    """The answer to ``Recall``: the newest term and the newest committed entry that the asker was seen with."""
+class LastSeenReply(msgspec.Struct, frozen=True, array_like=True, tag=9, gc=False):
+    """The newest term and the newest committed entry that the sender of a ``LastSeenRequest`` was seen with."""
 
     term: int
     run: int
@@ -110,7 +110,7 @@ class Recalled(msgspec.Struct, frozen=True, array_like=True, tag=9, gc=False):
     known_entry_term: int = 0
 
 
-class Known(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class MemberMark(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """How far one member was seen with one data folder."""
 
     node_id: str
@@ -126,11 +126,20 @@ class Marks(msgspec.Struct, frozen=True, array_like=True, tag=10, gc=False):
 
     addr: str
     term: int
-    known: list[Known]
+    known: list[MemberMark]
 
 
 Message = (
-    Append | AppendAck | Vote | VoteReply | SnapshotChunk | SnapshotAck | TimeoutNow | Recall | Recalled | Marks
+    Append
+    | AppendAck
+    | Vote
+    | VoteReply
+    | SnapshotChunk
+    | SnapshotAck
+    | TimeoutNow
+    | LastSeenRequest
+    | LastSeenReply
+    | Marks
 )
 
 _encoder = msgspec.msgpack.Encoder()

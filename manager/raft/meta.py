@@ -5,7 +5,7 @@ from pathlib import Path
 import msgspec
 
 from pyswarm.manager.raft.disk import REMEDY, Disk, seal, unseal
-from pyswarm.manager.raft.generation import Forced, RaftGeneration
+from pyswarm.manager.raft.generation import ForcedMembership, RaftGeneration
 from pyswarm.manager.raft.types import Member, RaftStorageError
 
 _META_MAGIC = b"PSWMETA1"
@@ -26,7 +26,7 @@ class Meta(msgspec.Struct, frozen=True):
     folder_id: str = ""
     generation: RaftGeneration = RaftGeneration()
     #: The newest rescue of this folder, if there was one.
-    forced: Forced | None = None
+    forced: ForcedMembership | None = None
 
 
 class _Vote(msgspec.Struct, frozen=True):

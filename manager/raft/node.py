@@ -29,7 +29,7 @@ log = get_logger("raft")
 
 _FULL_RETRY_S = 0.2
 #: How long callers wait for a disk that is full or hangs before they are told.
-_PATIENCE_S = 2.0
+_DISK_TIMEOUT_S = 2.0
 
 
 class RaftNode:
@@ -75,9 +75,9 @@ class RaftNode:
         self._storage: Storage | None = None
         self._core: RaftCore | None = None
         self._applier: Applier | None = None
-        #: The core's count of steps at the last two calls of ``_look_after_work``.
+        #: The core's count of steps at the last two calls of ``_watch_disk``.
         self._steps_seen = -1, -1
-        self._next_look: asyncio.TimerHandle | None = None
+        self._disk_watchdog: asyncio.TimerHandle | None = None
         self._changing = asyncio.Lock()
         self._outstanding = 0
         self._limits: set[asyncio.Timeout] = set()
@@ -134,13 +134,13 @@ class RaftNode:
             self._applier.on_leadership(callback)
         self._metrics.update(self._core.status)
         self._driver.start(self._work(self._core))
-        self._look_after_work(self._core)
+        self._watch_disk(self._core)
 
     async def stop(self) -> None:
         """Stops and closes the files. Callers still waiting get an error."""
         self._stopping = True
-        if self._next_look is not None:
-            self._next_look.cancel()
+        if self._disk_watchdog is not None:
+            self._disk_watchdog.cancel()
         self._driver.wake()
         await self._driver.stopped()
         # One more turn of the loop, so that the last effects reach the applier and nobody is left waiting.
@@ -212,7 +212,7 @@ class RaftNode:
                 self._calls.soon(self._on_leader)
             return
 
-    def _look_after_work(self, core: RaftCore) -> None:
+    def _watch_disk(self, core: RaftCore) -> None:
         """Gives up the leadership while the disk hangs, because such a leader does not hear of a newer one.
 
         It takes two calls without a step in between: after a pause of this whole process, one proves nothing.
@@ -224,8 +224,8 @@ class RaftNode:
                 core, f"the disk of this manager hangs, with the raft log in {self._config.data_dir}"
             )
         self._steps_seen = last, core.steps
-        self._next_look = asyncio.get_running_loop().call_later(
-            self._config.quorum_timeout_s / 2, self._look_after_work, core
+        self._disk_watchdog = asyncio.get_running_loop().call_later(
+            self._config.quorum_timeout_s / 2, self._watch_disk, core
         )
 
     def _lead_nobody(self, core: RaftCore, trouble: str) -> None:
@@ -235,7 +235,7 @@ class RaftNode:
 
     def _hurry(self) -> None:
         """Shortens the time limits of waiting callers, as the disk accepts nothing."""
-        soon = asyncio.get_running_loop().time() + _PATIENCE_S
+        soon = asyncio.get_running_loop().time() + _DISK_TIMEOUT_S
         for limit in self._limits:
             when = limit.when()
             if when is None or when > soon:
@@ -334,9 +334,9 @@ class RaftNode:
             raise Unavailable("another change of the managers is under way; try again") from exc
         try:
             # Raft keeps the deadline itself and says what was in the way; the longer limit is for when it cannot.
-            patience_s = deadline - self._monotonic() + 0.5
+            wait_s = deadline - self._monotonic() + 0.5
             waiter = MemberChange(self._future(), member, add, deadline)
-            return cast(tuple[Member, ...], await self._ask(waiter, patience_s, "change the managers"))
+            return cast(tuple[Member, ...], await self._ask(waiter, wait_s, "change the managers"))
         finally:
             self._changing.release()
 
@@ -357,7 +357,7 @@ class RaftNode:
         core.submit(waiter)
         self._driver.wake()
         try:
-            async with asyncio.timeout(min(timeout_s, _PATIENCE_S) if self.trouble else timeout_s) as limit:
+            async with asyncio.timeout(min(timeout_s, _DISK_TIMEOUT_S) if self.trouble else timeout_s) as limit:
                 self._limits.add(limit)
                 try:
                     return await waiter.future

@@ -37,7 +37,7 @@ _PLAIN_SEGMENT = struct.Struct("<8sIQI")  # magic, version, number, crc of the f
 #: magic, version, number, id of the data key, salt, crc of all before it
 _SEGMENT = struct.Struct(f"<8sIQ{KEY_ID_BYTES}s{SALT_BYTES}sI")
 _BLOCK = struct.Struct("<4sIII")  # magic, crc, length, durable
-_PLACE = struct.Struct("<QI")  # offset, durable
+_POSITION = struct.Struct("<QI")  # offset, durable
 _PLAIN_RECORD = struct.Struct("<QQB")  # index, term, kind; the length is that of the block, without these
 _RECORD = struct.Struct("<IQQB")  # length, index, term, kind
 SEGMENT_HEADER_BYTES = _SEGMENT.size
@@ -124,7 +124,7 @@ def encode_blocks(records: Iterable[tuple[int, int, int, bytes]], end: int, ciph
 
 
 def _encode_block(records: bytes, offset: int, durable: int, cipher: FileCipher) -> bytes:
-    body = cipher.encrypt(records, _PLACE.pack(offset, durable))
+    body = cipher.encrypt(records, _POSITION.pack(offset, durable))
     return _block(len(body), durable, body)
 
 
@@ -199,7 +199,7 @@ class SegmentScan:
             yield JournalRecord(kind, index, term, body[_PLAIN_RECORD.size :])
             return
         try:
-            block = self._cipher.decrypt(body, _PLACE.pack(self.end, durable))
+            block = self._cipher.decrypt(body, _POSITION.pack(self.end, durable))
         except WrongKeyError as exc:
             raise RaftStorageError(
                 f"journal segment {self._path} was changed at offset {self.end}, or belongs elsewhere: {REMEDY}"

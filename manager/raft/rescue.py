@@ -13,7 +13,7 @@ import msgspec
 from pyswarm.common.log import get_logger
 from pyswarm.manager.raft.disk import Disk
 from pyswarm.manager.raft.entries import encode_members
-from pyswarm.manager.raft.generation import Forced, RaftGeneration
+from pyswarm.manager.raft.generation import ForcedMembership, RaftGeneration
 from pyswarm.manager.raft.journal import RaftJournal
 from pyswarm.manager.raft.meta import HardState, Meta, save_meta
 from pyswarm.manager.raft.types import Member, RaftConfig
@@ -31,7 +31,7 @@ def rescue(config: RaftConfig, meta: Meta, hard_state: HardState, journal: RaftJ
         meta = msgspec.structs.replace(
             meta,
             generation=RaftGeneration(meta.generation.number + 1, config.force_new_cluster),
-            forced=Forced(journal.last_index + 1, max(hard_state.term, journal.last_term) + 1),
+            forced=ForcedMembership(journal.last_index + 1, max(hard_state.term, journal.last_term) + 1),
         )
         save_meta(journal.folder, meta, disk)
         log.warning(

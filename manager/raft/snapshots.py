@@ -100,7 +100,7 @@ class SnapshotStore:
         self._folder = folder
         self._disk = disk
         self._keys = keys
-        self._incoming: Incoming | None = None
+        self._incoming: IncomingSnapshot | None = None
         self.current: SnapshotInfo | None = None
 
     def _files(self) -> list[tuple[int, int, Path]]:
@@ -183,17 +183,17 @@ class SnapshotStore:
         current = self.current
         return SnapshotReader(current, self.path_of(current), self._disk, self._keys) if current else None
 
-    def receive(self, index: int, term: int, size: int) -> "Incoming":
+    def receive(self, index: int, term: int, size: int) -> "IncomingSnapshot":
         """Returns the file that receives that snapshot. An unfinished other one is dropped."""
         incoming = self._incoming
         if incoming is None or (incoming.index, incoming.term, incoming.size) != (index, term, size):
             self.drop_incoming()
-            self._incoming = incoming = Incoming(
+            self._incoming = incoming = IncomingSnapshot(
                 self._folder / f"incoming-{index}-{term}.part", index, term, size, self._disk, self._keys
             )
         return incoming
 
-    def finish(self, incoming: "Incoming") -> tuple[SnapshotInfo, bytes] | None:
+    def finish(self, incoming: "IncomingSnapshot") -> tuple[SnapshotInfo, bytes] | None:
         """Verifies a received snapshot and makes it current. Returns None for a damaged one, to be sent again."""
         try:
             incoming.sync()
@@ -228,7 +228,7 @@ class SnapshotStore:
             self._incoming = None
 
 
-class Incoming:
+class IncomingSnapshot:
     """A snapshot that arrives in pieces, in order. It is encrypted as it arrives, if it is to be."""
 
     def __init__(self, path: Path, index: int, term: int, size: int, disk: Disk, keys: Keyring) -> None:

@@ -15,7 +15,7 @@ from pyswarm.manager.raft.records import SEGMENT_HEADER_BYTES
 from pyswarm.manager.raft.rescue import rescue
 from pyswarm.manager.raft.snapshots import SnapshotStore
 from pyswarm.manager.raft.types import Member, RaftConfig, RaftStorageError
-from pyswarm.manager.raft.witness import REFUSAL, Standing, Witness
+from pyswarm.manager.raft.witness import REFUSAL, VotingEligibility, Witness
 
 
 class Storage:
@@ -28,7 +28,7 @@ class Storage:
         journal: RaftJournal,
         snapshots: SnapshotStore,
         witness: Witness,
-        standing: Standing,
+        standing: VotingEligibility,
         restored: tuple[SnapshotInfo, bytes] | None,
         generation: RaftGeneration,
     ) -> None:
@@ -107,7 +107,7 @@ def _open(
         folder_id = base36(random.getrandbits(128), ID_LENGTH)
         meta = Meta(config.node_id, config.cluster_id, initial_members, folder_id, config.generation)
         save_meta(folder, meta, disk)
-        standing = Standing(folder, meta.folder_id, disk, fresh=True)
+        standing = VotingEligibility(folder, meta.folder_id, disk, fresh=True)
         return Storage(lock, keys, journal, snapshots, witness, standing, None, meta.generation)
     if meta.node_id != config.node_id:
         raise RaftStorageError(f"{folder} belongs to node {meta.node_id}, not to {config.node_id}")
@@ -125,7 +125,7 @@ def _open(
         # Loading has encrypted anew what needed them.
         keys.forget_old()
     witness.load()
-    standing = Standing(folder, meta.folder_id, disk, fresh=False)
+    standing = VotingEligibility(folder, meta.folder_id, disk, fresh=False)
     return Storage(lock, keys, journal, snapshots, witness, standing, restored, meta.generation)
 
 

@@ -3,8 +3,8 @@
 Raft rests on every voter remembering its votes and the entries it acknowledged. A disk restored from an old backup
 has forgotten some of both, and nothing on it says so. The others can: each notes how far every other member has
 been seen (``Witness``). A member that starts asks them, and neither votes nor campaigns before they have answered
-(``Standing``). If one of them knows of more than the disk holds, or of another entry in its place, the member
-stops.
+(``VotingEligibility``). If one of them knows of more than the disk holds, or of another entry in its place, the
+member stops.
 
 A member counts by the data folder it runs on: one that joins anew with an empty folder has nothing to remember.
 What is known of a folder stays true for ever, and is kept also when the member is removed, since a removal that is
@@ -18,9 +18,9 @@ from pathlib import Path
 import msgspec
 
 from pyswarm.common.log import get_logger
-from pyswarm.manager.raft.disk import START_ANEW, Disk, seal, unseal
+from pyswarm.manager.raft.disk import REJOIN_HINT, Disk, seal, unseal
 from pyswarm.manager.raft.journal import RaftJournal
-from pyswarm.manager.raft.messages import Known, Recall, Recalled
+from pyswarm.manager.raft.messages import LastSeenReply, LastSeenRequest, MemberMark
 from pyswarm.manager.raft.types import RaftStorageError, StorageFullError
 
 log = get_logger("raft")
@@ -32,7 +32,7 @@ REFUSAL = "refused"
 _SAVE_EVERY_S = 10.0
 _ASK_EVERY_S = 0.2
 #: After this time a majority of answers is enough: whoever runs has answered by then.
-_PATIENCE_S = 0.5
+_REPLY_TIMEOUT_S = 0.5
 #: How often members are asked that had not answered by then: they still have to learn of this folder.
 _REMIND_EVERY_S = 1.0
 
@@ -71,7 +71,7 @@ class Mark(msgspec.Struct):
 
 class _PeersFile(msgspec.Struct, array_like=True):
     running: dict[str, str]
-    known: list[Known]
+    known: list[MemberMark]
 
 
 class Witness:
@@ -118,14 +118,14 @@ class Witness:
         """Returns how far that member was seen with that folder."""
         return self._marks.get((node_id, folder_id), Mark())
 
-    def known(self) -> list[Known]:
+    def known(self) -> list[MemberMark]:
         """Returns everything, to be told to others."""
         return [
-            Known(node_id, folder_id, mark.term, mark.index, mark.entry_term)
+            MemberMark(node_id, folder_id, mark.term, mark.index, mark.entry_term)
             for (node_id, folder_id), mark in self._marks.items()
         ]
 
-    def learn(self, known: list[Known]) -> None:
+    def learn(self, known: list[MemberMark]) -> None:
         """Takes over what another member has seen."""
         for one in known:
             mark = self._marks.setdefault((one.node_id, one.folder_id), Mark())
@@ -179,7 +179,7 @@ class Witness:
             log.warning("what is known of the other managers was not written", reason=str(exc))
 
 
-class Standing:
+class VotingEligibility:
     """Whether this node may vote and stand for election: not before the others said that it forgot nothing."""
 
     def __init__(self, folder: Path, folder_id: str, disk: Disk, *, fresh: bool) -> None:
@@ -206,14 +206,14 @@ class Standing:
         """
         return self.confirmed and term > self._no_vote_up_to
 
-    def questions(self, now: float, addr: str, term: int, others: list[str]) -> dict[str, Recall]:
+    def requests(self, now: float, addr: str, term: int, others: list[str]) -> dict[str, LastSeenRequest]:
         """Returns the members to ask now, each with its question; ``ask_at`` says when to call this again."""
         if self._asked_at is None:
             self._asked_at = now
         self._count(now, term, others)
         missing = [node_id for node_id in others if node_id not in self._informed]
         self.ask_at = now + (_REMIND_EVERY_S if self.confirmed else _ASK_EVERY_S)
-        return {node_id: Recall(addr, term, self._run, self._folder_id) for node_id in missing}
+        return {node_id: LastSeenRequest(addr, term, self._run, self._folder_id) for node_id in missing}
 
     def met(self, sender: str, run: int) -> None:
         """Notes that a member asked in turn. After a restart it may not know this folder, so it is told again."""
@@ -222,7 +222,7 @@ class Standing:
             self._informed.discard(sender)
 
     def answer(
-        self, now: float, sender: str, reply: Recalled, term: int, journal: RaftJournal, others: list[str]
+        self, now: float, sender: str, reply: LastSeenReply, term: int, journal: RaftJournal, others: list[str]
     ) -> None:
         """Takes one answer. Raises RaftStorageError if it knows of more than this node's disk holds."""
         if reply.run != self._run or sender in self._informed:
@@ -231,7 +231,7 @@ class Standing:
         if what:
             problem = (
                 f"the raft data in {self._folder} was put back to an earlier state: {what} (known by {sender}). "
-                f"It may not vote on what it forgot: {START_ANEW}"
+                f"It may not vote on what it forgot: {REJOIN_HINT}"
             )
             # Stored, because at the next start perhaps only members answer that do not know this.
             with contextlib.suppress(StorageFullError):
@@ -246,13 +246,13 @@ class Standing:
         if self.confirmed:
             return
         answers = len(self._answered & set(others))
-        waited = self._asked_at is not None and now - self._asked_at >= _PATIENCE_S
+        waited = self._asked_at is not None and now - self._asked_at >= _REPLY_TIMEOUT_S
         if answers == len(others) or (waited and (1 + answers) * 2 > len(others) + 1):
             self.confirmed = True
             self._no_vote_up_to = term
 
 
-def _forgotten(reply: Recalled, term: int, journal: RaftJournal) -> str:
+def _forgotten(reply: LastSeenReply, term: int, journal: RaftJournal) -> str:
     """Says what the answer knows that this node's disk does not hold; empty when there is nothing."""
     index, entry_term = reply.known_index, reply.known_entry_term
     if index > journal.last_index:

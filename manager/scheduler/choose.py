@@ -6,15 +6,15 @@ from collections.abc import Mapping, Sequence
 from pyswarm.manager.scheduler.filters import Filter, NodeFilters, explain
 from pyswarm.manager.scheduler.index import NodeIndex
 from pyswarm.manager.scheduler.nodes import ClusterLoad, NodeLoad
+from pyswarm.manager.scheduler.requirements import TaskRequirements
 from pyswarm.manager.scheduler.spread import SpreadRank, SpreadTree
-from pyswarm.manager.scheduler.wants import Wants
 
 
 class Chooser(ABC):
     """``avoided`` maps the nodes to use last to how often tasks failed there; fewer failures come first."""
 
-    def __init__(self, wants: Wants, cluster: ClusterLoad, avoided: Mapping[str, int]) -> None:
-        self.wants = wants
+    def __init__(self, requirements: TaskRequirements, cluster: ClusterLoad, avoided: Mapping[str, int]) -> None:
+        self.requirements = requirements
         self.cluster = cluster
         self.avoided = avoided
 
@@ -37,7 +37,7 @@ class Chooser(ABC):
         return explain(self.ruled_out)
 
 
-class ByIndex(Chooser):
+class IndexChooser(Chooser):
     """Takes the best node of an order that the index keeps.
 
     While a service has tasks on few nodes, it uses the order that all services share: the best node without one of
@@ -49,17 +49,17 @@ class ByIndex(Chooser):
 
     def __init__(
         self,
-        wants: Wants,
+        requirements: TaskRequirements,
         cluster: ClusterLoad,
         avoided: Mapping[str, int],
         index: NodeIndex,
         tasks: int,
     ) -> None:
-        super().__init__(wants, cluster, avoided)
+        super().__init__(requirements, cluster, avoided)
         self._index = index
-        few = not wants.service_id or len(cluster.of_service(wants.service_id)) + tasks <= self.FEW
-        self._shared = index.order(wants.of_no_service()) if few else None
-        self._order = self._shared if self._shared is not None else index.order(wants)
+        few = not requirements.service_id or len(cluster.of_service(requirements.service_id)) + tasks <= self.FEW
+        self._shared = index.order(requirements.of_no_service()) if few else None
+        self._order = self._shared if self._shared is not None else index.order(requirements)
 
     def take(self) -> NodeLoad | None:
         return self._without_own() or self._best() or self._avoided()
@@ -67,12 +67,12 @@ class ByIndex(Chooser):
     def _without_own(self) -> NodeLoad | None:
         if self._shared is None:
             return None
-        own = self.cluster.of_service(self.wants.service_id)
+        own = self.cluster.of_service(self.requirements.service_id)
         self._order = self._shared
         return self._shared.take({*own, *self.avoided} if self.avoided else own)
 
     def _best(self) -> NodeLoad | None:
-        self._order = self._index.order(self.wants)
+        self._order = self._index.order(self.requirements)
         return self._order.take(self.avoided)
 
     def _avoided(self) -> NodeLoad | None:
@@ -81,7 +81,7 @@ class ByIndex(Chooser):
         return min(fit, key=self._bad_rank, default=None)
 
     def _bad_rank(self, load: NodeLoad) -> SpreadRank:
-        return self.avoided[load.id], load.rank(self.wants.service_id)
+        return self.avoided[load.id], load.rank(self.requirements.service_id)
 
     @property
     def fit(self) -> int:
@@ -92,21 +92,21 @@ class ByIndex(Chooser):
         return self._order.ruled_out
 
 
-class ByTree(Chooser):
+class SpreadChooser(Chooser):
     """Spreads tasks over the values of labels first. Looks at every node once for the whole group."""
 
     def __init__(
         self,
-        wants: Wants,
+        requirements: TaskRequirements,
         cluster: ClusterLoad,
         avoided: Mapping[str, int],
         filters: NodeFilters,
         levels: Sequence[str],
     ) -> None:
-        super().__init__(wants, cluster, avoided)
+        super().__init__(requirements, cluster, avoided)
         self._filters = filters
         self._ruled_out: dict[str, Filter] = {}
-        self._tree = SpreadTree(levels, cluster.loads.values(), self._fits, self._rank, wants.service_id)
+        self._tree = SpreadTree(levels, cluster.loads.values(), self._fits, self._rank, requirements.service_id)
 
     def take(self) -> NodeLoad | None:
         return self._tree.take()
@@ -118,7 +118,7 @@ class ByTree(Chooser):
         return failed is None
 
     def _rank(self, load: NodeLoad) -> SpreadRank:
-        return self.avoided.get(load.id, 0), load.rank(self.wants.service_id)
+        return self.avoided.get(load.id, 0), load.rank(self.requirements.service_id)
 
     @property
     def fit(self) -> int:

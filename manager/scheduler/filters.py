@@ -9,7 +9,7 @@ from pyswarm.common.types import Node, NodeAvailability, NodeState, Platform
 from pyswarm.common.types.cluster import Policy
 from pyswarm.manager.scheduler import constraints
 from pyswarm.manager.scheduler.nodes import NodeLoad
-from pyswarm.manager.scheduler.wants import Wants
+from pyswarm.manager.scheduler.requirements import TaskRequirements
 
 
 class Filter(ABC):
@@ -19,8 +19,8 @@ class Filter(ABC):
     name = ""
     changes_with_load = False
 
-    def __init__(self, wants: Wants) -> None:
-        self.wants = wants
+    def __init__(self, requirements: TaskRequirements) -> None:
+        self.requirements = requirements
 
     @property
     def applies(self) -> bool:
@@ -69,15 +69,15 @@ class ResourceFilter(Filter):
 
     @property
     def applies(self) -> bool:
-        return bool(self.wants.nano_cpus or self.wants.memory_bytes or self.wants.generic)
+        return bool(self.requirements.nano_cpus or self.requirements.memory_bytes or self.requirements.generic)
 
     def check(self, load: NodeLoad) -> bool:
-        wants, total = self.wants, load.node.description.resources
-        if wants.nano_cpus and wants.nano_cpus > total.nano_cpus - load.reserved_cpus:
+        requirements, total = self.requirements, load.node.description.resources
+        if requirements.nano_cpus and requirements.nano_cpus > total.nano_cpus - load.reserved_cpus:
             return False
-        if wants.memory_bytes and wants.memory_bytes > total.memory_bytes - load.reserved_memory:
+        if requirements.memory_bytes and requirements.memory_bytes > total.memory_bytes - load.reserved_memory:
             return False
-        return all(load.free_generic(kind) >= number for kind, number in wants.generic)
+        return all(load.free_generic(kind) >= number for kind, number in requirements.generic)
 
     def explain(self, nodes: int) -> str:
         return f"insufficient resources on {count(nodes)}"
@@ -91,15 +91,19 @@ class PluginFilter(Filter):
 
     @property
     def applies(self) -> bool:
-        return bool(self.wants.volume_drivers or self.wants.log_driver)
+        return bool(self.requirements.volume_drivers or self.requirements.log_driver)
 
     def check(self, load: NodeLoad) -> bool:
         plugins = load.node.description.engine.plugins
         volumes = {plugin.name.removesuffix(":latest") for plugin in plugins if plugin.type == "Volume"}
-        if any(driver.removesuffix(":latest") not in volumes for driver in self.wants.volume_drivers):
+        if any(driver.removesuffix(":latest") not in volumes for driver in self.requirements.volume_drivers):
             return False
         logs = {plugin.name.removesuffix(":latest") for plugin in plugins if plugin.type == "Log"}
-        return not self.wants.log_driver or not logs or self.wants.log_driver.removesuffix(":latest") in logs
+        return (
+            not self.requirements.log_driver
+            or not logs
+            or self.requirements.log_driver.removesuffix(":latest") in logs
+        )
 
     def explain(self, nodes: int) -> str:
         return f"missing plugin on {count(nodes)}"
@@ -112,10 +116,10 @@ class AgentFilter(Filter):
 
     @property
     def applies(self) -> bool:
-        return self.wants.format > 1
+        return self.requirements.format > 1
 
     def check(self, load: NodeLoad) -> bool:
-        return read_by(load.node.description) >= self.wants.format
+        return read_by(load.node.description) >= self.requirements.format
 
     def explain(self, nodes: int) -> str:
         return f"pyswarm too old on {count(nodes)}"
@@ -126,13 +130,13 @@ class ConstraintFilter(Filter):
 
     name = "constraints"
 
-    def __init__(self, wants: Wants) -> None:
-        super().__init__(wants)
-        self.constraints = constraints.readable(wants.constraints)
+    def __init__(self, requirements: TaskRequirements) -> None:
+        super().__init__(requirements)
+        self.constraints = constraints.readable(requirements.constraints)
 
     @property
     def applies(self) -> bool:
-        return bool(self.wants.constraints)
+        return bool(self.requirements.constraints)
 
     def check(self, load: NodeLoad) -> bool:
         return constraints.fits(self.constraints, load.node)
@@ -148,11 +152,11 @@ class PlatformFilter(Filter):
 
     @property
     def applies(self) -> bool:
-        return bool(self.wants.platforms)
+        return bool(self.requirements.platforms)
 
     def check(self, load: NodeLoad) -> bool:
         actual = load.node.description.platform
-        return any(_is_platform(actual, wanted) for wanted in self.wants.platforms)
+        return any(_is_platform(actual, wanted) for wanted in self.requirements.platforms)
 
     def explain(self, nodes: int) -> str:
         return f"unsupported platform on {count(nodes)}"
@@ -167,11 +171,11 @@ class HostPortFilter(Filter):
 
     @property
     def applies(self) -> bool:
-        return bool(self.wants.host_ports)
+        return bool(self.requirements.host_ports)
 
     def check(self, load: NodeLoad) -> bool:
         listening = load.node.description.listening
-        ports = self.wants.host_ports
+        ports = self.requirements.host_ports
         return all(not load.host_ports[key] and f"{key[0]}/{key[1]}" not in listening for key in ports)
 
     def explain(self, nodes: int) -> str:
@@ -186,10 +190,10 @@ class MaxReplicasFilter(Filter):
 
     @property
     def applies(self) -> bool:
-        return self.wants.max_replicas > 0
+        return self.requirements.max_replicas > 0
 
     def check(self, load: NodeLoad) -> bool:
-        return load.by_service.get(self.wants.service_id, 0) < self.wants.max_replicas
+        return load.by_service.get(self.requirements.service_id, 0) < self.requirements.max_replicas
 
     def explain(self, nodes: int) -> str:
         return "max replicas per node limit exceed"
@@ -202,10 +206,10 @@ class VolumesFilter(Filter):
 
     @property
     def applies(self) -> bool:
-        return self.wants.data_nodes is not None
+        return self.requirements.data_nodes is not None
 
     def check(self, load: NodeLoad) -> bool:
-        return self.wants.data_nodes is None or load.node.id in self.wants.data_nodes
+        return self.requirements.data_nodes is None or load.node.id in self.requirements.data_nodes
 
     def explain(self, nodes: int) -> str:
         return f"the volume data is on another node on {count(nodes)}"
@@ -216,10 +220,10 @@ class PolicyFilter(Filter):
 
     name = "policy"
 
-    def __init__(self, wants: Wants, policy: Policy) -> None:
-        super().__init__(wants)
-        self.forbidden = tuple(name for name in wants.permissions if name not in policy.allowed)
-        self._texts = tuple(text for name in wants.permissions for text in policy.nodes.get(name, ()))
+    def __init__(self, requirements: TaskRequirements, policy: Policy) -> None:
+        super().__init__(requirements)
+        self.forbidden = tuple(name for name in requirements.permissions if name not in policy.allowed)
+        self._texts = tuple(text for name in requirements.permissions for text in policy.nodes.get(name, ()))
         self._limits = constraints.readable(self._texts)
 
     @property
@@ -237,12 +241,22 @@ class NodeFilters:
     """The filters that can rule out a node for tasks with the same wants, in the order in which they are
     applied."""
 
-    def __init__(self, wants: Wants, policy: Policy) -> None:
+    def __init__(self, requirements: TaskRequirements, policy: Policy) -> None:
         every: tuple[Filter, ...] = (
-            *(ReadyFilter(wants), EngineFilter(wants), ResourceFilter(wants), PluginFilter(wants)),
-            AgentFilter(wants),
-            *(ConstraintFilter(wants), PlatformFilter(wants), HostPortFilter(wants), MaxReplicasFilter(wants)),
-            *(VolumesFilter(wants), PolicyFilter(wants, policy)),
+            *(
+                ReadyFilter(requirements),
+                EngineFilter(requirements),
+                ResourceFilter(requirements),
+                PluginFilter(requirements),
+            ),
+            AgentFilter(requirements),
+            *(
+                ConstraintFilter(requirements),
+                PlatformFilter(requirements),
+                HostPortFilter(requirements),
+                MaxReplicasFilter(requirements),
+            ),
+            *(VolumesFilter(requirements), PolicyFilter(requirements, policy)),
         )
         self.in_order = tuple(f for f in every if f.applies)
         self._with_load = tuple(f for f in self.in_order if f.changes_with_load)

@@ -14,18 +14,18 @@ from pyswarm.common.types.cluster import Policy
 from pyswarm.manager.scheduler.filters import Filter, NodeFilters
 from pyswarm.manager.scheduler.ladder import Height, Ladder
 from pyswarm.manager.scheduler.nodes import ClusterLoad, NodeLoad
-from pyswarm.manager.scheduler.wants import Wants
+from pyswarm.manager.scheduler.requirements import TaskRequirements
 
 #: How many orders are kept. Each holds an entry for each node.
 MAX_ORDERS = 128
 
 
 class NodeOrder:
-    """The fit nodes for one ``Wants``, and why the others are not."""
+    """The fit nodes for one ``TaskRequirements``, and why the others are not."""
 
-    def __init__(self, wants: Wants, cluster: ClusterLoad, filters: NodeFilters) -> None:
+    def __init__(self, requirements: TaskRequirements, cluster: ClusterLoad, filters: NodeFilters) -> None:
         self.filters = filters
-        self._wants = wants
+        self._requirements = requirements
         self._cluster = cluster
         #: An entry is valid only while ``_filed`` has the same height for its node.
         self._ladder = Ladder()
@@ -77,7 +77,7 @@ class NodeOrder:
         return found
 
     def _height(self, load: NodeLoad) -> Height:
-        return load.rank(self._wants.service_id)[:-1]
+        return load.rank(self._requirements.service_id)[:-1]
 
     def _file(self, node_id: str, height: Height) -> None:
         self._filed[node_id] = height
@@ -93,7 +93,7 @@ class NodeOrder:
             return
         self._caught_up_to = touched.end
         for node_id in set(node_ids):
-            self._look_at(node_id)
+            self._evaluate(node_id)
 
     def _rebuild(self) -> None:
         self._caught_up_to = self._cluster.touched.end
@@ -109,7 +109,7 @@ class NodeOrder:
                 continue
             self._file(node_id, self._height(load))
 
-    def _look_at(self, node_id: str) -> None:
+    def _evaluate(self, node_id: str) -> None:
         self._filed.pop(node_id, None)
         before = self._ruled_out.pop(node_id, None)
         if before is not None:
@@ -135,18 +135,20 @@ class NodeIndex:
     def __init__(self, cluster: ClusterLoad, policy: Policy) -> None:
         self._cluster = cluster
         self._policy = policy
-        self._orders: OrderedDict[Wants, NodeOrder] = OrderedDict()
+        self._orders: OrderedDict[TaskRequirements, NodeOrder] = OrderedDict()
 
     def __len__(self) -> int:
         return len(self._orders)
 
-    def order(self, wants: Wants) -> NodeOrder:
-        """The fit nodes for ``wants``."""
-        found = self._orders.get(wants)
+    def order(self, requirements: TaskRequirements) -> NodeOrder:
+        """The fit nodes for ``requirements``."""
+        found = self._orders.get(requirements)
         if found is None:
-            found = self._orders[wants] = NodeOrder(wants, self._cluster, NodeFilters(wants, self._policy))
+            found = self._orders[requirements] = NodeOrder(
+                requirements, self._cluster, NodeFilters(requirements, self._policy)
+            )
             if len(self._orders) > MAX_ORDERS:
                 self._orders.popitem(last=False)
         else:
-            self._orders.move_to_end(wants)
+            self._orders.move_to_end(requirements)
         return found

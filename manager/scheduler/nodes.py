@@ -10,7 +10,7 @@ from pyswarm.common.types import Node, Resources, Task, TaskState
 from pyswarm.common.types.node import GenericResource
 from pyswarm.manager.scheduler.failures import Failures
 from pyswarm.manager.scheduler.generic import GenericStock
-from pyswarm.manager.scheduler.wants import host_ports
+from pyswarm.manager.scheduler.requirements import host_ports
 
 #: At least so many touched nodes are remembered. An order that is further behind looks at every node again.
 MAX_TOUCHED = 20_000
@@ -98,7 +98,7 @@ class ClusterLoad:
         #: The successor of each running task that has one, and that task's node, by its id.
         self._successors: dict[str, tuple[Task, str]] = {}
         self.failures = Failures()
-        self.touched = Touched()
+        self.touched = ChangedNodes()
         for node in nodes:
             self.observe_node(node.id, node)
         for task in tasks:
@@ -232,7 +232,7 @@ class ClusterLoad:
                 del self._of_service[task.service_id]
 
 
-class Touched:
+class ChangedNodes:
     """Node ids in the order in which they were touched; each reader remembers how far it has read."""
 
     def __init__(self) -> None:

@@ -17,12 +17,12 @@ from pyswarm.common.files import FileKey
 from pyswarm.common.types import Node, Task, TaskSpec, TaskState
 from pyswarm.common.types.cluster import Policy
 from pyswarm.common.types.node import GenericResource
-from pyswarm.manager.scheduler.choose import ByIndex, ByTree, Chooser
+from pyswarm.manager.scheduler.choose import Chooser, IndexChooser, SpreadChooser
 from pyswarm.manager.scheduler.filters import NodeFilters, ReadyFilter, count, explain, explain_all
 from pyswarm.manager.scheduler.index import NodeIndex
 from pyswarm.manager.scheduler.nodes import ClusterLoad, NodeLoad
+from pyswarm.manager.scheduler.requirements import TaskRequirements, requirements_of
 from pyswarm.manager.scheduler.spread import levels_of
-from pyswarm.manager.scheduler.wants import Wants, wants_of
 from pyswarm.manager.volumes.index import VolumeIndex
 
 
@@ -47,9 +47,9 @@ class Snapshot:
         #: The ids of the tasks that an explanation may name; None for all.
         self.visible = visible
 
-    def wants_of(self, task: Task, data_nodes: frozenset[str] | None = None) -> Wants:
+    def requirements_of(self, task: Task, data_nodes: frozenset[str] | None = None) -> TaskRequirements:
         """What a task asks for, which depends on whether its secrets and configs are templates."""
-        return wants_of(task, data_nodes, self.templated)
+        return requirements_of(task, data_nodes, self.templated)
 
     def use_policy(self, policy: Policy) -> bool:
         """Sets the swarm's policy; returns whether it changed."""
@@ -125,16 +125,16 @@ def _is_alike(spec: TaskSpec, other: TaskSpec) -> bool:
 
 def _confirm(task: Task, snapshot: Snapshot) -> TaskPlacement | None:
     load = snapshot.cluster.loads.get(task.node_id)
-    wants = snapshot.wants_of(task, snapshot.volumes.nodes_for(task))
-    filters = NodeFilters(wants, snapshot.policy)
+    requirements = snapshot.requirements_of(task, snapshot.volumes.nodes_for(task))
+    filters = NodeFilters(requirements, snapshot.policy)
     failed = filters.failed(load) if load is not None else None
     if load is not None and failed is None:
-        return _placed(task, load, snapshot, wants, "a task of this service runs on each node that is fit")
+        return _placed(task, load, snapshot, requirements, "a task of this service runs on each node that is fit")
     return _in_place(task, snapshot) or _held(task, explain({failed: 1} if failed is not None else {}))
 
 
 def _place_group(tasks: list[Task], snapshot: Snapshot, now_s: float) -> Iterator[TaskPlacement | None]:
-    wants = snapshot.wants_of(tasks[0])
+    requirements = snapshot.requirements_of(tasks[0])
     chooser: Chooser | None = None
     unfit: frozenset[str] = frozenset()
     #: Why no node is left, once none is. It holds for the rest of the group, which asks for the same.
@@ -142,10 +142,10 @@ def _place_group(tasks: list[Task], snapshot: Snapshot, now_s: float) -> Iterato
     for task in tasks:
         nodes = snapshot.volumes.nodes_for(task)
         if nodes is not None:
-            yield _follow_data(task, snapshot.wants_of(task, nodes), snapshot)
+            yield _follow_data(task, snapshot.requirements_of(task, nodes), snapshot)
             continue
         # A plugin may attach a volume to one node at a time, and engines mount it when they create a container.
-        if wants.volume_drivers and (placement := _in_place(task, snapshot)):
+        if requirements.volume_drivers and (placement := _in_place(task, snapshot)):
             yield placement
             continue
         if err:
@@ -153,17 +153,17 @@ def _place_group(tasks: list[Task], snapshot: Snapshot, now_s: float) -> Iterato
             continue
         kept = snapshot.volumes.preferred(task)
         if kept and not kept <= unfit:
-            load = _best_of(kept, task, wants, snapshot)
+            load = _best_of(kept, task, requirements, snapshot)
             if load is not None:
                 why = "a volume of that name which nobody claims is on this node"
-                yield _placed(task, load, snapshot, wants, why)
+                yield _placed(task, load, snapshot, requirements, why)
                 continue
             unfit |= kept
         if chooser is None:
-            chooser = _chooser(tasks, wants, snapshot, now_s)
+            chooser = _chooser(tasks, requirements, snapshot, now_s)
         load = chooser.take()
         if load is not None:
-            yield _placed(task, load, snapshot, wants, _fit_words(chooser))
+            yield _placed(task, load, snapshot, requirements, _fit_words(chooser))
             continue
         err = chooser.explain()
         yield _in_place(task, snapshot) or _held(task, err)
@@ -175,11 +175,11 @@ def _in_place(task: Task, snapshot: Snapshot) -> TaskPlacement | None:
     load = snapshot.cluster.loads.get(predecessor.node_id) if predecessor is not None else None
     if predecessor is None or load is None:
         return None
-    wants = snapshot.wants_of(task, snapshot.volumes.nodes_for(task))
+    requirements = snapshot.requirements_of(task, snapshot.volumes.nodes_for(task))
     with snapshot.cluster.without(predecessor):
-        if NodeFilters(wants, snapshot.policy).failed(load) is not None:
+        if NodeFilters(requirements, snapshot.policy).failed(load) is not None:
             return None
-        return _placed(task, load, snapshot, wants, f"it takes the room of task {predecessor.id}")
+        return _placed(task, load, snapshot, requirements, f"it takes the room of task {predecessor.id}")
 
 
 def _held(task: Task, err: str) -> TaskPlacement | None:
@@ -187,48 +187,52 @@ def _held(task: Task, err: str) -> TaskPlacement | None:
     return TaskPlacement(task, err=err) if task.status.err != err else None
 
 
-def _chooser(tasks: list[Task], wants: Wants, snapshot: Snapshot, now_s: float) -> Chooser:
+def _chooser(tasks: list[Task], requirements: TaskRequirements, snapshot: Snapshot, now_s: float) -> Chooser:
     cluster = snapshot.cluster
     avoided = cluster.failures.avoided(tasks[0], now_s)
     levels = levels_of(tasks[0].spec.placement)
     # The first task of a service goes to the best node of all, whatever the preferences are.
-    if levels and (len(tasks) > 1 or cluster.of_service(wants.service_id)):
-        return ByTree(wants, cluster, avoided, NodeFilters(wants, snapshot.policy), levels)
-    return ByIndex(wants, cluster, avoided, snapshot.index, len(tasks))
+    if levels and (len(tasks) > 1 or cluster.of_service(requirements.service_id)):
+        return SpreadChooser(requirements, cluster, avoided, NodeFilters(requirements, snapshot.policy), levels)
+    return IndexChooser(requirements, cluster, avoided, snapshot.index, len(tasks))
 
 
-def _follow_data(task: Task, wants: Wants, snapshot: Snapshot) -> TaskPlacement | None:
-    load = _best_of(wants.data_nodes or (), task, wants, snapshot)
+def _follow_data(task: Task, requirements: TaskRequirements, snapshot: Snapshot) -> TaskPlacement | None:
+    load = _best_of(requirements.data_nodes or (), task, requirements, snapshot)
     if load is not None:
-        return _placed(task, load, snapshot, wants, "the data of its volumes is on this node")
-    return _in_place(task, snapshot) or _held(task, _data_reason(task, wants, snapshot))
+        return _placed(task, load, snapshot, requirements, "the data of its volumes is on this node")
+    return _in_place(task, snapshot) or _held(task, _data_reason(task, requirements, snapshot))
 
 
-def _best_of(node_ids: Iterable[str], task: Task, wants: Wants, snapshot: Snapshot) -> NodeLoad | None:
-    filters = NodeFilters(wants, snapshot.policy)
+def _best_of(
+    node_ids: Iterable[str], task: Task, requirements: TaskRequirements, snapshot: Snapshot
+) -> NodeLoad | None:
+    filters = NodeFilters(requirements, snapshot.policy)
     loads = snapshot.cluster.loads
     ranks = [loads[node_id].rank(task.service_id) for node_id in node_ids if node_id in loads]
     # Ranking a node is cheaper than filtering it, and the best one is mostly fit.
     return next((loads[rank[-1]] for rank in sorted(ranks) if filters.failed(loads[rank[-1]]) is None), None)
 
 
-def _data_reason(task: Task, wants: Wants, snapshot: Snapshot) -> str:
+def _data_reason(task: Task, requirements: TaskRequirements, snapshot: Snapshot) -> str:
     """Where the data is, and what rules that node out besides its state."""
     loads = snapshot.cluster.loads
     reason = snapshot.volumes.reason(task, snapshot.cluster.find)
-    filters = NodeFilters(wants, snapshot.policy)
+    filters = NodeFilters(requirements, snapshot.policy)
     if not reason:
         return explain_all(filters, loads.values())
-    failed = {filters.failed(loads[node_id]) for node_id in wants.data_nodes or () if node_id in loads}
+    failed = {filters.failed(loads[node_id]) for node_id in requirements.data_nodes or () if node_id in loads}
     others = [f.explain(1) for f in failed if f is not None and not isinstance(f, ReadyFilter)]
     return f"no suitable node ({'; '.join([reason, *others])})"
 
 
-def _placed(task: Task, load: NodeLoad, snapshot: Snapshot, wants: Wants, why: str) -> TaskPlacement:
+def _placed(
+    task: Task, load: NodeLoad, snapshot: Snapshot, requirements: TaskRequirements, why: str
+) -> TaskPlacement:
     own = load.by_service.get(task.service_id, 0)
     of_service = f"{count_tasks(own)} of the service and " if task.service_id else ""
     detail = f"it had {of_service}{count_tasks(load.tasks)} in all"
-    claimed = load.claim(wants.generic) if wants.generic else ()
+    claimed = load.claim(requirements.generic) if requirements.generic else ()
     snapshot.place(task, load.id, claimed)
     return TaskPlacement(task, load.id, "", why, detail, claimed, load.node)
 

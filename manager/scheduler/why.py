@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Sequence
 
-from pyswarm.common.types import Node, NodeAvailability, NodeState, Rejection, Task, TaskState, TaskWhy
+from pyswarm.common.types import Node, NodeAvailability, NodeState, Rejection, Task, TaskDiagnosis, TaskState
 from pyswarm.manager.scheduler.filters import (
     AgentFilter,
     ConstraintFilter,
@@ -23,7 +23,7 @@ from pyswarm.manager.scheduler.filters import (
 from pyswarm.manager.scheduler.generic import GenericStock
 from pyswarm.manager.scheduler.nodes import NodeLoad
 from pyswarm.manager.scheduler.plan import Snapshot, is_waiting
-from pyswarm.manager.scheduler.wants import Wants, host_ports
+from pyswarm.manager.scheduler.requirements import TaskRequirements, host_ports
 
 #: How many nodes, values or holders are named at most.
 MAX_NAMED = 5
@@ -36,15 +36,15 @@ def waits(task: Task) -> bool:
     return task.is_wanted and not task.status.state.ended and (bool(task.waiting_for) or not task.is_placed)
 
 
-def why_task(task: Task, snapshot: Snapshot) -> TaskWhy:
+def why_task(task: Task, snapshot: Snapshot) -> TaskDiagnosis:
     """Why a task waits: what it is held for, what it still lacks, or why nodes were ruled out."""
     if task.waiting_for:
         return _simply(task, task.waiting_for)
     if task.status.state is TaskState.NEW or not is_waiting(task):
         return _simply(task, task.status.err or "it has no addresses on its networks yet")
     cluster = snapshot.cluster
-    wants = snapshot.wants_of(task, snapshot.volumes.nodes_for(task))
-    filters = NodeFilters(wants, snapshot.policy)
+    requirements = snapshot.requirements_of(task, snapshot.volumes.nodes_for(task))
+    filters = NodeFilters(requirements, snapshot.policy)
     loads: Iterable[NodeLoad] = cluster.loads.values()
     if task.node_id:
         loads = [load for load in loads if load.node.id == task.node_id]
@@ -63,16 +63,16 @@ def why_task(task: Task, snapshot: Snapshot) -> TaskWhy:
     rejections = tuple(_rejection(condition, nodes, snapshot) for condition, nodes in found)
     reason = snapshot.volumes.reason(task, cluster.find)
     text = reason or explain({condition: len(nodes) for condition, nodes in found})
-    return TaskWhy(task_id=task.id, name=task.name, since=task.created_at, text=text, rejections=rejections)
+    return TaskDiagnosis(task_id=task.id, name=task.name, since=task.created_at, text=text, rejections=rejections)
 
 
-def _simply(task: Task, text: str) -> TaskWhy:
-    return TaskWhy(task_id=task.id, name=task.name, since=task.created_at, text=text)
+def _simply(task: Task, text: str) -> TaskDiagnosis:
+    return TaskDiagnosis(task_id=task.id, name=task.name, since=task.created_at, text=text)
 
 
 def _rejection(condition: Filter, nodes: Sequence[NodeLoad], snapshot: Snapshot) -> Rejection:
-    wants = condition.wants
-    ordered = sorted(nodes, key=lambda load: (-_most_free(load, wants), _name(load.node)))
+    requirements = condition.requirements
+    ordered = sorted(nodes, key=lambda load: (-_most_free(load, requirements), _name(load.node)))
     if not isinstance(condition, ResourceFilter):
         ordered.sort(key=lambda load: _name(load.node))
     return Rejection(
@@ -88,7 +88,7 @@ def _named(condition: Filter, load: NodeLoad) -> str:
     if isinstance(condition, ReadyFilter):
         return f"{_name(load.node)} ({_state(load.node)})"
     if isinstance(condition, ResourceFilter):
-        return f"{_name(load.node)} ({', '.join(_free(load, condition.wants))})"
+        return f"{_name(load.node)} ({', '.join(_free(load, condition.requirements))})"
     return _name(load.node)
 
 
@@ -115,44 +115,48 @@ def _engine_hint(_: Filter, nodes: Sequence[NodeLoad], __: Snapshot) -> str:
     return f"{_name(nodes[0].node)}: {nodes[0].node.description.engine_error}"
 
 
-def _most_free(load: NodeLoad, wants: Wants) -> float:
+def _most_free(load: NodeLoad, requirements: TaskRequirements) -> float:
     """The share of what is asked for that is free on a node, for the scarcest resource; at most 1."""
     free = load.free
     shares = [1.0]
-    if wants.nano_cpus:
-        shares.append(free.nano_cpus / wants.nano_cpus)
-    if wants.memory_bytes:
-        shares.append(free.memory_bytes / wants.memory_bytes)
-    shares += (load.free_generic(kind) / number for kind, number in wants.generic)
+    if requirements.nano_cpus:
+        shares.append(free.nano_cpus / requirements.nano_cpus)
+    if requirements.memory_bytes:
+        shares.append(free.memory_bytes / requirements.memory_bytes)
+    shares += (load.free_generic(kind) / number for kind, number in requirements.generic)
     return min(shares)
 
 
-def _free(load: NodeLoad, wants: Wants) -> list[str]:
+def _free(load: NodeLoad, requirements: TaskRequirements) -> list[str]:
     free, total = load.free, load.node.description.resources
     found: list[str] = []
-    if wants.nano_cpus > free.nano_cpus:
+    if requirements.nano_cpus > free.nano_cpus:
         found.append(f"{_cpus(free.nano_cpus)} of {_cpus(total.nano_cpus)} CPUs free")
-    if wants.memory_bytes > free.memory_bytes:
+    if requirements.memory_bytes > free.memory_bytes:
         found.append(f"{_size(free.memory_bytes)} of {_size(total.memory_bytes)} memory free")
-    short = ((kind, load.free_generic(kind)) for kind, number in wants.generic if load.free_generic(kind) < number)
+    short = (
+        (kind, load.free_generic(kind))
+        for kind, number in requirements.generic
+        if load.free_generic(kind) < number
+    )
     found += (f"{left} {kind} free" for kind, left in short)
     return found
 
 
 def _resource_hint(condition: Filter, nodes: Sequence[NodeLoad], _: Snapshot) -> str:
-    best, wants = nodes[0], condition.wants
+    best, requirements = nodes[0], condition.requirements
     free, total, name = best.free, best.node.description.resources, _name(best.node)
     steps: list[str] = []
     for option, wanted, left, there, show, unit in (
-        ("--reserve-memory", wants.memory_bytes, free.memory_bytes, total.memory_bytes, _size, ""),
-        ("--reserve-cpu", wants.nano_cpus, free.nano_cpus, total.nano_cpus, _cpus, " CPUs"),
+        ("--reserve-memory", requirements.memory_bytes, free.memory_bytes, total.memory_bytes, _size, ""),
+        ("--reserve-cpu", requirements.nano_cpus, free.nano_cpus, total.nano_cpus, _cpus, " CPUs"),
     ):
         if wanted > there:
             steps.append(f"lower {option}: {name} has {show(there)}{unit} in all")
         elif wanted > left:
             lower = f"lower {option} to {show(left)}, or " if left > 0 else ""
             steps.append(f"{lower}free {show(wanted - max(left, 0))}{unit} on {name}")
-    for kind, number in wants.generic:
+    for kind, number in requirements.generic:
         left, there = best.free_generic(kind), GenericStock().free(kind, total.generic_resources)
         if left < number:
             steps.append(
@@ -174,9 +178,9 @@ def _cpus(nano_cpus: int) -> str:
 
 
 def _plugin_hint(condition: Filter, _: Sequence[NodeLoad], __: Snapshot) -> str:
-    wants = condition.wants
-    needed = [*(f"volume driver {name}" for name in wants.volume_drivers)]
-    needed += [f"log driver {wants.log_driver}"] if wants.log_driver else []
+    requirements = condition.requirements
+    needed = [*(f"volume driver {name}" for name in requirements.volume_drivers)]
+    needed += [f"log driver {requirements.log_driver}"] if requirements.log_driver else []
     return f"install what they lack of {', '.join(needed)}"
 
 
@@ -197,15 +201,15 @@ def _platform_hint(_: Filter, __: Sequence[NodeLoad], snapshot: Snapshot) -> str
 
 
 def _host_port_hint(condition: Filter, nodes: Sequence[NodeLoad], snapshot: Snapshot) -> str:
-    wants = condition.wants
+    requirements = condition.requirements
     own: list[Task] = []
     others: list[str] = []
     for load in nodes:
-        holder = _holder(load, wants, snapshot)
-        if holder is not None and holder.service_id == wants.service_id:
+        holder = _holder(load, requirements, snapshot)
+        if holder is not None and holder.service_id == requirements.service_id:
             own.append(holder)
         else:
-            others.append(_held_by(load, holder, wants, snapshot))
+            others.append(_held_by(load, holder, requirements, snapshot))
     if not own:
         return _list(others)
     itself = (
@@ -215,18 +219,18 @@ def _host_port_hint(condition: Filter, nodes: Sequence[NodeLoad], snapshot: Snap
     return "; ".join([itself, *([_list(others)] if others else [])])
 
 
-def _holder(load: NodeLoad, wants: Wants, snapshot: Snapshot) -> Task | None:
+def _holder(load: NodeLoad, requirements: TaskRequirements, snapshot: Snapshot) -> Task | None:
     """The task that publishes one of the wanted ports on the node."""
     tasks = (task for task in snapshot.cluster.tasks_on(load.node.id) if not task.status.state.ended)
-    return next((task for task in tasks if set(host_ports(task)) & set(wants.host_ports)), None)
+    return next((task for task in tasks if set(host_ports(task)) & set(requirements.host_ports)), None)
 
 
-def _held_by(load: NodeLoad, task: Task | None, wants: Wants, snapshot: Snapshot) -> str:
+def _held_by(load: NodeLoad, task: Task | None, requirements: TaskRequirements, snapshot: Snapshot) -> str:
     if task is not None:
-        protocol, port = next(key for key in host_ports(task) if key in wants.host_ports)
+        protocol, port = next(key for key in host_ports(task) if key in requirements.host_ports)
         name = task.name if snapshot.visible is None or task.id in snapshot.visible else "another stack"
         return f"{name} has {port}/{protocol} on {_name(load.node)}"
-    busy = [f"{port}/{protocol}" for protocol, port in wants.host_ports]
+    busy = [f"{port}/{protocol}" for protocol, port in requirements.host_ports]
     return f"{_name(load.node)} itself listens on {' or '.join(busy)}"
 
 
@@ -235,14 +239,14 @@ def _agent_hint(_: Filter, nodes: Sequence[NodeLoad], __: Snapshot) -> str:
 
 
 def _max_hint(condition: Filter, nodes: Sequence[NodeLoad], _: Snapshot) -> str:
-    most = condition.wants.max_replicas
+    most = condition.requirements.max_replicas
     return f"{count(len(nodes))} with at most {most} each are full: raise --replicas-max-per-node or add nodes"
 
 
 def _volumes_hint(condition: Filter, _: Sequence[NodeLoad], snapshot: Snapshot) -> str:
     loads = snapshot.cluster.loads
-    held = [loads[node_id].node for node_id in sorted(condition.wants.data_nodes or ()) if node_id in loads]
-    if not held and condition.wants.data_nodes:
+    held = [loads[node_id].node for node_id in sorted(condition.requirements.data_nodes or ()) if node_id in loads]
+    if not held and condition.requirements.data_nodes:
         return "the data is on a node that was removed: join its host again"
     if not held:
         return "no single node has the data of all its volumes"
@@ -253,7 +257,7 @@ def _policy_hint(condition: Filter, _: Sequence[NodeLoad], __: Snapshot) -> str:
     assert isinstance(condition, PolicyFilter)  # noqa: S101 - its own hint
     if condition.forbidden:
         return f"'pyswarm swarm update --allow {condition.forbidden[0]}' allows it"
-    return f"{_list(condition.wants.permissions)}: the policy allows it on other nodes only"
+    return f"{_list(condition.requirements.permissions)}: the policy allows it on other nodes only"
 
 
 def _list(texts: Sequence[str]) -> str:

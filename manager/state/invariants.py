@@ -189,13 +189,13 @@ def _address_problems(view: LiveView) -> Iterator[str]:
             if key in holders:
                 yield f"address {addr} is held by {holders[key]} and task {task.id}"
             holders[key] = f"task {task.id}"
-            yield from _place_problems(view, network_id, addr, f"task {task.id}")
+            yield from _holder_problems(view, network_id, addr, f"task {task.id}")
     for service in view.services.values():
         for key in virtual_addresses(service):
             if key in holders:
                 yield f"address {key[1]} is held by {holders[key]} and service {service.id}"
             holders[key] = f"service {service.id}"
-            yield from _place_problems(view, *key, f"service {service.id}")
+            yield from _holder_problems(view, *key, f"service {service.id}")
 
 
 def _volume_problems(view: View) -> Iterator[str]:
@@ -211,13 +211,13 @@ def _volume_problems(view: View) -> Iterator[str]:
             yield f"node {volume.node_id} has volume {name} twice"
         found.add((volume.node_id, name))
         for claim in volume.claims:
-            place = (claim.service_id, claim.slot, name)
-            if claim.service_id and claim.slot and place in held:
+            slot_key = (claim.service_id, claim.slot, name)
+            if claim.service_id and claim.slot and slot_key in held:
                 yield f"slot {claim.slot} of service {claim.service_id} has volume {name} on two nodes"
-            held[place] = volume.node_id
+            held[slot_key] = volume.node_id
 
 
-def _place_problems(view: LiveView, network_id: str, addr: str, holder: str) -> Iterator[str]:
+def _holder_problems(view: LiveView, network_id: str, addr: str, holder: str) -> Iterator[str]:
     network = view.networks.get(network_id)
     if network is None:
         return

@@ -125,7 +125,7 @@ class Machine:
         recent, schema, notes = list(self._recent.items()), self.view.format, tuple(self.notes)
 
         def serialise() -> bytes:
-            return b"".join(_giving_way(fmt.snapshot_pieces(index, tables, recent, schema, notes)))
+            return b"".join(_yielding(fmt.snapshot_pieces(index, tables, recent, schema, notes)))
 
         return serialise
 
@@ -162,7 +162,7 @@ class Machine:
             raise AssertionError("; ".join(problems))
 
 
-def _giving_way(pieces: Iterable[bytes]) -> Iterator[bytes]:
+def _yielding(pieces: Iterable[bytes]) -> Iterator[bytes]:
     """Yields ``pieces`` and lets other threads run after each.
 
     Otherwise a loop that wakes up would wait for the interpreter's whole switch interval, each time. No call into

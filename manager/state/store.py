@@ -17,10 +17,10 @@ from pyswarm.common.formats import NEWEST_FORMAT
 from pyswarm.common.ids import new_id
 from pyswarm.common.log import get_logger
 from pyswarm.common.types import timestamp
-from pyswarm.manager.state.behalf import BEHALF
 from pyswarm.manager.state.entry import TransactionRecord, encode_record
 from pyswarm.manager.state.machine import Machine
 from pyswarm.manager.state.proposals import ProposalQueue, Propose
+from pyswarm.manager.state.requester import REQUESTER
 from pyswarm.manager.state.transaction import ChangeTooLarge, Transaction
 from pyswarm.manager.state.view import View
 from pyswarm.manager.state.watch import MAX_PENDING_EVENTS, ResyncRequired, Watch
@@ -84,28 +84,28 @@ class Store:
         ``build`` runs at once, without waiting, and may run again: it must have no effect but on its transaction.
         What it raises is passed on and nothing happens. Raises NotLeader and Unavailable when nothing was changed,
         FailedPrecondition for what not every manager can read, OutcomeUnknown when the outcome cannot be known.
-        ``reason`` stands in errors and logs. Whoever the change is made for (``BEHALF``) may refuse it, and has it
-        noted.
+        ``reason`` stands in errors and logs. The requester (``REQUESTER``) may deny the change, and audits
+        it.
         """
-        behalf = BEHALF.get()
+        requester = REQUESTER.get()
         for _ in range(MAX_ATTEMPTS):
             tx = Transaction(self._machine.view, timestamp(self._clock.now()))
             result = build(tx)
-            if behalf is not None:
-                behalf.admit(tx)
+            if requester is not None:
+                requester.admit(tx)
             record = tx.record(self._make_request_id())
             if record is None:
                 return result
-            if behalf is not None:
-                record = msgspec.structs.replace(record, notes=(msgspec.Raw(behalf.note(tx)),))
+            if requester is not None:
+                record = msgspec.structs.replace(record, notes=(msgspec.Raw(requester.note(tx)),))
             encoded = encode_record(record)
             tx.require_fitting(len(encoded))
             newest = tx.format
             async with self._admitted(newest):
                 outcome = await self._proposals.submit(encoded, newest)
             if outcome.status == "ok":
-                if behalf is not None:
-                    behalf.noted = True
+                if requester is not None:
+                    requester.noted = True
                 return result
             if outcome.status == "error":
                 if outcome.code == "internal":

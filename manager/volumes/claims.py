@@ -32,7 +32,7 @@ def claims_for(view: View, task: Task, node_id: str) -> list[Volume]:
             changed += _moved_away(view, spec.name, claim, object_id)
         volume = view.volumes.get(object_id) or Volume(id=object_id, spec=spec, node_id=node_id)
         mine = next((c for c in volume.claims if replace(c, first_task="") == claim), None)
-        kept = tuple(c for c in volume.claims if not _same_place(c, claim))
+        kept = tuple(c for c in volume.claims if not _same_slot(c, claim))
         if mine is None or len(kept) + 1 != len(volume.claims):
             # The data of an earlier service of this name stays known even if the task is rejected.
             first_task = task.id if len(kept) == len(volume.claims) else ""
@@ -42,13 +42,13 @@ def claims_for(view: View, task: Task, node_id: str) -> list[Volume]:
 
 def _moved_away(view: View, name: str, claim: VolumeClaim, here: str) -> list[Volume]:
     return [
-        replace(volume, claims=tuple(c for c in volume.claims if not _same_place(c, claim)))
+        replace(volume, claims=tuple(c for c in volume.claims if not _same_slot(c, claim)))
         for volume in view.volumes.claimed_by(claim, name)
         if volume.id != here
     ]
 
 
-def _same_place(other: VolumeClaim, claim: VolumeClaim) -> bool:
+def _same_slot(other: VolumeClaim, claim: VolumeClaim) -> bool:
     """Whether ``other`` is the same slot's claim, or that of an earlier service of the same name."""
     if other.slot != claim.slot:
         return False
@@ -99,7 +99,7 @@ def move_claims(tx: Transaction, volume: Volume, node_id: str) -> None:
         tx.delete(volume)
     object_id = volume_id(node_id, name)
     target = tx.view.volumes.get(object_id) or Volume(id=object_id, spec=volume.spec, node_id=node_id)
-    kept = (other for other in target.claims if not any(_same_place(other, claim) for claim in moved))
+    kept = (other for other in target.claims if not any(_same_slot(other, claim) for claim in moved))
     _put(tx, replace(target, claims=(*kept, *moved)))
 
 

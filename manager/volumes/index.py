@@ -9,7 +9,7 @@ from pyswarm.manager.volumes.mounts import follows, named_volumes
 K = TypeVar("K")
 V = TypeVar("V")
 #: Where a slot keeps data: the service, the slot and the name of the volume.
-_Place = tuple[str, int, str]
+_SlotKey = tuple[str, int, str]
 
 
 class VolumeIndex:
@@ -18,7 +18,7 @@ class VolumeIndex:
 
     def __init__(self, volumes: Iterable[Volume] = (), services: Iterable[Service] = ()) -> None:
         #: The node that has the data.
-        self._held: dict[_Place, str] = {}
+        self._held: dict[_SlotKey, str] = {}
         #: By name and node.
         self._volumes: dict[tuple[str, str], Volume] = {}
         #: The volumes, by name and node, in which a service has claims.
@@ -26,7 +26,7 @@ class VolumeIndex:
         #: By name of the volume, the nodes with one that no service claims, and no planned task is about to claim.
         self._unclaimed: dict[str, dict[str, None]] = {}
         #: The nodes on which a slot of a removed service had data, by the service's name instead of its id.
-        self._remembered: dict[_Place, dict[str, None]] = {}
+        self._remembered: dict[_SlotKey, dict[str, None]] = {}
         #: The services whose tasks do not follow their data.
         self._free: set[str] = set()
         self._services = {service.id for service in services}
@@ -100,12 +100,12 @@ class VolumeIndex:
     def nodes_for(self, task: Task) -> frozenset[str] | None:
         """The node that has the data of the task's slot; an empty set if its volumes are on several nodes; None if
         the task may go to any node."""
-        held = {node_id for _, node_id in self._places(task)}
+        held = {node_id for _, node_id in self._locations(task)}
         if not held:
             return None
         return frozenset(held) if len(held) == 1 else frozenset()
 
-    def _places(self, task: Task) -> list[tuple[str, str]]:
+    def _locations(self, task: Task) -> list[tuple[str, str]]:
         """The volumes in which the task's slot has data, each with its node."""
         if not task.spec.container_spec.mounts or not task.slot or task.service_id in self._free:
             return []
@@ -130,13 +130,13 @@ class VolumeIndex:
     def reason(self, task: Task, find: Callable[[str], Node | None]) -> str:
         """Says where the data is that the task has to follow; empty when it may go to any node. ``find`` returns a
         node by its id."""
-        places = self._places(task)
-        if not places:
+        locations = self._locations(task)
+        if not locations:
             return ""
-        if len({node_id for _, node_id in places}) > 1:
-            where = ", ".join(f"{name} on {self._host(name, node_id, find)}" for name, node_id in places)
+        if len({node_id for _, node_id in locations}) > 1:
+            where = ", ".join(f"{name} on {self._host(name, node_id, find)}" for name, node_id in locations)
             return f"the data of slot {task.slot_name} is on different nodes: {where}"
-        name, node_id = places[0]
+        name, node_id = locations[0]
         text = f"the data of volume {name} (slot {task.slot_name}) is on {self._host(name, node_id, find)}"
         state = _state(find(node_id))
         return f"{text}, which is {state}" if state else text

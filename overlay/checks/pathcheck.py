@@ -5,7 +5,7 @@ import random
 from collections.abc import Callable, Collection, Iterable
 
 from pyswarm.common.log import get_logger
-from pyswarm.common.types import Unanswered
+from pyswarm.common.types import UnreachableContainer
 from pyswarm.overlay.checks.paths import ArpQuestion, ContainerPath, paths, sample, unanswered
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState
@@ -43,7 +43,7 @@ class PathCheck:
         self._state = state
         self._attached = attached
         self._put = put
-        self._lost: set[Unanswered] = set()
+        self._lost: set[UnreachableContainer] = set()
 
     def move(self, underlay_addr: str) -> None:
         """Takes this host's new address."""
@@ -51,7 +51,7 @@ class PathCheck:
 
     async def check(
         self, hosts: Collection[str], networks: Collection[str] = ()
-    ) -> tuple[int, tuple[Unanswered, ...]]:
+    ) -> tuple[int, tuple[UnreachableContainer, ...]]:
         """Asks containers on ``hosts`` (node ids). Returns how many were asked, and which did not answer.
         ``networks`` are the ids of the networks to check; empty for all. Raises OverlayError."""
         wanted = [n for n in self._attached() if not networks or n.network_id in networks]
@@ -79,7 +79,7 @@ class PathCheck:
 
     async def _ask(
         self, networks: Iterable[LocalNetwork], hosts: Collection[str], limit: int, *, own: bool
-    ) -> tuple[int, tuple[Unanswered, ...]]:
+    ) -> tuple[int, tuple[UnreachableContainer, ...]]:
         state = self._state()
         if state is None or not hosts:
             return 0, ()

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Iterator
 
 import msgspec
 
-from pyswarm.common.types import Unanswered
+from pyswarm.common.types import UnreachableContainer
 from pyswarm.overlay.etcd.model import EndpointEntry, OverlayState, endpoint_name
 from pyswarm.overlay.forwarding.plan import normal_addr, normal_mac, remote_entries
 from pyswarm.overlay.objects import LocalNetwork, bridge_name, vxlan_name
@@ -77,7 +77,7 @@ def sample(found: Iterable[ContainerPath], limit: int, chance: random.Random) ->
 
 def unanswered(
     asked: Iterable[ContainerPath], answered: Collection[ArpQuestion], state: OverlayState
-) -> Iterator[Unanswered]:
+) -> Iterator[UnreachableContainer]:
     """Returns who gave no answer, except those that have moved or ended by now according to ``state``, which is
     newer than the question."""
     for path in asked:
@@ -86,7 +86,7 @@ def unanswered(
         if path.question in answered or now is None or not now.ready:
             continue
         if (now.addr, now.mac, now.node_id) == (known.addr, known.mac, known.node_id):
-            yield Unanswered(
+            yield UnreachableContainer(
                 network=path.network.name,
                 name=endpoint_name(known),
                 addr=known.addr,

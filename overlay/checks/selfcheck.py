@@ -15,7 +15,7 @@ import msgspec
 
 from pyswarm.common.clock import Clock
 from pyswarm.common.log import get_logger
-from pyswarm.common.types import Finding, NodeReport, Reached, Unanswered
+from pyswarm.common.types import Finding, NodeReport, ProbeResult, UnreachableContainer
 from pyswarm.overlay.checks.findings import FAILED
 from pyswarm.overlay.checks.pathcheck import PathCheck
 from pyswarm.overlay.checks.repairs import Repairs
@@ -80,7 +80,7 @@ class SelfCheck:
             await self._clock.sleep(PROBE_S * random.uniform(1 - JITTER, 1 + JITTER))  # noqa: S311
             await self._paths.watch(_reachable(await self.probe()))
 
-    async def probe(self) -> tuple[Reached, ...]:
+    async def probe(self) -> tuple[ProbeResult, ...]:
         """Sends a packet to each other host through the tunnel, and returns which of them answered."""
         state = self._state()
         if state is None:
@@ -95,7 +95,7 @@ class SelfCheck:
             echoes[node_id] = Echo(error="no number in the mesh yet")
         self._tell(state, {node_id for node_id in known if echoes[node_id].error}, len(known))
         return tuple(
-            Reached(node_id, not echo.error, round(echo.rtt_s * 1000, 3), echo.error)
+            ProbeResult(node_id, not echo.error, round(echo.rtt_s * 1000, 3), echo.error)
             for node_id, echo in echoes.items()
         )
 
@@ -149,8 +149,8 @@ class SelfCheck:
         )
 
     async def _ask_containers(
-        self, reached: Iterable[Reached], networks: tuple[str, ...]
-    ) -> tuple[int, tuple[Unanswered, ...], list[Finding]]:
+        self, reached: Iterable[ProbeResult], networks: tuple[str, ...]
+    ) -> tuple[int, tuple[UnreachableContainer, ...], list[Finding]]:
         """Asks containers on the hosts that answered; the others are reported already."""
         try:
             return *await self._paths.check(_reachable(reached), networks), []
@@ -190,5 +190,5 @@ def _running_containers(state: OverlayState, pids: Mapping[str, int]) -> list[Ru
     return [RunningContainer(name, pid, frozenset(ids)) for (name, pid), ids in networks.items()]
 
 
-def _reachable(reached: Iterable[Reached]) -> frozenset[str]:
+def _reachable(reached: Iterable[ProbeResult]) -> frozenset[str]:
     return frozenset(way.node_id for way in reached if way.ok)

@@ -106,7 +106,7 @@ class _QueuedCall(NamedTuple):
     size: int
 
 
-class _Running:
+class _ActiveCall:
     """A call under way."""
 
     def __init__(self, charge: int) -> None:
@@ -133,7 +133,7 @@ class _Session:
         self._shared = shared
         self._last_id = 0
         self._queue: dict[int, _QueuedCall] = {}
-        self._running: dict[int, _Running] = {}
+        self._running: dict[int, _ActiveCall] = {}
         self._answers: deque[tuple[int, pb.Answer]] = deque()
         #: Set when there is something to send, or when there will be nothing more.
         self._wake = asyncio.Event()
@@ -242,7 +242,7 @@ class _Session:
                 self._wake.set()
             return
         context = CallContext(self._context, call, until_s)
-        one = self._running[call.id] = _Running(self._serves.charges.of(call.method))
+        one = self._running[call.id] = _ActiveCall(self._serves.charges.of(call.method))
         self._shared.charged_bytes += one.charge
         one.task = loop.create_task(self._run(call, context, one), name="multiplexed-call")
         timer = loop.call_at(until_s, one.give_up)
@@ -258,7 +258,7 @@ class _Session:
 
         one.task.add_done_callback(ended)
 
-    async def _run(self, call: pb.Call, context: CallContext, one: _Running) -> None:
+    async def _run(self, call: pb.Call, context: CallContext, one: _ActiveCall) -> None:
         try:
             answer = pb.Answer(id=call.id, reply=await self._reply(call, context))
         except _Aborted as exc:
@@ -269,7 +269,7 @@ class _Session:
         self._serves.charges.weighed(call.method, len(answer.reply))
         one.answered = True
 
-    def _own_up(self, call: pb.Call, one: _Running, task: "asyncio.Task[None]") -> None:
+    def _own_up(self, call: pb.Call, one: _ActiveCall, task: "asyncio.Task[None]") -> None:
         """Answers with an error if a call ended without an answer while somebody waits for one: because it was
         cancelled by mistake, or because its answer cannot be sent."""
         error = None if task.cancelled() else task.exception()

@@ -19,7 +19,7 @@ from pyswarm.common.types import (
     RotationStage,
 )
 from pyswarm.manager.ca.authority import create_root
-from pyswarm.manager.ca.replacement import LOOK_S, PATIENCE_S, RootReplacement
+from pyswarm.manager.ca.replacement import POLL_INTERVAL_S, STEP_TIMEOUT_S, RootReplacement
 from pyswarm.manager.ca.rotation import begin
 from pyswarm.manager.state import Transaction
 
@@ -79,17 +79,17 @@ async def rig() -> AsyncIterator[Rig]:
 
 
 async def test_the_next_manager_follows_when_etcd_is_healthy_again_on_the_one_before(rig: Rig) -> None:
-    await rig.clock.advance(PATIENCE_S / 2)
+    await rig.clock.advance(STEP_TIMEOUT_S / 2)
     assert rig.stage is RotationStage.TRUST
     rig.etcd_healthy_at_s["m1"] = rig.clock.monotonic()
-    await rig.clock.advance(2 * LOOK_S)
+    await rig.clock.advance(2 * POLL_INTERVAL_S)
     assert rig.stage is RotationStage.RENEW
 
 
 async def test_a_manager_that_does_not_work_again_is_not_waited_for_for_ever(rig: Rig) -> None:
     rig.reachable = {"m2"}
     rig.etcd_healthy_at_s["m1"] = float("inf")
-    await rig.clock.advance(PATIENCE_S - 1)
+    await rig.clock.advance(STEP_TIMEOUT_S - 1)
     assert rig.stage is RotationStage.TRUST
     await rig.clock.advance(2)
     assert rig.stage is RotationStage.RENEW

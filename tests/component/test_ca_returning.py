@@ -22,8 +22,8 @@ from pyswarm.common.roots import roots_in, succeeds
 from pyswarm.common.tasks import TaskGroupOwner
 from pyswarm.common.tls import TLSIdentity
 from pyswarm.common.types import Cluster, Node, NodeDescription, NodeRole, NodeSpec, NodeState, NodeStatus
-from pyswarm.daemon import returning
-from pyswarm.daemon.returning import WayBack, leads_to, returned
+from pyswarm.daemon import certificate_recovery
+from pyswarm.daemon.certificate_recovery import CertificateRecovery, leads_to, returned
 from pyswarm.manager.ca.authority import succession
 from pyswarm.manager.control.node_actions import NodeActions
 from pyswarm.manager.membership.joining import JoinServer
@@ -201,9 +201,9 @@ async def test_a_node_looks_for_its_way_back_only_while_it_has_no_session(monkey
         taken.append(renewed)
         return True
 
-    monkeypatch.setattr(returning, "returned", answer)
+    monkeypatch.setattr(certificate_recovery, "returned", answer)
     connected = [True]
-    way_back = WayBack(
+    way_back = CertificateRecovery(
         load=lambda: identity,
         managers=lambda: ["192.0.2.1:2377"],
         is_connected=lambda: connected[0],

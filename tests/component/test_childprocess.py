@@ -14,9 +14,9 @@ STUBBORN = (
 )
 
 
-@pytest.mark.parametrize(("program", "patience_s", "by_itself"), [(OBEDIENT, 60.0, True), (STUBBORN, 0.1, False)])
+@pytest.mark.parametrize(("program", "timeout_s", "by_itself"), [(OBEDIENT, 60.0, True), (STUBBORN, 0.1, False)])
 async def test_a_process_is_asked_to_end_and_killed_if_it_does_not(
-    program: str, patience_s: float, by_itself: bool, tmp_path: Path
+    program: str, timeout_s: float, by_itself: bool, tmp_path: Path
 ) -> None:
     pid_file = tmp_path / "child.pid"
     reading, writing = os.pipe()
@@ -25,7 +25,7 @@ async def test_a_process_is_asked_to_end_and_killed_if_it_does_not(
         assert said.readline() == "ready\n"
     pid = int(pid_file.read_text())
     assert process.runs
-    assert await process.end(patience_s) is by_itself
+    assert await process.end(timeout_s) is by_itself
     assert not process.runs
     assert not pid_file.exists()
     with pytest.raises(ProcessLookupError):

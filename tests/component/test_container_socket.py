@@ -79,7 +79,7 @@ def test_a_killed_keeper_of_the_socket_is_replaced(path: Path) -> None:
 def test_the_keeper_of_the_socket_ends_when_its_folder_is_removed(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(socketkeeper, "LOOK_S", 0.05)
+    monkeypatch.setattr(socketkeeper, "CHECK_INTERVAL_S", 0.05)
     path.parent.mkdir()
     door = socket.socket(socket.AF_UNIX)
     door.bind(str(path))

@@ -79,7 +79,7 @@ async def test_a_child_that_does_not_end_when_asked_to_is_replaced_all_the_same(
     deaf = await host.next_pid()
     host.deaf = False
     async with asyncio.timeout(10):
-        await host.child.replace(patience_s=0.1)
+        await host.child.replace(timeout_s=0.1)
     assert await host.next_pid() != deaf
 
 

@@ -6,8 +6,8 @@ from collections.abc import AsyncIterator
 import pytest
 from support import bare_agent
 from support.bare_agent import PERIOD_S, BareAgent, change, dispatching, new_task, node, put, state_of
+from support.deadline import pace
 from support.managers import TestCluster, eventually
-from support.patience import pace
 
 from pyswarm.common.types import (
     NodeState,

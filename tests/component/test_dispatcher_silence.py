@@ -106,7 +106,7 @@ async def test_a_node_that_was_admitted_and_never_came_is_down_after_a_while(rig
 async def test_a_node_that_closed_its_connection_is_shown_as_disconnected_at_once(rig: Rig) -> None:
     del rig.sessions["a"]
     rig.liveness.hung_up("a", rig.clock.monotonic())
-    rig.watch.look()
+    rig.watch.check()
     await rig.clock.settle()
     assert rig.state("a") is NodeState.DISCONNECTED
 

@@ -26,7 +26,7 @@ class Hosts:
         self.asked: list[str] = []
         self.looks = 0
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Notes that a node was given up."""
         self.looks += 1
 
@@ -53,7 +53,7 @@ async def watched(store: Store) -> AsyncIterator[tuple[VirtualClock, Liveness, H
     clock, liveness, hosts = VirtualClock(), Liveness(), Hosts({f"{LOST}:2377"})
     for node in store.view.nodes.values():
         liveness.expect(node.id, clock.monotonic())
-    watch = TakeoverWatch(store, clock, liveness, period_s=lambda: 1.0, probe=hosts, look=hosts.look)
+    watch = TakeoverWatch(store, clock, liveness, period_s=lambda: 1.0, probe=hosts, check=hosts.check)
     task = asyncio.create_task(watch.run())
     yield clock, liveness, hosts, task
     task.cancel()
@@ -103,7 +103,7 @@ async def test_a_node_that_sends_a_heartbeat_while_it_is_probed_is_not_given_up(
         liveness.heard(LOST, clock.monotonic(), 1.0)
         return False
 
-    watching = TakeoverWatch(store, clock, liveness, period_s=lambda: 1.0, probe=slow, look=lambda: None)
+    watching = TakeoverWatch(store, clock, liveness, period_s=lambda: 1.0, probe=slow, check=lambda: None)
     watch = asyncio.create_task(watching.run())
     await clock.advance(5.0)
     assert watch.done()

@@ -163,7 +163,7 @@ async def test_a_change_of_the_leader_makes_events(rig: Rig) -> None:
     await rig.change(nodes)
     for leader in (Seat("h1", ""), None, Seat("h1", ""), Seat("h2", "")):
         rig.raft.leader = leader
-        rig.feed.look_at_leader()
+        rig.feed.check_leader()
     assert (await rig.remembered())[2:] == [
         "node update h1 leader.new=true,leader.old=false",
         "node update h1 leader.new=false,leader.old=true",

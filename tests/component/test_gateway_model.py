@@ -11,7 +11,7 @@ from support.bad_services import BAD_SERVICES, whole
 from support.gateway_fakes import running_gateway
 from support.requests import Api
 
-from pyswarm.common.types import ClusterExtras, Policy, Rejection, TaskWhy
+from pyswarm.common.types import ClusterExtras, Policy, Rejection, TaskDiagnosis
 
 
 @pytest.fixture
@@ -142,7 +142,8 @@ async def test_why_returns_the_reasons_of_waiting_tasks(swarm: Api) -> None:
     assert (await swarm("GET", "/pyswarm/services/web/why"))[1] == {"ServiceID": web["ID"], "ServiceName": "web"}
     reasons = (Rejection(filter="resources", nodes=2, names=("h1", "h2"), hint="reserve less"),)
     swarm.rig.control.waiting = tuple(
-        TaskWhy(task_id="t", name=f"web.{slot}", text="no suitable node", rejections=reasons) for slot in (1, 2)
+        TaskDiagnosis(task_id="t", name=f"web.{slot}", text="no suitable node", rejections=reasons)
+        for slot in (1, 2)
     )
     whole_answer = (await swarm("GET", "/v1.41/pyswarm/services/web/why"))[1]
     assert [task["Name"] for task in whole_answer["Tasks"]] == ["web.1", "web.2"]

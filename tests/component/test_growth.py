@@ -120,7 +120,7 @@ async def mapping(size: int) -> Work:
 
     def work() -> None:
         made = OverlayMap(store)
-        for _ in made.look_at_all():
+        for _ in made.scan_all():
             pass
         ClusterNames(made.state)
 

@@ -182,7 +182,7 @@ async def test_a_node_that_was_silent_is_asked_again_while_the_search_goes_on(
 
         async def silent_at_first(node_id: str, *rest: Any) -> bytes:
             if not waits.is_set():
-                raise broker.Silent("the node does not answer")
+                raise broker.NodeUnreachable("the node does not answer")
             return await ask(node_id, *rest)
 
         monkeypatch.setattr(queries, "ask", silent_at_first)
@@ -203,7 +203,7 @@ async def test_a_silent_node_costs_a_search_its_full_patience_only_once(
             if node_id != hosts["m1"].identity.node_id:
                 return await ask(node_id, kind, body)
             waited_s.append(at_most_s)
-            raise broker.Silent("the node does not answer")
+            raise broker.NodeUnreachable("the node does not answer")
 
         monkeypatch.setattr(queries, "ask", m1_hangs)
         finding = asyncio.ensure_future(ImageCopies(hosts.cluster.store, queries).find(APP, key))

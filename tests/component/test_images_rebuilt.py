@@ -15,9 +15,9 @@ from pyswarm.agent.images import SwarmImages
 from pyswarm.common.clock import SystemClock
 from pyswarm.common.errors import NotFound
 from pyswarm.common.types import Placement, Service
-from pyswarm.manager.images import ShelfLimits, copies
+from pyswarm.manager.images import LayerCacheLimits, copies
 
-FORGETFUL = ShelfLimits(free_bytes=0, free_share=0.0, unused_s=0.0)
+FORGETFUL = LayerCacheLimits(free_bytes=0, free_share=0.0, unused_s=0.0)
 
 
 async def deploy(hosts: Hosts, service: Service, *, resolve: bool = True) -> tuple[Service, list[str]]:

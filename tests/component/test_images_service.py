@@ -18,8 +18,8 @@ from pyswarm.agent.engine import EngineError, NoSuchImage
 from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError, Unavailable
 from pyswarm.common.imagecontent import content_configured
 from pyswarm.common.types import ImageCopy
-from pyswarm.manager.images import ShelfLimits
-from pyswarm.manager.images.shelf import ShelvedImage
+from pyswarm.manager.images import LayerCacheLimits
+from pyswarm.manager.images.layer_cache import CachedImage
 from pyswarm.manager.images.supply import _Order
 from pyswarm.proto.v1 import images_pb2 as pb
 from pyswarm.proto.v1 import images_pb2_grpc
@@ -84,7 +84,7 @@ async def test_a_node_sends_only_what_it_was_asked_for(tmp_path: Path) -> None:
         damaged = pb.GivenData(layer=layer), pb.GivenData(data=OTHER)
         assert (await refusal(worker, first, *damaged)).startswith("a layer has the digest ")
         assert await refusal(worker, first) == "a part of the image is missing"
-        assert list(hosts.cluster.managers[0].shelf._folder.iterdir()) == []
+        assert list(hosts.cluster.managers[0].layer_cache._folder.iterdir()) == []
 
 
 async def test_many_tasks_with_a_mistyped_image_ask_the_managers_once(tmp_path: Path) -> None:
@@ -92,7 +92,7 @@ async def test_many_tasks_with_a_mistyped_image_ask_the_managers_once(tmp_path: 
         host, supply, asked = hosts["w1"], hosts.cluster.managers[0].supply, list[str]()
         look = supply.image
 
-        async def image(name: str, key: str) -> ShelvedImage:
+        async def image(name: str, key: str) -> CachedImage:
             asked.append(name)
             return await look(name, key)
 
@@ -154,38 +154,38 @@ async def test_another_node_and_another_manager_take_over_when_one_fails(tmp_pat
         service, _ = await hosts.service()
         hosts["w1"].store.failure = EngineError("the disk is broken")
         first, second = hosts.cluster.managers
-        read = first.shelf.read
+        read = first.layer_cache.read
 
         async def breaks(key: str, digest: str, offset: int) -> AsyncIterator[bytes]:
             async for piece in read(key, digest, offset):
                 yield piece
                 raise OSError("gone")
 
-        first.shelf.read = breaks  # type: ignore[assignment,method-assign]
+        first.layer_cache.read = breaks  # type: ignore[assignment,method-assign]
         assert await hosts["w3"].bring(service) == "w2"
         assert hosts["w3"].store.key(APP) == hosts["w2"].store.key(APP)
-        assert second.shelf.image(hosts["w2"].store.key(APP)) is not None
+        assert second.layer_cache.image(hosts["w2"].store.key(APP)) is not None
 
 
 @pytest.mark.parametrize("pruned", [False, True])
 async def test_a_host_keeps_to_its_image_if_it_is_built_again_meanwhile(tmp_path: Path, pruned: bool) -> None:
     async with running(tmp_path, workers=1) as hosts:
         service, _ = await hosts.service()  # without a record of what the name means
-        maker, shelf = hosts["m1"].store, hosts.cluster.managers[0].shelf
-        key, read = maker.add(APP, BASE, TOP), shelf.read
+        maker, layer_cache = hosts["m1"].store, hosts.cluster.managers[0].layer_cache
+        key, read = maker.add(APP, BASE, TOP), layer_cache.read
 
         async def restarts(key: str, digest: str, offset: int) -> AsyncIterator[bytes]:
             async for piece in read(key, digest, offset):
                 yield piece
                 break
-            shelf.clear()
-            shelf.read = read  # type: ignore[method-assign]
+            layer_cache.clear()
+            layer_cache.read = read  # type: ignore[method-assign]
             if not pruned:
                 maker.images["nameless"] = maker.images[APP]
             maker.add(APP, OTHER)
             raise OSError("gone")
 
-        shelf.read = restarts  # type: ignore[assignment,method-assign]
+        layer_cache.read = restarts  # type: ignore[assignment,method-assign]
         if pruned:
             with pytest.raises(NoSuchImage, match="the image app:1 has changed on m1"):
                 await hosts["w1"].bring(service)
@@ -200,26 +200,26 @@ async def test_hosts_that_waited_for_the_same_image_share_the_managers(tmp_path:
         key = hosts["m1"].store.add(APP, BASE, TOP)
         service, _ = await hosts.service()
         await asyncio.gather(*(hosts[f"w{number}"].bring(service) for number in range(1, 5)))
-        assert hosts.cluster.managers[1].shelf.image(key) is not None
+        assert hosts.cluster.managers[1].layer_cache.image(key) is not None
 
 
 async def test_a_manager_keeps_no_more_than_its_limit(tmp_path: Path) -> None:
-    limits = ShelfLimits(most_bytes=len(BASE) + len(TOP), free_bytes=0, free_share=0.0, unused_s=1000.0)
+    limits = LayerCacheLimits(most_bytes=len(BASE) + len(TOP), free_bytes=0, free_share=0.0, unused_s=1000.0)
     async with running(tmp_path, workers=1, limits=limits) as hosts:
-        shelf, store = hosts.cluster.managers[0].shelf, hosts["m1"].store
+        layer_cache, store = hosts.cluster.managers[0].layer_cache, hosts["m1"].store
         first = store.add(APP, BASE, TOP)
         second = store.add("other:1", OTHER)
         large = store.add("large:1", BASE, TOP, OTHER)
         await hosts["w1"].bring((await hosts.service())[0])
-        assert shelf.image(first) is not None
+        assert layer_cache.image(first) is not None
         await hosts["w1"].bring((await hosts.service("other:1", name="other"))[0])
-        assert (shelf.image(first), shelf.image(second) is not None) == (None, True)
+        assert (layer_cache.image(first), layer_cache.image(second) is not None) == (None, True)
         service, _ = await hosts.service("large:1", name="large")
         hosts["w1"].store.images.clear()
         with pytest.raises(NoSuchImage, match="m1 did not send the image: this manager's disk has no room"):
             await hosts["w1"].bring(service)
-        assert shelf.image(large) is None
-        assert sum(file.stat().st_size for file in shelf._folder.iterdir()) <= limits.most_bytes
+        assert layer_cache.image(large) is None
+        assert sum(file.stat().st_size for file in layer_cache._folder.iterdir()) <= limits.most_bytes
 
 
 async def test_a_push_gives_all_nodes_the_image_of_the_users_host(tmp_path: Path) -> None:

@@ -25,7 +25,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.manager.logs import LogBroker
 from pyswarm.manager.logs.nodefeed import MAX_WAITING_BYTES, NodeFeed, State
-from pyswarm.manager.logs.subscription import OPEN_PATIENCE_S, ORDER_PATIENCE_S, LogSubscription
+from pyswarm.manager.logs.subscription import OPEN_TIMEOUT_S, ORDER_TIMEOUT_S, LogSubscription
 from pyswarm.manager.state import Transaction
 from pyswarm.proto.errors import SessionInvalid
 from pyswarm.proto.logs import cursor_of, position_of
@@ -149,7 +149,7 @@ async def test_a_slow_node_does_not_hold_up_the_others(reader: Reader) -> None:
     fast_stream, slow_stream = fast.open(), slow.open()
     await fast.put(fast_stream, message("t1", (5, "a5")))
     fast.finish(fast_stream)
-    await reader.clock.advance(ORDER_PATIENCE_S - 0.1)
+    await reader.clock.advance(ORDER_TIMEOUT_S - 0.1)
     assert reader.texts == []
     await reader.clock.advance(0.2)
     assert reader.texts == ["a5"]
@@ -166,7 +166,7 @@ async def test_absent_nodes_are_named_at_the_end(reader: Reader) -> None:
     stream = reader.feed("n1").open()
     await reader.feed("n1").put(stream, message("t1", (1, "a1"), caught_up=True))
     reader.feed("n1").finish(stream)
-    await reader.clock.advance(OPEN_PATIENCE_S + 0.1)
+    await reader.clock.advance(OPEN_TIMEOUT_S + 0.1)
     await reader.reading
     assert reader.texts == ["a1"]
     assert reader.notice == (

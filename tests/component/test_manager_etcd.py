@@ -10,7 +10,7 @@ from support.virtual_clock import VirtualClock
 from pyswarm.common.credentials import Credentials, with_credentials
 from pyswarm.common.types import Cluster, ManagerStatus, Node, NodeDescription, NodeState, NodeStatus, timestamp
 from pyswarm.manager.dispatcher.liveness import described
-from pyswarm.manager.overlaymap.etcd import LOOK_S, TICK_S, keep, managers_of
+from pyswarm.manager.overlaymap.etcd import CHECK_INTERVAL_S, TICK_S, keep, managers_of
 from pyswarm.manager.state import Transaction
 from pyswarm.overlay.etcd.keeper import EtcdHosts, EtcdPlan
 from pyswarm.overlay.etcd.plan import EtcdStep, Settled, Wait
@@ -61,12 +61,12 @@ async def rig() -> AsyncIterator[Rig]:
 
 
 async def test_a_healthy_etcd_is_checked_seldom(rig: Rig) -> None:
-    assert await rig.looks_in(20 * LOOK_S) == 20
+    assert await rig.looks_in(20 * CHECK_INTERVAL_S) == 20
 
 
 async def test_an_etcd_that_changes_is_checked_each_second(rig: Rig) -> None:
     rig.keeper.step = Wait("a member is not healthy yet")
-    await rig.clock.advance(LOOK_S)
+    await rig.clock.advance(CHECK_INTERVAL_S)
     assert await rig.looks_in(10 * TICK_S) == 10
 
 

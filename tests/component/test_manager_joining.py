@@ -25,10 +25,10 @@ from pyswarm.common.types import (
     RootRotation,
 )
 from pyswarm.daemon import joinclient, joinport
-from pyswarm.daemon.joinclient import Joined
+from pyswarm.daemon.joinclient import JoinResult
 from pyswarm.daemon.newcluster import new_cluster
 from pyswarm.manager.ca import create_root
-from pyswarm.manager.membership import joindoor
+from pyswarm.manager.membership import join_listener
 from pyswarm.manager.membership.joining import JoinServer
 from pyswarm.manager.state import Transaction
 
@@ -58,7 +58,7 @@ class Swarm:
 
     async def join(
         self, number: int, token: str = "", check_data_path_port: Callable[[int], None] = lambda _port: None
-    ) -> Joined:
+    ) -> JoinResult:
         return await joinclient.join_cluster(
             [f"127.0.0.1:{self.port - 1}"],
             token or self.first.cluster.join_tokens.worker,
@@ -203,9 +203,9 @@ async def test_a_host_that_asks_at_another_port_of_a_manager_is_told_the_usual_o
 async def test_connections_that_say_nothing_leave_room_for_hosts_that_join(
     swarm: Swarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(joindoor, "MAX_OPEN_EACH", 5)
+    monkeypatch.setattr(join_listener, "MAX_OPEN_EACH", 5)
     with monkeypatch.context() as impatient:
-        impatient.setattr(joindoor, "HANDSHAKE_LIMIT_S", 0.5)
+        impatient.setattr(join_listener, "HANDSHAKE_LIMIT_S", 0.5)
         silent = [await asyncio.open_connection("127.0.0.1", swarm.port) for _ in range(20)]
         closed = [asyncio.ensure_future(reader.read()) for reader, _ in silent]
         await eventually(lambda: sum(each.done() for each in closed) >= 15, "those beyond the limit are closed")

@@ -27,7 +27,7 @@ from pyswarm.common.types import (
     NodeReport,
     NodeState,
     NodeStatus,
-    Reached,
+    ProbeResult,
 )
 
 
@@ -36,7 +36,9 @@ async def test_every_host_is_asked_and_silent_ones_are_named() -> None:
         identities = [await cluster.add_worker(name) for name in ("h1", "h2")]
         overlay = RememberingOverlay()
         found = Finding("fdb", "missing", "M behind A", "app")
-        overlay.finds = NodeReport(node_id="somebody else", reached=(Reached("x", True, 1.5),), findings=(found,))
+        overlay.finds = NodeReport(
+            node_id="somebody else", reached=(ProbeResult("x", True, 1.5),), findings=(found,)
+        )
         feed = QueryFeed(FakeEngine(), SystemClock(), overlay)  # type: ignore[arg-type]
 
         def ready(tx: Any) -> None:
@@ -73,8 +75,8 @@ async def test_the_command_fails_only_for_problems_that_were_not_repaired(tmp_pa
         assert (status, "This node is not a swarm manager" in err) == (1, True)
         rig.node.become("manager")
         repaired = Finding("fdb", "missing", "M behind A", "app")
-        one = NodeCheck("n1", "h1", reached=(Reached("n2", True, 0.25),), findings=(repaired,), compared=3)
-        two = NodeCheck("n2", "h2", reached=(Reached("n1", True, 0.5),), compared=4)
+        one = NodeCheck("n1", "h1", reached=(ProbeResult("n2", True, 0.25),), findings=(repaired,), compared=3)
+        two = NodeCheck("n2", "h2", reached=(ProbeResult("n1", True, 0.5),), compared=4)
         rig.control.checked = NetworkCheck((one, two))
         status, out, err = await pyswarm()
         assert (status, err) == (0, "")

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from support import raft_cluster
-from support.patience import Patience
+from support.deadline import Deadline
 from support.raft_cluster import RaftCluster, eventually
 
 from pyswarm.common.errors import (
@@ -23,18 +23,18 @@ cluster = raft_cluster.cluster
 
 
 async def test_one_node_leads_at_once_also_after_a_restart(cluster: RaftCluster) -> None:
-    patience = Patience(1.0)
+    deadline = Deadline(1.0)
     node = await cluster.start("a", ["a"])
     await eventually(lambda: node.is_leader, 1.0)
-    assert not patience.is_over
+    assert not deadline.is_over
     assert await node.propose(b"one") == b"applied one"
     assert await node.read_barrier() >= 3
     term = node.term
     await cluster.stop("a")
-    patience = Patience(1.0)
+    deadline = Deadline(1.0)
     node = await cluster.start("a")
     await eventually(lambda: node.is_leader, 1.0)
-    assert not patience.is_over
+    assert not deadline.is_over
     assert cluster.ledgers["a"].commands == [b"one"]
     assert node.term > term
     assert cluster.leaderships == [("a", True, term), ("a", False, term), ("a", True, node.term)]
@@ -63,10 +63,10 @@ async def test_a_new_leader_is_elected_when_the_old_one_stops_and_nothing_is_los
     for n in range(20):
         await cluster.write(b"%d" % n)
     await cluster.stop("a")
-    patience = Patience(2 * cluster.settings["election_max_s"] + 0.5)  # the first election may be a draw
+    deadline = Deadline(2 * cluster.settings["election_max_s"] + 0.5)  # the first election may be a draw
     leader = await cluster.new_leader()
     await leader.propose(b"after")
-    assert not patience.is_over
+    assert not deadline.is_over
     await cluster.start("a")
     await cluster.settled()
     assert cluster.ledgers["a"].commands == [*(b"%d" % n for n in range(20)), b"after"]
@@ -102,10 +102,10 @@ async def test_a_cut_off_leader_acknowledges_nothing_and_steps_down(cluster: Raf
     old = await cluster.form("a", "b", "c")
     await cluster.write(b"before")
     cluster.network.isolate("a")
-    patience = Patience(2 * cluster.settings["quorum_timeout_s"] + 0.3)
+    deadline = Deadline(2 * cluster.settings["quorum_timeout_s"] + 0.3)
     with pytest.raises(OutcomeUnknown):
         await old.propose(b"lost")
-    assert not patience.is_over
+    assert not deadline.is_over
     assert not old.is_leader
     with pytest.raises(NotLeader):
         await old.read_barrier()

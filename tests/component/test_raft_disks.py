@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 from support import raft_cluster
-from support.patience import Patience
+from support.deadline import Deadline
 from support.raft_cluster import RaftCluster, eventually
 
 from pyswarm.common.errors import OutcomeUnknown, Unavailable
@@ -203,14 +203,14 @@ async def test_a_leader_with_a_full_disk_refuses_writes_and_leads_again_with_spa
     try:
         await eventually(lambda: node.is_leader)
         disk.error = errno.ENOSPC
-        patience = Patience(8)
+        deadline = Deadline(8)
         with pytest.raises(OutcomeUnknown, match="it may still happen: no space left on"):
             await node.propose(b"one", timeout_s=30.0)
         # By then the manager refuses at once: it does not lead while it cannot store anything.
         assert not node.is_leader
         with pytest.raises(Unavailable, match="no space left on this manager"):
             await node.propose(b"two", timeout_s=30.0)
-        assert not patience.is_over
+        assert not deadline.is_over
         disk.error = None
         await eventually(lambda: node.is_leader, what="it leads again")
         assert node.trouble == ""

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 from support import raft_cluster
-from support.patience import Patience
+from support.deadline import Deadline
 from support.raft_cluster import RaftCluster, eventually
 
 from pyswarm.common.errors import NotLeader, OutcomeUnknown, Unavailable
@@ -67,11 +67,11 @@ async def test_an_address_may_change_and_adding_twice_changes_nothing(cluster: R
 async def test_the_leader_hands_over_before_it_leaves(cluster: RaftCluster) -> None:
     leader = await cluster.form("a", "b", "c")
     await cluster.settled()
-    patience = Patience(1.0)
+    deadline = Deadline(1.0)
     with pytest.raises(NotLeader):
         await leader.remove_member("a", 5.0)
     successor = await cluster.new_leader(without="a")
-    assert not patience.is_over
+    assert not deadline.is_over
     assert [m.node_id for m in await successor.remove_member("a", 5.0)] == ["b", "c"]
     await eventually(lambda: len(cluster.nodes["a"].members) == 2)
     await cluster.write(b"without a")
@@ -81,10 +81,10 @@ async def test_handing_over_is_fast_and_loses_nothing(cluster: RaftCluster) -> N
     await cluster.form("a", "b", "c")
     for n in range(3):
         old = cluster.leader()
-        patience = Patience(1.0)
+        deadline = Deadline(1.0)
         await old.transfer_leadership(5.0)
         await cluster.write(b"%d" % n)
-        assert not patience.is_over
+        assert not deadline.is_over
         assert cluster.leader() is not old
     await cluster.settled()
     assert cluster.ledgers["a"].commands == [b"0", b"1", b"2"]

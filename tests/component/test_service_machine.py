@@ -16,7 +16,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 from support.plans import mode_of
-from support.swarm import Leads, Swarm, service_spec
+from support.swarm import SoleLeader, Swarm, service_spec
 from support.user import User
 
 from pyswarm.common.types import (
@@ -259,7 +259,7 @@ class Services(RuleBasedStateMachine):
         async def work() -> None:
             self.swarm.agents.destroy(node_id)
             await self.swarm.agents.set_state(node_id, NodeState.DOWN)
-            actions = NodeActions(self.swarm.store, Leads(), self.swarm.clock)
+            actions = NodeActions(self.swarm.store, SoleLeader(), self.swarm.clock)
             await actions.remove(node_id, force=True)  # force is needed if slots keep data there
             await self.swarm.store.update(lambda tx: give_up_volume(tx, node_id, "data"))
             node = await self.swarm.agents.add_node(name, PLENTY)

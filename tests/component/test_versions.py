@@ -25,7 +25,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.manager.fileversions.keeping import KEPT_VERSIONS
 from pyswarm.manager.fileversions.present import find_file, history_of
-from pyswarm.manager.orchestrator.follower import DEPLOYMENT_PATIENCE_S
+from pyswarm.manager.orchestrator.follower import DEPLOYMENT_TIMEOUT_S
 
 
 @pytest.fixture
@@ -177,11 +177,11 @@ async def test_deploying_a_stack_updates_each_of_its_services_once(swarm: Swarm,
     await owner.change(b"two", "shop")
     for name in ("shop_a", "shop_b"):
         # The registry is slow.
-        await swarm.clock.advance(DEPLOYMENT_PATIENCE_S - 1)
+        await swarm.clock.advance(DEPLOYMENT_TIMEOUT_S - 1)
         assert owner.versions(name) == [1, 1]
         await owner.send(labelled(name, "busybox:2"))
     assert owner.versions("outside") == [1, 1]
-    await swarm.clock.advance(DEPLOYMENT_PATIENCE_S + WATCHED_S)
+    await swarm.clock.advance(DEPLOYMENT_TIMEOUT_S + WATCHED_S)
     for name in ("shop_a", "shop_b", "outside"):
         assert owner.versions(name) == [2, 2]
         assert len(swarm.tasks(owner.service(name))) == 4, "each task was replaced once"
@@ -197,7 +197,7 @@ async def test_a_deployment_that_ends_half_way_leaves_no_service_behind(
     await swarm.depose()
     swarm.clock.set_back(behind_s)
     swarm.lead()
-    await swarm.clock.advance(DEPLOYMENT_PATIENCE_S + WATCHED_S)
+    await swarm.clock.advance(DEPLOYMENT_TIMEOUT_S + WATCHED_S)
     assert owner.versions("shop_a") == [2, 2]
 
 

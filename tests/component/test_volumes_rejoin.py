@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 from support.fake_engine import FakeEngine
 from support.pki import Pki
-from support.swarm import Leads, Swarm, service_spec
+from support.swarm import SoleLeader, Swarm, service_spec
 
 from pyswarm.agent.queries import QueryFeed
 from pyswarm.common.credentials import credentials_in, with_credentials
@@ -29,7 +29,7 @@ from pyswarm.manager.control.volume_copies import VolumeCopies
 from pyswarm.manager.control.volume_warnings import VolumeWarnings
 from pyswarm.manager.dispatcher.liveness import LEFT_MESSAGE
 from pyswarm.manager.nodequery import Answers
-from pyswarm.manager.nodequery.broker import Silent
+from pyswarm.manager.nodequery.broker import NodeUnreachable
 from pyswarm.manager.scheduler.plan import TaskPlacement
 from pyswarm.manager.scheduler.scheduler import _carry_out
 from pyswarm.manager.state import StoreLoop, Transaction
@@ -52,7 +52,7 @@ class Hosts(Swarm):
         self.proofs: dict[str, list[NodeProof]] = {}
         self.silent: set[str] = set()
         broker: Any = self
-        raft: Any = Leads()
+        raft: Any = SoleLeader()
         self.nodes = NodeActions(self.store, raft, self.clock)
         self.volumes = VolumeActions(self.store, raft, broker)
         self.copies = VolumeCopies(self.store, raft, broker)
@@ -64,7 +64,7 @@ class Hosts(Swarm):
     async def ask(self, node_id: str, kind: str, body: bytes, *_limits: float) -> bytes:
         node = self.store.view.nodes.get(node_id)
         if node is None or node.status.is_away or node_id in self.silent:
-            raise Silent("the node is down")
+            raise NodeUnreachable("the node is down")
         engine = self.engines.setdefault(node_id, FakeEngine())
         feed = QueryFeed(engine, self.clock, proofs=self.proofs.get(node_id, ()))
         return (await feed.answer(NodeQuery(kind=kind, body=body))).body

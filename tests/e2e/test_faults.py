@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 from support.cluster import Cluster
+from support.deadline import Deadline
 from support.env import wait_until
-from support.patience import Patience
 
 pytestmark = pytest.mark.e2e
 
@@ -71,11 +71,11 @@ def test_when_the_leader_is_killed_commands_work_again_and_no_acknowledged_write
         wait_until(lambda: len(acknowledged) >= 10, 30, "ten writes before the kill")
         before = len(acknowledged)
         cluster.lab.kill(leader, "manager", "KILL")
-        patience = Patience(15)
+        deadline = Deadline(15)
         # A change that is on its way as the connection breaks may or may not be stored. Reading can be repeated.
         cluster.lab.sh(writer, "pyswarm", "network", "ls")
         cluster.lab.sh(writer, "pyswarm", "network", "create", "-d", "overlay", "afterwards")
-        assert not patience.is_over
+        assert not deadline.is_over
         wait_until(lambda: len(acknowledged) >= before + 10, 30, "ten writes after the kill")
     finally:
         stop.set()

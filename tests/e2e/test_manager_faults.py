@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 from support.cluster import Cluster
+from support.deadline import Deadline
 from support.env import wait_until
-from support.patience import Patience
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -93,9 +93,9 @@ def test_a_full_disk_refuses_writes_in_time_and_goes_on_when_there_is_space(thre
         # The last page of the journal may still have room for a few writes.
         refused = None
         for number in range(40):
-            patience = Patience(10)
+            deadline = Deadline(10)
             done = store(three, "h1", f"full-{number}")
-            assert not patience.is_over
+            assert not deadline.is_over
             if done.returncode != 0:
                 refused = done
                 break

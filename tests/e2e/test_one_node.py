@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 from support.cluster import Cluster
+from support.deadline import Deadline
 from support.env import require_binary, require_root, wait_until
 from support.lab import Lab
-from support.patience import Patience
 
 from pyswarm.common.jointoken import new_join_token
 from pyswarm.manager.ca import create_root
@@ -205,11 +205,11 @@ def test_an_unreachable_manager_is_named_within_a_time_limit(pair: Cluster) -> N
     lab = pair.lab
     token = lab.sh("h1", "pyswarm", "swarm", "join-token", "-q", "worker").stdout.strip()
     unused = lab.ip("h1").rpartition(".")[0] + ".199"
-    patience = Patience(20)
+    deadline = Deadline(20)
     code, error, _ = run(lab, "h2", f"pyswarm swarm join --token {token} {unused}:2377")
     assert code == 1
     assert f"{unused}:2377" in error
-    assert not patience.is_over
+    assert not deadline.is_over
 
 
 def test_a_worker_can_join_only_once_and_cannot_manage_the_cluster(pair: Cluster) -> None:

@@ -11,11 +11,11 @@ from functools import partial
 
 import pytest
 from support.cluster import Cluster, RunningTask
+from support.deadline import pace
 from support.env import require_binary, wait_until
 from support.health import ONCE_IT_LISTENS
 from support.mesh_world import OFTEN
 from support.outside import Outside, traces
-from support.patience import pace
 
 pytestmark = pytest.mark.e2e
 

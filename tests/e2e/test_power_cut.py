@@ -15,9 +15,9 @@ from typing import Any
 import pytest
 from chaos.writers import Writer
 from support.cluster import Cluster
+from support.deadline import Deadline
 from support.env import require_binary, require_root, wait_until
 from support.lab import Lab
-from support.patience import Patience
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
 
@@ -69,8 +69,8 @@ def writing_until_the_power_cut(swarm: Cluster) -> Iterator[list[Writer]]:
 
 def freeze_when(pid: int, condition: Callable[[], object], what: str) -> None:
     """Stops a process in a state that lasts only milliseconds, so that the power cut finds it there."""
-    patience = Patience(60)
-    while not patience.is_over:
+    deadline = Deadline(60)
+    while not deadline.is_over:
         if condition():
             os.kill(pid, signal.SIGSTOP)
             if condition():

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 import pytest
 from support.cluster import Cluster
+from support.deadline import Deadline
 from support.env import wait_until
-from support.patience import Patience
 
 pytestmark = pytest.mark.e2e
 
@@ -142,9 +142,9 @@ def test_without_a_quorum_commands_fail_with_one_line_and_stale_lists_still_work
         lab.kill(host, "daemon", "KILL")
     wait_until(lambda: not four.leader(), 15, "no leader")
     for command in (("pyswarm", "network", "create", "-d", "overlay", "lost"), ("docker", "node", "ls")):
-        patience = Patience(10)
+        deadline = Deadline(10)
         line = said(four, "h1", *command)
-        assert not patience.is_over
+        assert not deadline.is_over
         assert f"h2 at {lab.ip('h2')}:2377" in line
         assert f"h3 at {lab.ip('h3')}:2377" in line
         assert "no leader: 1 of 3 managers reachable (missing: " in line

@@ -6,9 +6,9 @@ from contextlib import ExitStack
 
 import pytest
 from support.cluster import Cluster
+from support.deadline import pace
 from support.env import wait_until
 from support.outside import Outside
-from support.patience import pace
 from support.requester import TIMEOUT_S, Requester
 
 PORT = 8088

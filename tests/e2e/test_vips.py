@@ -10,8 +10,8 @@ from functools import partial
 
 import pytest
 from support.cluster import Cluster, RunningTask
+from support.deadline import Deadline, crowd
 from support.env import wait_until
-from support.patience import Patience, crowd
 from support.requester import Requester
 
 pytestmark = pytest.mark.e2e
@@ -150,9 +150,9 @@ def test_a_service_without_tasks_refuses_at_once_and_accepts_again_with_a_new_ta
     cluster.lab.sh("h1", "pyswarm", "service", "scale", "-d", "web=0")
     cluster.wait_running("web", 0)
     wait_until(lambda: answers(cluster, client, "web", 1) == {"failed"}, 10, "nobody answers")
-    patience = Patience(5)
+    deadline = Deadline(5)
     assert answers(cluster, client, "web", 5) == {"failed"}
-    assert not patience.is_over, "five refusals take no longer than one time-out of two"
+    assert not deadline.is_over, "five refusals take no longer than one time-out of two"
     cluster.lab.sh("h1", "pyswarm", "service", "scale", "-d", "web=2")
     tasks = cluster.wait_running("web", 2)
     wait_until(

@@ -27,7 +27,7 @@ from pyswarm.common.types import Cluster, JoinTokens, Node, NodeRole
 from pyswarm.daemon.joinport import JoinPort, cluster_in, trusted_roots
 from pyswarm.manager.ca import create_root, sign_node_certificate
 from pyswarm.manager.ca.authority import node_names, node_subject, requested_key
-from pyswarm.manager.ca.external import Wanted, certificate_from
+from pyswarm.manager.ca.external import CertificateSubject, certificate_from
 from pyswarm.manager.ca.returning import proven, returning_node
 from pyswarm.manager.membership.joining import decode_request, new_member, role_of_token
 from pyswarm.manager.state.view import LiveView
@@ -152,10 +152,10 @@ def believe(data: bytes) -> None:
 
 
 @cache
-def wanted() -> Wanted:
+def wanted() -> CertificateSubject:
     """A certificate that an external CA is asked for."""
     csr = new_key_and_request()[1]
-    return Wanted(
+    return CertificateSubject(
         csr_pem=csr,
         root=roots_in(root()[0])[0],
         key=id_of_key(requested_key(csr)),

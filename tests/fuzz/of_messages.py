@@ -22,7 +22,7 @@ RAFT = [
     messages.Append("a:2377", 3, 9, 4, 2, 3, [(3, b"\0command"), (3, b"\1")]),
     messages.Vote("a:2377", 4, 6, 3, True, False),
     messages.SnapshotChunk("a:2377", 3, 100, 2, 5000, 256, b"piece"),
-    messages.Marks("a:2377", 3, [messages.Known("n", "f", 1, 2)]),
+    messages.Marks("a:2377", 3, [messages.MemberMark("n", "f", 1, 2)]),
 ]
 
 

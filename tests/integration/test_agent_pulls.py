@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 from support import slow_line
+from support.deadline import pace
 from support.dockerd import Dockerd
 from support.env import require_binary, wait_until
-from support.patience import pace
 
 from pyswarm.agent.engine import DockerEngine, NoSuchImage
 from pyswarm.agent.engine.pulls import Patience

@@ -9,9 +9,9 @@ from pathlib import Path
 import msgspec
 import pytest
 from aetcd.rpc import rpc_pb2
+from support.deadline import pace
 from support.env import require_binary
 from support.etcd_lab import EtcdHost, EtcdPki, eventually
-from support.patience import pace
 
 from pyswarm.common.clock import SystemClock
 from pyswarm.common.tls import TLSIdentity

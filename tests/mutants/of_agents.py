@@ -67,7 +67,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "questions-lost-with-a-session",
         "a question that a stream left unanswered is sent again",
         "manager/nodequery/broker.py",
-        " or stream.continues(question.sent_on)",
+        " or stream.continues(pending.sent_on)",
         "",
         f"{_QUERIES}::test_a_question_outlasts_its_session_and_is_carried_out_once",
     ),

@@ -33,7 +33,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "own-word",
         "a manager that was away does not take its own word for what the others accept",
-        "daemon/returning.py",
+        "daemon/certificate_recovery.py",
         "                    accepted = True\n                    continue\n",
         "                    return None\n",
         "component/test_ca_returning.py::test_a_manager_that_was_away_does_not_rely_on_its_own_word",
@@ -50,8 +50,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "unlocked-by-its-host",
         "the key of a locked manager's host does not get a manager's certificate",
         "manager/ca/returning.py",
-        "        return Returning(node, peer.is_locked or is_hosts_key)\n",
-        "        return Returning(node, peer.is_locked)\n",
+        "        return ReturningNode(node, peer.is_locked or is_hosts_key)\n",
+        "        return ReturningNode(node, peer.is_locked)\n",
         f"{_RETURNING}::test_the_key_of_a_locked_managers_host_does_not_make_it_a_manager",
     ),
 )

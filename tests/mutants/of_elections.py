@@ -1,6 +1,6 @@
 """Safeguards of elections: who votes for whom, and who may ask for votes."""
 
-from safeguard import CLUSTER, RECOLLECTION, ROLLBACK, VOTING, Edit, Mutant, safeguard
+from safeguard import CLUSTER, LAST_SEEN, ROLLBACK, VOTING, Edit, Mutant, safeguard
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -101,7 +101,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "manager/raft/witness.py",
         "        self.confirmed = fresh\n",
         "        self.confirmed = True\n",
-        RECOLLECTION,
+        LAST_SEEN,
     ),
     safeguard(
         "put-back-disk-accepted",
@@ -109,7 +109,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "manager/raft/witness.py",
         "        if what:\n",
         "        if False:\n",
-        RECOLLECTION,
+        LAST_SEEN,
     ),
     safeguard(
         "put-back-tail-accepted",
@@ -117,7 +117,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "manager/raft/witness.py",
         "journal.term_at(index) != entry_term:",
         "False:",
-        f"{RECOLLECTION}::test_old_entries_do_not_pass_for_newer_ones_that_the_disk_lost",
+        f"{LAST_SEEN}::test_old_entries_do_not_pass_for_newer_ones_that_the_disk_lost",
     ),
     safeguard(
         "votes-in-adopted-terms",
@@ -125,7 +125,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "manager/raft/witness.py",
         "return self.confirmed and term > self._no_vote_up_to",
         "return self.confirmed",
-        f"{RECOLLECTION}::test_a_restarted_node_does_not_vote_in_a_term_in_which_it_may_have_voted",
+        f"{LAST_SEEN}::test_a_restarted_node_does_not_vote_in_a_term_in_which_it_may_have_voted",
     ),
     safeguard(
         "not-told-again",
@@ -133,7 +133,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "manager/raft/witness.py",
         "            self._informed.discard(sender)\n",
         "            pass\n",
-        f"{RECOLLECTION}::test_a_restarted_member_is_told_again_which_folder_this_node_uses",
+        f"{LAST_SEEN}::test_a_restarted_member_is_told_again_which_folder_this_node_uses",
     ),
     safeguard(
         "put-back-disk-forgotten",
@@ -146,9 +146,9 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "uncommitted-entries-noted",
         "only committed entries are held against a member",
-        "manager/raft/recollection.py",
+        "manager/raft/last_seen.py",
         "index = min(match, engine.commit_index)",
         "index = match",
-        f"{RECOLLECTION}::test_entries_that_are_not_committed_are_not_remembered",
+        f"{LAST_SEEN}::test_entries_that_are_not_committed_are_not_remembered",
     ),
 )

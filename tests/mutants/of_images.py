@@ -25,7 +25,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "layer-unchecked",
         "each layer has its digest",
-        "manager/images/shelf.py",
+        "manager/images/layer_cache.py",
         "            if found != digest:\n",
         "            if False:\n",
         f"{_SERVICE}::test_a_node_sends_only_what_it_was_asked_for",

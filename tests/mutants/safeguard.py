@@ -7,7 +7,7 @@ node ids below ``tests``, a file alone standing for all of it.
 from typing import NamedTuple
 
 FOLLOWING, LEADING = "unit/test_raft_following.py", "unit/test_raft_leading.py"
-VOTING, RECOLLECTION = "unit/test_raft_voting.py", "unit/test_raft_recollection.py"
+VOTING, LAST_SEEN = "unit/test_raft_voting.py", "unit/test_raft_last_seen.py"
 CORE = "unit/test_raft_core.py"
 JOURNAL, SNAPSHOTS, DISK = "unit/test_raft_journal.py", "unit/test_raft_snapshots.py", "unit/test_raft_disk.py"
 KEYS, SIM_DISK = "unit/test_raft_keys.py", "sim/test_disk.py"
@@ -35,7 +35,7 @@ UPDATES, FLAPPING = "component/test_updates.py", "component/test_flapping.py"
 VERSIONS, FILE_VERSIONS = "component/test_versions.py", "unit/test_file_versions.py"
 UPDATE_WALKS, LOST_NODES = "component/test_update_walks.py", "component/test_lost_nodes.py"
 PLANNED_WORLD = "unit/test_orchestrator_world.py"
-STATUSES, WAKES = "unit/test_dispatcher_assignments.py", "unit/test_orchestrator_wakes.py"
+STATUSES, WAKES = "unit/test_dispatcher_assignments.py", "unit/test_orchestrator_timers.py"
 LOOPS, LARGE_SPECS = "component/test_manager_loops.py", "component/test_large_specs.py"
 SERVICE_ROLLBACKS, DEPENDENCIES = "component/test_rollbacks.py", "component/test_dependencies.py"
 LEADERS = "component/test_clocks_and_leaders.py"

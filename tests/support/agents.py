@@ -37,7 +37,7 @@ from pyswarm.common.types import (
     TaskStatus,
 )
 from pyswarm.overlay.api import BandwidthLimits, LocalNetwork
-from support.patience import Patience
+from support.deadline import Deadline
 
 #: A shell that ends at once when it is asked to.
 SLEEPER = ("sh", "-c", "trap 'exit 0' TERM; while :; do sleep 60 & wait; done")
@@ -129,9 +129,9 @@ def using(*files: tuple[Secret | Config, FileTarget]) -> dict[str, Any]:
 
 async def until(probe: Callable[[], Any], what: str, timeout_s: float = 10.0) -> None:
     """Waits until ``probe()`` is true. Fails with ``what`` after ``timeout_s`` seconds."""
-    patience = Patience(timeout_s)
+    deadline = Deadline(timeout_s)
     while not probe():
-        if patience.is_over:
+        if deadline.is_over:
             pytest.fail(f"not within {timeout_s:g} s: {what}")
         await asyncio.sleep(0.01)
 

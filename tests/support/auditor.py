@@ -23,7 +23,7 @@ from pyswarm.common.types import (
 from pyswarm.manager.orchestrator import actions as act
 from pyswarm.manager.orchestrator import plan_rollback as rollback
 from pyswarm.manager.scheduler import constraints
-from pyswarm.manager.scheduler.wants import host_ports
+from pyswarm.manager.scheduler.requirements import host_ports
 from pyswarm.manager.state import Event, Store, StoreLoop, View
 from pyswarm.manager.volumes import named_volumes
 from pyswarm.manager.volumes.mounts import follows

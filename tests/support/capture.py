@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from typing import IO
 
 #: tcpdump ends by itself after this time, so that a test that waits for a line fails and does not hang.
-_PATIENCE_S = 60
+_TIMEOUT_S = 60
 
 
 @contextmanager
@@ -15,7 +15,7 @@ def capture(namespace: str, *options: str) -> Iterator[IO[str]]:
 
     The wire is never silent, as hosts probe each other and each other's tasks: ``options`` should hold a filter.
     """
-    enter = ("nsenter", f"--net=/run/netns/{namespace}", "timeout", str(_PATIENCE_S))
+    enter = ("nsenter", f"--net=/run/netns/{namespace}", "timeout", str(_TIMEOUT_S))
     argv = (*enter, "tcpdump", "-nn", "-l", "--immediate-mode", *options)
     with subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
         try:

@@ -23,7 +23,7 @@ from pyswarm.common.types import (
 from pyswarm.proto.errors import SessionInvalid, abort_with
 from pyswarm.proto.v1 import dispatcher_pb2 as pb
 from pyswarm.proto.v1 import dispatcher_pb2_grpc
-from support.patience import crowd
+from support.deadline import crowd
 from support.pki import Pki
 
 Item = Task | Network | Secret | Config

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 
-class Enough:
+class FixtureTeardown:
     """A pytest plugin for one worker. ``used`` are the shared fixtures that the tests of each file use.
 
     `sharing.py` gives a worker first the files that use what it has. So what the next file does not use is not

@@ -8,7 +8,7 @@ from typing import TypeVar
 
 import pytest
 
-from support.patience import Patience
+from support.deadline import Deadline
 
 T = TypeVar("T")
 
@@ -43,10 +43,10 @@ def wait_until(probe: Callable[[], T], timeout_s: float, what: str, interval_s: 
     A probe is called less often if it is slow, and the longer the wait lasts, because what it waits for needs the
     processors too: asking a cluster for its tasks every 50 ms takes two fifths of a core.
     """
-    patience, first_s = Patience(timeout_s), time.monotonic()
+    deadline, first_s = Deadline(timeout_s), time.monotonic()
     while True:
         # Whatever is true in time is seen, however long a look takes.
-        is_last = patience.is_over
+        is_last = deadline.is_over
         began = time.monotonic()
         value = probe()
         if value:

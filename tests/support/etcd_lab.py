@@ -34,14 +34,14 @@ from pyswarm.overlay.etcd.server import (
     release_of,
     url_of,
 )
-from support.patience import Patience
+from support.deadline import Deadline
 
 T = TypeVar("T")
 
 
 async def eventually(probe: Callable[[], Awaitable[T]], what: str, timeout_s: float = 15.0) -> T:
     """Awaits ``probe()`` until it returns something true. Errors of etcd count as false."""
-    patience, last = Patience(timeout_s), ""
+    deadline, last = Deadline(timeout_s), ""
     while True:
         try:
             value = await probe()
@@ -50,7 +50,7 @@ async def eventually(probe: Callable[[], Awaitable[T]], what: str, timeout_s: fl
             last = repr(value)
         except EtcdError as exc:
             last = repr(exc)
-        if patience.is_over:
+        if deadline.is_over:
             pytest.fail(f"not within {timeout_s:g} s: {what}; last: {last}")
         await asyncio.sleep(0.03)
 

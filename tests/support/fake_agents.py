@@ -25,7 +25,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.manager.dispatcher.liveness import described
 from pyswarm.manager.dispatcher.statuses import next_status
-from pyswarm.manager.scheduler.wants import host_ports
+from pyswarm.manager.scheduler.requirements import host_ports
 from pyswarm.manager.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
 
 _ANY = Resources()
@@ -134,7 +134,7 @@ class FakeAgents(StoreLoop):
 
     async def begin(self, view: View) -> None:
         for task in list(view.tasks.values()):
-            self._look_at(task)
+            self._advance(task)
 
     def handle(self, event: Event) -> None:
         if isinstance(event.obj, Task):
@@ -144,12 +144,12 @@ class FakeAgents(StoreLoop):
                 )
                 self.stop(event.obj.id)
             else:
-                self._look_at(event.obj)
+                self._advance(event.obj)
         elif isinstance(event.obj, Node) and event.new is not None:
             for task in self.store.view.tasks.by_node(event.obj.id):
-                self._look_at(task)
+                self._advance(task)
 
-    def _look_at(self, task: Task) -> None:
+    def _advance(self, task: Task) -> None:
         if task.is_placed and not task.status.state.ended:
             heapq.heappush(self._due, (self.clock.monotonic(), next(self._order), task.id))
 

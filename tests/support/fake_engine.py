@@ -85,7 +85,7 @@ class FakeEngine:
         #: What stopped the containers that did not end by themselves, by name.
         self.interruptions: dict[str, str] = {}
         self._tick = 0
-        self._log_bell = asyncio.Event()
+        self._log_event = asyncio.Event()
         self._streams: list[asyncio.Queue[EngineEvent | None]] = []
         self._pids = iter(range(1000, 100000))
 
@@ -165,7 +165,7 @@ class FakeEngine:
         self._log_changed()
 
     def _log_changed(self) -> None:
-        changed, self._log_bell = self._log_bell, asyncio.Event()
+        changed, self._log_event = self._log_event, asyncio.Event()
         changed.set()
 
     def _happened(self, task_id: str, action: str) -> None:
@@ -332,7 +332,7 @@ class FakeEngine:
         said = self.said.setdefault(found, [])
         position = 0 if query.tail < 0 else max(len(said) - query.tail, 0)
         while True:
-            bell = self._log_bell
+            event = self._log_event
             if not self.up:
                 raise EngineUnavailable("the connection to the engine broke")
             new, position = said[position:], len(said)
@@ -348,7 +348,7 @@ class FakeEngine:
             info = self.found.get(found)
             if not query.follow or info is None or not info.running:
                 return
-            await bell.wait()
+            await event.wait()
 
     async def events(self, since_s: float) -> AsyncIterator[EngineEvent]:
         """Sends events until the engine goes down."""

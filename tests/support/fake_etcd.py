@@ -19,12 +19,12 @@ class FakeEtcd:
         self.compacted = 0
         self.down = False
         self.asked = 0
-        self.bell = asyncio.Event()
+        self.changed = asyncio.Event()
 
     def go_down(self) -> None:
         """Breaks every watch, and refuses calls."""
         self.down = True
-        self.ring()
+        self.notify()
 
     def come_back(self) -> None:
         """Answers again, with all data."""
@@ -35,10 +35,10 @@ class FakeEtcd:
         self.compacted = self.revision
         self.history.clear()
 
-    def ring(self) -> None:
+    def notify(self) -> None:
         """Wakes the watches after a change."""
-        self.bell.set()
-        self.bell = asyncio.Event()
+        self.changed.set()
+        self.changed = asyncio.Event()
 
     def client(self) -> "FakeClient":
         """Returns a new connection."""
@@ -85,7 +85,7 @@ class FakeClient(EtcdClient):
         for key in deletes:
             etcd.kvs.pop(key, None)
             etcd.history.append((etcd.revision, KeyChange(key, None)))
-        etcd.ring()
+        etcd.notify()
         return TxnResult(True, etcd.revision, _CLUSTER)
 
     async def watch(self, prefix: bytes, start_revision: int) -> AsyncGenerator[WatchBatch, None]:
@@ -97,11 +97,11 @@ class FakeClient(EtcdClient):
         seen = start_revision - 1
         yield WatchBatch((), seen, etcd.revision, _CLUSTER)
         while True:
-            bell = etcd.bell
+            changed = etcd.changed
             changes = tuple(c for at, c in etcd.history if at > seen and c.key.startswith(prefix))
             seen = max(seen, etcd.revision)
             if changes:
                 yield WatchBatch(changes, seen, etcd.revision, _CLUSTER)
             if etcd.down:
                 raise EtcdUnavailable("etcd ended the watch")
-            await bell.wait()
+            await changed.wait()

@@ -11,7 +11,7 @@ from pyswarm.common.errors import (
     WrongUnlockKey,
 )
 from pyswarm.common.ids import new_id
-from pyswarm.common.nodecontrol import AttachOptions, InitOptions, JoinOptions, NetworkPlace, NodeInfo
+from pyswarm.common.nodecontrol import AttachOptions, ContainerAttachment, InitOptions, JoinOptions, NodeInfo
 from pyswarm.common.types import NetworkMap
 from pyswarm.common.types.image import ImageFilter, ImagesPruned, RemovalCheck
 from pyswarm.common.unlockkey import parse_unlock_key
@@ -89,7 +89,7 @@ class FakeNode:
         self.become("worker" if options.token == WORKER_TOKEN else "manager")
         return self.state
 
-    async def attach(self, options: AttachOptions) -> NetworkPlace:
+    async def attach(self, options: AttachOptions) -> ContainerAttachment:
         """Returns an address, as the leader would."""
         if self.control is None:
             raise FailedPrecondition("this node is not part of a swarm")
@@ -97,7 +97,7 @@ class FakeNode:
         if not network.spec.attachable:
             raise PermissionDenied(f"network {network.spec.name} not manually attachable")
         self.attached.append(options)
-        return NetworkPlace(
+        return ContainerAttachment(
             place_id=f"place{len(self.attached)}",
             network=network.spec.name,
             addr=options.addr or "10.0.1.9",

@@ -22,14 +22,14 @@ from pyswarm.common.types import (
     NetworkCheck,
     Node,
     Service,
+    ServiceDiagnosis,
     ServiceStatus,
     Task,
+    TaskDiagnosis,
     TaskNetwork,
     TaskState,
     TaskStatus,
-    TaskWhy,
     Version,
-    Why,
 )
 from pyswarm.manager.control.client import Warn
 from pyswarm.manager.control.mode_checks import with_numbers
@@ -48,7 +48,7 @@ class FakeServices(FakeFiles):
         self.list_error: PyswarmError | None = None
         #: The warnings that changes of services return, and the answer to ``why``.
         self.warnings: list[str] = []
-        self.waiting: tuple[TaskWhy, ...] = ()
+        self.waiting: tuple[TaskDiagnosis, ...] = ()
         self.checked = NetworkCheck()
         self.part_size = 1000
         self.place: Callable[[Task], Task] = self.run_everywhere
@@ -111,7 +111,7 @@ class FakeServices(FakeFiles):
                 return "service", spec.name, str(exc)
         return "", "", ""
 
-    async def why(self, ref: str, slot: str = "") -> Why:
+    async def why(self, ref: str, slot: str = "") -> ServiceDiagnosis:
         """Returns the entries of ``waiting`` for the service's tasks.
 
         ``slot`` chooses by the end of the task's name.
@@ -119,7 +119,7 @@ class FakeServices(FakeFiles):
         service = await self.get_service(ref)
         asked = f".{slot}" if slot else ""
         tasks = tuple(t for t in self.waiting if t.name.startswith(service.spec.name) and t.name.endswith(asked))
-        return Why(service_id=service.id, service_name=service.spec.name, tasks=tasks)
+        return ServiceDiagnosis(service_id=service.id, service_name=service.spec.name, tasks=tasks)
 
     async def create_service(self, spec: Any, registry_auth: str = "", warn: Warn = print) -> Service:
         if not spec.name:

@@ -15,7 +15,7 @@ from pyswarm.agent.task_images import TaskImages
 from pyswarm.common.clock import SystemClock
 from pyswarm.common.tls import TLSIdentity
 from pyswarm.common.types import Service, Task
-from pyswarm.manager.images import ShelfLimits
+from pyswarm.manager.images import LayerCacheLimits
 from support.agents import a_task
 from support.control import put_task, service_spec
 from support.fake_engine import FakeEngine
@@ -92,9 +92,9 @@ class Hosts:
 
 @asynccontextmanager
 async def running(
-    folder: Path, workers: int = 2, managers: int = 1, limits: ShelfLimits | None = None
+    folder: Path, workers: int = 2, managers: int = 1, limits: LayerCacheLimits | None = None
 ) -> AsyncIterator[Hosts]:
-    async with running_cluster(managers, shelf_limits=limits) as cluster, asyncio.timeout(60.0):
+    async with running_cluster(managers, cache_limits=limits) as cluster, asyncio.timeout(60.0):
         identities = {f"m{number}": manager.identity for number, manager in enumerate(cluster.managers, 1)}
         for number in range(1, workers + 1):
             identities[f"w{number}"] = await cluster.add_worker(f"w{number}")

@@ -37,7 +37,7 @@ from pyswarm.manager.dispatcher import Dispatcher, DispatcherServicer
 from pyswarm.manager.dispatcher.withdrawals import Withdrawals
 from pyswarm.manager.enginelinks import EngineLinks, EngineLinksServicer, EngineSockets
 from pyswarm.manager.events import EventFeed, EventsServicer
-from pyswarm.manager.images import ImageNeeds, ImagesServicer, ImageSupply, Shelf, ShelfLimits
+from pyswarm.manager.images import ImageNeeds, ImagesServicer, ImageSupply, LayerCache, LayerCacheLimits
 from pyswarm.manager.logs import LogBroker, LogBrokerServicer, LogsServicer
 from pyswarm.manager.nodequery import NodeQueriesServicer, QueryBroker
 from pyswarm.manager.state import Store, Transaction
@@ -52,7 +52,7 @@ from pyswarm.proto.v1 import (
     logs_pb2_grpc,
     nodequery_pb2_grpc,
 )
-from support.patience import Patience, pace
+from support.deadline import Deadline, pace
 from support.pki import Pki
 
 T = TypeVar("T")
@@ -60,13 +60,13 @@ T = TypeVar("T")
 
 async def eventually(probe: Callable[[], T | Awaitable[T]], what: str, timeout_s: float = 10.0) -> T:
     """Calls ``probe`` until it returns something true. Fails with ``what`` after ``timeout_s`` seconds."""
-    patience = Patience(timeout_s)
+    deadline = Deadline(timeout_s)
     while True:
         value = probe()
         found = await value if isinstance(value, Awaitable) else value
         if found:
             return found
-        if patience.is_over:
+        if deadline.is_over:
             pytest.fail(f"not within {timeout_s:g} s: {what}")
         await asyncio.sleep(0.01)
 
@@ -155,7 +155,7 @@ class TestManager:
     queries: QueryBroker
     engines: EngineSockets
     supply: ImageSupply
-    shelf: Shelf
+    layer_cache: LayerCache
     collectors: CollectorRegistry
     etcd: dict[str, tuple[list[str], bytes, str]]
 
@@ -173,10 +173,10 @@ class TestCluster:
         self,
         pki: Pki,
         group: "Callable[[RaftSeat], Managers] | None" = None,
-        shelf_limits: ShelfLimits | None = None,
+        cache_limits: LayerCacheLimits | None = None,
     ) -> None:
         self.pki = pki
-        self.shelf_limits = shelf_limits or ShelfLimits(free_bytes=0, free_share=0.0)
+        self.cache_limits = cache_limits or LayerCacheLimits(free_bytes=0, free_share=0.0)
         self.group = group
         self.raft = InstantRaft()
         self.managers: list[TestManager] = []
@@ -199,7 +199,7 @@ class TestCluster:
         collectors = CollectorRegistry()
         interceptor = self._interceptor(store, raft)
         queries = QueryBroker(
-            store, raft, SystemClock(), is_reachable=lambda node_id: node_id not in self.dead, patience_s=1.0
+            store, raft, SystemClock(), is_reachable=lambda node_id: node_id not in self.dead, timeout_s=1.0
         )
         self.owner.spawn(queries.run(), "queries")
         links = EngineLinks(store, SystemClock())
@@ -217,7 +217,7 @@ class TestCluster:
         )
         etcd: dict[str, tuple[list[str], bytes, str]] = {}
         # No time to wait for hosts, as there is no etcd here that they could follow.
-        withdrawals = Withdrawals(SystemClock(), patience_s=0.0, return_patience_s=0.0)
+        withdrawals = Withdrawals(SystemClock(), timeout_s=0.0, reconnect_timeout_s=0.0)
         dispatcher = Dispatcher(
             store,
             raft,
@@ -239,10 +239,12 @@ class TestCluster:
         logs_pb2_grpc.add_LogBrokerServicer_to_server(LogBrokerServicer(logs), server)
         logs_pb2_grpc.add_LogsServicer_to_server(LogsServicer(logs, raft, identity), server)
         nodequery_pb2_grpc.add_NodeQueriesServicer_to_server(NodeQueriesServicer(queries), server)
-        shelf = Shelf(Path(tempfile.mkdtemp(prefix="pyswarm-images-")), SystemClock(), self.shelf_limits)
-        supply = ImageSupply(shelf, ControlClient(identity), identity.node_id, SystemClock())
+        layer_cache = LayerCache(
+            Path(tempfile.mkdtemp(prefix="pyswarm-images-")), SystemClock(), self.cache_limits
+        )
+        supply = ImageSupply(layer_cache, ControlClient(identity), identity.node_id, SystemClock())
         needs = ImageNeeds(store, lambda: supply._leader.list_images(), SystemClock())
-        images = ImagesServicer(supply, shelf, needs, store, raft, identity.node_id)
+        images = ImagesServicer(supply, layer_cache, needs, store, raft, identity.node_id)
         images_pb2_grpc.add_ImagesServicer_to_server(images, server)
         port = server.add_secure_port("127.0.0.1:0", identity.server_credentials())
         await server.start()
@@ -251,7 +253,20 @@ class TestCluster:
         supply._leader = ControlClient(identity, seat.addr, patience_s=0.3)
         self.clients.append(supply._leader)
         manager = TestManager(
-            *(identity, store, seat, server, control, dispatcher, logs, events, queries, engines, supply, shelf),
+            *(
+                identity,
+                store,
+                seat,
+                server,
+                control,
+                dispatcher,
+                logs,
+                events,
+                queries,
+                engines,
+                supply,
+                layer_cache,
+            ),
             *(collectors, etcd),
         )
         self.managers.append(manager)
@@ -307,7 +322,7 @@ class TestCluster:
         await self.owner.stop()
         for manager in self.managers:
             await manager.supply.stop()
-            shutil.rmtree(manager.shelf._folder)
+            shutil.rmtree(manager.layer_cache._folder)
             await manager.engines.stop()
             shutil.rmtree(manager.engines._folder)
             await manager.control.close()
@@ -321,10 +336,10 @@ async def running_cluster(
     managers: int = 1,
     heartbeat_s: float | None = None,
     group: Callable[[RaftSeat], Managers] | None = None,
-    shelf_limits: ShelfLimits | None = None,
+    cache_limits: LayerCacheLimits | None = None,
 ) -> AsyncIterator[TestCluster]:
     """Managers on loopback, stopped at the end; their stores' invariants are checked then."""
-    cluster = TestCluster(Pki(), group, shelf_limits)
+    cluster = TestCluster(Pki(), group, cache_limits)
     try:
         await cluster.start(managers, heartbeat_s or pace())
         yield cluster

@@ -63,7 +63,7 @@ class Outside:
     def __init__(self, lab: Lab) -> None:
         self._enter = ["nsenter", f"--net=/run/netns/{lab.netns('sw')}", "--"]
         self.addr = lab.ip("h1").rpartition(".")[0] + ".254"
-        self._clients: list[KeepAsking] = []
+        self._clients: list[RequestLoop] = []
 
     def run(self, *argv: str) -> str:
         """Returns a command's output; empty when it fails."""
@@ -94,13 +94,13 @@ class Outside:
         """Returns the answers to datagrams from different ports, up to the first error."""
         return set(self.run(*PYTHON, _ASK_UDP, addr, str(port), "0", str(count)).splitlines())
 
-    def keep_asking(self, addrs: list[str], port: int, pause_s: float = 0.005) -> "KeepAsking":
+    def keep_asking(self, addrs: list[str], port: int, pause_s: float = 0.005) -> "RequestLoop":
         """Sends one request after the other until it is stopped.
 
         The pauses leave the processors to what is tested.
         """
         argv = [*self._enter, *PYTHON, _KEEP_ASKING, ",".join(addrs), str(port), str(pause_s), str(SLOW_S)]
-        self._clients.append(KeepAsking(argv))
+        self._clients.append(RequestLoop(argv))
         return self._clients[-1]
 
     def close(self) -> None:
@@ -109,7 +109,7 @@ class Outside:
             client.kill()
 
 
-class KeepAsking:
+class RequestLoop:
     """A client that sends requests without end.
 
     After ``stop``, it has ``counts`` by result, each failure in ``gaps``, and in ``slow`` when requests ended for

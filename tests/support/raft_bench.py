@@ -11,9 +11,9 @@ from pyswarm.manager.raft.entries import REGULAR
 from pyswarm.manager.raft.messages import (
     Append,
     AppendAck,
+    LastSeenReply,
+    LastSeenRequest,
     Message,
-    Recall,
-    Recalled,
     Vote,
     VoteReply,
 )
@@ -125,6 +125,6 @@ def confirm(
 ) -> None:
     """Answers a restarted node, which asks what is known of it, as one member."""
     engine.tick(now)
-    question = next(m for m in sent if isinstance(m, Recall))
+    request = next(m for m in sent if isinstance(m, LastSeenRequest))
     sent.clear()
-    engine.receive(by, Recalled(term, question.run, term, index, entry_term))
+    engine.receive(by, LastSeenReply(term, request.run, term, index, entry_term))

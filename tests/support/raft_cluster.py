@@ -13,14 +13,14 @@ from pyswarm.common.errors import NewerRelease, NotLeader, OutcomeUnknown, Unava
 from pyswarm.manager.raft import Member, RaftConfig, RaftNode
 from pyswarm.manager.raft.disk import Disk
 from pyswarm.manager.raft.messages import Message, decode, encode
-from support.patience import Patience, pace
+from support.deadline import Deadline, pace
 
 
 async def eventually(condition: Callable[[], bool], timeout_s: float = 15.0, what: str = "") -> None:
     """Waits for a condition, which it checks often."""
-    patience = Patience(timeout_s)
+    deadline = Deadline(timeout_s)
     while not condition():
-        if patience.is_over:
+        if deadline.is_over:
             raise AssertionError(f"not within {timeout_s} s: {what or condition}")
         await asyncio.sleep(0.005)
 

@@ -42,7 +42,7 @@ ROLLBACK = UpdateConfig(failure_action="rollback")
 _NONE = Resources()
 
 
-class Leads:
+class SoleLeader:
     """Stands for Raft with this manager as the only member."""
 
     is_leader = True

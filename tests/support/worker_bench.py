@@ -23,9 +23,9 @@ from pyswarm.common.tasks import TaskGroupOwner
 from pyswarm.common.tls import TLSIdentity
 from pyswarm.common.types import HostRoute, NodeDescription, Task, TaskState
 from support.agents import RememberingOverlay
+from support.deadline import Deadline
 from support.fake_engine import FakeEngine
 from support.fake_folders import FakeFolders
-from support.patience import Patience
 from support.virtual_clock import VirtualClock
 
 S = TaskState
@@ -104,13 +104,13 @@ class WorkerBench:
 
         Real time has a limit of its own, as the worker waits for a real disk.
         """
-        patience = Patience(10)
+        deadline = Deadline(10)
         steps_left = 200 if passing else 0
         while self.state(task) is not state:
             if steps_left:
                 steps_left -= 1
                 await self.clock.advance(0.1)
-            elif patience.is_over:
+            elif deadline.is_over:
                 pytest.fail(f"{task.name} is {self.state(task)}, not {state}")
             await asyncio.sleep(0.005)
 

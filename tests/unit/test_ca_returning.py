@@ -18,7 +18,7 @@ from pyswarm.common.joining import ReturnRequest, to_prove
 from pyswarm.common.roots import roots_in
 from pyswarm.common.tls import TLSIdentity, locked_name
 from pyswarm.common.types import Cluster, Node, NodeDescription
-from pyswarm.manager.ca.returning import READMISSION, Returning, proven, returning_node
+from pyswarm.manager.ca.returning import READMISSION, ReturningNode, proven, returning_node
 from pyswarm.manager.dispatcher.liveness import described
 from pyswarm.manager.state.view import LiveView
 
@@ -54,7 +54,7 @@ class Swarm:
     def admit(self, identity: TLSIdentity | None = None) -> Node:
         return self.returning(identity or self.identity).node
 
-    def returning(self, identity: TLSIdentity) -> Returning:
+    def returning(self, identity: TLSIdentity) -> ReturningNode:
         view = LiveView()
         view.clusters.put(self.cluster)
         view.nodes.put(self.node)

@@ -25,7 +25,7 @@ from pyswarm.common.types import (
     RotationStage,
 )
 from pyswarm.manager.ca.authority import create_root
-from pyswarm.manager.ca.rotation import PATIENCE, begin, next_step, roots_for, signer, undo, unfinished
+from pyswarm.manager.ca.rotation import NODE_TIMEOUT, begin, next_step, roots_for, signer, undo, unfinished
 from pyswarm.manager.dispatcher.liveness import described
 
 OLD, OLD_KEY = create_root("cluster1")
@@ -222,7 +222,7 @@ def test_a_node_that_has_just_fallen_silent_is_still_waited_for() -> None:
     swarm = Swarm()
     swarm.nodes = {"w1": replace(swarm.nodes["w1"], status=NodeStatus(state=NodeState.DOWN, since=NOW))}
     assert not swarm.step()
-    since = NOW - PATIENCE
+    since = NOW - NODE_TIMEOUT
     swarm.nodes = {"w1": replace(swarm.nodes["w1"], status=NodeStatus(state=NodeState.DOWN, since=since))}
     assert swarm.step()
 

@@ -4,7 +4,7 @@ import pytest
 from support.virtual_clock import VirtualClock
 
 from pyswarm.common.tasks import TaskGroupOwner
-from pyswarm.daemon.ownaddress import LOOK_S, OwnAddress, present_addr, source_towards
+from pyswarm.daemon.ownaddress import POLL_INTERVAL_S, OwnAddress, present_addr, source_towards
 from pyswarm.daemon.state import Membership
 
 JOINED, OTHER, THIRD = "192.0.2.2", "192.0.2.77", "198.51.100.7"
@@ -57,13 +57,13 @@ async def test_each_change_of_the_address_is_reported_once() -> None:
     )
     owner = TaskGroupOwner("test")
     owner.spawn(own.run(), "look")
-    await clock.advance(3 * LOOK_S)
+    await clock.advance(3 * POLL_INTERVAL_S)
     assert told == []
     here = {OTHER}
-    await clock.advance(3 * LOOK_S)
+    await clock.advance(3 * POLL_INTERVAL_S)
     assert (told, own.addr) == ([OTHER], OTHER)
     here = {JOINED}
-    await clock.advance(3 * LOOK_S)
+    await clock.advance(3 * POLL_INTERVAL_S)
     assert told == [OTHER, JOINED]
     await owner.stop()
 

@@ -22,10 +22,10 @@ async def test_a_worker_that_joins_or_changes_wakes_no_other_node() -> None:
     async def woken_by(what: str, node: Node) -> set[str]:
         await clock.settle()
         for session in sessions.values():
-            session.message_bell.clear()
+            session.message_ready.clear()
         await store.update(lambda tx: getattr(tx, what)(node))
         await clock.settle()
-        return {name for name, session in sessions.items() if session.message_bell.is_set()}
+        return {name for name, session in sessions.items() if session.message_ready.is_set()}
 
     ready = NodeStatus(state=NodeState.READY)
     assert await woken_by("create", Node(id="a")) == {"a"}

@@ -9,7 +9,7 @@ from support.virtual_clock import VirtualClock
 
 from pyswarm.agent.applied import AppliedFence
 from pyswarm.common.types import Task, TaskState, TaskStatus, Version
-from pyswarm.manager.dispatcher.withdrawals import LINGER_S, PATIENCE_S, RETURN_PATIENCE_S, TICK_S, Withdrawals
+from pyswarm.manager.dispatcher.withdrawals import LINGER_S, RECONNECT_TIMEOUT_S, TICK_S, TIMEOUT_S, Withdrawals
 
 HOSTS = ["n1", "n2"]
 
@@ -75,7 +75,7 @@ def test_a_late_confirmation_of_an_earlier_state_does_not_set_a_host_back(bench:
     for host in HOSTS:
         bench.withdrawals.applied(host, (1, 7))
     bench.withdrawals.applied("n1", (1, 6))
-    bench.withdrawals.look()
+    bench.withdrawals.check()
     assert bench.seen(ending(index=7)) is TaskState.SHUTDOWN
 
 
@@ -94,8 +94,8 @@ async def test_a_task_stops_only_after_a_returning_host_had_time_to_confirm(benc
         bench.withdrawals.applied(host, (1, 7))
     bench.withdrawals.opened("n1")
     assert bench.seen(task) is TaskState.RUNNING
-    await bench.clock.advance(RETURN_PATIENCE_S - 0.01)
-    bench.withdrawals.look()
+    await bench.clock.advance(RECONNECT_TIMEOUT_S - 0.01)
+    bench.withdrawals.check()
     assert bench.released == []
     bench.withdrawals.applied("n1", (1, 7))
     assert bench.released == [("n1", task.id)]
@@ -107,12 +107,12 @@ async def test_a_host_that_never_confirms_delays_the_stop_only_for_a_limited_tim
     bench.seen(task)
     bench.withdrawals.synced(7, (1, 7))
     bench.withdrawals.applied("n1", (1, 7))
-    await bench.clock.advance(PATIENCE_S - 0.01)
-    bench.withdrawals.look()
+    await bench.clock.advance(TIMEOUT_S - 0.01)
+    bench.withdrawals.check()
     assert bench.released == []
     await bench.clock.advance(0.02)
-    bench.withdrawals.look()
-    bench.withdrawals.look()
+    bench.withdrawals.check()
+    bench.withdrawals.check()
     assert bench.released == [("n1", task.id)], "told once"
     assert bench.seen(task) is TaskState.SHUTDOWN
     await bench.clock.advance(0.1)
@@ -142,7 +142,7 @@ def test_a_lost_host_does_not_delay_the_stop_of_a_task(bench: Bench) -> None:
     bench.withdrawals.synced(7, (1, 7))
     bench.withdrawals.applied("n1", (1, 7))
     bench.hosts.remove("n2")
-    bench.withdrawals.look()
+    bench.withdrawals.check()
     assert bench.released == [("n1", task.id)]
 
 

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 import pytest
-from support.enough import Enough
+from support.enough import FixtureTeardown
 
 pytest_plugins = ["pytester"]
 
@@ -25,7 +25,7 @@ def test_a_shared_fixture_ends_before_a_file_that_does_not_use_it(pytester: pyte
         pytester.makepyfile(**{name: f"def test_one({fixture}): print('one')\ndef test_two(): print('{name}')"})
     used = {Path(pytester.path / f"{name}.py"): {fixture} - {""} for name, fixture in files.items()}
     ran = pytester.runpytest_inprocess(
-        "-sq", "-o", "asyncio_default_fixture_loop_scope=function", plugins=[Enough(used)]
+        "-sq", "-o", "asyncio_default_fixture_loop_scope=function", plugins=[FixtureTeardown(used)]
     )
     ran.assert_outcomes(passed=8)
     said = [line.strip(".") for line in ran.outlines]

@@ -19,11 +19,11 @@ from pyswarm.common.types import (
     ServiceMode,
     ServiceSpec,
     Task,
+    TaskDiagnosis,
     TaskEvent,
     TaskSpec,
     TaskState,
     TaskStatus,
-    TaskWhy,
     UpdateStatus,
 )
 from pyswarm.manager.orchestrator import actions as act
@@ -51,7 +51,7 @@ def task(state: str, err: str = "", *, ago_s: float = 100, message: str = "", **
     return Task(**{"id": f"t{ago_s}", "status": status, **known, **own, **fields})
 
 
-def ask(*tasks: Task, of: Service | None = None) -> TaskWhy | None:
+def ask(*tasks: Task, of: Service | None = None) -> TaskDiagnosis | None:
     return why_slot(of or service(), tasks, {"n1": H1}.get, NOW)
 
 

@@ -4,7 +4,7 @@ import random
 
 from msgspec.structs import replace
 
-from pyswarm.common.types import NodeReport, Unanswered
+from pyswarm.common.types import NodeReport, UnreachableContainer
 from pyswarm.manager.control.network_check import MAX_NAMED, with_paths
 from pyswarm.overlay.checks.paths import ArpQuestion, paths, sample, unanswered
 from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, NodeEntry, OverlayState
@@ -58,7 +58,9 @@ def test_containers_that_ended_meanwhile_are_not_reported() -> None:
     asked = paths(state(here, gone, moved, silent), NETS, "n1", "192.0.2.1", OTHERS)
     now = state(here, replace(gone, ready=False), replace(moved, node_id="n3"), silent)
     (missed,) = unanswered(asked, (), now)
-    assert missed == Unanswered(network="app1", name="web.5", addr="10.0.1.5", mac=silent.mac, node_id="n2")
+    assert missed == UnreachableContainer(
+        network="app1", name="web.5", addr="10.0.1.5", mac=silent.mac, node_id="n2"
+    )
     assert not list(unanswered(asked, [path.question for path in asked], now))
 
 
@@ -74,8 +76,8 @@ def test_only_replies_to_our_requests_are_answers() -> None:
     assert read_reply(answer[:30]) is None
 
 
-def missing(host: str, addr: str, *, own: bool = False) -> Unanswered:
-    return Unanswered(network="app", name="web.1", addr=addr, mac="M", node_id=host, own=own)
+def missing(host: str, addr: str, *, own: bool = False) -> UnreachableContainer:
+    return UnreachableContainer(network="app", name="web.1", addr=addr, mac="M", node_id=host, own=own)
 
 
 def test_a_container_that_does_not_run_is_not_broken() -> None:

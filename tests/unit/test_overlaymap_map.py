@@ -119,7 +119,7 @@ def test_the_map_is_right_after_a_look_at_all_objects_during_which_they_change(s
             world.change()  # the map misses these changes
         before, events = copy_of(followed.state), list[Event]()
         changed: dict[EntryKey, object] = {}
-        for found in followed.look_at_all():
+        for found in followed.scan_all():
             changed = found | changed
             if world.random.random() < 0.2:
                 events.append(world.change())

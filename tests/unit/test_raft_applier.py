@@ -32,11 +32,15 @@ async def test_a_manager_stops_applying_and_leading_at_an_entry_of_a_newer_relea
         asyncio.get_running_loop().time,
     )
     applier.on_leadership(lambda leads, _term: told.append(leads))
-    applier.take([fx.Leading(1, 1)])
+    applier.take([fx.LeadershipGained(1, 1)])
     waiting = [Proposal(asyncio.get_running_loop().create_future(), b"") for _ in range(2)]
-    applier.take([fx.Committed([(REGULAR + b"one", 2, 1), (unreadable, 3, 1), (REGULAR + b"two", 4, 1)], {})])
-    applier.take([fx.Committed([(REGULAR + b"three", 5, 1)], {5: waiting[0]}), fx.Resolve(waiting[1], None)])
-    applier.take([fx.Leading(2, 5)])
+    applier.take(
+        [fx.CommittedEntries([(REGULAR + b"one", 2, 1), (unreadable, 3, 1), (REGULAR + b"two", 4, 1)], {})]
+    )
+    applier.take(
+        [fx.CommittedEntries([(REGULAR + b"three", 5, 1)], {5: waiting[0]}), fx.Resolve(waiting[1], None)]
+    )
+    applier.take([fx.LeadershipGained(2, 5)])
     assert ledger.commands == [b"one"]
     assert applier.applied_index == 2
     assert [type(failure) for failure in failures] == [NewerRelease]
@@ -58,12 +62,12 @@ async def test_the_number_of_entries_between_snapshots_can_be_configured(tmp_pat
         asyncio.get_running_loop().time,
         lambda: pace,
     )
-    applier.take([fx.Committed([(REGULAR + b"x", index, 1) for index in range(2, 7)], {})])
+    applier.take([fx.CommittedEntries([(REGULAR + b"x", index, 1) for index in range(2, 7)], {})])
     assert applier.applied_index == 6
     pace = LogPace(snapshot_every_entries=6)
-    applier.take([fx.Committed([(REGULAR + b"x", 7, 1)], {})])
+    applier.take([fx.CommittedEntries([(REGULAR + b"x", 7, 1)], {})])
     assert (await saved.get()).index == 7
-    applier.take([fx.Committed([(REGULAR + b"x", 8, 1)], {})])
+    applier.take([fx.CommittedEntries([(REGULAR + b"x", 8, 1)], {})])
     await applier.stop()
     assert saved.empty()
 
@@ -79,7 +83,7 @@ async def test_the_loop_runs_between_large_entries(tmp_path: Path) -> None:
         lambda _failure: None,
         lambda: float(len(ledger.commands)),  # each entry takes a second
     )
-    applier.take([fx.Committed([(REGULAR + b"x" * 100_000, index, 1) for index in range(2, 7)], {})])
+    applier.take([fx.CommittedEntries([(REGULAR + b"x" * 100_000, index, 1) for index in range(2, 7)], {})])
     assert len(ledger.commands) == 1
     await applier.stop()
     assert len(ledger.commands) == 5

@@ -139,7 +139,7 @@ def test_a_leader_counts_itself_only_once_its_entry_is_durable(
     rig.core.finish()
     assert rig.disk.tape == ["send Append", "write", "sync"], "nothing is committed yet"
     rig.run()
-    assert "Committed" in rig.disk.tape
+    assert "CommittedEntries" in rig.disk.tape
     rig.storage.close()
 
 
@@ -201,7 +201,7 @@ def test_a_lone_node_answers_after_its_entry_is_durable(tmp_path: Path, loop: as
     rig.core.submit(Proposal(loop.create_future(), b"x"))
     for _ in range(3):
         rig.run()
-    assert rig.disk.tape == ["write", "sync", "Committed"]
+    assert rig.disk.tape == ["write", "sync", "CommittedEntries"]
     rig.storage.close()
 
 
@@ -225,11 +225,11 @@ def test_a_leader_that_withheld_its_leadership_resumes_it_only_with_a_majority(t
     rig.effects.clear()
     rig.core.withhold_leadership()
     rig.run()
-    assert [type(effect) for effect in rig.effects] == [fx.Lost, fx.Leading]
+    assert [type(effect) for effect in rig.effects] == [fx.LeadershipLost, fx.LeadershipGained]
     rig.effects.clear()
     rig.core.withhold_leadership()
     rig.run(after_s=5.0)  # no member has answered for so long
-    assert [type(effect) for effect in rig.effects] == [fx.Lost, fx.Lost]
+    assert [type(effect) for effect in rig.effects] == [fx.LeadershipLost, fx.LeadershipLost]
     rig.storage.close()
 
 
@@ -342,7 +342,7 @@ def test_a_new_member_does_not_count_before_it_has_the_log(
     rig.acknowledge("new")
     rig.run(0.01)
     assert [names for _, names in configurations(rig)] == [["me", "new"]]
-    assert not any(isinstance(e, fx.Committed) and waiter in e.waiters.values() for e in rig.effects)
+    assert not any(isinstance(e, fx.CommittedEntries) and waiter in e.waiters.values() for e in rig.effects)
     rig.storage.close()
 
 
@@ -373,12 +373,12 @@ def test_a_read_waits_for_answers_to_messages_sent_after_it_began(
         match = message.prev_index + len(message.entries)
         rig.core.deliver("a", encode(AppendAck(message.term, message.seq, True, match, 0)))
     rig.run()
-    assert not any(isinstance(e, fx.Readable) for e in rig.effects), (
+    assert not any(isinstance(e, fx.ReadIndex) for e in rig.effects), (
         "answers to what was sent before prove nothing"
     )
     rig.acknowledge("a")
     rig.run()
-    assert [e.index for e in rig.effects if isinstance(e, fx.Readable)] == [2]
+    assert [e.index for e in rig.effects if isinstance(e, fx.ReadIndex)] == [2]
     rig.storage.close()
 
 
@@ -396,7 +396,7 @@ def test_the_outcome_of_a_change_that_is_not_durable_is_unknown_when_the_node_st
     with pytest.raises(StorageFullError):
         rig.core.finish()
     rig.core.abandon()
-    assert not any(isinstance(e, fx.Committed) for e in rig.effects)
+    assert not any(isinstance(e, fx.CommittedEntries) for e in rig.effects)
     assert [type(e.error) for e in rig.effects if isinstance(e, fx.Fail) and e.waiter is waiter] == [
         OutcomeUnknown
     ]

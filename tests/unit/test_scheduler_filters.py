@@ -35,7 +35,7 @@ from pyswarm.common.types.cluster import Policy
 from pyswarm.common.types.node import DiscreteGenericResource, NamedGenericResource
 from pyswarm.manager.scheduler.nodes import ClusterLoad
 from pyswarm.manager.scheduler.plan import Snapshot
-from pyswarm.manager.scheduler.wants import wants_of
+from pyswarm.manager.scheduler.requirements import requirements_of
 from pyswarm.manager.volumes.index import VolumeIndex
 
 
@@ -108,8 +108,8 @@ def test_a_task_is_placed_only_on_nodes_whose_release_can_read_it() -> None:
     assert outcome(nodes, options) == ["present"]
     assert outcome(nodes[:1], options) == ["no suitable node (pyswarm too old on 1 node)"]
     templated = task(container_spec=ContainerSpec(configs=(ConfigReference(config_id="c"),)))
-    assert wants_of(templated, templated={("config", "c")}).format == 2
-    assert wants_of(templated, templated={("secret", "c")}).format == 1
+    assert requirements_of(templated, templated={("config", "c")}).format == 2
+    assert requirements_of(templated, templated={("secret", "c")}).format == 1
 
 
 def test_a_task_needs_a_node_with_its_volume_and_log_drivers() -> None:

@@ -28,11 +28,11 @@ from pyswarm.common.types import (
 from pyswarm.common.types.cluster import Policy
 from pyswarm.common.types.service import SpreadOver
 from pyswarm.manager.scheduler import index
-from pyswarm.manager.scheduler.choose import ByIndex
+from pyswarm.manager.scheduler.choose import IndexChooser
 from pyswarm.manager.scheduler.filters import NodeFilters
 from pyswarm.manager.scheduler.nodes import ClusterLoad, NodeLoad
 from pyswarm.manager.scheduler.plan import Snapshot
-from pyswarm.manager.scheduler.wants import wants_of
+from pyswarm.manager.scheduler.requirements import requirements_of
 
 NOW_S = 1_700_000_000.0
 ZONES = ("a", "b", "c", "")
@@ -61,7 +61,7 @@ def node(name: str, zone: str = "", ready: bool = True, memory_bytes: int = 8, r
 
 def by_search(task: Task, cluster: ClusterLoad) -> str:
     """The node that the index must find, from a search through all nodes."""
-    filters = NodeFilters(wants_of(task), Policy())
+    filters = NodeFilters(requirements_of(task), Policy())
     avoided = cluster.failures.avoided(task, NOW_S)
     fit = [load for load in cluster.loads.values() if filters.failed(load) is None]
 
@@ -165,10 +165,10 @@ class CrowdedMachine(IndexMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.few, ByIndex.FEW = ByIndex.FEW, 1
+        self.few, IndexChooser.FEW = IndexChooser.FEW, 1
 
     def teardown(self) -> None:
-        ByIndex.FEW = self.few
+        IndexChooser.FEW = self.few
 
 
 IndexMachine.TestCase.settings = CrowdedMachine.TestCase.settings = settings(
@@ -180,7 +180,7 @@ TestCrowdedIndex = CrowdedMachine.TestCase
 
 def test_an_outdated_order_looks_at_every_node_again() -> None:
     cluster = ClusterLoad([node(f"n{n}") for n in range(3)])
-    order = index.NodeIndex(cluster, Policy()).order(wants_of(Task(id="t")))
+    order = index.NodeIndex(cluster, Policy()).order(requirements_of(Task(id="t")))
     for _ in range(100_000):
         cluster.touched.note("n1")
     cluster.observe_node("n0", None)
@@ -231,7 +231,7 @@ def test_the_tree_makes_branches_even_level_by_level(
         Task(id=f"t{n}", service_id="s", spec=spec, status=TaskStatus(state=TaskState.PENDING))
         for n in range(tasks)
     ]
-    filters = NodeFilters(wants_of(waiting[0]), Policy())
+    filters = NodeFilters(requirements_of(waiting[0]), Policy())
     plan = planned(waiting, Snapshot(cluster))
     for task in waiting:
         loads = list(cluster.loads.values())

@@ -29,7 +29,7 @@ from pyswarm.common.types import (
     timestamp,
 )
 from pyswarm.common.types.service import SpreadOver
-from pyswarm.manager.scheduler.choose import ByTree, Chooser
+from pyswarm.manager.scheduler.choose import Chooser, SpreadChooser
 from pyswarm.manager.scheduler.nodes import ClusterLoad
 from pyswarm.manager.scheduler.plan import Snapshot, is_waiting, plan_placements
 from pyswarm.manager.volumes.index import VolumeIndex
@@ -188,9 +188,10 @@ def test_nodes_are_looked_at_once_for_all_tasks_with_equal_specs(
     def spread() -> TaskSpec:
         return TaskSpec(placement=Placement(preferences=(zones,)))
 
-    trees: list[ByTree] = []
+    trees: list[SpreadChooser] = []
     monkeypatch.setattr(
-        "pyswarm.manager.scheduler.plan.ByTree", lambda *args: trees.append(ByTree(*args)) or trees[-1]
+        "pyswarm.manager.scheduler.plan.SpreadChooser",
+        lambda *args: trees.append(SpreadChooser(*args)) or trees[-1],
     )
     cluster = ClusterLoad([node("n1"), node("n2")])
     tasks = [waiting(f"t{n}", spec=spread()) for n in range(4)]

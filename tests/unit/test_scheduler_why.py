@@ -23,10 +23,10 @@ from pyswarm.common.types import (
     ResourceRequirements,
     Resources,
     Task,
+    TaskDiagnosis,
     TaskSpec,
     TaskState,
     TaskStatus,
-    TaskWhy,
 )
 from pyswarm.common.types.cluster import Policy
 from pyswarm.manager.scheduler.nodes import ClusterLoad
@@ -52,7 +52,7 @@ def task(state: str = "pending", **spec: Any) -> Task:
     return Task(id="t", service_id="s", service_name="web", slot=3, spec=TaskSpec(**spec), status=status)
 
 
-def ask(wanted: Task, *nodes: Node, tasks: tuple[Task, ...] = (), policy: Policy | None = None) -> TaskWhy:
+def ask(wanted: Task, *nodes: Node, tasks: tuple[Task, ...] = (), policy: Policy | None = None) -> TaskDiagnosis:
     return why_task(wanted, Snapshot(ClusterLoad(nodes, tasks), policy or Policy()))
 
 

@@ -4,25 +4,25 @@ import asyncio
 from enum import Enum, auto
 
 
-class Knock(Enum):
+class TcpProbeResult(Enum):
     """The result of an attempt to connect."""
 
-    HEARD = auto()
+    CONNECTED = auto()
     REFUSED = auto()  # the host is up, and no process listens there
-    SILENCE = auto()
+    UNREACHABLE = auto()
 
 
-async def knock(addr: str, limit_s: float) -> Knock:
+async def tcp_probe(addr: str, limit_s: float) -> TcpProbeResult:
     """Connects to ``ip:port`` and closes the connection again."""
     host, _, port = addr.rpartition(":")
     try:
         async with asyncio.timeout(limit_s):
             _, writer = await asyncio.open_connection(host.strip("[]"), port)
     except ConnectionRefusedError:
-        return Knock.REFUSED
+        return TcpProbeResult.REFUSED
     except ConnectionResetError:
-        return Knock.HEARD
+        return TcpProbeResult.CONNECTED
     except OSError:  # TimeoutError is one
-        return Knock.SILENCE
+        return TcpProbeResult.UNREACHABLE
     writer.close()
-    return Knock.HEARD
+    return TcpProbeResult.CONNECTED

@@ -28,14 +28,14 @@ _BACKLOG = 1024
 _NO_ROOM_S = 1.0
 
 
-class JoinDoor:
+class JoinListener:
     """Accepts connections, and hands them over once they are encrypted. ``make`` returns a protocol for each."""
 
     def __init__(self, make: Callable[[], asyncio.Protocol], context: ssl.SSLContext, clock: Clock) -> None:
         self._make = make
         self._context = context
         self._clock = clock
-        self._tasks = TaskGroupOwner("join-door")
+        self._tasks = TaskGroupOwner("join-listener")
         self._listener: socket.socket | None = None
         self._budget = CallBudget()
         #: By the address that they come from.
@@ -74,7 +74,7 @@ class JoinDoor:
                 await self._clock.sleep(wait_s)
 
     async def _greet(self, connection: socket.socket, host: str) -> None:
-        guest = _Guest(self._make(), lambda: self._left(host))
+        guest = _TrackedConnection(self._make(), lambda: self._left(host))
         try:
             await asyncio.get_running_loop().connect_accepted_socket(
                 lambda: guest, connection, ssl=self._context, ssl_handshake_timeout=HANDSHAKE_LIMIT_S
@@ -92,7 +92,7 @@ class JoinDoor:
             del self._open[host]
 
 
-class _Guest(asyncio.Protocol):
+class _TrackedConnection(asyncio.Protocol):
     """Passes everything on to another protocol, and tells when the connection has ended."""
 
     def __init__(self, inner: asyncio.Protocol, on_left: Callable[[], None]) -> None:

@@ -50,16 +50,16 @@ async def returned(identity: TLSIdentity, managers: Sequence[str], now_s: float)
     accepted = False
     async with JoinPort.session() as session:
         for addr in managers:
-            door = JoinPort(session, addr)
+            join_port = JoinPort(session, addr)
             try:
-                reply = await door.root()
+                reply = await join_port.root()
                 roots = trusted_roots(reply, roots_in(identity.ca_pem))
                 if is_accepted(identity, roots, now_s):
                     accepted = True
                     continue
                 key_pem, csr_pem = new_key_and_request()
                 request = _request(identity, csr_pem.decode())
-                answer = await door.ask(RETURN_PATH, request, ReturnReply, roots, identity.cluster_id)
+                answer = await join_port.ask(RETURN_PATH, request, ReturnReply, roots, identity.cluster_id)
             except (FailedPrecondition, NodeRemoved):
                 raise
             except PyswarmError as exc:
@@ -113,7 +113,7 @@ def _stranded(reason: PyswarmError) -> str:
     )
 
 
-class WayBack:
+class CertificateRecovery:
     """Looks for a way back whenever this node has no session for a while.
 
     ``take`` stores and uses a new identity. ``on_removed`` is called when the node turns out to be removed.

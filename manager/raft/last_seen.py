@@ -5,14 +5,14 @@
 
 from collections.abc import Callable
 
-from pyswarm.manager.raft.messages import Append, Marks, Message, Recall, Recalled, Vote
+from pyswarm.manager.raft.messages import Append, LastSeenReply, LastSeenRequest, Marks, Message, Vote
 from pyswarm.manager.raft.stock import LEADER, StockEngine
 from pyswarm.manager.raft.storage import Storage
 
 _TELL_EVERY_S = 1.0
 
 
-class Recollection:
+class LastSeenExchange:
     """Keeps one engine's witness and standing up to date."""
 
     def __init__(self, engine: StockEngine, storage: Storage, send: Callable[[str, Message], None]) -> None:
@@ -29,10 +29,10 @@ class Recollection:
         if now < self._standing.ask_at or not self._engine.is_voter:
             return
         engine, others = self._engine, self._others()
-        for node_id, question in self._standing.questions(now, engine.config.addr, engine.term, others).items():
-            self._send(node_id, question)
+        for node_id, request in self._standing.requests(now, engine.config.addr, engine.term, others).items():
+            self._send(node_id, request)
 
-    def answered(self, sender: str, reply: Recalled) -> None:
+    def answered(self, sender: str, reply: LastSeenReply) -> None:
         """Takes an answer. Raises RaftStorageError if it knows of more than this node's disk holds."""
         engine = self._engine
         self._standing.answer(engine.monotonic(), sender, reply, engine.term, engine.journal, self._others())
@@ -87,7 +87,7 @@ class Recollection:
         if engine.journal.config[0] <= engine.commit_index:
             self._witness.trim({member.node_id for member in engine.members})
 
-    def asked(self, sender: str, question: Recall) -> None:
+    def asked(self, sender: str, request: LastSeenRequest) -> None:
         """Answers what is known of the sender, and remembers on which folder it runs.
 
         The sender may not be a member here yet, as the entry that makes it one may still be on its way. It asks
@@ -95,8 +95,8 @@ class Recollection:
         """
         if self._engine.state == LEADER:
             self._note_matches()
-        mark = self._witness.recall(sender, question.folder_id)
-        answer = Recalled(self._engine.term, question.run, mark.term, mark.index, mark.entry_term)
+        mark = self._witness.recall(sender, request.folder_id)
+        answer = LastSeenReply(self._engine.term, request.run, mark.term, mark.index, mark.entry_term)
         self._send(sender, answer)
-        self._witness.runs_on(sender, question.folder_id)
-        self._standing.met(sender, question.run)
+        self._witness.runs_on(sender, request.folder_id)
+        self._standing.met(sender, request.run)

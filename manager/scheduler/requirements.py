@@ -1,7 +1,7 @@
 """Reduces a task to what filters look at. Pure.
 
-Tasks that ask for the same have equal ``Wants``, so what was found out about the nodes for one of them holds for
-all.
+Tasks that ask for the same have equal ``TaskRequirements``, so what was found out about the nodes for one of
+them holds for all.
 """
 
 from collections.abc import Container
@@ -21,7 +21,7 @@ _BUILT_IN_VOLUMES = ("", "local")
 _BUILT_IN_LOGS = ("", "none")
 
 
-class Wants(msgspec.Struct, frozen=True):
+class TaskRequirements(msgspec.Struct, frozen=True):
     """What a task asks of its node. ``service_id`` is empty when it does not matter which tasks a node has
     already. ``generic`` holds kinds and numbers as ``generic.py`` reads them, ``host_ports`` pairs of protocol and
     port."""
@@ -42,7 +42,7 @@ class Wants(msgspec.Struct, frozen=True):
     #: The nodes that have the data of its volumes; None when it may go to any node.
     data_nodes: frozenset[str] | None = None
 
-    def of_no_service(self) -> "Wants":
+    def of_no_service(self) -> "TaskRequirements":
         """The same for a service that has no task yet."""
         return msgspec.structs.replace(self, service_id="", max_replicas=0)
 
@@ -56,13 +56,13 @@ def host_ports(task: Task) -> tuple[tuple[str, int], ...]:
     )
 
 
-def wants_of(
+def requirements_of(
     task: Task, data_nodes: frozenset[str] | None = None, templated: Container[FileKey] = frozenset()
-) -> Wants:
+) -> TaskRequirements:
     """What a task asks for; ``templated`` are the secrets and configs with templates."""
     spec = task.spec
     reserved, placement = spec.resources.reservations, spec.placement
-    return Wants(
+    return TaskRequirements(
         task.service_id,
         placement.max_replicas,
         reserved.nano_cpus,

@@ -22,7 +22,7 @@ from pyswarm.common.ids import new_id
 PIECE_BYTES = 512 * 1024
 
 
-class ShelfLimits(msgspec.Struct, frozen=True):
+class LayerCacheLimits(msgspec.Struct, frozen=True):
     """The managers' log is on the same disk, and must never lack room there."""
 
     most_bytes: int = 20 * 1024**3
@@ -31,7 +31,7 @@ class ShelfLimits(msgspec.Struct, frozen=True):
     unused_s: float = 900.0
 
 
-class ShelvedImage(msgspec.Struct, frozen=True):
+class CachedImage(msgspec.Struct, frozen=True):
     """An image whose layers are all here. ``giver`` is the host that it came from."""
 
     key: str
@@ -60,15 +60,15 @@ class NewLayer:
         self.size += self.file.write(data)
 
 
-class Shelf:
+class LayerCache:
     """The layers in ``folder``, by digest, and the images that consist of them, by key."""
 
-    def __init__(self, folder: Path, clock: Clock, limits: ShelfLimits | None = None) -> None:
+    def __init__(self, folder: Path, clock: Clock, limits: LayerCacheLimits | None = None) -> None:
         self._folder = folder
         self._clock = clock
-        self._limits = limits or ShelfLimits()
+        self._limits = limits or LayerCacheLimits()
         self._layers: dict[str, _Layer] = {}
-        self._images: dict[str, ShelvedImage] = {}
+        self._images: dict[str, CachedImage] = {}
         self._new: list[NewLayer] = []
 
     def clear(self) -> None:
@@ -76,7 +76,7 @@ class Shelf:
         shutil.rmtree(self._folder, ignore_errors=True)
         self._layers, self._images = {}, {}
 
-    def image(self, key: str) -> ShelvedImage | None:
+    def image(self, key: str) -> CachedImage | None:
         """The image with this key, if all of it is here. It then stays for a while."""
         image = self._images.get(key)
         if image is None or self.lacking(image.layers):
@@ -94,7 +94,7 @@ class Shelf:
         """Those of the layers that are not here."""
         return [digest for digest in dict.fromkeys(layers) if digest not in self._layers]
 
-    def put(self, image: ShelvedImage) -> None:
+    def put(self, image: CachedImage) -> None:
         """Adds an image whose layers were added before."""
         self._images[image.key] = image
 

@@ -5,7 +5,7 @@ import time
 from pathlib import Path
 
 
-class Patience:
+class Deadline:
     """Counts down ``limit_s`` seconds of a quiet machine.
 
     While N processes share each processor, a second only counts as an Nth. So a limit can be as short as what is
@@ -14,14 +14,14 @@ class Patience:
 
     def __init__(self, limit_s: float) -> None:
         self._left_s = limit_s
-        self._looked_at_s = time.monotonic()
+        self._checked_at_s = time.monotonic()
 
     @property
     def is_over(self) -> bool:
         """Whether the time is up."""
         now_s = time.monotonic()
-        self._left_s -= (now_s - self._looked_at_s) / crowd()
-        self._looked_at_s = now_s
+        self._left_s -= (now_s - self._checked_at_s) / crowd()
+        self._checked_at_s = now_s
         return self._left_s < 0
 
 

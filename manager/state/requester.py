@@ -8,7 +8,7 @@ from typing import Protocol
 from pyswarm.manager.state.transaction import Transaction
 
 
-class Behalf(Protocol):
+class Requester(Protocol):
     """Somebody who asked for a change."""
 
     #: Set once a change was stored with its note.
@@ -24,14 +24,14 @@ class Behalf(Protocol):
 
 
 #: None for what managers change by themselves.
-BEHALF: ContextVar[Behalf | None] = ContextVar("behalf", default=None)
+REQUESTER: ContextVar[Requester | None] = ContextVar("requester", default=None)
 
 
 @contextmanager
-def acting_for(somebody: Behalf) -> Iterator[None]:
-    """Makes the changes within for ``somebody``."""
-    token = BEHALF.set(somebody)
+def acting_for(requester: Requester) -> Iterator[None]:
+    """Makes the changes within for ``requester``."""
+    token = REQUESTER.set(requester)
     try:
         yield
     finally:
-        BEHALF.reset(token)
+        REQUESTER.reset(token)

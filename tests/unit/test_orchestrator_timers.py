@@ -3,11 +3,11 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyswarm.manager.orchestrator.wakes import Wakes
+from pyswarm.manager.orchestrator.timers import PlanTimers
 
 
 def test_only_the_last_time_for_a_service_is_valid() -> None:
-    wakes = Wakes()
+    wakes = PlanTimers()
     for at_s in (30.0, 10.0, 20.0):
         wakes.set("web", None, at_s)
     assert (len(wakes), wakes.next_s()) == (1, 20.0)
@@ -20,7 +20,7 @@ def test_only_the_last_time_for_a_service_is_valid() -> None:
 
 
 def test_slots_have_times_of_their_own_until_the_whole_service_is_planned() -> None:
-    wakes = Wakes()
+    wakes = PlanTimers()
     wakes.set("web", None, 50.0)
     wakes.set("web", [1, 2], 10.0)
     wakes.set("web", [2], None)
@@ -33,7 +33,7 @@ def test_slots_have_times_of_their_own_until_the_whole_service_is_planned() -> N
 
 
 def test_outdated_entries_are_removed() -> None:
-    wakes = Wakes()
+    wakes = PlanTimers()
     for at_s in range(10_000):
         wakes.set("web", None, float(at_s))
     assert len(wakes._heap) < 100
@@ -47,7 +47,7 @@ SET = st.tuples(st.sampled_from("ab"), st.none() | st.lists(st.integers(1, 3)), 
 def test_each_entry_is_returned_once_when_it_is_due(
     calls: list[tuple[str, list[int] | None, int | None]], now: int
 ) -> None:
-    wakes = Wakes()
+    wakes = PlanTimers()
     expected: dict[tuple[str, int | None], int] = {}
     for service_id, slots, at_s in calls:
         wakes.set(service_id, slots, at_s)

@@ -9,7 +9,7 @@ Slot = int | str | None
 _SPARE = 64
 
 
-class Wakes:
+class PlanTimers:
     """One time for each service, and for each slot that was planned by itself. Only what the last plan asked for
     is valid. The slot None stands for the whole service. All times are by a clock that is never set back."""
 

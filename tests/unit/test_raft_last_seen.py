@@ -12,11 +12,11 @@ from pyswarm.manager.raft.disk import Disk, seal
 from pyswarm.manager.raft.engine import RaftEngine
 from pyswarm.manager.raft.entries import NO_OP, REGULAR, SnapshotInfo, encode_members
 from pyswarm.manager.raft.messages import (
-    Known,
+    LastSeenReply,
+    LastSeenRequest,
     Marks,
+    MemberMark,
     Message,
-    Recall,
-    Recalled,
     Vote,
     VoteReply,
 )
@@ -77,7 +77,7 @@ def test_a_restarted_node_starts_no_election_before_the_others_said_what_it_had(
         b.now += 0.05
         engine.tick(b.now)
     assert not [m for m in sent if isinstance(m, Vote)]
-    assert len([m for m in sent if isinstance(m, Recall)]) > 4, "it keeps asking"
+    assert len([m for m in sent if isinstance(m, LastSeenRequest)]) > 4, "it keeps asking"
     b.now += 1
     confirm(engine, sent, "b", b.now)
     for _ in range(60):
@@ -90,8 +90,8 @@ def test_answers_to_a_question_of_an_earlier_process_do_not_count(bench: Maker) 
     b = bench("me", "a", "b")
     engine, sent = restarted(b)
     engine.tick(b.now)
-    question = next(m for m in sent if isinstance(m, Recall))
-    engine.receive("a", Recalled(0, question.run + 1, 0, 0))
+    question = next(m for m in sent if isinstance(m, LastSeenRequest))
+    engine.receive("a", LastSeenReply(0, question.run + 1, 0, 0))
     engine.receive("a", Vote("a:2377", 3, 9, 2, False, False))
     assert engine.term == 0
 
@@ -150,35 +150,35 @@ def test_a_restarted_node_does_not_vote_in_a_term_in_which_it_may_have_voted(ben
 
 def test_members_remember_which_entry_their_leader_had_committed(bench: Maker) -> None:
     b = bench("me", "a", "b")
-    b.receive("a", Recall("a:2377", 0, 1, "disk-1"))
+    b.receive("a", LastSeenRequest("a:2377", 0, 1, "disk-1"))
     b.receive("a", append(3, 1, 0, entries(2, 3), commit=3))
     b.receive("a", append(3, 4, 2, [], commit=99))
-    b.receive("a", Recall("a:2377", 0, 2, "disk-1"))
-    assert b.take(Recalled)[-1] == Recalled(3, 2, 3, 99), "what is not here yet is of a term nobody said"
+    b.receive("a", LastSeenRequest("a:2377", 0, 2, "disk-1"))
+    assert b.take(LastSeenReply)[-1] == LastSeenReply(3, 2, 3, 99), "what is not here yet is of a term nobody said"
     b.receive("a", append(3, 1, 0, entries(2, 3), commit=4))
-    b.receive("b", Recall("b:2377", 0, 3, "disk-2"))
+    b.receive("b", LastSeenRequest("b:2377", 0, 3, "disk-2"))
     b.receive("b", append(4, 4, 2, [], commit=4))
-    b.receive("b", Recall("b:2377", 0, 4, "disk-2"))
-    assert b.take(Recalled)[-1] == Recalled(4, 4, 4, 4, 2)
+    b.receive("b", LastSeenRequest("b:2377", 0, 4, "disk-2"))
+    assert b.take(LastSeenReply)[-1] == LastSeenReply(4, 4, 4, 4, 2)
 
 
 def test_a_restarted_member_is_told_again_which_folder_this_node_uses(bench: Maker) -> None:
     b = bench("me", "a", "b")
-    b.receive("a", Recall("a:2377", 0, 1, "disk-1"))
+    b.receive("a", LastSeenRequest("a:2377", 0, 1, "disk-1"))
     b.tick()
-    question = b.take(Recall, "a")[0]
-    assert isinstance(question, Recall)
-    answer = Recalled(0, question.run, 0, 0)
+    question = b.take(LastSeenRequest, "a")[0]
+    assert isinstance(question, LastSeenRequest)
+    answer = LastSeenReply(0, question.run, 0, 0)
     b.receive("a", answer)
-    b.receive("a", Recall("a:2377", 0, 1, "disk-1"))
+    b.receive("a", LastSeenRequest("a:2377", 0, 1, "disk-1"))
     b.tick(3)
-    assert b.take(Recall, "a") == [], "it was not started anew since"
-    b.receive("a", Recall("a:2377", 0, 2, "disk-1"))
+    assert b.take(LastSeenRequest, "a") == [], "it was not started anew since"
+    b.receive("a", LastSeenRequest("a:2377", 0, 2, "disk-1"))
     b.tick(1.5)
-    assert b.take(Recall, "a") == [question, question]
+    assert b.take(LastSeenRequest, "a") == [question, question]
     b.receive("a", answer)
     b.tick(3)
-    assert b.take(Recall, "a") == []
+    assert b.take(LastSeenRequest, "a") == []
 
 
 def test_notes_about_other_members_in_a_newer_format_are_refused(bench: Maker) -> None:
@@ -195,64 +195,64 @@ def test_notes_about_other_members_in_a_newer_format_are_refused(bench: Maker) -
 
 def test_members_remember_what_others_had_and_tell_them_after_a_restart(bench: Maker) -> None:
     b = bench("me", "a", "b")
-    b.receive("a", Recall("a:2377", 0, 77, "disk-1"))
-    assert b.take(Recalled) == [Recalled(0, 77, 0, 0)]
-    b.receive("b", Recall("b:2377", 0, 78, "disk-2"))
+    b.receive("a", LastSeenRequest("a:2377", 0, 77, "disk-1"))
+    assert b.take(LastSeenReply) == [LastSeenReply(0, 77, 0, 0)]
+    b.receive("b", LastSeenRequest("b:2377", 0, 78, "disk-2"))
     b.lead("a")
     term = b.engine.term
     index, _ = b.engine.append(REGULAR + b"x")
     for _ in range(3):
         b.tick(0.2)
         b.acknowledge("a")
-    b.receive("a", Recall("a:2377", 0, 79, "disk-1"))
-    assert b.take(Recalled)[-1] == Recalled(term, 79, term, index, term)
-    b.receive("a", Recall("a:2377", 0, 80, "another disk"))
-    assert b.take(Recalled) == [Recalled(term, 80, 0, 0)], "a new folder has nothing to remember"
+    b.receive("a", LastSeenRequest("a:2377", 0, 79, "disk-1"))
+    assert b.take(LastSeenReply)[-1] == LastSeenReply(term, 79, term, index, term)
+    b.receive("a", LastSeenRequest("a:2377", 0, 80, "another disk"))
+    assert b.take(LastSeenReply) == [LastSeenReply(term, 80, 0, 0)], "a new folder has nothing to remember"
     b.tick(1.5)
     told = [m for m in b.take(Marks, "b") if isinstance(m, Marks)]
-    assert Known("a", "disk-1", term, index, term) in told[-1].known
+    assert MemberMark("a", "disk-1", term, index, term) in told[-1].known
 
 
 def test_a_restarted_member_remembers_what_the_leader_told_it_about_others(bench: Maker) -> None:
     b = bench("me", "a", "b")
-    b.receive("b", Recall("b:2377", 0, 1, "disk-2"))
+    b.receive("b", LastSeenRequest("b:2377", 0, 1, "disk-2"))
     b.receive("a", append(3, 1, 0, []))
-    b.receive("b", Marks("b:2377", 3, [Known("b", "disk-2", 9, 99)]))
-    b.receive("a", Marks("a:2377", 3, [Known("b", "disk-2", 3, 14, 2), Known("me", "disk-0", 3, 99)]))
+    b.receive("b", Marks("b:2377", 3, [MemberMark("b", "disk-2", 9, 99)]))
+    b.receive("a", Marks("a:2377", 3, [MemberMark("b", "disk-2", 3, 14, 2), MemberMark("me", "disk-0", 3, 99)]))
     b.storage.witness.save(b.now + 20)
     engine, sent = restarted(b)
-    engine.receive("b", Recall("b:2377", 0, 2, "disk-2"))
-    assert sent == [Recalled(3, 2, 3, 14, 2)], "from the leader only, and not of oneself"
+    engine.receive("b", LastSeenRequest("b:2377", 0, 2, "disk-2"))
+    assert sent == [LastSeenReply(3, 2, 3, 14, 2)], "from the leader only, and not of oneself"
 
 
 def test_a_new_member_is_remembered_even_if_its_question_came_before_its_admission(bench: Maker) -> None:
     b = bench("me", "a")
-    b.receive("b", Recall("b:2377", 0, 1, "disk-2"))
+    b.receive("b", LastSeenRequest("b:2377", 0, 1, "disk-2"))
     b.receive("a", append(3, 1, 0, [(3, encode_members(members("me", "a", "b")))], commit=2))
     b.lead("a")
     for _ in range(3):
         b.tick(0.2)
         b.acknowledge("a")
         b.acknowledge("b")
-    b.take(Recalled)
-    b.receive("b", Recall("b:2377", 0, 2, "disk-2"))
-    assert b.take(Recalled) == [Recalled(b.engine.term, 2, b.engine.term, 3, b.engine.term)]
+    b.take(LastSeenReply)
+    b.receive("b", LastSeenRequest("b:2377", 0, 2, "disk-2"))
+    assert b.take(LastSeenReply) == [LastSeenReply(b.engine.term, 2, b.engine.term, 3, b.engine.term)]
 
 
 def test_the_notes_about_a_member_are_kept_while_its_removal_is_not_committed(bench: Maker) -> None:
     b = bench("me", "a", "b")
-    b.receive("b", Recall("b:2377", 0, 1, "disk-2"))
+    b.receive("b", LastSeenRequest("b:2377", 0, 1, "disk-2"))
     b.receive("a", append(3, 1, 0, []))
-    b.receive("a", Marks("a:2377", 3, [Known("b", "disk-2", 3, 14)]))
+    b.receive("a", Marks("a:2377", 3, [MemberMark("b", "disk-2", 3, 14)]))
     b.receive("a", append(3, 1, 0, [(3, encode_members(members("me", "a")))]))
     b.receive("c", append(4, 1, 0, [(4, NO_OP)]))
     assert [m.node_id for m in b.engine.members] == ["me", "a", "b"]
-    b.take(Recalled)
-    b.receive("b", Recall("b:2377", 0, 2, "disk-2"))
-    assert b.take(Recalled) == [Recalled(4, 2, 3, 14)]
+    b.take(LastSeenReply)
+    b.receive("b", LastSeenRequest("b:2377", 0, 2, "disk-2"))
+    assert b.take(LastSeenReply) == [LastSeenReply(4, 2, 3, 14)]
 
 
-def marks(b: RaftBench, sender: str, known: list[Known]) -> None:
+def marks(b: RaftBench, sender: str, known: list[MemberMark]) -> None:
     b.receive(sender, Marks(f"{sender}:2377", b.engine.term, known))
 
 
@@ -264,23 +264,23 @@ def follower(make: Maker) -> RaftBench:
 
 def test_only_the_latest_folders_of_each_node_are_remembered(bench: Maker) -> None:
     b = follower(bench)
-    b.receive("b", Recall("b:2377", 0, 1, "running"))
+    b.receive("b", LastSeenRequest("b:2377", 0, 1, "running"))
     for n in range(1, 4 * MAX_FOLDERS):
-        marks(b, "a", [Known("b", f"disk-{n}", 1, n)])
+        marks(b, "a", [MemberMark("b", f"disk-{n}", 1, n)])
     witness = b.storage.witness
     assert len([k for k in witness.known() if k.node_id == "b"]) == MAX_FOLDERS + 1
     assert witness.recall("b", f"disk-{4 * MAX_FOLDERS - 1}").index == 4 * MAX_FOLDERS - 1
     assert witness.recall("b", "disk-1").index == 0
     assert any(k.folder_id == "running" for k in witness.known())
-    marks(b, "a", [Known("b", "disk-1", 1, 1)])
+    marks(b, "a", [MemberMark("b", "disk-1", 1, 1)])
     assert witness.recall("b", "disk-1").index == 0, "what others still know of an old one comes back"
 
 
 def test_only_a_limited_number_of_former_members_is_remembered(bench: Maker) -> None:
     b = follower(bench)
-    marks(b, "a", [Known("a", "d", 1, 1), Known("b", "d", 1, 1)])
-    marks(b, "a", [Known(f"gone-{n}", "d", 1, 2 + n) for n in range(3 * MAX_STRANGERS)])
-    b.receive("soon", Recall("soon:2377", 0, 1, "d"))
+    marks(b, "a", [MemberMark("a", "d", 1, 1), MemberMark("b", "d", 1, 1)])
+    marks(b, "a", [MemberMark(f"gone-{n}", "d", 1, 2 + n) for n in range(3 * MAX_STRANGERS)])
+    b.receive("soon", LastSeenRequest("soon:2377", 0, 1, "d"))
     marks(b, "a", [])
     known = [k.node_id for k in b.storage.witness.known()]
     assert len(known) == 2 + MAX_STRANGERS + 1
@@ -290,10 +290,10 @@ def test_only_a_limited_number_of_former_members_is_remembered(bench: Maker) -> 
 
 def test_former_members_are_forgotten_only_after_their_removal_is_committed(bench: Maker) -> None:
     b = follower(bench)
-    marks(b, "a", [Known("b", "d", 1, 1)])
+    marks(b, "a", [MemberMark("b", "d", 1, 1)])
     removal = (1, encode_members(members("me", "a")))
     b.receive("a", append(1, 3, 1, [removal], commit=3, seq=2))
-    marks(b, "a", [Known(f"gone-{n}", "d", 1, 2 + n) for n in range(3 * MAX_STRANGERS)])
+    marks(b, "a", [MemberMark(f"gone-{n}", "d", 1, 2 + n) for n in range(3 * MAX_STRANGERS)])
     assert b.storage.witness.recall("b", "d").index == 1
     b.receive("a", append(1, 4, 1, entries(1, 1), commit=5, seq=3))
     marks(b, "a", [])
@@ -302,13 +302,15 @@ def test_former_members_are_forgotten_only_after_their_removal_is_committed(benc
 
 def test_entries_that_are_not_committed_are_not_remembered(bench: Maker) -> None:
     b = bench("me", "a", "b", "c", "d")
-    b.receive("a", Recall("a:2377", 0, 1, "disk-1"))
+    b.receive("a", LastSeenRequest("a:2377", 0, 1, "disk-1"))
     b.lead("a", "b")
     b.engine.append(REGULAR + b"x")
     for _ in range(3):
         b.tick(0.2)
         b.acknowledge("a")
     assert b.engine.match_of("a") == 3
-    b.take(Recalled)
-    b.receive("a", Recall("a:2377", 0, 2, "disk-1"))
-    assert b.take(Recalled) == [Recalled(b.engine.term, 2, b.engine.term, 1)], "two of five have it: not committed"
+    b.take(LastSeenReply)
+    b.receive("a", LastSeenRequest("a:2377", 0, 2, "disk-1"))
+    assert b.take(LastSeenReply) == [LastSeenReply(b.engine.term, 2, b.engine.term, 1)], (
+        "two of five have it: not committed"
+    )
