@@ -139,9 +139,11 @@ class _Router:
     def __init__(self) -> None:
         self._requests = Quota(REQUESTS)
         self._routes = web.UrlDispatcher()
-        for routes in ROUTES:
-            for route in routes.ROUTES:
-                self._routes.add_route(route.method, route.path, route.handler)
+        self._roles = {
+            self._routes.add_route(route.method, route.path, route.handler): route.role
+            for routes in ROUTES
+            for route in routes.ROUTES
+        }
 
     async def answer(self, request: web.Request) -> web.StreamResponse:
         """Answers a request, unless too many are under way: each may have megabytes in memory."""
@@ -177,8 +179,7 @@ class _Router:
         plain = request.clone(rel_url=request.rel_url.with_path(path, encoded=True)) if asked else request
         found = await self._routes.resolve(plain)
         if found.http_exception is None:
-            resource = found.route.resource
-            require_role(request, f"{request.method} {resource.canonical if resource is not None else ''}")
+            require_role(request, self._roles[found.route])
             request.match_info.update(found)
             return await found.handler(request)
         # Anything that the cluster does not serve goes to the engine.

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from contextlib import asynccontextmanager
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, Literal, NamedTuple, TypeVar
 
 import msgspec
 from aiohttp import web
@@ -20,7 +20,7 @@ from pyswarm.gateway.engine import EngineProxy
 from pyswarm.gateway.revocation import Revocations
 from pyswarm.gateway.rights import require_engine_rights
 from pyswarm.gateway.versions import UNKNOWN, Api, Spoken
-from pyswarm.manager.control.client import ControlClient
+from pyswarm.proto.control.client import ControlClient
 
 T = TypeVar("T")
 
@@ -31,6 +31,8 @@ class Route(NamedTuple):
     method: str
     path: str
     handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
+    #: The least role that a user needs.
+    role: Literal["viewer", "operator", "admin"] = "admin"
 
 
 class Backend:

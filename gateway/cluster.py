@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 from pyswarm.common.clock import Clock, SystemClock
 from pyswarm.common.errors import ONLY_A_WORKER, NotAManager, SwarmLocked, Unavailable
 from pyswarm.common.nodecontrol import NodeControl, NodeInfo
-from pyswarm.manager.control.client import ControlClient
+from pyswarm.proto.control.client import ControlClient
 
 #: Docker's message, whose first sentence clients recognise. The commands are pyswarm's, as ``docker`` may be
 #: connected to the engine itself, and would start Docker's own swarm there.

@@ -8,7 +8,7 @@ from pyswarm.common.errors import Unavailable
 from pyswarm.common.nodecontrol import NodeInfo
 from pyswarm.common.tasks import TaskGroupOwner
 from pyswarm.common.tls import TLSIdentity
-from pyswarm.manager.control.client import ControlClient
+from pyswarm.proto.control.client import ControlClient
 
 #: Longer than any call to a manager takes.
 RETIRE_S = 60.0

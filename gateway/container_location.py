@@ -6,7 +6,7 @@ from pyswarm.common.errors import InvalidArgument, Leaderless, NotFound
 from pyswarm.common.nodecontrol import NodeInfo
 from pyswarm.common.types import ContainerStatus, Task
 from pyswarm.gateway.backend import Backend
-from pyswarm.manager.control.client import ControlClient
+from pyswarm.proto.control.client import ControlClient
 
 #: An engine that starts a hundred shells at once answers late.
 EXEC_CREATE_TIMEOUT_S = 60.0

@@ -21,7 +21,7 @@ from pyswarm.common.types import ClusterEvent
 from pyswarm.gateway.engine import EngineProxy
 from pyswarm.gateway.eventfilter import EventFilter
 from pyswarm.gateway.versions import Api
-from pyswarm.manager.control.client import ControlClient
+from pyswarm.proto.control.client import ControlClient
 
 log = get_logger("gateway")
 

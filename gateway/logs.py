@@ -11,7 +11,7 @@ from pyswarm.common.clock import Clock, SystemClock
 from pyswarm.common.errors import InvalidArgument, LimitReached, NotFound, PyswarmError
 from pyswarm.common.log import get_logger
 from pyswarm.common.logframes import PART_BYTES, STDERR, STDOUT, SYSTEM, Cursor, frame, lines
-from pyswarm.manager.control.client import ControlClient
+from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.logs import cursor_of, position_of
 from pyswarm.proto.v1 import logs_pb2 as pb
 

@@ -25,7 +25,7 @@ from pyswarm.gateway.engine import EngineProxy
 from pyswarm.gateway.node_client import NodeClient
 from pyswarm.gateway.swarmusers import SwarmUsers
 from pyswarm.gateway.tlsdoor import OwnAuthority, TLSDoor, TLSFiles
-from pyswarm.manager.control.client import ControlClient
+from pyswarm.proto.control.client import ControlClient
 
 log = get_logger("gateway")
 

@@ -95,4 +95,4 @@ async def _stream(request: web.Request, wanted: EventFilter, engine_url: str) ->
     return response
 
 
-ROUTES = (Route("GET", "/events", events),)
+ROUTES = (Route("GET", "/events", events, "viewer"),)

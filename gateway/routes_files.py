@@ -107,14 +107,14 @@ async def remove_config(request: web.Request) -> web.Response:
 
 
 ROUTES = (
-    Route("GET", "/secrets", list_secrets),
-    Route("POST", "/secrets/create", create_secret),
-    Route("GET", "/secrets/{ref}", inspect_secret),
-    Route("DELETE", "/secrets/{ref}", remove_secret),
-    Route("POST", "/secrets/{ref}/update", update_secret),
-    Route("GET", "/configs", list_configs),
-    Route("POST", "/configs/create", create_config),
-    Route("GET", "/configs/{ref}", inspect_config),
-    Route("DELETE", "/configs/{ref}", remove_config),
-    Route("POST", "/configs/{ref}/update", update_config),
+    Route("GET", "/secrets", list_secrets, "viewer"),
+    Route("POST", "/secrets/create", create_secret, "operator"),
+    Route("GET", "/secrets/{ref}", inspect_secret, "viewer"),
+    Route("DELETE", "/secrets/{ref}", remove_secret, "operator"),
+    Route("POST", "/secrets/{ref}/update", update_secret, "operator"),
+    Route("GET", "/configs", list_configs, "viewer"),
+    Route("POST", "/configs/create", create_config, "operator"),
+    Route("GET", "/configs/{ref}", inspect_config, "viewer"),
+    Route("DELETE", "/configs/{ref}", remove_config, "operator"),
+    Route("POST", "/configs/{ref}/update", update_config, "operator"),
 )

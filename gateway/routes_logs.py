@@ -86,6 +86,6 @@ async def _stream(request: web.Request, wanted: pb.ReadLogsRequest, *, tty: bool
 
 
 ROUTES = (
-    Route("GET", "/services/{ref}/logs", of_service),
-    Route("GET", "/tasks/{ref}/logs", of_task),
+    Route("GET", "/services/{ref}/logs", of_service, "viewer"),
+    Route("GET", "/tasks/{ref}/logs", of_task, "viewer"),
 )

@@ -31,7 +31,7 @@ from pyswarm.gateway.network_services import address_status, network_services
 from pyswarm.gateway.rights import USER, may_use_engine
 from pyswarm.gateway.specs import network_spec
 from pyswarm.gateway.versions import COMMON_API, Api
-from pyswarm.manager.control.client import ControlClient
+from pyswarm.proto.control.client import ControlClient
 
 _SHORT_ID_CHARS = 12
 #: The first version of Docker's API that reports how many addresses of a network are in use.
@@ -301,9 +301,9 @@ async def _refuse_bridge(backend: Backend, ref: str) -> None:
 
 
 ROUTES = (
-    Route("GET", "/networks", listing),
-    Route("GET", "/networks/", listing),
-    Route("POST", "/networks/create", create),
-    Route("GET", "/networks/{ref}", inspect),
-    Route("DELETE", "/networks/{ref}", remove),
+    Route("GET", "/networks", listing, "viewer"),
+    Route("GET", "/networks/", listing, "viewer"),
+    Route("POST", "/networks/create", create, "operator"),
+    Route("GET", "/networks/{ref}", inspect, "viewer"),
+    Route("DELETE", "/networks/{ref}", remove, "operator"),
 )

@@ -44,8 +44,8 @@ async def remove(request: web.Request) -> web.Response:
 
 
 ROUTES = (
-    Route("GET", "/nodes", listing),
-    Route("GET", "/nodes/{ref}", inspect),
+    Route("GET", "/nodes", listing, "viewer"),
+    Route("GET", "/nodes/{ref}", inspect, "viewer"),
     Route("DELETE", "/nodes/{ref}", remove),
     Route("POST", "/nodes/{ref}/update", update),
 )

@@ -18,7 +18,7 @@ from pyswarm.gateway import filters
 from pyswarm.gateway.backend import BACKEND, Backend, Route, json_response
 from pyswarm.gateway.engine import NotAnswered
 from pyswarm.gateway.routes_networks import local_networks
-from pyswarm.manager.control.client import ControlClient
+from pyswarm.proto.control.client import ControlClient
 
 #: Labels of the bridges that the agent manages.
 _AGENTS_LABELS = (NETWORK_LABEL, EGRESS_LABEL)

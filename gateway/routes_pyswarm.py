@@ -40,7 +40,7 @@ async def advertise(request: web.Request) -> web.Response:
 ROUTES = (
     Route("POST", "/pyswarm/swarm/advertise", advertise),
     Route("POST", "/pyswarm/nodes/{ref}/readmit", readmit),
-    Route("GET", "/pyswarm/services/{ref}/why", why),
+    Route("GET", "/pyswarm/services/{ref}/why", why, "viewer"),
     Route("GET", "/pyswarm/networks/check", network_check),
     Route("GET", "/pyswarm/networks/{ref}/map", network_map),
 )

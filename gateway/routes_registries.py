@@ -108,5 +108,5 @@ ROUTES = (
     Route("GET", "/pyswarm/registries", listing),
     Route("POST", "/pyswarm/registries/login", login),
     Route("DELETE", "/pyswarm/registries/{registry}", logout),
-    Route("GET", "/distribution/{image:.+}/json", distribution),
+    Route("GET", "/distribution/{image:.+}/json", distribution, "operator"),
 )

@@ -19,7 +19,7 @@ from pyswarm.gateway.longlists import Parts, list_response
 from pyswarm.gateway.service_networks import on_engine_networks
 from pyswarm.gateway.specs import EXTRAS, needs_present, service_spec
 from pyswarm.gateway.views import Json
-from pyswarm.manager.control.client import ControlClient, Filters
+from pyswarm.proto.control.client import ControlClient, Filters
 
 #: The first version of Docker's API with a service's networks in its task template.
 _TEMPLATE_API = (1, 25)
@@ -146,11 +146,11 @@ async def _networks(control: ControlClient, found: Iterable[Task]) -> dict[str, 
 
 
 ROUTES = (
-    Route("GET", "/services", listing),
-    Route("POST", "/services/create", create),
-    Route("GET", "/services/{ref}", inspect),
-    Route("POST", "/services/{ref}/update", update),
-    Route("DELETE", "/services/{ref}", remove),
-    Route("GET", "/tasks", tasks),
-    Route("GET", "/tasks/{ref}", task),
+    Route("GET", "/services", listing, "viewer"),
+    Route("POST", "/services/create", create, "operator"),
+    Route("GET", "/services/{ref}", inspect, "viewer"),
+    Route("POST", "/services/{ref}/update", update, "operator"),
+    Route("DELETE", "/services/{ref}", remove, "operator"),
+    Route("GET", "/tasks", tasks, "viewer"),
+    Route("GET", "/tasks/{ref}", task, "viewer"),
 )

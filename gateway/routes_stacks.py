@@ -77,4 +77,4 @@ async def _present(backend: Backend, given: Any) -> ServiceSpec | None:
     return found.spec if found.spec.name == name else None
 
 
-ROUTES = (Route("POST", "/pyswarm/stacks/check", check),)
+ROUTES = (Route("POST", "/pyswarm/stacks/check", check, "operator"),)

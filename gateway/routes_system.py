@@ -130,8 +130,8 @@ async def _cluster_and_nodes(backend: Backend, node: NodeInfo, stale: bool) -> t
 
 
 ROUTES = (
-    Route("GET", "/_ping", ping),
-    Route("HEAD", "/_ping", ping),
-    Route("GET", "/version", version),
-    Route("GET", "/info", info),
+    Route("GET", "/_ping", ping, "viewer"),
+    Route("HEAD", "/_ping", ping, "viewer"),
+    Route("GET", "/version", version, "viewer"),
+    Route("GET", "/info", info, "viewer"),
 )

@@ -22,7 +22,7 @@ from pyswarm.common.types.volume import is_anonymous
 from pyswarm.gateway import filters
 from pyswarm.gateway.backend import ASKED, BACKEND, Backend, Route, flag, json_response
 from pyswarm.gateway.fields import decode_json, is_empty, not_supported
-from pyswarm.manager.control.client import ControlClient
+from pyswarm.proto.control.client import ControlClient
 
 #: The first version of Docker's API in which pruning removes only anonymous volumes, unless the filter ``all`` is
 #: set.

@@ -18,9 +18,8 @@ from pyswarm.common.tls import SERVER_OPTIONS, TLSIdentity
 from pyswarm.manager.allocator import Allocator
 from pyswarm.manager.ca.replacement import RootReplacement
 from pyswarm.manager.ca.service import CAServicer
-from pyswarm.manager.control import ControlServicer
 from pyswarm.manager.control.backups import BackupsServicer
-from pyswarm.manager.control.client import ControlClient
+from pyswarm.manager.control.servicer import ControlServicer
 from pyswarm.manager.dispatcher import Dispatcher, DispatcherServicer
 from pyswarm.manager.dispatcher.withdrawals import Withdrawals
 from pyswarm.manager.enginelinks import EngineLinks, EngineLinksServicer, EngineSockets
@@ -57,12 +56,12 @@ from pyswarm.manager.state.metrics import StoreMetrics
 from pyswarm.manager.volumes.rejoin import RejoinWatcher
 from pyswarm.overlay.etcd.relay import MapRelay
 from pyswarm.proto.callbudget import CallBudgetInterceptor
+from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.open_calls import OpenCalls
 from pyswarm.proto.roles import RoleInterceptor
 from pyswarm.proto.v1 import (
     backup_pb2_grpc,
     ca_pb2_grpc,
-    control_pb2_grpc,
     dispatcher_pb2_grpc,
     enginelink_pb2_grpc,
     events_pb2_grpc,
@@ -359,7 +358,7 @@ class Manager:
             queries=parts.queries,
             engines=self._engines,
         )
-        control_pb2_grpc.add_ControlServicer_to_server(self._control, server)
+        self._control.add_to(server)
         dispatcher = DispatcherServicer(parts.dispatcher, parts.etcd.installed)
         dispatcher_pb2_grpc.add_DispatcherServicer_to_server(dispatcher, server)
         enginelink_pb2_grpc.add_EngineLinksServicer_to_server(EngineLinksServicer(self._links), server)

@@ -9,6 +9,7 @@ import grpc.aio
 
 from pyswarm.common.errors import NodeRemoved, PermissionDenied, PyswarmError, Unavailable
 from pyswarm.common.tls import PeerIdentity, peer_identity
+from pyswarm.proto.control.calls import CALLS
 from pyswarm.proto.errors import abort_with
 from pyswarm.proto.intercept import Check, behind
 
@@ -17,47 +18,7 @@ _ALL = frozenset({"manager", "worker"})
 
 #: Every method served on the cluster's port, with the roles that may call it. Methods not listed are refused.
 ROLES: dict[str, frozenset[str]] = {
-    "/pyswarm.v1.Control/Get": _MANAGERS,
-    "/pyswarm.v1.Control/List": _MANAGERS,
-    "/pyswarm.v1.Control/CreateService": _MANAGERS,
-    "/pyswarm.v1.Control/UpdateService": _MANAGERS,
-    "/pyswarm.v1.Control/RemoveService": _MANAGERS,
-    "/pyswarm.v1.Control/CreateNetwork": _MANAGERS,
-    "/pyswarm.v1.Control/RemoveNetwork": _MANAGERS,
-    "/pyswarm.v1.Control/UpdateNode": _MANAGERS,
-    "/pyswarm.v1.Control/RemoveNode": _MANAGERS,
-    "/pyswarm.v1.Control/ReadmitNode": _MANAGERS,
-    "/pyswarm.v1.Control/UpdateCluster": _MANAGERS,
-    "/pyswarm.v1.Control/CreateSecret": _MANAGERS,
-    "/pyswarm.v1.Control/UpdateSecret": _MANAGERS,
-    "/pyswarm.v1.Control/RemoveSecret": _MANAGERS,
-    "/pyswarm.v1.Control/CreateConfig": _MANAGERS,
-    "/pyswarm.v1.Control/UpdateConfig": _MANAGERS,
-    "/pyswarm.v1.Control/RemoveConfig": _MANAGERS,
-    "/pyswarm.v1.Control/Why": _MANAGERS,
-    "/pyswarm.v1.Control/ListVolumes": _MANAGERS,
-    "/pyswarm.v1.Control/RemoveVolume": _MANAGERS,
-    "/pyswarm.v1.Control/PruneVolumes": _MANAGERS,
-    "/pyswarm.v1.Control/AdoptVolume": _MANAGERS,
-    "/pyswarm.v1.Control/CheckNetworks": _MANAGERS,
-    "/pyswarm.v1.Control/CheckStack": _MANAGERS,
-    "/pyswarm.v1.Control/CreateUser": _MANAGERS,
-    "/pyswarm.v1.Control/UpdateUser": _MANAGERS,
-    "/pyswarm.v1.Control/RemoveUser": _MANAGERS,
-    "/pyswarm.v1.Control/RotateUserCA": _MANAGERS,
-    "/pyswarm.v1.Control/AuditRefusal": _MANAGERS,
-    "/pyswarm.v1.Control/CertifyServer": _MANAGERS,
-    "/pyswarm.v1.Control/LoginRegistry": _MANAGERS,
-    "/pyswarm.v1.Control/LogoutRegistry": _MANAGERS,
-    "/pyswarm.v1.Control/ReachEngine": _MANAGERS,
-    "/pyswarm.v1.Control/CreateExec": _MANAGERS,
-    "/pyswarm.v1.Control/SignalExec": _MANAGERS,
-    "/pyswarm.v1.Control/ListImages": _MANAGERS,
-    "/pyswarm.v1.Control/PruneImages": _MANAGERS,
-    "/pyswarm.v1.Control/PushImage": _MANAGERS,
-    "/pyswarm.v1.Control/FollowImage": _MANAGERS,
-    "/pyswarm.v1.Control/FindImage": _MANAGERS,
-    "/pyswarm.v1.Control/GiveImage": _MANAGERS,
+    **{call.path: _MANAGERS for call in CALLS},
     "/pyswarm.v1.Control/Session": _MANAGERS,
     "/pyswarm.v1.Dispatcher/Session": _ALL,
     "/pyswarm.v1.Dispatcher/Heartbeat": _ALL,

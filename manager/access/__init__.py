@@ -10,8 +10,8 @@ from pyswarm.manager.access.rights import (
     check_exec,
     check_object,
     may_use_logins,
-    require_method,
     require_owner,
+    require_role,
 )
 from pyswarm.manager.access.visibility import callers_view, require_caller, sees, sees_event, view_for
 
@@ -23,8 +23,8 @@ __all__ = [
     "check_object",
     "may_use_logins",
     "require_caller",
-    "require_method",
     "require_owner",
+    "require_role",
     "sees",
     "sees_event",
     "view_for",

@@ -16,17 +16,12 @@ from pyswarm.manager.fileversions.following import followed
 from pyswarm.manager.state import Stored, Transaction, View
 from pyswarm.manager.state.references import file_object, users_of
 
-#: What operators change. Everything else that changes something is for admins.
-_FOR_OPERATORS = frozenset(
-    f"{verb}{kind}"
-    for kind in ("Service", "Network", "Secret", "Config")
-    for verb in ("Create", "Update", "Remove")
-)
 #: Lets an operator's services use the swarm's own credentials for registries.
 LOGINS = "registry-login"
 #: Lets an operator start processes in containers, and send them signals.
 _EXEC = "exec"
-_EXEC_METHODS = frozenset({"CreateExec", "SignalExec"})
+#: What the permission of a call allows, for the error message.
+_ACTIONS = {_EXEC: "start processes in containers"}
 #: Permissions that only users need: the swarm's policy has no say in them.
 USER_PERMISSIONS = (_EXEC, "host-port", "oom-score-adj", "ulimit", LOGINS)
 #: The usual ports of Docker's API, which a host may not report while its daemon starts.
@@ -39,20 +34,19 @@ _HARMLESS = frozenset({"blkio", "cpu-shares", "cpuset", "memory-reservation", "n
 _LOCAL_LOGS = frozenset({"", "none", "json-file", "local", "journald"})
 
 
-def require_method(user: User, method: str) -> None:
-    """Raises PermissionDenied unless the user's role may call a method of the Control service that changes
-    something."""
-    if user.role == "admin" or (user.role == "operator" and method in _FOR_OPERATORS):
+def require_role(user: User, role: str, permission: str = "") -> None:
+    """Raises PermissionDenied unless the user has the role and the permission that a call needs
+    (``proto.control.calls``)."""
+    if user.role == "admin":
         return
-    if user.role == "operator" and method in _EXEC_METHODS:
-        if _EXEC in user.allowed:
-            return
+    if user.role != role:
+        may = "services, networks, secrets and configs" if user.role == "operator" else "nothing"
+        raise PermissionDenied(f"user {user.name} has the role {user.role}, which may change {may}")
+    if permission and permission not in user.allowed:
         raise PermissionDenied(
-            f"user {user.name} may not start processes in containers; "
-            f"'pyswarm user update {user.name} --allow {_EXEC}' by an admin allows it"
+            f"user {user.name} may not {_ACTIONS[permission]}; "
+            f"'pyswarm user update {user.name} --allow {permission}' by an admin allows it"
         )
-    may = "services, networks, secrets and configs" if user.role == "operator" else "nothing"
-    raise PermissionDenied(f"user {user.name} has the role {user.role}, which may change {may}")
 
 
 def may_use_logins(user: User | None) -> bool:

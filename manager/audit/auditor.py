@@ -10,8 +10,8 @@ from pyswarm.common.errors import OutcomeUnknown, PermissionDenied, PyswarmError
 from pyswarm.common.origin import ORIGIN, Origin
 from pyswarm.common.tls import peer_identity
 from pyswarm.common.types import ClusterEvent
-from pyswarm.manager.access import require_caller, require_method
-from pyswarm.manager.audit.request import READS, AuditedRequest, attributed, hostname_of
+from pyswarm.manager.access import require_caller, require_role
+from pyswarm.manager.audit.request import AuditedRequest, attributed, hostname_of
 from pyswarm.manager.audit.trail import AuditTrail
 from pyswarm.manager.state import Store
 from pyswarm.manager.state.requester import acting_for
@@ -29,19 +29,25 @@ class Auditor:
         self._clock = clock
 
     async def run(
-        self, method: str, request: Any, context: Any, act: Callable[[], Awaitable[T]], *, entered: str
+        self,
+        method: str,
+        request: Any,
+        context: Any,
+        act: Callable[[], Awaitable[T]],
+        *,
+        entered: str,
+        role: str = "admin",
+        permission: str = "",
     ) -> T:
         """Runs ``act`` for the request, and raises what it raises. ``entered``: the node of the manager that
-        another one forwarded the request for, if any."""
-        if method in READS:
-            return await act()
+        another one forwarded the request for, if any. A user needs ``role``; an operator also ``permission``."""
         view = self._store.view
         origin = self._origin(context)
         audited = AuditedRequest(method, request, origin, hostname_of(view, entered or self._node_id))
         try:
             caller = require_caller(view, origin)
             if caller is not None:
-                require_method(caller, method)
+                require_role(caller, role, permission)
             with acting_for(audited):
                 reply = await act()
         except PyswarmError as exc:

@@ -16,25 +16,6 @@ from pyswarm.manager.state.naming import name_of
 
 #: A method that changes something is called by a verb and a kind of object.
 _METHOD = re.compile(r"([A-Z][a-z]+)([A-Z]\w*)")
-#: Methods that change nothing in the swarm.
-READS = frozenset(
-    {
-        "Get",
-        "List",
-        "Why",
-        "ListVolumes",
-        "CheckNetworks",
-        "CheckStack",
-        "CertifyServer",
-        "AuditRefusal",
-        "ReachEngine",
-        "SignalExec",
-        "ListImages",
-        "FollowImage",
-        "FindImage",
-        "GiveImage",
-    }
-)
 #: Users know the cluster object as the swarm, and ask for the removal of several volumes at once.
 _KINDS = {"cluster": "swarm", "volumes": "volume", "images": "image", "userca": "user-ca"}
 MAX_NAME_CHARS = 128

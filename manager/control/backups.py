@@ -14,11 +14,11 @@ from pyswarm.common.tls import TLSIdentity
 from pyswarm.common.version import VERSION
 from pyswarm.manager.audit import Auditor
 from pyswarm.manager.control.forward import FORWARDED_KEY, forwarded_by, leader_elsewhere, was_forwarded
-from pyswarm.manager.control.streams import messages_of
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.raft import RaftGeneration, UnlockKeys
 from pyswarm.manager.raft.saved import read_log
 from pyswarm.manager.state import Store
+from pyswarm.proto.control.streams import messages_of
 from pyswarm.proto.errors import errors_to_caller
 from pyswarm.proto.v1 import backup_pb2, backup_pb2_grpc
 

@@ -6,7 +6,6 @@ twice.
 """
 
 import asyncio
-import enum
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -18,8 +17,9 @@ from pyswarm.common.errors import FailedPrecondition, Leaderless, NotLeader, Out
 from pyswarm.common.formats import is_marked
 from pyswarm.common.origin import origin_metadata
 from pyswarm.common.tls import TLSIdentity
-from pyswarm.manager.control.streams import control_calls
 from pyswarm.manager.leading.leadership import LeaderRef, RaftLeadership, not_leader
+from pyswarm.proto.control.calls import Call, Effect, Reply, Request
+from pyswarm.proto.control.streams import control_calls
 from pyswarm.proto.errors import answered, error_from_rpc, was_never_sent
 from pyswarm.proto.multiplex.caller import ServiceCalls
 from pyswarm.proto.roles import UNKNOWN_CALLER
@@ -32,24 +32,15 @@ NO_LEADER = (
 )
 #: The beginning of the error, in every release, for a spec that a manager cannot read.
 UNREADABLE = "the spec cannot be read"
-LEADER_PATIENCE_S = 5.0
+#: How long a call waits for a leader.
+ELECTION_TIMEOUT_S = 5.0
 #: Without a leader, a call fails after this part of a shorter time limit, while the caller still waits for an
 #: answer.
-PATIENCE_SHARE = 0.8
+ELECTION_TIMEOUT_SHARE = 0.8
 POLL_S = 0.05
 #: How often a call looks whether another manager leads meanwhile.
 WATCH_LEADER_S = 0.1
 MAX_CHANNELS = 8
-
-
-class Repeat(enum.Enum):
-    """Whether a call is sent again when its leader was lost before it answered."""
-
-    #: A change that may have been stored. The caller has to look.
-    NEVER = enum.auto()
-    #: A change that notices when it is stored already.
-    CHANGE = enum.auto()
-    READ = enum.auto()
 
 
 class _NotSent(PyswarmError):
@@ -71,14 +62,13 @@ class LeaderCalls:
 
     async def call(
         self,
-        method: str,
-        request: Any,
-        local: Callable[[], Awaitable[Any]],
+        call: Call[Request, Reply],
+        request: Request,
+        local: Callable[[], Awaitable[Reply]],
         *,
         forwarded: bool,
         timeout_s: float,
-        repeat: Repeat,
-    ) -> Any:
+    ) -> Reply:
         """Runs ``local`` here if this manager leads, else sends ``request`` to the leader. Waits a few seconds for
         an election. Raises the error of either call, or Leaderless when there is no leader."""
         start_s = self._clock.monotonic()
@@ -94,27 +84,31 @@ class LeaderCalls:
                     return await local()
                 if leader is not None and leader.node_id != self._node_id and left_s > 0:
                     # The leader may be dead: its followers still name it while they are too few to elect another.
-                    return await self._send(leader, method, request, left_s, repeat)
+                    return await self._send(leader, call, request, left_s)
             except (NotLeader, _NotSent):
                 pass
             except OutcomeUnknown as exc:
-                if repeat is not Repeat.CHANGE or forwarded:
+                if call.effect is not Effect.IDEMPOTENT or forwarded:
                     raise
                 unknown = exc
-            if self._clock.monotonic() - start_s > min(LEADER_PATIENCE_S, timeout_s * PATIENCE_SHARE):
+            if self._clock.monotonic() - start_s > min(ELECTION_TIMEOUT_S, timeout_s * ELECTION_TIMEOUT_SHARE):
                 raise unknown or Leaderless(self._no_leader())
             await self._clock.sleep(POLL_S)
 
-    async def _send(self, leader: LeaderRef, method: str, request: Any, timeout_s: float, repeat: Repeat) -> Any:
+    async def _send(
+        self, leader: LeaderRef, call: Call[Request, Reply], request: Request, timeout_s: float
+    ) -> Reply:
         calls = await self._calls_to(leader)
-        call = asyncio.ensure_future(
-            calls.call(method, request, timeout_s, metadata=((FORWARDED_KEY, self._node_id), *origin_metadata()))
+        reply: asyncio.Future[Reply] = asyncio.ensure_future(
+            calls.call(
+                call.name, request, timeout_s, metadata=((FORWARDED_KEY, self._node_id), *origin_metadata())
+            )
         )
         try:
-            await self._until_done(call, leader)
-            if not call.done():
-                raise _lost(leader, repeat)
-            return await call
+            await self._until_done(reply, leader)
+            if not reply.done():
+                raise _lost(leader, call.effect)
+            return await reply
         except grpc.aio.AioRpcError as exc:
             error = error_from_rpc(exc, leader.addr)
             if UNREADABLE in str(error) and is_marked(getattr(request, "spec", b"")):
@@ -130,11 +124,11 @@ class LeaderCalls:
                 raise error from exc
             if was_never_sent(exc):
                 raise _NotSent(str(error)) from exc
-            if exc.code() is grpc.StatusCode.DEADLINE_EXCEEDED and repeat is Repeat.READ:
+            if exc.code() is grpc.StatusCode.DEADLINE_EXCEEDED and call.effect is Effect.READ:
                 raise error from exc
-            raise _lost(leader, repeat) from exc
+            raise _lost(leader, call.effect) from exc
         finally:
-            call.cancel()
+            reply.cancel()
 
     async def _until_done(self, call: "asyncio.Future[Any]", leader: LeaderRef) -> None:
         """Waits for the call's end, or until another manager leads, as a host that vanished never answers."""
@@ -181,8 +175,8 @@ def leader_elsewhere(raft: RaftLeadership, node_id: str, *, forwarded: bool) -> 
     return leader
 
 
-def _lost(leader: LeaderRef, repeat: Repeat) -> PyswarmError:
-    if repeat is Repeat.READ:
+def _lost(leader: LeaderRef, effect: Effect) -> PyswarmError:
+    if effect is Effect.READ:
         return _NotSent(f"the connection to {leader.addr} broke")
     return OutcomeUnknown(
         f"the connection to the leader at {leader.addr} broke while the change was on its way: "

@@ -28,7 +28,7 @@ _MAX_ERROR_CHARS = 300
 
 
 class Leader(Protocol):
-    """What is asked of the leader; ``manager.control.client`` implements it."""
+    """What is asked of the leader; ``proto.control.client`` implements it."""
 
     async def find_image(self, name: str, key: str) -> list[ImageCopy]: ...
 

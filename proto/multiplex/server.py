@@ -2,14 +2,12 @@
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Container, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import aclosing
 from typing import Any, NamedTuple, NoReturn
 
 import grpc
 import grpc.aio
-from google.protobuf.descriptor import ServiceDescriptor
-from google.protobuf.message_factory import GetMessageClass
 
 from pyswarm.common import tls
 from pyswarm.common.errors import FailedPrecondition, OutcomeUnknown, PyswarmError, Unavailable
@@ -37,20 +35,6 @@ class Method(NamedTuple):
     parse: Callable[[bytes], Any]
     run: Callable[[Any, Any], Awaitable[Any]]
     serialize: Callable[[Any], bytes]
-
-
-def methods_of(service: ServiceDescriptor, servicer: object, alone: Container[str] = ()) -> dict[str, Method]:
-    """The unary methods of ``service``, as implemented by ``servicer``, without those that are called
-    separately."""
-    return {
-        method.name: Method(
-            GetMessageClass(method.input_type).FromString,
-            getattr(servicer, method.name),
-            GetMessageClass(method.output_type).SerializeToString,
-        )
-        for method in service.methods
-        if not (method.client_streaming or method.server_streaming or method.name in alone)
-    }
 
 
 class _Aborted(Exception):

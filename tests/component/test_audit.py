@@ -21,9 +21,9 @@ from pyswarm.common.types import ClusterEvent, SecretSpec
 from pyswarm.manager.audit import Auditor, AuditTrail
 from pyswarm.manager.audit.request import MAX_NAME_CHARS
 from pyswarm.manager.audit.trail import MAX_WAITING
-from pyswarm.manager.control.client import ControlClient
 from pyswarm.manager.state import Store
 from pyswarm.manager.state.notes import MAX_NOTES
+from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.v1 import control_pb2
 
 ANN = Origin("user ann", "192.0.2.7")

@@ -29,10 +29,10 @@ from pyswarm.daemon.renewal import CertificateRenewal
 from pyswarm.daemon.rescue import replace_expired
 from pyswarm.daemon.state import Folders, Membership
 from pyswarm.manager.ca import sign_node_certificate
-from pyswarm.manager.control.client import ControlClient
 from pyswarm.manager.manager import Manager, ManagerConfig
 from pyswarm.manager.membership.bootstrap import save_bootstrap
 from pyswarm.manager.raft import UnlockKeys
+from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.v1 import dispatcher_pb2
 
 

@@ -33,9 +33,10 @@ from pyswarm.common.types import (
     PortConfig,
     RaftSettings,
 )
-from pyswarm.manager.control import forward, servicer
-from pyswarm.manager.control.client import ControlClient
-from pyswarm.manager.control.forward import LeaderCalls, Repeat
+from pyswarm.manager.control import forward, handlers
+from pyswarm.manager.control.forward import LeaderCalls
+from pyswarm.proto.control.calls import CREATE_SERVICE, GET
+from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.errors import error_from_rpc
 from pyswarm.proto.roles import UNKNOWN_CALLER, RoleInterceptor
 from pyswarm.proto.v1 import control_pb2, control_pb2_grpc
@@ -76,7 +77,7 @@ async def test_a_call_waits_for_an_election(three: TestCluster) -> None:
 
 
 async def test_without_a_leader_the_answer_says_so(three: TestCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(forward, "LEADER_PATIENCE_S", 0.2)
+    monkeypatch.setattr(forward, "ELECTION_TIMEOUT_S", 0.2)
     three.raft.leader = None
     with pytest.raises(Leaderless, match=r"^The swarm does not have a leader.") as caught:
         await three.client().list_nodes()
@@ -159,9 +160,7 @@ async def test_a_change_that_the_leader_does_not_answer_in_time_may_have_been_st
 
     async def create(name: str, timeout_s: float) -> None:
         request = control_pb2.CreateRequest(spec=encode_spec(service_spec(name)))
-        await calls.call(
-            "CreateService", request, local, forwarded=False, timeout_s=timeout_s, repeat=Repeat.NEVER
-        )
+        await calls.call(CREATE_SERVICE, request, local, forwarded=False, timeout_s=timeout_s)
 
     await create("first", 60)  # so that the short time is not spent on connecting
     three.raft.reachable.clear()
@@ -188,7 +187,7 @@ async def test_a_client_sends_a_change_to_no_other_manager_when_its_own_dies(thr
 
 async def test_a_client_looks_for_a_manager_no_longer_than_its_caller_waits(cluster: TestCluster) -> None:
     await cluster.managers[0].server.stop(grace=None)
-    client = ControlClient(cluster.managers[0].identity, cluster.managers[0].addr, patience_s=3600.0)
+    client = ControlClient(cluster.managers[0].identity, cluster.managers[0].addr, retry_timeout_s=3600.0)
     cluster.clients.append(client)
     async with asyncio.timeout(20.0):
         with pytest.raises(Unavailable, match=cluster.managers[0].addr):
@@ -255,7 +254,7 @@ async def test_a_node_s_update_that_the_dead_leader_stored_is_not_refused_by_the
 async def test_the_outcome_of_a_node_s_update_is_unknown_when_no_leader_follows(
     three: TestCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(forward, "LEADER_PATIENCE_S", 0.2)
+    monkeypatch.setattr(forward, "ELECTION_TIMEOUT_S", 0.2)
     node = await three.client().get_node((await three.add_worker()).node_id)
     three.raft.reachable.clear()
     before = three.raft.barriers
@@ -310,14 +309,14 @@ async def test_connections_to_former_leaders_are_closed(
     calls = LeaderCalls(seat, cluster.managers[0].identity, SystemClock(), lambda: "")
     for number in range(3 * forward.MAX_CHANNELS):
         cluster.raft.leader = Seat(f"m{number}", "127.0.0.1:1")
-        how: Any = {"forwarded": False, "timeout_s": 10.0, "repeat": Repeat.READ}
-        assert await calls.call("Get", control_pb2.GetRequest(), asyncio.Event().wait, **how) == "done"
+        how: Any = {"forwarded": False, "timeout_s": 10.0}
+        assert await calls.call(GET, control_pb2.GetRequest(), asyncio.Event().wait, **how) == "done"
     assert len(opened) == forward.MAX_CHANNELS
     await calls.close()
 
 
 async def test_a_worker_cannot_pose_as_the_leader(three: TestCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(forward, "LEADER_PATIENCE_S", 0.3)
+    monkeypatch.setattr(forward, "ELECTION_TIMEOUT_S", 0.3)
     worker = await three.add_worker()
     server = grpc.aio.server()
     port = server.add_secure_port("127.0.0.1:0", worker.server_credentials())
@@ -349,7 +348,7 @@ async def test_a_leader_of_the_first_release_gets_no_spec_that_it_cannot_read_co
 ) -> None:
     """It decodes specs without looking for anything newer."""
     monkeypatch.setattr(
-        servicer, "decode_spec", lambda data, kind, _newest: msgspec.msgpack.decode(data, type=kind)
+        handlers, "decode_spec", lambda data, kind, _newest: msgspec.msgpack.decode(data, type=kind)
     )
     client = three.client(manager=1)
     plain = ConfigSpec(name="conf", data=b"x")

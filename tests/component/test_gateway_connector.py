@@ -9,7 +9,7 @@ from pyswarm.common.nodecontrol import NodeInfo
 from pyswarm.common.tasks import TaskGroupOwner
 from pyswarm.common.tls import TLSIdentity
 from pyswarm.gateway.connector import RETIRE_S, ManagerConnector
-from pyswarm.manager.control.client import ControlClient
+from pyswarm.proto.control.client import ControlClient
 
 
 class Client(ControlClient):

@@ -37,15 +37,13 @@ from pyswarm.common.joining import CertificateRequest, ReturnRequest, to_prove
 from pyswarm.common.jointoken import new_join_token
 from pyswarm.common.tls import CHANNEL_OPTIONS, TLSIdentity, client_context, manager_name
 from pyswarm.common.types import NodeDescription
-from pyswarm.common.types.user import ROLES
 from pyswarm.gateway import app as gateway
 from pyswarm.gateway.callers import Callers
-from pyswarm.gateway.rights import LEAST_ROLES
 from pyswarm.manager.access import authority
 from pyswarm.manager.ca import sign_node_certificate
-from pyswarm.manager.control.client import ControlClient
 from pyswarm.overlay.etcd.client import prefix_end
 from pyswarm.overlay.etcd.codec import Keys
+from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.errors import ERROR_KEY, SessionInvalid, error_from_rpc
 from pyswarm.proto.v1 import (
     backup_pb2,
@@ -261,8 +259,27 @@ def endpoints() -> list[str]:
     return [f"{route.method} {route.path}".replace(":.+", "") for part in gateway.ROUTES for route in part.ROUTES]
 
 
-def test_every_endpoint_says_which_role_it_needs() -> None:
-    assert sorted(endpoints()) == sorted(LEAST_ROLES)
+#: Written out, so that an endpoint is not opened to more users by mistake.
+FOR_VIEWERS = (
+    *("GET /_ping", "HEAD /_ping", "GET /version", "GET /info"),
+    *("GET /services", "GET /services/{ref}", "GET /services/{ref}/logs"),
+    *("GET /tasks", "GET /tasks/{ref}", "GET /tasks/{ref}/logs"),
+    *("GET /nodes", "GET /nodes/{ref}"),
+    *("GET /networks", "GET /networks/", "GET /networks/{ref}"),
+    *("GET /secrets", "GET /secrets/{ref}", "GET /configs", "GET /configs/{ref}"),
+    *("GET /pyswarm/services/{ref}/why", "GET /events"),
+    *("GET /containers/{ref}/json", "GET /containers/{ref}/stats"),
+)
+FOR_OPERATORS = (
+    *("POST /services/create", "POST /services/{ref}/update", "DELETE /services/{ref}"),
+    *("POST /networks/create", "DELETE /networks/{ref}"),
+    *("POST /secrets/create", "POST /secrets/{ref}/update", "DELETE /secrets/{ref}"),
+    *("POST /configs/create", "POST /configs/{ref}/update", "DELETE /configs/{ref}"),
+    "POST /pyswarm/stacks/check",
+    "GET /distribution/{image}/json",
+    *("POST /containers/{ref}/exec", "POST /exec/{id}/start", "POST /exec/{id}/resize"),
+    *("GET /exec/{id}/json", "POST /pyswarm/exec/{id}/kill"),
+)
 
 
 @pytest.mark.parametrize("role", ["viewer", "operator"])
@@ -278,8 +295,7 @@ async def test_users_reach_only_the_endpoints_of_their_role(api: UserApi, role: 
             async with session.request(method, url, ssl=context, json={"Driver": "overlay"}) as answer:
                 if answer.status != 403:
                     reached.add(endpoint)
-    levels = ROLES[: ROLES.index(role) + 1]
-    assert reached == {endpoint for endpoint, least in LEAST_ROLES.items() if least in levels}
+    assert reached == {*FOR_VIEWERS, *(FOR_OPERATORS if role == "operator" else ())}
 
 
 async def test_only_present_users_certificates_open_a_connection(api: UserApi, tmp_path: Path) -> None:

@@ -22,10 +22,10 @@ LIST_NODES = """
 import asyncio, sys
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.tls import TLSIdentity
-from pyswarm.manager.control.client import ControlClient
+from pyswarm.proto.control.client import ControlClient
 
 async def main():
-    client = ControlClient(TLSIdentity.load(sys.argv[1]), sys.argv[2], patience_s=2)
+    client = ControlClient(TLSIdentity.load(sys.argv[1]), sys.argv[2], retry_timeout_s=2)
     try:
         await client.list_nodes()
         print("accepted")

@@ -42,8 +42,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "exec-for-all-operators",
         "an operator starts processes in containers only if an admin allows it",
         "manager/access/rights.py",
-        "if _EXEC in user.allowed:",
-        "if True:",
+        "if permission and permission not in user.allowed:",
+        "if False:",
         f"{_OPERATORS}::test_exec_needs_the_permission_and_is_audited",
     ),
     safeguard(

@@ -30,9 +30,8 @@ from pyswarm.common.types import (
     NodeRole,
     NodeSpec,
 )
-from pyswarm.manager.control import ControlServicer
-from pyswarm.manager.control.client import ControlClient
 from pyswarm.manager.control.node_actions import Managers
+from pyswarm.manager.control.servicer import ControlServicer
 from pyswarm.manager.dispatcher import Dispatcher, DispatcherServicer
 from pyswarm.manager.dispatcher.withdrawals import Withdrawals
 from pyswarm.manager.enginelinks import EngineLinks, EngineLinksServicer, EngineSockets
@@ -42,9 +41,9 @@ from pyswarm.manager.logs import LogBroker, LogBrokerServicer, LogsServicer
 from pyswarm.manager.nodequery import NodeQueriesServicer, QueryBroker
 from pyswarm.manager.state import Store, Transaction
 from pyswarm.proto.callbudget import CallBudgetInterceptor
+from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.roles import RoleInterceptor
 from pyswarm.proto.v1 import (
-    control_pb2_grpc,
     dispatcher_pb2_grpc,
     enginelink_pb2_grpc,
     events_pb2_grpc,
@@ -231,7 +230,7 @@ class TestCluster:
         logs = LogBroker(store, raft, clock=SystemClock(), collectors=collectors)
         budgets = CallBudgetInterceptor(SystemClock(), collectors)
         server = grpc.aio.server(interceptors=(interceptor, budgets), options=SERVER_OPTIONS)
-        control_pb2_grpc.add_ControlServicer_to_server(control, server)
+        control.add_to(server)
         dispatcher_pb2_grpc.add_DispatcherServicer_to_server(DispatcherServicer(dispatcher), server)
         enginelink_pb2_grpc.add_EngineLinksServicer_to_server(EngineLinksServicer(links), server)
         events = EventFeed(store, raft, caught_up=lambda: True, clock=SystemClock(), collectors=collectors)
@@ -250,7 +249,7 @@ class TestCluster:
         await server.start()
         seat = Seat(identity.node_id, f"127.0.0.1:{port}")
         # Its address is known only now.
-        supply._leader = ControlClient(identity, seat.addr, patience_s=0.3)
+        supply._leader = ControlClient(identity, seat.addr, retry_timeout_s=0.3)
         self.clients.append(supply._leader)
         manager = TestManager(
             *(
@@ -312,7 +311,7 @@ class TestCluster:
 
     def client(self, manager: int = 0, identity: TLSIdentity | None = None) -> ControlClient:
         target = self.managers[manager]
-        client = ControlClient(identity or target.identity, target.addr, patience_s=0.3)
+        client = ControlClient(identity or target.identity, target.addr, retry_timeout_s=0.3)
         self.clients.append(client)
         return client
 

@@ -13,11 +13,11 @@ from pyswarm.common.tls import TLSIdentity
 from pyswarm.common.types import Cluster, NodeAvailability, NodeDescription
 from pyswarm.daemon import joinclient
 from pyswarm.daemon.newcluster import new_cluster
-from pyswarm.manager.control.client import ControlClient
 from pyswarm.manager.manager import Manager, ManagerConfig
 from pyswarm.manager.membership.bootstrap import save_bootstrap
 from pyswarm.manager.raft import Keyring
 from pyswarm.manager.raft.disk import Disk
+from pyswarm.proto.control.client import ControlClient
 from support.etcd_lab import free_port
 from support.managers import eventually
 

@@ -1,12 +1,10 @@
-"""The client of the Control service, with typed methods that return objects and raise PyswarmErrors.
-
-It imports only ``proto`` and ``common``, to keep the gateway's process small.
-"""
+"""The client of the Control service. ``call`` makes any call of the table; the other methods also convert
+between its messages and the objects of ``common.types``."""
 
 import copy
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import msgspec
 
@@ -47,31 +45,27 @@ from pyswarm.common.types import (
     Volume,
     VolumeInfo,
 )
-from pyswarm.manager.control.managercalls import RESTART_PATIENCE_S, ManagerCalls
-from pyswarm.manager.control.streams import messages_of
+from pyswarm.proto.control import calls
+from pyswarm.proto.control.calls import Call, Reply, Request
+from pyswarm.proto.control.failover import RESTART_TIMEOUT_S, ManagerCalls
+from pyswarm.proto.control.streams import messages_of
 from pyswarm.proto.v1 import (
     backup_pb2,
     backup_pb2_grpc,
-    control_pb2,
     events_pb2,
     events_pb2_grpc,
     logs_pb2,
     logs_pb2_grpc,
 )
+from pyswarm.proto.v1 import control_pb2 as pb
 
 T = TypeVar("T", bound=Object)
 Filters = Mapping[str, Sequence[str]]
 #: Called with each warning of an answer.
 Warn = Callable[[str], None]
 
-TIMEOUT_S = 10.0
-#: Removing a network waits for tasks that are stopping, and removing a secret or config for an update's end.
-REMOVE_TIMEOUT_S = 30.0
-#: All nodes are asked for their volumes, and some may be slow.
-VOLUMES_TIMEOUT_S = 30.0
 
-
-def _unheard(_warning: str) -> None:
+def _ignore(_warning: str) -> None:
     """Drops warnings, for callers that have nobody to show them to."""
 
 
@@ -83,16 +77,16 @@ class ControlClient:
         identity: TLSIdentity,
         *addrs: str,
         clock: Clock | None = None,
-        patience_s: float = RESTART_PATIENCE_S,
+        retry_timeout_s: float = RESTART_TIMEOUT_S,
     ) -> None:
         self._identity = identity
         self._addrs = addrs
-        self._calls = ManagerCalls(identity, addrs, clock, patience_s)
+        self._managers = ManagerCalls(identity, addrs, clock, retry_timeout_s)
         self._stale = False
-        self._timeout_s = TIMEOUT_S
+        self._timeout_s: float | None = None
 
-    def reading(self, *, stale: bool = False, timeout_s: float = TIMEOUT_S) -> "ControlClient":
-        """The same client with another time limit, for reads. With ``stale`` any manager answers from its own
+    def reading(self, *, stale: bool = False, timeout_s: float | None = None) -> "ControlClient":
+        """The same client with another timeout, for reads. With ``stale`` any manager answers from its own
         store, without asking the leader."""
         reader = copy.copy(self)
         reader._stale, reader._timeout_s = stale, timeout_s
@@ -100,7 +94,11 @@ class ControlClient:
 
     async def close(self) -> None:
         """Closes all connections; the next call opens new ones."""
-        await self._calls.close()
+        await self._managers.close()
+
+    async def call(self, call: Call[Request, Reply], request: Request, *, timeout_s: float | None = None) -> Reply:
+        """Makes a call, by default with the timeout that the table gives it. Raises a PyswarmError."""
+        return await self._managers.call(call, request, timeout_s or self._timeout_s or call.timeout_s)
 
     async def get_service(self, ref: str) -> Service:
         """One service, by id, name or id prefix, as in all the other ``get`` methods."""
@@ -114,11 +112,11 @@ class ControlClient:
         """How many tasks of each service run. Takes the same filters as for services."""
         return await self._list("service_status", filters, ServiceStatus)
 
-    async def create_service(self, spec: ServiceSpec, registry_auth: str = "", warn: Warn = _unheard) -> Service:
+    async def create_service(self, spec: ServiceSpec, registry_auth: str = "", warn: Warn = _ignore) -> Service:
         """Creates a service, whose networks may be given by name. ``warn`` is called for what is allowed but
         probably a mistake."""
-        request = control_pb2.CreateRequest(spec=encode_spec(spec), registry_auth=registry_auth)
-        return _heard(await self._call("CreateService", request), warn)
+        request = pb.CreateRequest(spec=encode_spec(spec), registry_auth=registry_auth)
+        return _service(await self.call(calls.CREATE_SERVICE, request), warn)
 
     async def update_service(
         self,
@@ -128,13 +126,13 @@ class ControlClient:
         rollback: bool = False,
         registry_auth: str = "",
         registry_auth_from: str = "",
-        warn: Warn = _unheard,
+        warn: Warn = _ignore,
         resolve_image: bool = False,
     ) -> Service:
         """``version`` is the one that the spec was read with. With ``rollback`` the service gets its previous
         spec. Without new credentials, ``registry_auth_from`` says whose to keep: ``spec`` or ``previous-spec``.
         With ``resolve_image`` a new build of the same image is rolled out."""
-        request = control_pb2.UpdateRequest(
+        request = pb.UpdateRequest(
             ref=ref,
             version=version,
             spec=encode_spec(spec) if spec else b"",
@@ -143,118 +141,114 @@ class ControlClient:
             registry_auth_from=registry_auth_from,
             resolve_image=resolve_image,
         )
-        return _heard(await self._call("UpdateService", request), warn)
+        return _service(await self.call(calls.UPDATE_SERVICE, request), warn)
 
     async def remove_service(self, ref: str) -> None:
         """Removes a service. Returns once that is stored; the tasks stop later."""
-        await self._call("RemoveService", control_pb2.RemoveRequest(ref=ref))
+        await self.call(calls.REMOVE_SERVICE, pb.RemoveRequest(ref=ref))
 
     async def why(self, ref: str, slot: str = "") -> ServiceDiagnosis:
         """Why tasks of a service do not run. ``slot`` limits this to one of them or, for a global service, to a
         node."""
-        request = control_pb2.WhyRequest(ref=ref, slot=slot)
-        return _decode(await self._call("Why", request, repeatable=True), ServiceDiagnosis)
+        request = pb.WhyRequest(ref=ref, slot=slot)
+        return _decode(await self.call(calls.WHY, request), ServiceDiagnosis)
 
     async def check_stack(
         self, removed: Sequence[str], networks: Sequence[NetworkSpec], services: Sequence[ServiceSpec]
     ) -> tuple[str, str, str]:
         """The kind and name of the first part that would be refused, and the error; empty texts if there is none.
         The services ``removed`` count as gone."""
-        request = control_pb2.CheckStackRequest(
+        request = pb.CheckStackRequest(
             removed=removed,
             networks=[encode_spec(spec) for spec in networks],
             services=[encode_spec(spec) for spec in services],
         )
-        reply = await self._call("CheckStack", request, repeatable=True)
+        reply = await self.call(calls.CHECK_STACK, request)
         return reply.kind, reply.name, reply.error
 
     async def check_networks(self, refs: Sequence[str] = ()) -> NetworkCheck:
         """What all hosts find of their parts of these networks, or of all, and have repaired."""
-        request = control_pb2.CheckNetworksRequest(networks=refs)
-        reply = await self._call("CheckNetworks", request, timeout_s=VOLUMES_TIMEOUT_S, repeatable=True)
+        request = pb.CheckNetworksRequest(networks=refs)
+        reply = await self.call(calls.CHECK_NETWORKS, request)
         return _decode(reply, NetworkCheck)
 
     async def reach_engine(self, node_id: str) -> str:
         """The URL of a unix socket on the first manager's host that leads to a node's engine."""
-        request = control_pb2.ReachEngineRequest(node_id=node_id)
-        reply = await self._call("ReachEngine", request, repeatable=True)
+        request = pb.ReachEngineRequest(node_id=node_id)
+        reply = await self.call(calls.REACH_ENGINE, request)
         return f"unix://{reply.socket}"
 
     async def create_exec(self, container: str) -> None:
         """Raises PermissionDenied unless the present caller may start a process in a task's container. The answer
         is audited."""
-        await self._call("CreateExec", control_pb2.CreateExecRequest(ref=container))
+        await self.call(calls.CREATE_EXEC, pb.CreateExecRequest(ref=container))
 
     async def signal_exec(self, node_id: str, exec_id: str, number: int) -> None:
         """Sends a signal to a process that a user started in a container on a node."""
-        request = control_pb2.SignalExecRequest(node_id=node_id, exec_id=exec_id, signal=number)
-        await self._call("SignalExec", request)
+        request = pb.SignalExecRequest(node_id=node_id, exec_id=exec_id, signal=number)
+        await self.call(calls.SIGNAL_EXEC, request)
 
     async def list_images(
-        self, filters: Filters | None = None, node: str = "", warn: Warn = _unheard
+        self, filters: Filters | None = None, node: str = "", warn: Warn = _ignore
     ) -> list[ImageInfo]:
         """Images of all nodes or of one. ``warn`` is called for nodes that do not answer."""
-        request = control_pb2.ImagesRequest(node=node, filters=_values(filters))
-        reply = await self._call("ListImages", request, timeout_s=VOLUMES_TIMEOUT_S, repeatable=True)
-        for warning in reply.warnings:
-            warn(warning)
-        return [msgspec.msgpack.decode(data, type=ImageInfo) for data in reply.objects]
+        request = pb.ImagesRequest(node=node, filters=_values(filters))
+        reply = await self.call(calls.LIST_IMAGES, request)
+        return _objects(reply, ImageInfo, warn)
 
     async def prune_images(
-        self, filters: Filters | None = None, node: str = "", warn: Warn = _unheard
+        self, filters: Filters | None = None, node: str = "", warn: Warn = _ignore
     ) -> list[ImagesPruned]:
         """Removes images that no container needs; returns what each node removed."""
-        request = control_pb2.ImagesRequest(node=node, filters=_values(filters))
-        reply = await self._call("PruneImages", request, timeout_s=VOLUMES_TIMEOUT_S)
-        for warning in reply.warnings:
-            warn(warning)
-        return [msgspec.msgpack.decode(data, type=ImagesPruned) for data in reply.objects]
+        request = pb.ImagesRequest(node=node, filters=_values(filters))
+        reply = await self.call(calls.PRUNE_IMAGES, request)
+        return _objects(reply, ImagesPruned, warn)
 
     async def push_image(self, name: str, node: str = "", key: str = "", push_id: str = "") -> ImagePush:
         """Has all nodes or one get an image. With the key and id of an earlier answer, says how far they are."""
-        request = control_pb2.PushImageRequest(name=name, node=node, key=key, push_id=push_id)
-        reply = await self._call("FollowImage" if push_id else "PushImage", request, repeatable=bool(push_id))
+        request = pb.PushImageRequest(name=name, node=node, key=key, push_id=push_id)
+        reply = await self.call(calls.FOLLOW_IMAGE if push_id else calls.PUSH_IMAGE, request)
         arrivals = tuple(msgspec.msgpack.decode(data, type=ImageArrival) for data in reply.arrivals)
         return ImagePush(key=reply.key, push_id=reply.push_id, arrivals=arrivals, warnings=tuple(reply.warnings))
 
     async def find_image(self, name: str, key: str) -> list[ImageCopy]:
         """The nodes with an image of that name; ``key`` is that of the content that is looked for."""
-        request = control_pb2.FindImageRequest(name=name, key=key)
-        reply = await self._call("FindImage", request, repeatable=True)
-        return [msgspec.msgpack.decode(data, type=ImageCopy) for data in reply.objects]
+        request = pb.FindImageRequest(name=name, key=key)
+        reply = await self.call(calls.FIND_IMAGE, request)
+        return _objects(reply, ImageCopy)
 
     async def give_image(self, node_id: str, name: str, key: str, manager_id: str, order_id: str) -> None:
         """Has a node send an image to a manager."""
-        request = control_pb2.GiveImageRequest(
+        request = pb.GiveImageRequest(
             node_id=node_id, name=name, key=key, manager_id=manager_id, order_id=order_id
         )
-        await self._call("GiveImage", request)
+        await self.call(calls.GIVE_IMAGE, request)
 
     async def list_volumes(
-        self, filters: Filters | None = None, node: str = "", name: str = "", warn: Warn = _unheard
+        self, filters: Filters | None = None, node: str = "", name: str = "", warn: Warn = _ignore
     ) -> list[VolumeInfo]:
         """Volumes of all nodes or of one. ``warn`` is called for nodes that do not answer."""
-        request = control_pb2.VolumesRequest(name=name, node=node, filters=_values(filters))
-        reply = await self._call("ListVolumes", request, timeout_s=VOLUMES_TIMEOUT_S, repeatable=True)
-        return _volumes(reply, warn)
+        request = pb.VolumesRequest(name=name, node=node, filters=_values(filters))
+        reply = await self.call(calls.LIST_VOLUMES, request)
+        return _objects(reply, VolumeInfo, warn)
 
     async def remove_volume(self, name: str, node: str = "", force: bool = False, all_nodes: bool = False) -> None:
         """Removes a volume with its data. Without ``node`` it must be on one node only, unless ``all_nodes`` is
         set."""
-        request = control_pb2.VolumesRequest(name=name, node=node, force=force, all_nodes=all_nodes)
-        await self._call("RemoveVolume", request, timeout_s=VOLUMES_TIMEOUT_S)
+        request = pb.VolumesRequest(name=name, node=node, force=force, all_nodes=all_nodes)
+        await self.call(calls.REMOVE_VOLUME, request)
 
     async def adopt_volume(self, name: str, node: str, slot: str) -> list[str]:
         """Makes a slot, such as ``db.1``, keep its data in a node's volume. Returns warnings."""
-        request = control_pb2.AdoptVolumeRequest(name=name, node=node, slot=slot)
-        return list((await self._call("AdoptVolume", request, timeout_s=VOLUMES_TIMEOUT_S)).warnings)
+        request = pb.AdoptVolumeRequest(name=name, node=node, slot=slot)
+        return list((await self.call(calls.ADOPT_VOLUME, request)).warnings)
 
     async def prune_volumes(
-        self, filters: Filters | None = None, node: str = "", warn: Warn = _unheard
+        self, filters: Filters | None = None, node: str = "", warn: Warn = _ignore
     ) -> list[VolumeInfo]:
         """Removes volumes that neither a container nor a service needs; returns those that were removed."""
-        request = control_pb2.VolumesRequest(node=node, filters=_values(filters))
-        return _volumes(await self._call("PruneVolumes", request, timeout_s=VOLUMES_TIMEOUT_S), warn)
+        request = pb.VolumesRequest(node=node, filters=_values(filters))
+        return _objects(await self.call(calls.PRUNE_VOLUMES, request), VolumeInfo, warn)
 
     async def kept_volumes(self, filters: Filters | None = None) -> list[Volume]:
         """Volumes in which services keep data, filtered by ``node`` and ``name``. No node is asked."""
@@ -282,12 +276,12 @@ class ControlClient:
 
     async def create_network(self, spec: NetworkSpec) -> Network:
         """Creates a network; returns it with its subnet, gateway and VNI."""
-        return _decode(await self._call("CreateNetwork", _create(spec)), Network)
+        return _decode(await self.call(calls.CREATE_NETWORK, _create(spec)), Network)
 
     async def remove_network(self, ref: str) -> None:
         """Removes a network; waits for tasks that are stopping. Raises InUse while a service uses it."""
-        request = control_pb2.RemoveRequest(ref=ref)
-        await self._call("RemoveNetwork", request, timeout_s=REMOVE_TIMEOUT_S)
+        request = pb.RemoveRequest(ref=ref)
+        await self.call(calls.REMOVE_NETWORK, request)
 
     async def get_node(self, ref: str) -> Node:
         """One node, with its present reachability and whether it leads."""
@@ -299,15 +293,15 @@ class ControlClient:
 
     async def update_node(self, ref: str, version: int, spec: NodeSpec) -> Node:
         """Changes a node's availability, labels or role."""
-        return _decode(await self._call("UpdateNode", _update(ref, version, spec)), Node)
+        return _decode(await self.call(calls.UPDATE_NODE, _update(ref, version, spec)), Node)
 
     async def readmit_node(self, ref: str) -> Node:
         """Lets a node back in whose certificate is no longer accepted."""
-        return _decode(await self._call("ReadmitNode", control_pb2.ReadmitRequest(ref=ref)), Node)
+        return _decode(await self.call(calls.READMIT_NODE, pb.ReadmitRequest(ref=ref)), Node)
 
     async def remove_node(self, ref: str, force: bool = False) -> list[str]:
         """Removes a node, which must be down unless ``force`` is set. Returns warnings."""
-        return list((await self._call("RemoveNode", control_pb2.RemoveRequest(ref=ref, force=force))).warnings)
+        return list((await self.call(calls.REMOVE_NODE, pb.RemoveRequest(ref=ref, force=force))).warnings)
 
     async def get_secret(self, ref: str) -> Secret:
         """One secret, without its payload."""
@@ -319,18 +313,18 @@ class ControlClient:
 
     async def create_secret(self, spec: SecretSpec) -> Secret:
         """Creates a secret; returns it without its payload."""
-        return _decode(await self._call("CreateSecret", _create(spec)), Secret)
+        return _decode(await self.call(calls.CREATE_SECRET, _create(spec)), Secret)
 
     async def update_secret(self, ref: str, version: int, spec: SecretSpec, stack: str = "") -> Secret:
         """Changes labels and content. A spec without content keeps it; another content makes a new version.
 
         Services that follow it are updated at once, or later if the caller updates those of ``stack`` next.
         """
-        return _decode(await self._call("UpdateSecret", _update(ref, version, spec, stack)), Secret)
+        return _decode(await self.call(calls.UPDATE_SECRET, _update(ref, version, spec, stack)), Secret)
 
     async def remove_secret(self, ref: str) -> None:
         """Removes a secret. Raises InUse while a service refers to it."""
-        await self._call("RemoveSecret", control_pb2.RemoveRequest(ref=ref), timeout_s=REMOVE_TIMEOUT_S)
+        await self.call(calls.REMOVE_SECRET, pb.RemoveRequest(ref=ref))
 
     async def get_config(self, ref: str) -> Config:
         """One config."""
@@ -342,15 +336,15 @@ class ControlClient:
 
     async def create_config(self, spec: ConfigSpec) -> Config:
         """Creates a config."""
-        return _decode(await self._call("CreateConfig", _create(spec)), Config)
+        return _decode(await self.call(calls.CREATE_CONFIG, _create(spec)), Config)
 
     async def update_config(self, ref: str, version: int, spec: ConfigSpec, stack: str = "") -> Config:
         """Changes labels and content, as for a secret."""
-        return _decode(await self._call("UpdateConfig", _update(ref, version, spec, stack)), Config)
+        return _decode(await self.call(calls.UPDATE_CONFIG, _update(ref, version, spec, stack)), Config)
 
     async def remove_config(self, ref: str) -> None:
         """Removes a config. Raises InUse while a service refers to it."""
-        await self._call("RemoveConfig", control_pb2.RemoveRequest(ref=ref), timeout_s=REMOVE_TIMEOUT_S)
+        await self.call(calls.REMOVE_CONFIG, pb.RemoveRequest(ref=ref))
 
     async def file_history(self, kind: FileKind, ref: str) -> FileHistory:
         """The versions of a secret or config that are kept."""
@@ -371,7 +365,7 @@ class ControlClient:
         ca_key: bytes = b"",
     ) -> Cluster:
         """``version`` 0 stands for the present one. Without ``spec`` the settings stay."""
-        request = control_pb2.UpdateClusterRequest(
+        request = pb.UpdateClusterRequest(
             version=version,
             spec=encode_spec(spec) if spec else b"",
             rotate_worker_token=rotate_worker_token,
@@ -380,13 +374,13 @@ class ControlClient:
             ca_cert=ca_cert,
             ca_key=ca_key,
         )
-        return _decode(await self._call("UpdateCluster", request), Cluster)
+        return _decode(await self.call(calls.UPDATE_CLUSTER, request), Cluster)
 
     async def caller(self) -> User:
         """The user on whose behalf this request is made, as this manager knows them now. Raises PermissionDenied
         for a certificate that is not valid any more."""
-        request = control_pb2.GetRequest(kind="caller", stale=True)
-        return _decode(await self._call("Get", request, repeatable=True), User)
+        request = pb.GetRequest(kind="caller", stale=True)
+        return _decode(await self.call(calls.GET, request), User)
 
     async def list_users(self) -> list[User]:
         """The users of the API over TCP."""
@@ -394,15 +388,15 @@ class ControlClient:
 
     async def create_user(self, user: User, csr_pem: bytes) -> UserCertificate:
         """Creates a user with a certificate for the key of the request."""
-        return _decode(await self._call("CreateUser", _user_request(user, csr_pem)), UserCertificate)
+        return _decode(await self.call(calls.CREATE_USER, _user_request(user, csr_pem)), UserCertificate)
 
     async def update_user(self, user: User, csr_pem: bytes = b"") -> UserCertificate:
         """Changes a user's role, stacks and permissions. With a request also the certificate."""
-        return _decode(await self._call("UpdateUser", _user_request(user, csr_pem)), UserCertificate)
+        return _decode(await self.call(calls.UPDATE_USER, _user_request(user, csr_pem)), UserCertificate)
 
     async def remove_user(self, name: str) -> None:
         """Removes a user, whose certificate is refused from then on."""
-        await self._call("RemoveUser", control_pb2.RemoveRequest(ref=name))
+        await self.call(calls.REMOVE_USER, pb.RemoveRequest(ref=name))
 
     async def user_ca(self) -> bytes:
         """The certificate of the users' CA, PEM, as this manager knows it."""
@@ -410,7 +404,7 @@ class ControlClient:
 
     async def rotate_user_ca(self) -> None:
         """Replaces the users' CA. All users stay, and need new certificates."""
-        await self._call("RotateUserCA", control_pb2.Empty())
+        await self.call(calls.ROTATE_USER_CA, pb.Empty())
 
     async def list_registries(self) -> list[RegistryLogin]:
         """The registries that the swarm is logged in to, without credentials."""
@@ -418,12 +412,12 @@ class ControlClient:
 
     async def login_registry(self, registry: str, username: str, auth: str) -> None:
         """Logs the swarm in to a registry that has accepted the credentials."""
-        request = control_pb2.LoginRegistryRequest(ref=registry, username=username, auth=auth)
-        await self._call("LoginRegistry", request, repeatable=True)
+        request = pb.LoginRegistryRequest(ref=registry, username=username, auth=auth)
+        await self.call(calls.LOGIN_REGISTRY, request)
 
     async def logout_registry(self, registry: str) -> None:
         """Logs the swarm out of a registry."""
-        await self._call("LogoutRegistry", control_pb2.RemoveRequest(ref=registry))
+        await self.call(calls.LOGOUT_REGISTRY, pb.RemoveRequest(ref=registry))
 
     async def registry_auth(self, image: str) -> str:
         """The swarm's credentials for the registry of an image, empty if there are none, or if they are not
@@ -433,13 +427,13 @@ class ControlClient:
     async def certify_server(self, csr_pem: bytes, served_at: Sequence[str]) -> UserCertificate:
         """A certificate with which this host can serve the API to users at these names and addresses, and that of
         the authority which signs the users' certificates."""
-        request = control_pb2.CertifyServerRequest(csr_pem=csr_pem, served_at=served_at)
-        return _decode(await self._call("CertifyServer", request, repeatable=True), UserCertificate)
+        request = pb.CertifyServerRequest(csr_pem=csr_pem, served_at=served_at)
+        return _decode(await self.call(calls.CERTIFY_SERVER, request), UserCertificate)
 
     async def audit_refusal(self, event: ClusterEvent, timeout_s: float) -> None:
         """Puts a request of the present caller, which was refused on this host, into the audit trail."""
-        request = control_pb2.AuditRefusalRequest(event=encode_spec(event))
-        await self._call("AuditRefusal", request, timeout_s=timeout_s)
+        request = pb.AuditRefusalRequest(event=encode_spec(event))
+        await self.call(calls.AUDIT_REFUSAL, request, timeout_s=timeout_s)
 
     async def read_audit(self, filters: Filters) -> list[ClusterEvent]:
         """Who changed what, the oldest first; ``manager.audit`` says what can be filtered."""
@@ -479,9 +473,7 @@ class ControlClient:
                 yield message.data
 
     async def _get(self, kind: str, ref: str, of: type[T]) -> T:
-        reply = await self._call(
-            "Get", control_pb2.GetRequest(kind=kind, ref=ref, stale=self._stale), repeatable=True
-        )
+        reply = await self.call(calls.GET, pb.GetRequest(kind=kind, ref=ref, stale=self._stale))
         return _decode(reply, of)
 
     async def _list(self, kind: str, filters: Filters | None, of: type[T]) -> list[T]:
@@ -489,45 +481,42 @@ class ControlClient:
             return [obj async for part in parts for obj in part]
 
     async def _parts(self, kind: str, filters: Filters | None, of: type[T]) -> AsyncGenerator[list[T], None]:
-        request = control_pb2.ListRequest(kind=kind, filters=_values(filters), stale=self._stale)
+        request = pb.ListRequest(kind=kind, filters=_values(filters), stale=self._stale)
         while True:
-            reply = await self._call("List", request, repeatable=True)
-            yield [msgspec.msgpack.decode(data, type=of) for data in reply.objects]
+            reply = await self.call(calls.LIST, request)
+            yield _objects(reply, of)
             if not reply.next:
                 return
             request.after = reply.next
 
-    async def _call(self, method: str, request: Any, *, timeout_s: float = 0.0, repeatable: bool = False) -> Any:
-        return await self._calls.call(method, request, timeout_s or self._timeout_s, repeatable=repeatable)
+
+def _values(filters: Filters | None) -> dict[str, pb.Values]:
+    return {name: pb.Values(values=values) for name, values in (filters or {}).items()}
 
 
-def _values(filters: Filters | None) -> dict[str, control_pb2.Values]:
-    return {name: control_pb2.Values(values=values) for name, values in (filters or {}).items()}
-
-
-def _heard(reply: Any, warn: Warn) -> Service:
+def _service(reply: pb.ObjectReply, warn: Warn) -> Service:
     for warning in reply.warnings:
         warn(warning)
     return _decode(reply, Service)
 
 
-def _volumes(reply: Any, warn: Warn) -> list[VolumeInfo]:
+def _objects(reply: pb.ListReply, of: type[T], warn: Warn = _ignore) -> list[T]:
     for warning in reply.warnings:
         warn(warning)
-    return [msgspec.msgpack.decode(data, type=VolumeInfo) for data in reply.objects]
+    return [msgspec.msgpack.decode(data, type=of) for data in reply.objects]
 
 
-def _create(spec: Object) -> control_pb2.CreateRequest:
-    return control_pb2.CreateRequest(spec=encode_spec(spec))
+def _create(spec: Object) -> pb.CreateRequest:
+    return pb.CreateRequest(spec=encode_spec(spec))
 
 
-def _update(ref: str, version: int, spec: Object, stack: str = "") -> control_pb2.UpdateRequest:
-    return control_pb2.UpdateRequest(ref=ref, version=version, spec=encode_spec(spec), stack=stack)
+def _update(ref: str, version: int, spec: Object, stack: str = "") -> pb.UpdateRequest:
+    return pb.UpdateRequest(ref=ref, version=version, spec=encode_spec(spec), stack=stack)
 
 
-def _user_request(user: User, csr_pem: bytes) -> control_pb2.UserRequest:
-    return control_pb2.UserRequest(spec=encode_spec(user), csr_pem=csr_pem)
+def _user_request(user: User, csr_pem: bytes) -> pb.UserRequest:
+    return pb.UserRequest(spec=encode_spec(user), csr_pem=csr_pem)
 
 
-def _decode(reply: Any, of: type[T]) -> T:
+def _decode(reply: pb.ObjectReply, of: type[T]) -> T:
     return msgspec.msgpack.decode(reply.object, type=of)

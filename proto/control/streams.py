@@ -7,17 +7,14 @@ import grpc.aio
 
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.tls import TLSIdentity
+from pyswarm.proto.control.calls import CALLS, SERVICE
 from pyswarm.proto.errors import answered, error_from_rpc
 from pyswarm.proto.multiplex.caller import ServiceCalls
-from pyswarm.proto.v1 import control_pb2
-
-#: Methods that are refused on a shared stream, because their replies have megabytes.
-ALONE = frozenset({"List"})
 
 
 def control_calls(channel: grpc.aio.Channel) -> ServiceCalls:
     """The Control service behind ``channel``."""
-    return ServiceCalls(channel, control_pb2.DESCRIPTOR.services_by_name["Control"], ALONE)
+    return ServiceCalls(channel, SERVICE, frozenset(call.name for call in CALLS if call.large_reply))
 
 
 async def messages_of(

@@ -1,7 +1,6 @@
-"""Decides which manager a call of the Control service goes to, and when it is repeated."""
+"""Decides which manager a call of the Control service goes to, and when it is retried."""
 
 from collections.abc import Sequence
-from typing import Any
 
 import grpc
 import grpc.aio
@@ -17,13 +16,14 @@ from pyswarm.common.errors import (
 )
 from pyswarm.common.origin import origin_metadata
 from pyswarm.common.tls import TLSIdentity
-from pyswarm.manager.control.streams import control_calls
+from pyswarm.proto.control.calls import Call, Reply, Request
+from pyswarm.proto.control.streams import control_calls
 from pyswarm.proto.errors import answered, error_from_rpc, was_never_sent
 from pyswarm.proto.multiplex.caller import ServiceCalls
 from pyswarm.proto.roles import role_refusal
 
 #: A manager process that died is started again by its daemon within this time, on a busy host too.
-RESTART_PATIENCE_S = 10.0
+RESTART_TIMEOUT_S = 10.0
 RETRY_S = 0.1
 
 
@@ -35,12 +35,12 @@ class ManagerCalls:
         identity: TLSIdentity,
         addrs: Sequence[str],
         clock: Clock | None = None,
-        patience_s: float = RESTART_PATIENCE_S,
+        retry_timeout_s: float = RESTART_TIMEOUT_S,
     ) -> None:
         self._identity = identity
         self._addrs = addrs
         self._clock = clock or SystemClock()
-        self._patience_s = patience_s
+        self._retry_timeout_s = retry_timeout_s
         self._managers: dict[str, ServiceCalls] = {}
 
     async def close(self) -> None:
@@ -49,20 +49,23 @@ class ManagerCalls:
         for calls in managers:
             await calls.close()
 
-    async def call(self, method: str, request: Any, timeout_s: float, *, repeatable: bool = False) -> Any:
+    async def call(self, call: Call[Request, Reply], request: Request, timeout_s: float) -> Reply:
         """Tries each manager until one is reached. If none is, tries again for a while, as a manager that died is
         soon started again. A change that may have arrived is not sent twice."""
-        deadline_s = self._clock.monotonic() + min(self._patience_s, timeout_s)
+        deadline_s = self._clock.monotonic() + min(self._retry_timeout_s, timeout_s)
         while True:
             failure: PyswarmError = Unavailable("no manager of the swarm is known")
             for addr in self._addrs:
                 try:
-                    return await self._calls_to(addr).call(method, request, timeout_s, origin_metadata())
+                    reply: Reply = await self._calls_to(addr).call(
+                        call.name, request, timeout_s, origin_metadata()
+                    )
+                    return reply
                 except grpc.aio.AioRpcError as exc:
-                    failure = _meant(error_from_rpc(exc, addr), method)
-                    if answered(exc) or (repeatable and exc.code() is grpc.StatusCode.DEADLINE_EXCEEDED):
+                    failure = _for_user(error_from_rpc(exc, addr), call.name)
+                    if answered(exc) or (call.fails_over and exc.code() is grpc.StatusCode.DEADLINE_EXCEEDED):
                         raise failure from exc
-                    if not was_never_sent(exc) and not repeatable:
+                    if not was_never_sent(exc) and not call.fails_over:
                         raise OutcomeUnknown(
                             f"{failure}; the change may or may not have been stored: look before trying again"
                         ) from exc
@@ -77,7 +80,7 @@ class ManagerCalls:
         return calls
 
 
-def _meant(error: PyswarmError, method: str) -> PyswarmError:
+def _for_user(error: PyswarmError, method: str) -> PyswarmError:
     """The error for the user. If managers refuse this node as a worker, it was demoted and does not know it
     yet."""
     if isinstance(error, PermissionDenied) and str(error) == role_refusal("worker", method):

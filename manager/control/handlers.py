@@ -1,0 +1,451 @@
+"""The handlers of the Control service: what each call does, from its request to its reply."""
+
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Generic, NamedTuple, TypeVar
+
+from pyswarm.common.clock import Clock
+from pyswarm.common.decoding import UNREADABLE_DATA
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.files import FileKind
+from pyswarm.common.formats import decode_spec
+from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.types import (
+    ClusterEvent,
+    ClusterSpec,
+    ConfigSpec,
+    ImageInfo,
+    ImagePush,
+    ImagesPruned,
+    NetworkSpec,
+    NodeSpec,
+    Object,
+    SecretSpec,
+    ServiceSpec,
+    User,
+    VolumeInfo,
+)
+from pyswarm.manager.access import UserActions, callers_view
+from pyswarm.manager.audit import Auditor, AuditTrail
+from pyswarm.manager.ca.changes import CAChanges
+from pyswarm.manager.control.actions import COMMIT_RESERVE_S, Actions
+from pyswarm.manager.control.engine_reach import EngineReach
+from pyswarm.manager.control.file_actions import FileActions
+from pyswarm.manager.control.filters import decode_filters
+from pyswarm.manager.control.forward import UNREADABLE, LeaderCalls
+from pyswarm.manager.control.image_actions import ImageActions
+from pyswarm.manager.control.mounted_volumes import MountedVolumes
+from pyswarm.manager.control.network_check import NetworkCheckActions
+from pyswarm.manager.control.node_actions import Managers, NodeActions
+from pyswarm.manager.control.reads import Reads
+from pyswarm.manager.control.replies import encoded
+from pyswarm.manager.control.service_actions import ServiceActions, StoredService
+from pyswarm.manager.control.stack_check import StackCheck
+from pyswarm.manager.control.volume_actions import VolumeActions
+from pyswarm.manager.control.volume_copies import VolumeCopies
+from pyswarm.manager.control.volume_warnings import VolumeWarnings
+from pyswarm.manager.control.why_actions import WhyActions
+from pyswarm.manager.enginelinks import EngineSockets
+from pyswarm.manager.images import ImageCopies
+from pyswarm.manager.leading.leadership import RaftLeadership
+from pyswarm.manager.nodequery import QueryBroker
+from pyswarm.manager.registries import RegistryActions
+from pyswarm.manager.state import Store
+from pyswarm.manager.state.entry import SCHEMA
+from pyswarm.proto.control import calls
+from pyswarm.proto.control.calls import Call, Reply, Request
+from pyswarm.proto.v1 import control_pb2 as pb
+
+S = TypeVar("S", bound=Object)
+
+
+class Context(NamedTuple):
+    """What a handler knows about a call besides its request."""
+
+    #: How long the caller waits.
+    timeout_s: float
+    #: The node of the manager that forwarded the call; empty if none did.
+    forwarded_by: str
+    grpc: Any
+
+
+_Method = Callable[["Handlers", Request, Context], Awaitable[Reply]]
+
+
+@dataclass(frozen=True)
+class Handler(Generic[Request, Reply]):
+    """Answers a call on the leader, or on any manager if ``local`` is true of the request. A local call is not
+    audited."""
+
+    method: _Method[Request, Reply]
+    local: Callable[[Request], bool]
+
+
+HANDLERS: dict[Call[Any, Any], Handler[Any, Any]] = {}
+
+
+def _handles(
+    call: Call[Request, Reply], local: Callable[[Request], bool] = lambda _request: False
+) -> Callable[[_Method[Request, Reply]], _Method[Request, Reply]]:
+    """Registers a method as the handler of ``call``. The type checker compares its request and reply."""
+
+    def register(method: _Method[Request, Reply]) -> _Method[Request, Reply]:
+        HANDLERS[call] = Handler(method, local)
+        return method
+
+    return register
+
+
+class Handlers:
+    """Decodes each request, has it carried out, and encodes the reply."""
+
+    def __init__(
+        self,
+        store: Store,
+        raft: RaftLeadership,
+        identity: TLSIdentity,
+        leader: LeaderCalls,
+        *,
+        clock: Clock,
+        queries: QueryBroker,
+        engines: EngineSockets,
+        managers: Managers | None,
+    ) -> None:
+        self._leader = leader
+        self._nodes = NodeActions(store, raft, clock, managers)
+        self._actions = Actions(store, raft, clock, CAChanges(identity, clock))
+        self._clock = clock
+        self._files = FileActions(store)
+        self._volumes = VolumeActions(store, raft, queries)
+        self._checks = NetworkCheckActions(store, raft, queries)
+        self._reach = EngineReach(store, queries, engines)
+        self._copies = ImageCopies(store, queries)
+        self._images = ImageActions(store, raft, queries, self._copies)
+        self._node_id = identity.node_id
+        self._volume_copies = VolumeCopies(store, raft, queries)
+        self._why_actions = WhyActions(store, raft, clock, self._volume_copies)
+        self._services = ServiceActions(store, clock)
+        self._mounted = MountedVolumes(store, queries)
+        self._volume_warnings = VolumeWarnings(store, queries)
+        self._stacks = StackCheck(store, raft, clock, self._mounted)
+        self._users = UserActions(store, clock)
+        self._registries = RegistryActions(store)
+        self._store = store
+        self._trail = AuditTrail(store, clock)
+        self._reads = Reads(store, raft, self._nodes, self._trail, self._users, self._registries)
+        self.auditor = Auditor(self._trail, store, identity.node_id, clock)
+
+    async def close(self) -> None:
+        """Closes the audit trail."""
+        await self._trail.close()
+
+    @_handles(calls.GET, local=lambda request: request.stale)
+    async def _get(self, request: pb.GetRequest, _context: Context) -> pb.ObjectReply:
+        """Returns one object."""
+        return _object(await self._reads.get(request.kind, request.ref, stale=request.stale))
+
+    @_handles(calls.LIST, local=lambda request: request.stale)
+    async def _list(self, request: pb.ListRequest, _context: Context) -> pb.ListReply:
+        """Lists the objects of a kind that pass filters, page by page."""
+        wanted = decode_filters(request.filters)
+        objects, rest = await self._reads.list(request.kind, wanted, request.after, stale=request.stale)
+        return pb.ListReply(objects=objects, next=rest)
+
+    @_handles(calls.CREATE_SERVICE)
+    async def _create_service(self, request: pb.CreateRequest, context: Context) -> pb.ObjectReply:
+        """Creates a service."""
+        spec = _decode(request.spec, ServiceSpec)
+        await self._mounted.require(spec, None)
+        spec, warnings = await self._copies.settle(spec, None, context.forwarded_by or self._node_id)
+        stored = await self._services.create(spec, request.registry_auth)
+        return _service(stored, [*warnings, *await self._volume_warnings.of(stored.service, None)])
+
+    @_handles(calls.UPDATE_SERVICE)
+    async def _update_service(self, request: pb.UpdateRequest, context: Context) -> pb.ObjectReply:
+        """Gives a service a new spec, or its previous one."""
+        target, auth = (request.ref, request.version), (request.registry_auth, request.registry_auth_from)
+        if request.rollback:
+            return _service(await self._services.rollback(*target, *auth))
+        spec = _decode(request.spec, ServiceSpec)
+        present = callers_view(self._store.view).services.find(request.ref)
+        await self._mounted.require(spec, present)
+        origin_node = context.forwarded_by or self._node_id
+        spec, warnings = await self._copies.settle(
+            spec,
+            present,
+            origin_node,
+            resolve=request.resolve_image,
+            may_resolve=bool(request.registry_auth_from),
+        )
+        stored = await self._services.update(*target, spec, *auth)
+        return _service(stored, [*warnings, *await self._volume_warnings.of(stored.service, present)])
+
+    @_handles(calls.REMOVE_SERVICE)
+    async def _remove_service(self, request: pb.RemoveRequest, _context: Context) -> pb.Empty:
+        """Removes a service."""
+        await self._services.remove(request.ref)
+        return pb.Empty()
+
+    @_handles(calls.CREATE_NETWORK)
+    async def _create_network(self, request: pb.CreateRequest, _context: Context) -> pb.ObjectReply:
+        """Creates a network, with its subnet and VNI."""
+        return _object(await self._actions.create_network(_decode(request.spec, NetworkSpec)))
+
+    @_handles(calls.REMOVE_NETWORK)
+    async def _remove_network(self, request: pb.RemoveRequest, context: Context) -> pb.Empty:
+        """Removes a network. Waits for tasks that are already stopping."""
+        await self._actions.remove_network(request.ref, context.timeout_s)
+        return pb.Empty()
+
+    @_handles(calls.CHECK_STACK)
+    async def _check_stack(self, request: pb.CheckStackRequest, _context: Context) -> pb.CheckStackReply:
+        """Finds the first part of a stack that would be refused."""
+        refusal = await self._stacks.check(
+            request.removed,
+            [_decode(spec, NetworkSpec) for spec in request.networks],
+            [_decode(spec, ServiceSpec) for spec in request.services],
+        )
+        return pb.CheckStackReply(**refusal._asdict() if refusal is not None else {})
+
+    @_handles(calls.UPDATE_NODE)
+    async def _update_node(self, request: pb.UpdateRequest, _context: Context) -> pb.ObjectReply:
+        """Changes a node's availability, labels or role."""
+        spec = _decode(request.spec, NodeSpec)
+        return _object(await self._nodes.update(request.ref, request.version, spec))
+
+    @_handles(calls.REMOVE_NODE)
+    async def _remove_node(self, request: pb.RemoveRequest, _context: Context) -> pb.WarningsReply:
+        """Removes a node."""
+        return pb.WarningsReply(warnings=await self._nodes.remove(request.ref, force=request.force))
+
+    @_handles(calls.READMIT_NODE)
+    async def _readmit_node(self, request: pb.ReadmitRequest, _context: Context) -> pb.ObjectReply:
+        """Lets a node back in whose certificate is no longer accepted."""
+        return _object(await self._nodes.readmit(request.ref))
+
+    @_handles(calls.UPDATE_CLUSTER)
+    async def _update_cluster(self, request: pb.UpdateClusterRequest, _context: Context) -> pb.ObjectReply:
+        """Changes the cluster's settings, join tokens and unlock key, or its root certificate."""
+        cluster = await self._actions.update_cluster(
+            request.version,
+            _decode(request.spec, ClusterSpec) if request.spec else None,
+            rotate_worker_token=request.rotate_worker_token,
+            rotate_manager_token=request.rotate_manager_token,
+            rotate_unlock_key=request.rotate_unlock_key,
+            ca_cert=request.ca_cert,
+            ca_key=request.ca_key,
+        )
+        return _object(cluster)
+
+    @_handles(calls.WHY)
+    async def _why(self, request: pb.WhyRequest, _context: Context) -> pb.ObjectReply:
+        """Explains why tasks of a service do not run."""
+        return _object(await self._why_actions.why(request.ref, request.slot))
+
+    @_handles(calls.CREATE_SECRET)
+    async def _create_secret(self, request: pb.CreateRequest, _context: Context) -> pb.ObjectReply:
+        """Creates a secret."""
+        return _object(await self._files.create(_decode(request.spec, SecretSpec)))
+
+    @_handles(calls.CREATE_CONFIG)
+    async def _create_config(self, request: pb.CreateRequest, _context: Context) -> pb.ObjectReply:
+        """Creates a config."""
+        return _object(await self._files.create(_decode(request.spec, ConfigSpec)))
+
+    @_handles(calls.UPDATE_SECRET)
+    async def _update_secret(self, request: pb.UpdateRequest, _context: Context) -> pb.ObjectReply:
+        """Changes a secret's labels or content."""
+        spec = _decode(request.spec, SecretSpec)
+        return _object(await self._files.update("secret", request.ref, request.version, spec, request.stack))
+
+    @_handles(calls.UPDATE_CONFIG)
+    async def _update_config(self, request: pb.UpdateRequest, _context: Context) -> pb.ObjectReply:
+        """Changes a config's labels or content."""
+        spec = _decode(request.spec, ConfigSpec)
+        return _object(await self._files.update("config", request.ref, request.version, spec, request.stack))
+
+    @_handles(calls.REMOVE_SECRET)
+    async def _remove_secret(self, request: pb.RemoveRequest, context: Context) -> pb.Empty:
+        """Removes a secret."""
+        return await self._remove_file("secret", request.ref, context.timeout_s)
+
+    @_handles(calls.REMOVE_CONFIG)
+    async def _remove_config(self, request: pb.RemoveRequest, context: Context) -> pb.Empty:
+        """Removes a config."""
+        return await self._remove_file("config", request.ref, context.timeout_s)
+
+    @_handles(calls.LIST_VOLUMES)
+    async def _list_volumes(self, request: pb.VolumesRequest, _context: Context) -> pb.ListReply:
+        """Lists the volumes of all nodes, or of one."""
+        wanted = decode_filters(request.filters)
+        return _volumes(*await self._volumes.find(wanted, request.node, request.name))
+
+    @_handles(calls.REMOVE_VOLUME)
+    async def _remove_volume(self, request: pb.VolumesRequest, _context: Context) -> pb.Empty:
+        """Removes a volume and its data."""
+        await self._volumes.remove(request.name, request.node, force=request.force, all_nodes=request.all_nodes)
+        return pb.Empty()
+
+    @_handles(calls.ADOPT_VOLUME)
+    async def _adopt_volume(self, request: pb.AdoptVolumeRequest, _context: Context) -> pb.WarningsReply:
+        """Makes a slot use another copy of its volume."""
+        warnings = await self._volume_copies.adopt(request.name, request.node, request.slot)
+        return pb.WarningsReply(warnings=warnings)
+
+    @_handles(calls.PRUNE_VOLUMES)
+    async def _prune_volumes(self, request: pb.VolumesRequest, _context: Context) -> pb.ListReply:
+        """Removes all volumes that no container or service needs."""
+        return _volumes(*await self._volumes.prune(decode_filters(request.filters), request.node))
+
+    @_handles(calls.CHECK_NETWORKS)
+    async def _check_networks(self, request: pb.CheckNetworksRequest, _context: Context) -> pb.ObjectReply:
+        """Has all hosts check their parts of the data plane."""
+        return _object(await self._checks.check(request.networks))
+
+    @_handles(calls.CREATE_USER)
+    async def _create_user(self, request: pb.UserRequest, _context: Context) -> pb.ObjectReply:
+        """Creates a user of the API over TCP."""
+        return _object(await self._users.create(_decode(request.spec, User), request.csr_pem))
+
+    @_handles(calls.UPDATE_USER)
+    async def _update_user(self, request: pb.UserRequest, _context: Context) -> pb.ObjectReply:
+        """Changes a user's rights, and renews the certificate if a request for it is given."""
+        return _object(await self._users.update(_decode(request.spec, User), request.csr_pem))
+
+    @_handles(calls.REMOVE_USER)
+    async def _remove_user(self, request: pb.RemoveRequest, _context: Context) -> pb.Empty:
+        """Removes a user."""
+        await self._users.remove(request.ref)
+        return pb.Empty()
+
+    @_handles(calls.ROTATE_USER_CA)
+    async def _rotate_user_ca(self, _request: pb.Empty, _context: Context) -> pb.Empty:
+        """Replaces the users' CA."""
+        await self._users.rotate_ca()
+        return pb.Empty()
+
+    @_handles(calls.AUDIT_REFUSAL)
+    async def _audit_refusal(self, request: pb.AuditRefusalRequest, context: Context) -> pb.Empty:
+        """Notes a request that a gateway has refused."""
+        self.auditor.refused(_decode(request.event, ClusterEvent), context.grpc, entered=context.forwarded_by)
+        return pb.Empty()
+
+    @_handles(calls.CERTIFY_SERVER, local=lambda _request: True)
+    async def _certify_server(self, request: pb.CertifyServerRequest, _context: Context) -> pb.ObjectReply:
+        """Certifies the key with which a manager's host serves users."""
+        return _object(self._users.certify_server(request.csr_pem, request.served_at))
+
+    @_handles(calls.LOGIN_REGISTRY)
+    async def _login_registry(self, request: pb.LoginRegistryRequest, _context: Context) -> pb.Empty:
+        """Logs the swarm in to a registry."""
+        await self._registries.login(request.ref, request.username, request.auth)
+        return pb.Empty()
+
+    @_handles(calls.LOGOUT_REGISTRY)
+    async def _logout_registry(self, request: pb.RemoveRequest, _context: Context) -> pb.Empty:
+        """Logs the swarm out of a registry."""
+        await self._registries.logout(request.ref)
+        return pb.Empty()
+
+    @_handles(calls.REACH_ENGINE, local=lambda request: not request.manager_id)
+    async def _reach_engine(self, request: pb.ReachEngineRequest, context: Context) -> pb.ReachEngineReply:
+        """Connects a manager, at first this one, with a node's engine. The leader has the node listen to it."""
+        if request.manager_id:
+            await self._reach.link(request.node_id, request.manager_id)
+            return pb.ReachEngineReply()
+        link = pb.ReachEngineRequest(node_id=request.node_id, manager_id=self._node_id)
+        ask_leader = partial(
+            self._leader.call,
+            calls.REACH_ENGINE,
+            link,
+            partial(self._reach_engine, link, context),
+            forwarded=False,
+            timeout_s=context.timeout_s,
+        )
+        return pb.ReachEngineReply(socket=await self._reach.reach(request.node_id, ask_leader))
+
+    @_handles(calls.CREATE_EXEC)
+    async def _create_exec(self, request: pb.CreateExecRequest, _context: Context) -> pb.Empty:
+        """Authorises an operator to start a process in a container."""
+        self._reach.authorise_exec(request.ref)
+        return pb.Empty()
+
+    @_handles(calls.SIGNAL_EXEC)
+    async def _signal_exec(self, request: pb.SignalExecRequest, _context: Context) -> pb.Empty:
+        """Sends a signal to a process that a user started in a container."""
+        await self._reach.signal(request.node_id, request.exec_id, request.signal)
+        return pb.Empty()
+
+    @_handles(calls.LIST_IMAGES)
+    async def _list_images(self, request: pb.ImagesRequest, _context: Context) -> pb.ListReply:
+        """Lists the images of all nodes, or of one."""
+        found, warnings = await self._images.listed(decode_filters(request.filters), request.node)
+        return _images(found, warnings)
+
+    @_handles(calls.PRUNE_IMAGES)
+    async def _prune_images(self, request: pb.ImagesRequest, _context: Context) -> pb.ListReply:
+        """Removes images that no container needs."""
+        return _images(*await self._images.prune(decode_filters(request.filters), request.node))
+
+    @_handles(calls.PUSH_IMAGE)
+    async def _push_image(self, request: pb.PushImageRequest, context: Context) -> pb.PushImageReply:
+        """Has nodes get an image."""
+        origin_node = context.forwarded_by or self._node_id
+        return _pushed(await self._images.push(request.name, request.node, origin_node))
+
+    @_handles(calls.FOLLOW_IMAGE)
+    async def _follow_image(self, request: pb.PushImageRequest, _context: Context) -> pb.PushImageReply:
+        """Says how far nodes are that were told to get an image."""
+        push = ImagePush(key=request.key, push_id=request.push_id)
+        return _pushed(await self._images.follow(push, request.name, request.node))
+
+    @_handles(calls.FIND_IMAGE)
+    async def _find_image(self, request: pb.FindImageRequest, _context: Context) -> pb.ListReply:
+        """Says which nodes have an image."""
+        copies = await self._copies.find(request.name, request.key)
+        return pb.ListReply(objects=[encoded(copy) for copy in copies])
+
+    @_handles(calls.GIVE_IMAGE)
+    async def _give_image(self, request: pb.GiveImageRequest, _context: Context) -> pb.Empty:
+        """Has a node send an image to a manager."""
+        asked = (request.node_id, request.manager_id, request.order_id)
+        await self._copies.give(*asked, request.name, request.key)
+        return pb.Empty()
+
+    async def _remove_file(self, kind: FileKind, ref: str, timeout_s: float) -> pb.Empty:
+        await self._files.wait_for_updates(kind, ref, self._clock, timeout_s - COMMIT_RESERVE_S)
+        await self._files.remove(kind, ref)
+        return pb.Empty()
+
+
+def _object(obj: Object) -> pb.ObjectReply:
+    return pb.ObjectReply(object=encoded(obj))
+
+
+def _volumes(found: Sequence[VolumeInfo], warnings: Sequence[str]) -> pb.ListReply:
+    return pb.ListReply(objects=[encoded(volume) for volume in found], warnings=warnings)
+
+
+def _images(found: Sequence[ImageInfo | ImagesPruned], warnings: Sequence[str]) -> pb.ListReply:
+    return pb.ListReply(objects=[encoded(image) for image in found], warnings=warnings)
+
+
+def _pushed(push: ImagePush) -> pb.PushImageReply:
+    return pb.PushImageReply(
+        key=push.key,
+        push_id=push.push_id,
+        arrivals=[encoded(arrival) for arrival in push.arrivals],
+        warnings=push.warnings,
+    )
+
+
+def _service(stored: StoredService, warnings: Sequence[str] = ()) -> pb.ObjectReply:
+    return pb.ObjectReply(object=encoded(stored.service), warnings=[*stored.warnings, *warnings])
+
+
+def _decode(data: bytes, kind: type[S]) -> S:
+    try:
+        return decode_spec(data, kind, SCHEMA)
+    except UNREADABLE_DATA as exc:
+        raise InvalidArgument(f"{UNREADABLE}: {exc}") from exc

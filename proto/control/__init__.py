@@ -1,0 +1,1 @@
+"""The Control service, by which requests of users reach the managers: the table of its calls, and its client."""

@@ -1,0 +1,118 @@
+"""The table of the Control service's calls.
+
+The server's methods, the client's timeouts and retries, the checks of roles and the audit trail are derived from
+it. ``proto/v1/control.proto`` describes the messages.
+"""
+
+import enum
+from dataclasses import KW_ONLY, dataclass
+from typing import Generic, Literal, TypeVar
+
+from google.protobuf.message import Message
+
+from pyswarm.proto.v1 import control_pb2 as pb
+
+Request = TypeVar("Request", bound=Message)
+Reply = TypeVar("Reply", bound=Message)
+
+SERVICE = pb.DESCRIPTOR.services_by_name["Control"]
+
+_DEFAULT_TIMEOUT_S = 10.0
+#: Removing a network waits for tasks that are stopping, and removing a secret or config for an update's end.
+_REMOVE_TIMEOUT_S = 30.0
+#: All nodes are asked, and some may be slow.
+_ALL_NODES_TIMEOUT_S = 30.0
+
+
+class Effect(enum.Enum):
+    """What a call does, which decides whether it is retried when the leader is lost before it answers."""
+
+    #: Changes nothing, and is retried.
+    READ = enum.auto()
+    #: A change that has the same result when it is made twice, and is retried.
+    IDEMPOTENT = enum.auto()
+    #: Any other change. It is not retried: the caller is told that the outcome is unknown.
+    WRITE = enum.auto()
+
+
+@dataclass(frozen=True)
+class Call(Generic[Request, Reply]):
+    """One unary method. Only managers' hosts may call it, for themselves or on behalf of a user."""
+
+    #: An audited call is named by a verb and a kind of object, which become the action and type of its event.
+    name: str
+    request: type[Request]
+    reply: type[Reply]
+    effect: Effect
+    #: The least role of a user, which the leader checks. With None the call is neither checked nor audited: the
+    #: role of the gateway's route applies, and the handler limits what the user sees.
+    role: Literal["operator", "admin"] | None
+    timeout_s: float = _DEFAULT_TIMEOUT_S
+    _: KW_ONLY
+    #: What an admin must have allowed an operator besides.
+    permission: str = ""
+    #: The reply may have megabytes, so the call does not share a stream with others.
+    large_reply: bool = False
+    #: The client may send it twice, although it is audited twice then.
+    always_fail_over: bool = False
+
+    @property
+    def path(self) -> str:
+        """The method's full name in gRPC."""
+        return f"/{SERVICE.full_name}/{self.name}"
+
+    @property
+    def fails_over(self) -> bool:
+        """Whether the client retries at another manager although the first may have received the call."""
+        return self.always_fail_over or (self.effect is Effect.READ and self.role is None)
+
+
+READ, IDEMPOTENT, WRITE = Effect.READ, Effect.IDEMPOTENT, Effect.WRITE
+
+GET = Call("Get", pb.GetRequest, pb.ObjectReply, READ, None)
+LIST = Call("List", pb.ListRequest, pb.ListReply, READ, None, large_reply=True)
+CREATE_SERVICE = Call("CreateService", pb.CreateRequest, pb.ObjectReply, WRITE, "operator")
+UPDATE_SERVICE = Call("UpdateService", pb.UpdateRequest, pb.ObjectReply, WRITE, "operator")
+REMOVE_SERVICE = Call("RemoveService", pb.RemoveRequest, pb.Empty, WRITE, "operator")
+CREATE_NETWORK = Call("CreateNetwork", pb.CreateRequest, pb.ObjectReply, WRITE, "operator")
+REMOVE_NETWORK = Call("RemoveNetwork", pb.RemoveRequest, pb.Empty, WRITE, "operator", _REMOVE_TIMEOUT_S)
+UPDATE_NODE = Call("UpdateNode", pb.UpdateRequest, pb.ObjectReply, IDEMPOTENT, "admin")
+REMOVE_NODE = Call("RemoveNode", pb.RemoveRequest, pb.WarningsReply, WRITE, "admin")
+READMIT_NODE = Call("ReadmitNode", pb.ReadmitRequest, pb.ObjectReply, IDEMPOTENT, "admin")
+UPDATE_CLUSTER = Call("UpdateCluster", pb.UpdateClusterRequest, pb.ObjectReply, WRITE, "admin")
+CREATE_SECRET = Call("CreateSecret", pb.CreateRequest, pb.ObjectReply, WRITE, "operator")
+UPDATE_SECRET = Call("UpdateSecret", pb.UpdateRequest, pb.ObjectReply, WRITE, "operator")
+REMOVE_SECRET = Call("RemoveSecret", pb.RemoveRequest, pb.Empty, WRITE, "operator", _REMOVE_TIMEOUT_S)
+CREATE_CONFIG = Call("CreateConfig", pb.CreateRequest, pb.ObjectReply, WRITE, "operator")
+UPDATE_CONFIG = Call("UpdateConfig", pb.UpdateRequest, pb.ObjectReply, WRITE, "operator")
+REMOVE_CONFIG = Call("RemoveConfig", pb.RemoveRequest, pb.Empty, WRITE, "operator", _REMOVE_TIMEOUT_S)
+WHY = Call("Why", pb.WhyRequest, pb.ObjectReply, READ, None)
+LIST_VOLUMES = Call("ListVolumes", pb.VolumesRequest, pb.ListReply, READ, None, _ALL_NODES_TIMEOUT_S)
+REMOVE_VOLUME = Call("RemoveVolume", pb.VolumesRequest, pb.Empty, WRITE, "admin", _ALL_NODES_TIMEOUT_S)
+PRUNE_VOLUMES = Call("PruneVolumes", pb.VolumesRequest, pb.ListReply, WRITE, "admin", _ALL_NODES_TIMEOUT_S)
+ADOPT_VOLUME = Call(
+    "AdoptVolume", pb.AdoptVolumeRequest, pb.WarningsReply, IDEMPOTENT, "admin", _ALL_NODES_TIMEOUT_S
+)
+CHECK_NETWORKS = Call("CheckNetworks", pb.CheckNetworksRequest, pb.ObjectReply, READ, None, _ALL_NODES_TIMEOUT_S)
+CHECK_STACK = Call("CheckStack", pb.CheckStackRequest, pb.CheckStackReply, READ, None)
+CREATE_USER = Call("CreateUser", pb.UserRequest, pb.ObjectReply, WRITE, "admin")
+UPDATE_USER = Call("UpdateUser", pb.UserRequest, pb.ObjectReply, WRITE, "admin")
+REMOVE_USER = Call("RemoveUser", pb.RemoveRequest, pb.Empty, WRITE, "admin")
+ROTATE_USER_CA = Call("RotateUserCA", pb.Empty, pb.Empty, WRITE, "admin")
+AUDIT_REFUSAL = Call("AuditRefusal", pb.AuditRefusalRequest, pb.Empty, WRITE, None)
+CERTIFY_SERVER = Call("CertifyServer", pb.CertifyServerRequest, pb.ObjectReply, READ, None)
+LOGIN_REGISTRY = Call(
+    "LoginRegistry", pb.LoginRegistryRequest, pb.Empty, IDEMPOTENT, "admin", always_fail_over=True
+)
+LOGOUT_REGISTRY = Call("LogoutRegistry", pb.RemoveRequest, pb.Empty, WRITE, "admin")
+REACH_ENGINE = Call("ReachEngine", pb.ReachEngineRequest, pb.ReachEngineReply, READ, None)
+CREATE_EXEC = Call("CreateExec", pb.CreateExecRequest, pb.Empty, READ, "operator", permission="exec")
+SIGNAL_EXEC = Call("SignalExec", pb.SignalExecRequest, pb.Empty, WRITE, None)
+LIST_IMAGES = Call("ListImages", pb.ImagesRequest, pb.ListReply, READ, None, _ALL_NODES_TIMEOUT_S)
+PRUNE_IMAGES = Call("PruneImages", pb.ImagesRequest, pb.ListReply, WRITE, "admin", _ALL_NODES_TIMEOUT_S)
+PUSH_IMAGE = Call("PushImage", pb.PushImageRequest, pb.PushImageReply, WRITE, "admin")
+FOLLOW_IMAGE = Call("FollowImage", pb.PushImageRequest, pb.PushImageReply, READ, None)
+FIND_IMAGE = Call("FindImage", pb.FindImageRequest, pb.ListReply, READ, None)
+GIVE_IMAGE = Call("GiveImage", pb.GiveImageRequest, pb.Empty, WRITE, None)
+
+CALLS = tuple(value for value in list(globals().values()) if isinstance(value, Call))
