@@ -1,11 +1,18 @@
 """People and programs that may use the API over TCP, each with a certificate of its own."""
 
 from datetime import datetime
+from typing import Annotated
 
-from pyswarm.common.types.base import EPOCH, Object
+from pyswarm.common.types.base import EPOCH, Object, Since
 
 #: From the least rights to the most. Operators change services, networks, secrets and configs; admins everything.
 ROLES = ("viewer", "operator", "admin")
+#: Permissions that a leader of release 0.2 refuses, so that it could not update or renew a user who has one.
+_PERMISSIONS_OF_FORMAT_3 = frozenset({"exec", "host-port", "oom-score-adj", "ulimit"})
+
+
+def _has_new_permissions(allowed: tuple[str, ...]) -> bool:
+    return not _PERMISSIONS_OF_FORMAT_3.isdisjoint(allowed)
 
 
 class User(Object, frozen=True):
@@ -16,7 +23,7 @@ class User(Object, frozen=True):
     name: str
     role: str = ROLES[0]
     stacks: tuple[str, ...] = ()
-    allowed: tuple[str, ...] = ()
+    allowed: Annotated[tuple[str, ...], Since(3, when=_has_new_permissions)] = ()
     certificate: str = ""
     created_at: datetime = EPOCH
     expires_at: datetime = EPOCH

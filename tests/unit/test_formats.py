@@ -216,6 +216,12 @@ def test_the_encoding_of_users_and_of_notes_has_not_changed() -> None:
     assert list(machine.notes) == [note]
 
 
+@pytest.mark.parametrize(("permission", "number"), [("registry-login", 2), ("exec", 3), ("host-port", 3)])
+def test_a_permission_that_release_0_2_refuses_needs_format_3(permission: str, number: int) -> None:
+    ann = User(name="ann", role="operator", allowed=(permission,))
+    assert format_of(Cluster(id="c1", access=Access(users=(ann,)))) == number
+
+
 def test_the_encoding_of_logins_at_registries_has_not_changed() -> None:
     login = RegistryLogin(
         registry="r.example", username="robot", auth=RegistryAuth(value="e30="), updated_at=EPOCH
