@@ -68,7 +68,7 @@ class Client:
             return self._decoded(*self._exchange(method, url, data, headers))
         self._make_sure()
         if not path.startswith(_NOT_THE_SWARMS):
-            self.host.announce_change()
+            self.host.announce()
         CHANGES.began()
         answer = self._exchange(method, url, data, headers)
         CHANGES.ended()

@@ -8,8 +8,10 @@ from pyswarm.cli.errors import CliError, UsageError
 
 DEFAULT_SOCKET = "/run/pyswarm/docker.sock"
 DEFAULT_HOST = f"unix://{DEFAULT_SOCKET}"
+DAEMON_DATA_DIRECTORY = "/var/lib/pyswarm"
 #: Stands for no stored context, as in Docker.
 DEFAULT_CONTEXT = "default"
+_TLS_FILE_FLAGS = ("tlscacert", "tlscert", "tlskey")
 
 
 class TlsFiles(NamedTuple):
@@ -43,6 +45,8 @@ def chosen_endpoint(flags: Mapping[str, Any]) -> Endpoint:
     name = chosen_context(flags)
     if name == DEFAULT_CONTEXT:
         return default_endpoint(flags)
+    if any(map(flags.get, _TLS_FILE_FLAGS)):
+        raise UsageError(f"context {name} has its own TLS files: use --host with --tlscacert, --tlscert, --tlskey")
     from pyswarm.cli.context_store import load_context
 
     return load_context(name).endpoint
@@ -58,8 +62,8 @@ def chosen_context(flags: Mapping[str, Any]) -> str:
         return DEFAULT_CONTEXT
     if name := os.environ.get("DOCKER_CONTEXT") or used_context():
         return name
-    # The directory outlasts the socket. While the daemon is stopped, commands must not go to another swarm.
-    if os.path.exists(os.path.dirname(DEFAULT_SOCKET)):
+    # These directories outlast the socket. While the daemon is stopped, commands must not go to another swarm.
+    if os.path.exists(os.path.dirname(DEFAULT_SOCKET)) or os.path.exists(DAEMON_DATA_DIRECTORY):
         return DEFAULT_CONTEXT
     from pyswarm.cli.context_store import dockers_current_context
 
@@ -80,7 +84,7 @@ def _named_host(flags: Mapping[str, Any]) -> str:
 
 def _tls_files(flags: Mapping[str, Any]) -> TlsFiles | None:
     """Any setting of TLS turns it on, and the server's certificate is always verified."""
-    given = [flags.get(name) for name in ("tlscacert", "tlscert", "tlskey")]
+    given = [flags.get(name) for name in _TLS_FILE_FLAGS]
     variables = map(os.environ.get, ("DOCKER_TLS_VERIFY", "DOCKER_TLS", "DOCKER_CERT_PATH"))
     if not (flags.get("tlsverify") or any(given) or any(variables)):
         return None

@@ -60,8 +60,8 @@ class Host:
     def __str__(self) -> str:
         return str(self.endpoint)
 
-    def announce_change(self) -> None:
-        """Names a remote swarm before its first change, as a forgotten context or variable may have chosen it."""
+    def announce(self) -> None:
+        """Names a remote swarm once, as a forgotten context or variable may have chosen it."""
         if self.endpoint.is_remote and not self._is_named and sys.stderr is not None:
             self._is_named = True
             print(escaped(f"Using the swarm at {self}"), file=sys.stderr)

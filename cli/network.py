@@ -181,6 +181,7 @@ def prune(client: Client, force: bool, filters: tuple[str, ...]) -> None:
     wanted = parse_filters(filters)
     if not force:
         emit("WARNING! This will remove all custom networks not used by at least one container or service.")
+        client.host.announce()
         if not click.confirm("Are you sure you want to continue?"):
             return
     if deleted := client.post("/networks/prune", None, filters=json.dumps(wanted))["NetworksDeleted"]:

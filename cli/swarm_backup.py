@@ -60,6 +60,7 @@ def backup(client: Client, path: str, passphrase_file: str | None, keep: int | N
         raise UsageError(f"--keep needs a folder, and {path} is not one")
     if path == "-" and sys.stdout.isatty():
         raise UsageError("a backup cannot be written to a terminal: give a file, or use '|'")
+    client.host.announce()
     content = _locked(client, _received(client), passphrase_file)
     if path == "-":
         try:

@@ -168,6 +168,7 @@ def prune(client: Client, every: bool, force: bool, filters: tuple[str, ...], no
         emit(f"WARNING! This will remove all {which} on {f'node {node}' if node else 'all nodes'}.")
         if every:
             emit("Images that services need stay, unless a registry is known to have them.")
+        client.host.announce()
         if not click.confirm("Are you sure you want to continue?"):
             return
     wanted = {**parse_filters(filters), "dangling": [str(not every).lower()]}

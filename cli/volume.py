@@ -162,6 +162,7 @@ def prune(client: Client, every: bool, force: bool, filters: tuple[str, ...], no
         which = "volumes" if every else "anonymous volumes"
         where = f"node {node}" if node else "all nodes"
         emit(f"WARNING! This will remove all {which} on {where} that are not used by a container or service.")
+        client.host.announce()
         if not click.confirm("Are you sure you want to continue?"):
             return
     answer = client.post("/pyswarm/volumes/prune", None, filters=json.dumps(wanted), node=node)

@@ -2,6 +2,9 @@
 # Installs pyswarm on this host, upgrades it, or removes it: `install.sh --help`. docs/install.md lists what it changes.
 set -euo pipefail
 
+# Commands must go to this host's daemon, even if a context or a variable names a remote swarm.
+[[ ${PYSWARM_HOST:-${DOCKER_HOST:-}} == unix://* ]] || export PYSWARM_HOST=unix:///run/pyswarm/docker.sock
+
 readonly HOME_DIR=/opt/pyswarm # has a folder for each installation, and the link `current` to the one in use
 readonly CURRENT=$HOME_DIR/current
 readonly PACKAGES=$HOME_DIR/debian-packages # lists the packages that this script installed

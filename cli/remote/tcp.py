@@ -192,4 +192,7 @@ def _reason(exc: OSError) -> str:
         return f"TLS failed ({reason}). Is this the port of api-addr?"
     if isinstance(exc, TimeoutError):
         return "the TLS handshake timed out"
-    return "it closed the connection during the TLS handshake. Only managers of a swarm serve users"
+    return (
+        "it closed the connection during the TLS handshake. Only managers serve users, and a locked one has to be "
+        "unlocked on its host or over SSH"
+    )

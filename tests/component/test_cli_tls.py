@@ -52,6 +52,13 @@ async def test_an_operator_deploys_and_removes_a_stack_and_is_told_which_swarm_c
     assert (await api.pyswarm("service", "ls", "-q"))[1] == ""
 
 
+@pytest.mark.parametrize("kind", ["image", "network", "volume"])
+async def test_a_prune_names_the_swarm_before_it_is_confirmed(api: UserApi, kind: str) -> None:
+    ann = variables(api, await api.new_user("ann", "admin"))
+    _, out, err = await run("pyswarm", kind, "prune", **ann)
+    assert ("Are you sure" in out, err.startswith(f"Using the swarm at {ann['DOCKER_HOST']}\n")) == (True, True)
+
+
 async def test_a_failure_of_tls_is_one_line_with_its_cause(api: UserApi, tmp_path: Path) -> None:
     ann = await api.new_user("ann", "viewer")
     Pki().identity("manager").save(tmp_path / "other")

@@ -18,7 +18,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "remote-changes-are-silent",
         "a command that changes a remote swarm names it",
         "cli/client.py",
-        "            self.host.announce_change()\n",
+        "            self.host.announce()\n",
         "            pass\n",
         f"{_TLS}::test_an_operator_deploys_and_removes_a_stack_and_is_told_which_swarm_changes",
     ),

@@ -47,6 +47,10 @@ echo "pyswarmd $*" >>/run/told
 """
 _PYSWARM = """#!/bin/sh
 [ -z "$_PYSWARM_COMPLETE" ] || exec echo "$_PYSWARM_COMPLETE"
+case "$1 $PYSWARM_HOST" in
+  'swarm unix://'*) ;;
+  swarm*) echo "a context may choose the swarm" >>/run/told ;;
+esac
 case $* in
   --version) ;;
   info*) cat /run/state ;;

@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from support.pages import ROOT
 
 from pyswarm.cli import endpoint
 from pyswarm.cli.context_store import Context, create_context
@@ -24,6 +25,7 @@ def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.delenv(name)
     monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
     monkeypatch.setattr(endpoint, "DEFAULT_SOCKET", str(tmp_path / "run/docker.sock"))
+    monkeypatch.setattr(endpoint, "DAEMON_DATA_DIRECTORY", str(tmp_path / "data"))
 
 
 def test_each_way_to_choose_a_daemon_takes_precedence_over_those_before(
@@ -34,6 +36,9 @@ def test_each_way_to_choose_a_daemon_takes_precedence_over_those_before(
     assert chosen_endpoint({}) == Endpoint(DEFAULT_HOST)
     (tmp_path / "config.json").write_text(json.dumps({"currentContext": "dockers"}), "utf-8-sig")
     assert chosen_endpoint({}) == Endpoint("unix:///dockers", context="dockers")
+    (tmp_path / "data").mkdir()  # as after a boot, before the daemon starts
+    assert chosen_endpoint({}) == Endpoint(DEFAULT_HOST)
+    (tmp_path / "data").rmdir()
     (tmp_path / "run").mkdir()  # without a socket, as while the daemon is stopped
     assert chosen_endpoint({}) == Endpoint(DEFAULT_HOST)
     Path(used_context_path()).write_bytes(b"used\r\n")
@@ -48,6 +53,17 @@ def test_each_way_to_choose_a_daemon_takes_precedence_over_those_before(
     assert chosen_endpoint({"host": "unix:///host"}).url == "unix:///host"
     with pytest.raises(UsageError, match="cannot specify both"):
         chosen_endpoint({"host": "unix:///host", "context": "flag"})
+    with pytest.raises(UsageError, match="context flag has its own TLS files"):
+        chosen_endpoint({"context": "flag", "tlscert": "ann/cert.pem"})
+
+
+def test_the_daily_backup_ignores_roots_context(monkeypatch: pytest.MonkeyPatch) -> None:
+    create_context(Context(Endpoint("unix:///other", context="other")))
+    Path(used_context_path()).write_text("other\n")
+    for line in (ROOT / "deploy/pyswarm-backup.service").read_text().splitlines():
+        if line.startswith("Environment="):
+            monkeypatch.setenv(*line.split("=")[1:])
+    assert chosen_endpoint({}) == Endpoint(DEFAULT_HOST)
 
 
 def test_a_missing_context_is_an_error_and_no_other_daemon_is_taken(monkeypatch: pytest.MonkeyPatch) -> None:
