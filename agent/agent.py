@@ -12,17 +12,17 @@ from prometheus_client import CollectorRegistry
 from pyswarm.agent.applied import AppliedFence
 from pyswarm.agent.dataplane import DataPlane
 from pyswarm.agent.engine import DockerEngine, Engine, EngineEvent, EngineUnavailable
+from pyswarm.agent.engine_monitor import ENGINE_TIMEOUT_S, EngineMonitor
 from pyswarm.agent.enginelink import ManagerLinks
-from pyswarm.agent.files import FOLDER, FolderDoor, TaskFiles
-from pyswarm.agent.goodbye import say_goodbye
-from pyswarm.agent.health import PATIENCE_S, EngineHealth
 from pyswarm.agent.hostfacts import HostFacts
 from pyswarm.agent.image_removal import ImageRemoval
 from pyswarm.agent.images import SwarmImages
+from pyswarm.agent.leave_notice import send_leave_notice
 from pyswarm.agent.logs import LogFeed
 from pyswarm.agent.metrics import AgentMetrics
 from pyswarm.agent.queries import QueryFeed
 from pyswarm.agent.reports import StatusReports
+from pyswarm.agent.secrets_configs import FOLDER, MemoryDirectories, TaskFiles
 from pyswarm.agent.session import LeaderSession
 from pyswarm.agent.taskdb import TaskDB, TaskJournal
 from pyswarm.agent.tmpfs import TmpfsFolders
@@ -46,10 +46,10 @@ log = get_logger("agent")
 DATABASE = "tasks.db"
 #: The folder for layers on their way to other hosts.
 IMAGES = "images"
-WITHDRAWN_LIMIT_S = 2.0
+WITHDRAWN_TIMEOUT_S = 2.0
 LINGER_S = 0.2
 #: How long a user's container waits for its network.
-ATTACH_LIMIT_S = 20.0
+ATTACH_TIMEOUT_S = 20.0
 _LATER = "joining or initialising a swarm on this host removes them"
 
 
@@ -80,8 +80,8 @@ class Agent:
         on_session: Callable[[dispatcher_pb2.SessionMessage], None],
         on_removed: Callable[[str], Awaitable[None]],
         etcd_version: Callable[[], Awaitable[str]] | None = None,
-        engine_patience_s: float = PATIENCE_S,
-        folders: FolderDoor | None = None,
+        engine_timeout_s: float = ENGINE_TIMEOUT_S,
+        folders: MemoryDirectories | None = None,
     ) -> None:
         self._identity = identity
         self._credentials = credentials_in(identity)
@@ -125,7 +125,7 @@ class Agent:
         )
         self._links = ManagerLinks(engine, lambda: self._identity)
         self._queries = QueryFeed(engine, clock, overlay, self._links, self._images, proofs=proofs)
-        self._health = EngineHealth(
+        self._health = EngineMonitor(
             engine,
             clock,
             self._metrics,
@@ -135,7 +135,7 @@ class Agent:
             on_down=self._worker.engine_down,
             on_event=self._engine_event,
             on_description=self._description_changed,
-            patience_s=engine_patience_s,
+            timeout_s=engine_timeout_s,
         )
         self._session = LeaderSession(
             identity=identity,
@@ -212,7 +212,7 @@ class Agent:
             warning = f"containers and networks of the swarm stay on this host ({exc}); {_LATER}"
             await self._leave_overlay()
         await self._worker.remove_files()
-        if heard and (reason := await say_goodbye(self._identity, managers, statuses)):
+        if heard and (reason := await send_leave_notice(self._identity, managers, statuses)):
             log.warning("left without telling the managers", reason=reason)
         return warning
 
@@ -220,11 +220,11 @@ class Agent:
         """Stops traffic to this node's tasks before they are stopped. Returns whether a manager was told."""
         if not managers:
             return False
-        if reason := await say_goodbye(self._identity, managers, {}):
+        if reason := await send_leave_notice(self._identity, managers, {}):
             log.warning("left without telling the managers", reason=reason)
             return False
         with suppress(TimeoutError):
-            async with asyncio.timeout(WITHDRAWN_LIMIT_S):
+            async with asyncio.timeout(WITHDRAWN_TIMEOUT_S):
                 await self._overlay.until_withdrawn()
                 # Other hosts hear of it at the same moment, and requests may still be under way.
                 await self._clock.sleep(LINGER_S)
@@ -241,7 +241,7 @@ class Agent:
         refusal, or Unavailable."""
         task_id = await self._session.attach(options)
         try:
-            async with asyncio.timeout(ATTACH_LIMIT_S):
+            async with asyncio.timeout(ATTACH_TIMEOUT_S):
                 attachment = await self._worker.attached(task_id, options.container_id)
             network = attachment.network
             outside = not self._worker.is_internal(network.network_id)

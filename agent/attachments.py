@@ -10,9 +10,9 @@ from contextlib import suppress
 
 from pyswarm.agent import transitions
 from pyswarm.agent.context import NodeContext
-from pyswarm.agent.driven import Driven
 from pyswarm.agent.engine import Attachment, ContainerInfo, EngineEvent, EngineUnavailable
 from pyswarm.agent.networks import UnknownNetwork
+from pyswarm.agent.task_driver import TaskDriver
 from pyswarm.agent.taskdb import DropTask, TaskRecord
 from pyswarm.common.errors import PyswarmError, Unavailable
 from pyswarm.common.log import get_logger
@@ -29,7 +29,7 @@ RETRY_S = 1.0
 AGAIN_S = (0.05, 0.5)
 
 
-class AttachmentManager(Driven):
+class AttachmentManager(TaskDriver):
     """Looks after one place on a network and the container that has it."""
 
     def __init__(self, record: TaskRecord, context: NodeContext, *, allowed: bool) -> None:
@@ -89,7 +89,7 @@ class AttachmentManager(Driven):
             wait_s: float | None = None
             if not self.state.ended:
                 try:
-                    wait_s = await self._look()
+                    wait_s = await self._inspect()
                 except PyswarmError as exc:
                     wait_s = RETRY_S
                     self._failed(exc)
@@ -110,7 +110,7 @@ class AttachmentManager(Driven):
             self._in_place.set_exception(exc)
             self._in_place.exception()  # there may be nobody who waits
 
-    async def _look(self) -> float | None:
+    async def _inspect(self) -> float | None:
         """Does what is due; returns the seconds until the next look, or None if only an event is a reason for
         one."""
         context, task = self._context, self.task

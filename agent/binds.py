@@ -15,7 +15,7 @@ from pyswarm.common.types import Task
 from pyswarm.common.types.container import BindOptions, Mount
 
 #: How long a task waits for the source of a mount.
-LOOK_LIMIT_S = 10.0
+STAT_TIMEOUT_S = 10.0
 
 
 class BindSourceMissing(EngineError):
@@ -40,7 +40,7 @@ class BindSources:
     gone, that may take until the server is back."""
 
     def __init__(self) -> None:
-        self._looks: dict[tuple[str, bool], asyncio.Future[None]] = {}
+        self._checks: dict[tuple[str, bool], asyncio.Future[None]] = {}
 
     async def require(self, mounts: Iterable[Mount]) -> None:
         """Creates the missing sources that the mounts ask for, whatever this engine's version would do itself.
@@ -48,18 +48,18 @@ class BindSources:
         for mount in mounts:
             if mount.type == "bind":
                 try:
-                    async with asyncio.timeout(LOOK_LIMIT_S):
-                        await asyncio.shield(self._look(mount))
+                    async with asyncio.timeout(STAT_TIMEOUT_S):
+                        await asyncio.shield(self._inspect(mount))
                 except TimeoutError as exc:
                     raise EngineError(f"the bind mount source {mount.source} does not answer") from exc
 
-    def _look(self, mount: Mount) -> "asyncio.Future[None]":
+    def _inspect(self, mount: Mount) -> "asyncio.Future[None]":
         """The look at a source that is under way, or a new one."""
         key = mount.source, (mount.bind_options or BindOptions()).create_mountpoint
-        if key not in self._looks:
-            self._looks[key] = _in_its_own_thread(partial(_have_source, *key))
-            self._looks[key].add_done_callback(lambda _: self._looks.pop(key))
-        return self._looks[key]
+        if key not in self._checks:
+            self._checks[key] = _in_its_own_thread(partial(_have_source, *key))
+            self._checks[key].add_done_callback(lambda _: self._checks.pop(key))
+        return self._checks[key]
 
 
 def _in_its_own_thread(work: Callable[[], None]) -> "asyncio.Future[None]":

@@ -6,10 +6,10 @@ import msgspec
 
 from pyswarm.agent.binds import BindSources
 from pyswarm.agent.engine import Engine
-from pyswarm.agent.files import TaskFiles
 from pyswarm.agent.logs import LogFeed
 from pyswarm.agent.metrics import AgentMetrics
-from pyswarm.agent.networks import NetworkKeeper
+from pyswarm.agent.networks import JoinedNetworks
+from pyswarm.agent.secrets_configs import TaskFiles
 from pyswarm.agent.task_images import TaskImages
 from pyswarm.agent.taskdb import TaskJournal
 from pyswarm.common.clock import Clock
@@ -21,7 +21,7 @@ class NodeContext(msgspec.Struct, frozen=True, kw_only=True):
 
     engine: Engine
     images: TaskImages
-    networks: NetworkKeeper
+    networks: JoinedNetworks
     files: TaskFiles
     logs: LogFeed
     binds: BindSources

@@ -24,7 +24,7 @@ from pyswarm.proto.v1 import enginelink_pb2_grpc
 log = get_logger("agent")
 
 #: The leader waits a little longer for the answer.
-CONNECT_LIMIT_S = 4.0
+CONNECT_TIMEOUT_S = 4.0
 #: Each connection needs an open file of the daemon, which must not run out of them.
 MAX_CONNECTIONS = 256
 
@@ -43,7 +43,7 @@ class ManagerLinks:
         ready: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         serving = self._tasks.spawn(self._serve(addr, ready), "link")
         try:
-            async with asyncio.timeout(CONNECT_LIMIT_S):
+            async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 await ready
         except TimeoutError as exc:
             serving.cancel()

@@ -18,9 +18,9 @@ from pyswarm.overlay.api import host_routes, overlay_mtu
 log = get_logger("agent")
 
 #: Somebody who starts a server and then publishes a port expects the port to be known as taken by then.
-LOOK_S = 2.0
+POLL_INTERVAL_S = 2.0
 #: The MTU hardly ever changes.
-LOOK_AT_MTU_S = 30.0
+MTU_POLL_INTERVAL_S = 30.0
 
 T = TypeVar("T")
 
@@ -30,10 +30,10 @@ class WatchedFact(Generic[T]):
     changed. ``what`` names it in the log when it cannot be seen."""
 
     def __init__(
-        self, clock: Clock, what: str, look: Callable[[], Awaitable[T]], first: T, on_change: Callable[[], None]
+        self, clock: Clock, what: str, read: Callable[[], Awaitable[T]], first: T, on_change: Callable[[], None]
     ) -> None:
         self._clock = clock
-        self._look = look
+        self._read = read
         self._on_change = on_change
         self._what = what
         self._complained = False
@@ -48,7 +48,7 @@ class WatchedFact(Generic[T]):
     async def look(self) -> None:
         """Looks once."""
         try:
-            seen = await self._look()
+            seen = await self._read()
         except (OSError, ValueError, PyswarmError) as exc:
             if not self._complained:
                 log.warning(f"cannot see {self._what}", reason=str(exc))
@@ -95,7 +95,9 @@ class HostFacts:
 
     async def run(self) -> None:
         """Looks at everything at intervals until cancelled."""
-        await until_first_ends(self._ports.run(LOOK_S), self._routes.run(LOOK_S), self._mtu.run(LOOK_AT_MTU_S))
+        await until_first_ends(
+            self._ports.run(POLL_INTERVAL_S), self._routes.run(POLL_INTERVAL_S), self._mtu.run(MTU_POLL_INTERVAL_S)
+        )
 
     async def look(self) -> None:
         """Looks at everything once."""

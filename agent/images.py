@@ -19,10 +19,10 @@ import grpc
 import grpc.aio
 from msgspec.structs import replace
 
-from pyswarm.agent.broughtimages import BroughtImages
 from pyswarm.agent.engine import ImageStore, LocalImage, NoSuchImage
 from pyswarm.agent.engine.archives import ImageLayer, loadable
 from pyswarm.agent.image_removal import ImageRemoval
+from pyswarm.agent.received_images import ReceivedImages
 from pyswarm.common.architecture import architecture
 from pyswarm.common.clock import Clock
 from pyswarm.common.errors import FailedPrecondition, NotFound, PyswarmError, Unavailable
@@ -43,7 +43,7 @@ PIECE_BYTES = 512 * 1024
 #: How often a manager hears that the engine still prepares an image. It waits several times as long.
 STILL_HERE_S = 5.0
 #: How long a manager may take to say what an image's name means.
-KEY_LIMIT_S = 2.0
+KEY_TIMEOUT_S = 2.0
 #: How many pushes, and keys of services' images, a node remembers.
 MOST_REMEMBERED = 100
 #: For how long a node does not ask again for an image that nobody has. Asking costs the managers much, and many
@@ -57,7 +57,7 @@ BUSY_S = 2.0
 Managers = Callable[[str], Sequence[str]]
 
 
-class Brought(NamedTuple):
+class ReceivedImage(NamedTuple):
     """An image that came from the host ``giver``."""
 
     giver: str
@@ -86,7 +86,7 @@ class SwarmImages:
         self._folder = folder
         self._tasks = TaskGroupOwner("images")
         self.removal = ImageRemoval(store, identity, lambda: managers("")[::-1])
-        self.brought = BroughtImages(folder / "brought")
+        self.brought = ReceivedImages(folder / "brought")
         for image_id, content in self.brought.contents().items():
             store.assume(image_id, content)
         #: One image at a time: managers let no node read several, and images often have layers in common.
@@ -102,7 +102,7 @@ class SwarmImages:
         """Ends what is being sent."""
         await self._tasks.stop()
 
-    async def bring(self, task: Task, refused: NoSuchImage, *, named: bool = True) -> Brought:
+    async def bring(self, task: Task, refused: NoSuchImage, *, named: bool = True) -> ReceivedImage:
         """Gets the image of a task from the swarm, after registries ``refused`` it. Unless it is to be ``named``,
         the host's image of that name keeps the name. Raises NoSuchImage with both reasons, and errors that may
         pass as they are."""
@@ -110,7 +110,7 @@ class SwarmImages:
         try:
             async with self._taking:
                 if image := await self._pinned(name):
-                    return Brought("the swarm", image)
+                    return ReceivedImage("the swarm", image)
                 return await self._take_for(task, named)
         except PyswarmError as exc:
             if exc.retryable:
@@ -130,14 +130,14 @@ class SwarmImages:
                     stub: Any = images_pb2_grpc.ImagesStub(channel)
                     request = pb.DescribeImageRequest(image=name, task_id=task.id)
                     try:
-                        key = (await stub.Key(request, timeout=KEY_LIMIT_S)).key
+                        key = (await stub.Key(request, timeout=KEY_TIMEOUT_S)).key
                         self._keys = {**dict(list(self._keys.items())[-MOST_REMEMBERED:]), version: key}
                         break
                     except grpc.aio.AioRpcError as exc:
                         log.info("a manager does not say what an image is", reason=str(error_from_rpc(exc, addr)))
         return self._keys.get(version, "")
 
-    async def _take_for(self, task: Task, named: bool) -> Brought:
+    async def _take_for(self, task: Task, named: bool) -> ReceivedImage:
         version = task.service_id, task.spec_version
         until_s, reason = self._absent.get(version, (0.0, ""))
         if self._clock.monotonic() < until_s:
@@ -154,7 +154,7 @@ class SwarmImages:
 
     async def _take(
         self, wanted: pb.DescribeImageRequest, progress: "_Progress", *, named: bool = True
-    ) -> Brought:
+    ) -> ReceivedImage:
         """Gets an image from a manager. Whoever calls it holds ``_taking``."""
         managers = self._managers(wanted.image)
         async with _Supplier(self._identity(), managers, wanted, self._clock, progress) as supplier:
@@ -173,7 +173,7 @@ class SwarmImages:
                 self.brought.put_content(loaded.id, loaded.content)
             if named:
                 self.brought.put(with_tag(wanted.image), image.key)
-            return Brought(image.giver, loaded)
+            return ReceivedImage(image.giver, loaded)
 
     async def _pinned(self, name: str) -> LocalImage | None:
         """The image with a registry's digest, if it came from the swarm."""

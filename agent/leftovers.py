@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Protocol
 
 from pyswarm.agent.engine import ContainerInfo, EngineUnavailable
-from pyswarm.agent.files import remove_leftover_files
+from pyswarm.agent.secrets_configs import remove_leftover_files
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.log import get_logger
 from pyswarm.overlay.api import remove_leftover_devices

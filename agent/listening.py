@@ -52,7 +52,7 @@ def bound_sockets(protocol: str, lines: Iterable[str]) -> Iterator[BoundSocket]:
             yield BoundSocket(protocol, int(port, 16), fields[9])
 
 
-class Lasting:
+class SocketAges:
     """Remembers how long UDP sockets have existed. Reads no clock: the caller gives the time."""
 
     def __init__(self) -> None:
@@ -111,7 +111,7 @@ class ListeningPorts:
         self._clock = clock
         self._read = read
         self._ours = ours
-        self._lasting = Lasting()
+        self._lasting = SocketAges()
 
     async def now(self) -> tuple[str, ...]:
         """The ports as a node reports them. Raises OSError or ValueError when they cannot be read."""

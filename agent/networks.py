@@ -4,9 +4,9 @@ import asyncio
 import ipaddress
 from collections.abc import Callable, Iterable, Sequence
 
-from pyswarm.agent.clients import Clients, Share
 from pyswarm.agent.dataplane import DataPlane, local
 from pyswarm.agent.engine import Attachment, ContainerInfo, Engine, EngineError, EngineUnavailable
+from pyswarm.agent.overlay_clients import ClientInfo, OverlayClients
 from pyswarm.common.backoff import Backoff
 from pyswarm.common.clock import Clock
 from pyswarm.common.errors import PyswarmError
@@ -29,11 +29,11 @@ class UnknownNetwork(EngineError):
     """A task names a network that this node was not told about."""
 
 
-class RouteInTheWay(EngineError):
+class RouteConflict(EngineError):
     """Joining a network would cut the host off from addresses that it reaches by another route."""
 
 
-class NetworkKeeper:
+class JoinedNetworks:
     """Knows which tasks use which network, and sets networks up and takes them down, one at a time."""
 
     def __init__(
@@ -48,7 +48,7 @@ class NetworkKeeper:
     ) -> None:
         self._engine = engine
         self._overlay = overlay
-        self._clients = Clients(overlay)
+        self._clients = OverlayClients(overlay)
         self._clock = clock
         self._tasks = tasks
         self._routes = routes
@@ -113,7 +113,7 @@ class NetworkKeeper:
             self._users.setdefault(wanted.network_id, set()).add(task.id)
 
     async def bring_up(self, task: Task) -> None:
-        """Sets the task's networks up in the engine and in the overlay. Raises RouteInTheWay."""
+        """Sets the task's networks up in the engine and in the overlay. Raises RouteConflict."""
         for attachment in self.attachments(task):
             async with self._lock:
                 network = attachment.network
@@ -128,14 +128,14 @@ class NetworkKeeper:
         for route in self._routes():
             if subnet.overlaps(ipaddress.ip_network(route.subnet)):
                 way = route.described_for("this host")
-                raise RouteInTheWay(f"network {network.name} ({subnet}) overlaps with {way}")
+                raise RouteConflict(f"network {network.name} ({subnet}) overlaps with {way}")
 
     def introduce(self, task: Task, container: ContainerInfo) -> None:
         """Gives the task's container the names on its networks, as far as its addresses are known."""
         if task.networks:
             own = task.spec.network_attachment_spec
             upstreams = own.nameservers if own is not None else task.spec.container_spec.dns_config.nameservers
-            share = Share(
+            share = ClientInfo(
                 container_id=container.id,
                 own=task.is_attachment,
                 addrs=tuple(wanted.addr.partition("/")[0] for wanted in task.networks),

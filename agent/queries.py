@@ -43,7 +43,7 @@ from pyswarm.proto.v1 import nodequery_pb2_grpc
 
 log = get_logger("agent")
 
-ANSWER_LIMIT_S = 5.0
+ANSWER_TIMEOUT_S = 5.0
 #: Less than managers accept as one request.
 MAX_ANSWER_BYTES = 3 * 1024 * 1024
 #: How many answers that no leader has taken are kept; a leader waits for at most as many.
@@ -114,7 +114,7 @@ class QueryFeed:
     async def _tell(self, stub: Any, query: pb.NodeQuery) -> None:
         answer = await asyncio.shield(self._answer_once(query))
         try:
-            await stub.Answer(answer, timeout=ANSWER_LIMIT_S)
+            await stub.Answer(answer, timeout=ANSWER_TIMEOUT_S)
         except grpc.aio.AioRpcError as exc:
             error = error_from_rpc(exc)
             log.debug("an answer was not taken", kind=query.kind, reason=str(error))

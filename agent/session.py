@@ -42,14 +42,14 @@ from pyswarm.proto.v1 import dispatcher_pb2_grpc
 log = get_logger("agent")
 
 #: A host that is gone does not even refuse a connection, and the next manager must be tried soon.
-CONNECT_LIMIT_S = 1.5
+CONNECT_TIMEOUT_S = 1.5
 #: Opening a session needs a commit, which may have to wait for an election.
-OPEN_LIMIT_S = 5.0
-HEARTBEAT_LIMIT_S = 2.0
-ATTACH_LIMIT_S = 15.0
+OPEN_TIMEOUT_S = 5.0
+HEARTBEAT_TIMEOUT_S = 2.0
+ATTACH_TIMEOUT_S = 15.0
 #: How long a user's container waits for the next session, which follows soon after a new certificate or leader.
 NEXT_SESSION_S = 3.0
-REPORT_LIMIT_S = 5.0
+REPORT_TIMEOUT_S = 5.0
 BACKOFF_FIRST_S = 0.1
 BACKOFF_MAX_S = 2.0
 #: A session that lasted this long shortens the next wait again; one that keeps breaking at once does not.
@@ -183,7 +183,7 @@ class LeaderSession:
             hostname=options.hostname,
         )
         try:
-            reply = await stub.Attach(request, timeout=ATTACH_LIMIT_S)
+            reply = await stub.Attach(request, timeout=ATTACH_TIMEOUT_S)
         except grpc.aio.AioRpcError as exc:
             raise error_from_rpc(exc) from exc
         except (asyncio.CancelledError, grpc.aio.UsageError) as exc:
@@ -209,7 +209,7 @@ class LeaderSession:
             except NodeRemoved as exc:
                 self._lost(str(exc))
                 return str(exc)
-            except _Outdated:
+            except _SessionOutdated:
                 leader, reason = addr, ""
             except SessionInvalid as exc:
                 leader, reason = addr, str(exc)
@@ -273,7 +273,7 @@ class LeaderSession:
                     )
                 )
                 messages = aiter(call)
-                async with asyncio.timeout(OPEN_LIMIT_S):
+                async with asyncio.timeout(OPEN_TIMEOUT_S):
                     first = await anext(messages, None)
                 if first is None:
                     raise Unavailable(f"the manager at {addr} ended the session at once")
@@ -317,7 +317,7 @@ class LeaderSession:
 
     async def _until_outdated(self) -> None:
         await self._outdated.wait()
-        raise _Outdated("the certificate was renewed, or the host has another address")
+        raise _SessionOutdated("the certificate was renewed, or the host has another address")
 
     async def _heartbeats(self, stub: Any, first: pb.SessionMessage, told: NodeDescription) -> None:
         period_s = first.heartbeat_period_ms / 1000 or 1.0
@@ -331,7 +331,7 @@ class LeaderSession:
                     session_id=first.session_id,
                     description=msgspec.msgpack.encode(description) if description != told else b"",
                 ),
-                timeout=HEARTBEAT_LIMIT_S,
+                timeout=HEARTBEAT_TIMEOUT_S,
             )
             told = description
             period_s = reply.period_ms / 1000 or period_s
@@ -375,7 +375,7 @@ class LeaderSession:
         while True:
             term, index = await self._applied.next()
             request = pb.AppliedRequest(session_id=session_id, term=term, index=index)
-            await stub.Applied(request, timeout=REPORT_LIMIT_S)
+            await stub.Applied(request, timeout=REPORT_TIMEOUT_S)
 
     async def _report_again(self) -> None:
         while True:
@@ -385,7 +385,7 @@ class LeaderSession:
     async def _report(self, stub: Any, session_id: str, batch: list[tuple[str, Report]]) -> None:
         request = pb.UpdateTaskStatusRequest(session_id=session_id, updates=updates(batch))
         try:
-            await stub.UpdateTaskStatus(request, timeout=REPORT_LIMIT_S)
+            await stub.UpdateTaskStatus(request, timeout=REPORT_TIMEOUT_S)
         except grpc.aio.AioRpcError as exc:
             error = error_from_rpc(exc)
             if not isinstance(error, _REFUSALS) or isinstance(error, NodeRemoved):
@@ -402,13 +402,13 @@ class LeaderSession:
             self._reports.acknowledged(batch)
 
 
-class _Outdated(PyswarmError):
+class _SessionOutdated(PyswarmError):
     """Ends a session so that it is opened anew with another certificate or from another address."""
 
 
 async def connected(channel: grpc.aio.Channel) -> None:
     """Waits until the channel is connected or has failed, which the next call then explains."""
-    async with asyncio.timeout(CONNECT_LIMIT_S):
+    async with asyncio.timeout(CONNECT_TIMEOUT_S):
         state = channel.get_state(try_to_connect=True)
         while state in (grpc.ChannelConnectivity.IDLE, grpc.ChannelConnectivity.CONNECTING):
             await channel.wait_for_state_change(state)

@@ -9,7 +9,6 @@ import msgspec
 from pyswarm.agent import transitions
 from pyswarm.agent.binds import with_swarm_socket
 from pyswarm.agent.context import NodeContext
-from pyswarm.agent.driven import Driven
 from pyswarm.agent.engine import (
     ContainerInfo,
     EngineError,
@@ -18,6 +17,7 @@ from pyswarm.agent.engine import (
     NoSuchContainer,
 )
 from pyswarm.agent.expand import expanded
+from pyswarm.agent.task_driver import TaskDriver
 from pyswarm.agent.taskdb import DropTask, TaskRecord
 from pyswarm.agent.transitions import UNHEALTHY, Situation, StepKind, TaskStep
 from pyswarm.common.backoff import Backoff
@@ -36,7 +36,7 @@ ATTACH_TRIES = 4
 DEFER_S = 10.0
 
 
-class TaskManager(Driven):
+class TaskManager(TaskDriver):
     """Drives the task of a container. Commands only note what is wanted and wake the loop; only the loop acts."""
 
     def __init__(self, record: TaskRecord, context: NodeContext, *, allowed: bool) -> None:
@@ -46,7 +46,7 @@ class TaskManager(Driven):
         self._shown: ContainerInfo | None = None  # the container as the engine showed it last
         self._seen: ContainerInfo | None = None  # the same, once all that follows from it is done
         self._made: ContainerInfo | None = None  # created by this process, and not started yet
-        self._look = not record.status.state.ended
+        self._must_inspect = not record.status.state.ended
         self._retry = Backoff(RETRY_FIRST_S, RETRY_MAX_S)
         self._complaint = ""
         self._deferred_until_s: float | None = None
@@ -64,7 +64,7 @@ class TaskManager(Driven):
 
     def look(self) -> None:
         """Has the loop look at the container, to which something may have happened."""
-        self._look = True
+        self._must_inspect = True
         self._changed.set()
 
     def heard(self, action: str) -> None:
@@ -81,8 +81,8 @@ class TaskManager(Driven):
         while True:
             self._changed.clear()
             situation = self._situation()
-            if self._look and self.state in (TaskState.STARTING, TaskState.RUNNING):
-                self._look = False
+            if self._must_inspect and self.state in (TaskState.STARTING, TaskState.RUNNING):
+                self._must_inspect = False
                 await self._guarded(None, self._observe())
                 continue
             step = transitions.next_step(situation)
@@ -142,7 +142,7 @@ class TaskManager(Driven):
                 await self._fail(EngineError(reason))
                 return
         if step is None:
-            self._look = True
+            self._must_inspect = True
         if reason != self._complaint:
             self._complaint = reason
             log.warning("task waits", task=self.task.id, state=self.state.value, reason=reason)
@@ -214,7 +214,7 @@ class TaskManager(Driven):
             mounts=mounts,
             image=providing.result(),
         )
-        self._made, self._look = container, False
+        self._made, self._must_inspect = container, False
         self._enter(TaskState.READY, container)
 
     def _note(self, remark: str) -> None:

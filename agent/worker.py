@@ -10,12 +10,12 @@ from pyswarm.agent.binds import BindSources
 from pyswarm.agent.context import NodeContext
 from pyswarm.agent.dataplane import DataPlane
 from pyswarm.agent.engine import Attachment, ContainerInfo, Engine, EngineEvent
-from pyswarm.agent.files import TaskFiles
 from pyswarm.agent.images import SwarmImages
 from pyswarm.agent.logs import LogFeed
 from pyswarm.agent.metrics import AgentMetrics
-from pyswarm.agent.networks import NetworkKeeper
+from pyswarm.agent.networks import JoinedNetworks
 from pyswarm.agent.reports import Report, StatusReports
+from pyswarm.agent.secrets_configs import TaskFiles
 from pyswarm.agent.task_images import TaskImages
 from pyswarm.agent.task_manager import TaskManager
 from pyswarm.agent.taskdb import Contents, DropNetwork, PutNetwork, PutTask, TaskJournal, TaskRecord
@@ -40,7 +40,7 @@ class Removal(msgspec.Struct, frozen=True):
     id: str
 
 
-class Staying(msgspec.Struct, frozen=True):
+class UnremovedObjects(msgspec.Struct, frozen=True):
     """The names of containers and networks that the engine does not remove."""
 
     containers: list[str]
@@ -85,7 +85,7 @@ class Worker:
         self._engine_up = asyncio.Event()
         self._putting_in_order = asyncio.Lock()
         self._in_order = False  # whether that has succeeded
-        self._networks = NetworkKeeper(engine, overlay, clock, tasks, lambda: describe().routes)
+        self._networks = JoinedNetworks(engine, overlay, clock, tasks, lambda: describe().routes)
         self._files = files
         self._context = NodeContext(
             engine=engine,
@@ -344,7 +344,7 @@ class Worker:
 
     # --- leaving ---
 
-    async def remove_everything(self) -> Staying:
+    async def remove_everything(self) -> UnremovedObjects:
         """Stops and removes all containers and networks of this node, for good; returns what stays."""
         self._allowed = False
         containers = await self._engine.containers(self._node_id)
@@ -357,7 +357,7 @@ class Worker:
                 log.warning(
                     "cannot disconnect a container from a network", task=attachment.task.name, reason=str(exc)
                 )
-        return Staying(
+        return UnremovedObjects(
             containers=[each.name for each, gone in zip(containers, removed, strict=True) if not gone],
             networks=await self._networks.leave_all(),
         )

@@ -7,8 +7,8 @@ import shutil
 from pathlib import Path
 
 from pyswarm.agent.engine import DockerEngine, EngineUnavailable
-from pyswarm.agent.files import remove_leftover_files
 from pyswarm.agent.leftovers import remove_leftovers
+from pyswarm.agent.secrets_configs import remove_leftover_files
 from pyswarm.common.errors import FailedPrecondition, Unavailable
 from pyswarm.common.filelock import take_lock
 from pyswarm.daemon.containersocket import end_keeper

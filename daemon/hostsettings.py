@@ -2,7 +2,7 @@
 
 import msgspec
 
-from pyswarm.agent.health import PATIENCE_S
+from pyswarm.agent.engine_monitor import ENGINE_TIMEOUT_S
 from pyswarm.common.nodecontrol import InitOptions, JoinOptions
 from pyswarm.daemon.newcluster import DOCKERS_SUBNET_SIZE
 
@@ -16,7 +16,7 @@ class HostSettings(msgspec.Struct, frozen=True, kw_only=True):
     are the name servers for names outside the cluster; empty: the host's own.
     """
 
-    engine_patience_s: float = PATIENCE_S
+    engine_timeout_s: float = ENGINE_TIMEOUT_S
     log_level: str = "info"
     mtu: int = 0
     dns: tuple[str, ...] = ()

@@ -18,8 +18,8 @@ from pyswarm.daemon.state import Folders, Membership
 from pyswarm.overlay.api import Overlay
 from pyswarm.overlay.etcd.channel import EtcdTLS
 from pyswarm.overlay.etcd.client import EtcdClient
+from pyswarm.overlay.etcd.controller import EtcdAssignment
 from pyswarm.overlay.etcd.installed import InstalledEtcd
-from pyswarm.overlay.etcd.keeper import EtcdAssignment
 from pyswarm.overlay.etcd.runner import EtcdRunner
 from pyswarm.overlay.etcd.watcher import EtcdWatcher
 from pyswarm.proto.v1 import dispatcher_pb2
@@ -62,7 +62,7 @@ class MemberServices:
             collectors=collectors,
             vxlan_port=membership.data_path_port,
             mtu=settings.mtu,
-            dns_door=folders.names_socket,
+            dns_holder_socket=folders.names_socket,
             upstream_dns=settings.dns,
             on_applied=lambda fence, asked: self.agent.applied(fence, asked=asked),
             on_failure=on_failure,
@@ -74,7 +74,7 @@ class MemberServices:
             identity=identity,
             managers=membership.managers,
             engine=engine,
-            engine_patience_s=settings.engine_patience_s,
+            engine_timeout_s=settings.engine_timeout_s,
             mtu=settings.mtu,
             overlay=self.overlay,
             data_dir=str(folders.agent),

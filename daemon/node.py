@@ -9,8 +9,8 @@ import msgspec
 from prometheus_client import CollectorRegistry
 
 from pyswarm.agent.engine import DockerEngine, EngineError
-from pyswarm.agent.files import remove_leftover_files
 from pyswarm.agent.image_removal import ImageRemoval, cannot_tell
+from pyswarm.agent.secrets_configs import remove_leftover_files
 from pyswarm.common.backupfile import decode_backup
 from pyswarm.common.clock import Clock
 from pyswarm.common.errors import FailedPrecondition, SwarmLocked, Unavailable, WrongMembership

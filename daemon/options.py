@@ -15,7 +15,7 @@ from typing import Any, NamedTuple, NoReturn
 
 import msgspec
 
-from pyswarm.agent.health import PATIENCE_S
+from pyswarm.agent.engine_monitor import ENGINE_TIMEOUT_S
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.listener import DOCKER_GROUP
 from pyswarm.common.text import excerpt, is_number
@@ -44,7 +44,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     data_dir: str = "/var/lib/pyswarm"
     run_dir: str = "/run/pyswarm"
     engine: str = "unix:///var/run/docker.sock"
-    engine_patience: int = int(PATIENCE_S)
+    engine_timeout: int = int(ENGINE_TIMEOUT_S)
     log_level: str = "info"
     #: Empty: no metrics are served.
     metrics_addr: str = f"0.0.0.0:{METRICS_PORT}"
@@ -73,7 +73,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     def host_settings(self) -> HostSettings:
         """The settings that hold in whatever swarm this host is."""
         return HostSettings(
-            engine_patience_s=self.engine_patience, log_level=self.log_level, mtu=self.mtu, dns=self.dns
+            engine_timeout_s=self.engine_timeout, log_level=self.log_level, mtu=self.mtu, dns=self.dns
         )
 
     @property
@@ -212,8 +212,8 @@ _OPTIONS = (
     _Option("data-dir", "FOLDER", _text, "state that survives a reboot"),
     _Option("run-dir", "FOLDER", _text, "sockets and pid files"),
     _Option("engine", "URL", _text, "the Docker Engine"),
-    _Option("engine-patience", "SECONDS", _seconds,
-            "how long the engine may be away before this host's tasks run elsewhere", number=True),
+    _Option("engine-timeout", "SECONDS", _seconds,
+            "how long the engine may be down before this host's tasks are rescheduled", number=True),
     _Option("log-level", "LEVEL", _level,
             f"{', '.join(_LOG_LEVELS[:-1])} or {_LOG_LEVELS[-1]}; info, and on a terminal warning, if not given"),
     _Option("metrics-addr", "HOST:PORT", _endpoint, "where Prometheus finds /metrics; empty for none"),
@@ -238,6 +238,8 @@ _OPTIONS = (
             "the default of 'swarm init'", number=True),
 )  # fmt: skip
 _BY_NAME = {option.name: option for option in _OPTIONS}
+#: Names from earlier releases. They are still accepted, but not listed in the help.
+_RENAMED = {"engine-patience": "engine-timeout"}
 
 
 class _OptionParser(argparse.ArgumentParser):
@@ -292,6 +294,9 @@ def _parser() -> argparse.ArgumentParser:
             help=option.described.replace("%", "%%"),
             action="append" if option.many else "store",
         )
+    for old_name, name in _RENAMED.items():
+        option = _BY_NAME[name]
+        parser.add_argument(f"--{old_name}", dest=option.field, type=option.parse, help=argparse.SUPPRESS)
     parser.add_argument(
         "--clean",
         action="store_true",
@@ -311,13 +316,15 @@ def _parser() -> argparse.ArgumentParser:
 def _values_of(file: ConfigFile) -> dict[str, Any]:
     found = {}
     for key, value in file.values.items():
-        option = _BY_NAME.get(key)
+        option = _BY_NAME.get(_RENAMED.get(key, key))
         if option is None:
             near = difflib.get_close_matches(key, _BY_NAME, 1)
             known = f'did you mean "{near[0]}"?' if near else f"the options are {', '.join(_BY_NAME)}"
             raise file.wrong(key, f'there is no option "{excerpt(key)}"; {known}')
+        if option.name in found:
+            raise file.wrong(key, f"{option.name} is set twice, once by its former name; remove one of the two")
         try:
-            found[key] = option.of_toml(value)
+            found[option.name] = option.of_toml(value)
         except ValueError as exc:
             raise file.wrong(key, f"{key} {exc}") from exc
     return found

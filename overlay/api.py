@@ -12,13 +12,13 @@ from prometheus_client import CollectorRegistry
 from pyswarm.common.clock import Clock
 from pyswarm.common.tasks import TaskGroupOwner
 from pyswarm.common.types import Finding, NetworkMap, NodeReport
+from pyswarm.overlay.applied import AppliedState
 from pyswarm.overlay.bridge import bridge_network_options, engine_range
 from pyswarm.overlay.checks.pathcheck import PathCheck
-from pyswarm.overlay.checks.repairs import Repairs
 from pyswarm.overlay.checks.selfcheck import SelfCheck
 from pyswarm.overlay.desired import DesiredState
+from pyswarm.overlay.dns.nameservers import name_servers, others_servers
 from pyswarm.overlay.dns.probe import RunningContainer, failed_lookups
-from pyswarm.overlay.dns.servers import name_servers, others_servers
 from pyswarm.overlay.dns.service import RESOLV_CONF, NameService
 from pyswarm.overlay.enginerules.plan import EngineContainer, EnginePort
 from pyswarm.overlay.enginerules.service import AskEngine, EngineRules, EngineView
@@ -26,20 +26,23 @@ from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState
 from pyswarm.overlay.forwarding.reconcile import Reconciler
 from pyswarm.overlay.forwarding.service import Forwarding
-from pyswarm.overlay.inforce import InForce
+from pyswarm.overlay.hostroutes import host_routes
 from pyswarm.overlay.kernelthread import KernelThread
 from pyswarm.overlay.leftovers import give_back_host, remove_leftover_bridges, remove_leftover_devices
 from pyswarm.overlay.linux.address import own_addrs, put_local_addr, remove_local_addr
-from pyswarm.overlay.linux.hostroutes import host_routes
-from pyswarm.overlay.linux.kernel import overlay_mtu
 from pyswarm.overlay.linux.listeners import tcp_listeners
-from pyswarm.overlay.linux.nftmonitor import NftMonitor
-from pyswarm.overlay.mesh.keeper import MeshKeeper
+from pyswarm.overlay.linux.networks import overlay_mtu
+from pyswarm.overlay.mesh.reconcile import MeshReconciler
 from pyswarm.overlay.mesh.service import MeshService
 from pyswarm.overlay.metrics import OverlayMetrics
 from pyswarm.overlay.nameupdates import NameUpdates
 from pyswarm.overlay.netmap import network_map
-from pyswarm.overlay.objects import (
+from pyswarm.overlay.nftmonitor import NftMonitor
+from pyswarm.overlay.order import UpdateOrder
+from pyswarm.overlay.repairs import Repairs
+from pyswarm.overlay.shaping.plan import BandwidthLimits
+from pyswarm.overlay.shaping.service import ShapingService
+from pyswarm.overlay.types.network import (
     EGRESS_DEVICE,
     RESOLVER_ADDR,
     RESOLVER_PORT,
@@ -48,9 +51,6 @@ from pyswarm.overlay.objects import (
     bridge_name,
     vxlan_name,
 )
-from pyswarm.overlay.order import UpdateOrder
-from pyswarm.overlay.shaping.plan import BandwidthLimits
-from pyswarm.overlay.shaping.service import ShapingService
 from pyswarm.overlay.vips.service import VipService
 
 __all__ = [
@@ -100,7 +100,7 @@ class Overlay:
         resync_s: float = RESYNC_S,
         dns_addr: str = RESOLVER_ADDR,
         dns_port: int = RESOLVER_PORT,
-        dns_door: Path | None = None,
+        dns_holder_socket: Path | None = None,
         resolv_conf: str = RESOLV_CONF,
         upstream_dns: Sequence[str] = (),
         on_applied: Callable[[tuple[int, int], bool], None] = lambda _fence, _asked: None,
@@ -114,7 +114,7 @@ class Overlay:
         self._tasks = TaskGroupOwner("overlay", on_failure)
         self._thread = KernelThread("overlay-netlink")
         self._desired = DesiredState()
-        self._in_force = InForce(on_applied)
+        self._applied_state = AppliedState(on_applied)
         self._metrics = OverlayMetrics(collectors)
         self._repairs = Repairs(clock, self._metrics)
         order = UpdateOrder()
@@ -123,10 +123,10 @@ class Overlay:
             clock=clock,
             thread=self._thread,
             reconciler=Reconciler(node_id, underlay_addr, vxlan_port, mtu),
-            mesh=MeshService(MeshKeeper(node_id, underlay_addr, vxlan_port, mtu), self._thread.run),
+            mesh=MeshService(MeshReconciler(node_id, underlay_addr, vxlan_port, mtu), self._thread.run),
             desired=self._desired,
             order=order,
-            in_force=self._in_force,
+            applied_state=self._applied_state,
             metrics=self._metrics,
             repairs=self._repairs,
             longest_retry_s=resync_s,
@@ -138,7 +138,7 @@ class Overlay:
             put_addr=lambda: self._thread.run(lambda: put_local_addr(dns_addr)),
             addr=dns_addr,
             port=dns_port,
-            door=dns_door,
+            holder_socket=dns_holder_socket,
             resolv_conf=resolv_conf,
             upstream_dns=upstream_dns,
             network_names=lambda: (network.name for network in self.forwarding.attached),
@@ -158,7 +158,7 @@ class Overlay:
         self._name_updates = NameUpdates(
             desired=self._desired,
             order=order,
-            in_force=self._in_force,
+            applied_state=self._applied_state,
             forwarding=self.forwarding,
             vips=self._vips,
             names=self._name_service,
@@ -182,7 +182,7 @@ class Overlay:
             idle=self._vips.idle_addrs,
             pids=self._vips.pids,
             look=self.forwarding.check,
-            look_elsewhere=(self._vips.check, self._shaping.check, self._engine_rules.check),
+            check_other_parts=(self._vips.check, self._shaping.check, self._engine_rules.check),
         )
         self._nft_monitor = NftMonitor(self.forwarding.resync, self._vips.damaged, self._engine_rules.resync)
 
@@ -212,7 +212,7 @@ class Overlay:
     def update(self, state: OverlayState) -> None:
         """Takes the newest desired state. The kernel follows soon after, then the answers to names."""
         self._desired.take(state)
-        asked = self._in_force.received(state.synced)
+        asked = self._applied_state.received(state.synced)
         self._name_updates.wake()
         self.forwarding.follow(at_once=asked)
 

@@ -3,7 +3,7 @@
 import ipaddress
 from typing import Any
 
-from pyswarm.overlay.objects import LocalNetwork, bridge_name
+from pyswarm.overlay.types.network import LocalNetwork, bridge_name
 
 
 def engine_range(subnet: str) -> str | None:

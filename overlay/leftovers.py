@@ -4,19 +4,19 @@ import asyncio
 
 from pyswarm.overlay.forwarding.reconcile import Reconciler
 from pyswarm.overlay.linux.address import remove_local_addr
-from pyswarm.overlay.linux.enginetable import let_pass
-from pyswarm.overlay.linux.kernel import Kernel
 from pyswarm.overlay.linux.linkchanges import netlink
-from pyswarm.overlay.mesh.keeper import MeshKeeper
-from pyswarm.overlay.objects import EGRESS_DEVICE, RESOLVER_ADDR, DeleteLink, is_overlay_bridge
+from pyswarm.overlay.linux.networks import Kernel
+from pyswarm.overlay.mesh.enginetable import let_pass
+from pyswarm.overlay.mesh.reconcile import MeshReconciler
 from pyswarm.overlay.shaping.service import bring_all
+from pyswarm.overlay.types.network import EGRESS_DEVICE, RESOLVER_ADDR, DeleteLink, is_overlay_bridge
 
 
 async def remove_leftover_devices() -> list[str]:
     """Removes every VXLAN device of ours on a host that is in no swarm, and returns their names. One that stays
     would hold the port that a new overlay needs. The resolver's address and the mesh's rules go too."""
     await asyncio.to_thread(remove_local_addr, RESOLVER_ADDR)
-    await asyncio.to_thread(MeshKeeper("", "", 0).remove)
+    await asyncio.to_thread(MeshReconciler("", "", 0).remove)
     return await asyncio.to_thread(lambda: Reconciler("", "", 0).prune((), ()))
 
 

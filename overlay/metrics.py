@@ -4,8 +4,8 @@ from collections.abc import Sequence
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
-from pyswarm.overlay.mesh.objects import Publication
-from pyswarm.overlay.objects import Entries
+from pyswarm.overlay.types.mesh import Publication
+from pyswarm.overlay.types.network import Entries
 
 _SECONDS = (0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5)
 

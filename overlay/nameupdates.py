@@ -7,10 +7,10 @@ not, they are made first; those of a task that has ended are removed last.
 
 from collections.abc import Callable
 
+from pyswarm.overlay.applied import AppliedState
 from pyswarm.overlay.desired import DesiredState
 from pyswarm.overlay.dns.service import NameService
 from pyswarm.overlay.forwarding.service import Forwarding
-from pyswarm.overlay.inforce import InForce
 from pyswarm.overlay.order import UpdateOrder
 from pyswarm.overlay.passloop import PassLoop
 from pyswarm.overlay.vips.service import VipService
@@ -24,7 +24,7 @@ class NameUpdates:
         *,
         desired: DesiredState,
         order: UpdateOrder,
-        in_force: InForce,
+        applied_state: AppliedState,
         forwarding: Forwarding,
         vips: VipService,
         names: NameService,
@@ -32,7 +32,7 @@ class NameUpdates:
     ) -> None:
         self._desired = desired
         self._order = order
-        self._in_force = in_force
+        self._applied_state = applied_state
         self._forwarding = forwarding
         self._vips = vips
         self._names = names
@@ -59,4 +59,4 @@ class NameUpdates:
         if self._order.named(state):
             self._forwarding.withdraw()
         # A network that failed does not change which tasks names and virtual IPs lead to.
-        self._in_force.names_applied(state.synced)
+        self._applied_state.names_applied(state.synced)

@@ -6,7 +6,7 @@ from pyswarm.common.errors import InvalidArgument, NotFound
 from pyswarm.common.types import MapEntry, NetworkMap
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import NetworkEntry, OverlayState, endpoint_name
-from pyswarm.overlay.forwarding.plan import normal_mac
+from pyswarm.overlay.types.addresses import normal_mac
 
 _MIN_PREFIX = 3
 

@@ -22,7 +22,7 @@ from pyswarm.common.imagecontent import content_configured
 
 #: A file in an archive that is larger than this is a layer. Configurations have some ten kilobytes.
 MAX_CONFIGURATION_BYTES = 4 * 1024 * 1024
-_PIECE_BYTES = 1024 * 1024
+_CHUNK_BYTES = 1024 * 1024
 _GZIP, _ZSTD = b"\x1f\x8b", b"\x28\xb5\x2f\xfd"
 _BLOCK_BYTES = 512
 
@@ -47,7 +47,7 @@ def parts_of(
 ) -> Iterator[SavedLayer | bytes]:
     """Yields the configuration of the image with these ``layers``, and those of them that are ``wanted``, in any
     order. Each layer is in ``folder`` until the next is asked for."""
-    with tarfile.open(fileobj=archive, mode="r|", bufsize=_PIECE_BYTES) as files:
+    with tarfile.open(fileobj=archive, mode="r|", bufsize=_CHUNK_BYTES) as files:
         for member in files:
             # Engines save a layer that an image has twice as a link to the first.
             file: Any = files.extractfile(member) if member.isreg() else None
@@ -96,9 +96,9 @@ def _decompressed(file: Any, target: IO[bytes]) -> tuple[str, int]:
 
 def _copied(source: IO[bytes], target: IO[bytes]) -> tuple[str, int]:
     digest, size = hashlib.sha256(), 0
-    while piece := source.read(_PIECE_BYTES):
-        digest.update(piece)
-        size += target.write(piece)
+    while chunk := source.read(_CHUNK_BYTES):
+        digest.update(chunk)
+        size += target.write(chunk)
     return f"sha256:{digest.hexdigest()}", size
 
 
@@ -121,8 +121,8 @@ async def loadable(
             continue
         written.add(path)
         yield _header(path, layer.size)
-        async for piece in read(layer):
-            yield piece
+        async for chunk in read(layer):
+            yield chunk
         yield _padding(layer.size)
     yield bytes(2 * _BLOCK_BYTES)
 

@@ -16,8 +16,8 @@ from aiodocker.exceptions import DockerError
 from pyswarm.agent.engine.errors import EngineError, EngineUnavailable
 from pyswarm.agent.engine.versions import API, choose_api
 
-CALL_LIMIT_S = 30.0
-CONNECT_LIMIT_S = 5.0
+CALL_TIMEOUT_S = 30.0
+CONNECT_TIMEOUT_S = 5.0
 #: aiodocker's own status for "no connection".
 _NOT_CONNECTED = 900
 
@@ -27,9 +27,9 @@ Observe = Callable[[str, float], None]
 class EngineClient:
     """An engine at a ``unix://`` or ``tcp://`` URL. ``observe`` gets the name and seconds of each call."""
 
-    def __init__(self, url: str, *, call_limit_s: float = CALL_LIMIT_S) -> None:
+    def __init__(self, url: str, *, call_timeout_s: float = CALL_TIMEOUT_S) -> None:
         self.url = url
-        self._call_limit_s = call_limit_s
+        self._call_timeout_s = call_timeout_s
         self._docker: aiodocker.Docker | None = None
         self.api = API
         #: The engine's own version; empty until the engine was asked.
@@ -56,7 +56,7 @@ class EngineClient:
         host, _, port = self.url.removeprefix("tcp://").rpartition(":")
         address: Any = self.url.removeprefix("unix://") if unix else (host, int(port))
         try:
-            async with asyncio.timeout(CONNECT_LIMIT_S):
+            async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 await asyncio.get_running_loop().sock_connect(sock, address)
         except OSError as exc:  # a TimeoutError as well
             sock.close()
@@ -70,13 +70,13 @@ class EngineClient:
     def docker(self) -> aiodocker.Docker:
         """The client; made at first use, since it belongs to the running loop."""
         if self._docker is None:
-            timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_LIMIT_S)
+            timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT_S)
             self._docker = aiodocker.Docker(self.url, timeout=timeout, api_version="v{}.{}".format(*self.api))
         return self._docker
 
-    async def negotiate(self, *, limit_s: float | None = None) -> Mapping[str, Any]:
+    async def negotiate(self, *, timeout_s: float | None = None) -> Mapping[str, Any]:
         """Asks the engine which versions it speaks, and speaks one of them; returns its ``GET /version``."""
-        async with self.call("version", limit_s=limit_s):
+        async with self.call("version", timeout_s=timeout_s):
             # aiodocker's own way would have other calls use the engine's newest version meanwhile.
             answer: Mapping[str, Any] = await self.docker._query_json("version", versioned_api=False)
             newest = str(answer.get("ApiVersion", "1.41"))
@@ -86,9 +86,9 @@ class EngineClient:
             return answer
 
     @asynccontextmanager
-    async def call(self, name: str, *, limit_s: float | None = None) -> AsyncIterator[None]:
-        """Around calls to the engine: times them, ends them after ``limit_s``, and turns errors into ours."""
-        limit = self._call_limit_s if limit_s is None else limit_s
+    async def call(self, name: str, *, timeout_s: float | None = None) -> AsyncIterator[None]:
+        """Around calls to the engine: times them, ends them after ``timeout_s``, and turns errors into ours."""
+        limit = self._call_timeout_s if timeout_s is None else timeout_s
         loop = asyncio.get_running_loop()
         started = loop.time()
         try:

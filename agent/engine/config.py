@@ -6,10 +6,10 @@ from typing import Any
 
 from pyswarm.agent.engine.api import NODE_LABEL, OURS_LABEL, TASK_LABEL, Attachment, FileMount
 from pyswarm.agent.engine.endpoints import dns, endpoints, extra_hosts, network_mode, port_bindings
+from pyswarm.agent.engine.healthcheck import healthcheck_config
 from pyswarm.agent.engine.hostconfig import confinement, host_options, kernel_settings, limits, resource_env
 from pyswarm.agent.engine.mounts import file_mount, user_mount
 from pyswarm.common.types import Task
-from pyswarm.common.types.container import HealthConfig
 
 
 def labels(task: Task) -> dict[str, str]:
@@ -56,7 +56,7 @@ def container_config(
     elif spec.args:
         config["Cmd"] = list(spec.args)
     if spec.healthcheck is not None:
-        config["Healthcheck"] = _healthcheck(spec.healthcheck)
+        config["Healthcheck"] = healthcheck_config(spec.healthcheck)
     for key, value in (
         ("Hostname", spec.hostname),
         ("User", spec.user),
@@ -98,15 +98,3 @@ def _host_config(
         if value:
             host[key] = value
     return host
-
-
-def _healthcheck(given: HealthConfig) -> dict[str, Any]:
-    found: dict[str, Any] = {
-        "Test": list(given.test),
-        "Interval": given.interval_ns,
-        "Timeout": given.timeout_ns,
-        "Retries": given.retries,
-        "StartPeriod": given.start_period_ns,
-        "StartInterval": given.start_interval_ns,
-    }
-    return {key: value for key, value in found.items() if value}

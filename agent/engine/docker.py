@@ -42,12 +42,13 @@ from pyswarm.agent.engine.errors import (
     NoSuchImage,
 )
 from pyswarm.agent.engine.firewall import containers_of
+from pyswarm.agent.engine.healthcheck import failure_output, health_status
 from pyswarm.agent.engine.images import EngineImages
 from pyswarm.agent.engine.imagestore import ImageStore, LocalImage, Otherwise
 from pyswarm.agent.engine.interruptions import Interruptions
 from pyswarm.agent.engine.localimages import LocalImages
 from pyswarm.agent.engine.logs import EngineLogs
-from pyswarm.agent.engine.pulls import PATIENCE, Patience
+from pyswarm.agent.engine.pulls import PULL_TIMEOUTS, PullTimeouts
 from pyswarm.agent.engine.versions import check_engine
 from pyswarm.agent.engine.volumes import EngineVolumes
 from pyswarm.common.errors import NotFound, Unavailable
@@ -57,12 +58,10 @@ from pyswarm.overlay.api import EngineView, LocalNetwork
 
 #: More starts at once only compete for the host's cores, and each of them takes longer.
 PARALLEL_STARTS = 4
-PING_LIMIT_S = 5.0
-START_LIMIT_S = 120.0
+PING_TIMEOUT_S = 5.0
+START_TIMEOUT_S = 120.0
 STOP_EXTRA_S = 30.0
 _NEVER = "0001-01-01T00:00:00Z"
-#: The engine's default for how many health checks in a row have to fail.
-_HEALTH_RETRIES = 3
 _EVENTS = (
     "create", "rename", "start", "pause", "unpause", "die", "destroy", "oom", "health_status", "connect",
     "disconnect", RELOADED,
@@ -72,10 +71,10 @@ _EVENTS = (
 class DockerEngine:
     """The engine at ``url``. Connects at the first call; a restarted engine needs no new object."""
 
-    def __init__(self, url: str, *, patience: Patience = PATIENCE) -> None:
+    def __init__(self, url: str, *, timeouts: PullTimeouts = PULL_TIMEOUTS) -> None:
         self._client = EngineClient(url)
         self._logs = EngineLogs(self._client)
-        self._images = EngineImages(self._client, patience)
+        self._images = EngineImages(self._client, timeouts)
         self.image_store: ImageStore = LocalImages(self._client)
         self._starting = asyncio.Semaphore(PARALLEL_STARTS)
         self._creating = asyncio.Semaphore(PARALLEL_STARTS)
@@ -89,7 +88,7 @@ class DockerEngine:
 
     async def describe(self) -> NodeDescription:
         """Describes host and engine. The hostname is the host's own, as in Docker."""
-        await self._client.negotiate(limit_s=PING_LIMIT_S)
+        await self._client.negotiate(timeout_s=PING_TIMEOUT_S)
         info = await self.info()
         self._interruptions.live_restore = bool(info.get("LiveRestoreEnabled"))
         spoken = "{}.{}".format(*self._client.api)
@@ -97,7 +96,7 @@ class DockerEngine:
 
     async def check_usable(self) -> None:
         """Raises, in words for the user, when this engine cannot serve a pyswarm node."""
-        await self._client.negotiate(limit_s=PING_LIMIT_S)
+        await self._client.negotiate(timeout_s=PING_TIMEOUT_S)
         info = await self.info()
         state = (info.get("Swarm") or {}).get("LocalNodeState", "inactive")
         if state not in ("", "inactive"):
@@ -108,7 +107,7 @@ class DockerEngine:
 
     async def info(self) -> Mapping[str, Any]:
         """``GET /info``."""
-        async with self._client.call("info", limit_s=PING_LIMIT_S):
+        async with self._client.call("info", timeout_s=PING_TIMEOUT_S):
             return await self._client.docker.system.info()
 
     # --- images ---
@@ -224,7 +223,7 @@ class DockerEngine:
         """Starts a container; at most a few start at the same time."""
         async with self._starting:
             try:
-                async with self._client.call("container_start", limit_s=START_LIMIT_S):
+                async with self._client.call("container_start", timeout_s=START_TIMEOUT_S):
                     await self._container(name).start()
             except EngineRefusal as exc:
                 self._networks.refused(exc)
@@ -259,7 +258,7 @@ class DockerEngine:
     async def stop(self, name: str, grace_s: float) -> None:
         """Sends the stop signal and, after the grace period, SIGKILL; returns when the container has ended."""
         try:
-            async with self._client.call("container_stop", limit_s=grace_s + STOP_EXTRA_S):
+            async with self._client.call("container_stop", timeout_s=grace_s + STOP_EXTRA_S):
                 await self._container(name).stop(t=math.ceil(grace_s))
         except EngineRefusal as exc:
             if exc.status != 404:
@@ -292,8 +291,8 @@ class DockerEngine:
     async def firewall_view(self) -> EngineView:
         """The containers and ports that the engine's iptables rules may name."""
         if not self._client.engine_version:
-            await self._client.negotiate(limit_s=PING_LIMIT_S)
-        async with self._client.call("container_list", limit_s=PING_LIMIT_S):
+            await self._client.negotiate(timeout_s=PING_TIMEOUT_S)
+        async with self._client.call("container_list", timeout_s=PING_TIMEOUT_S):
             found = await self._client.docker.containers.list()
         listed = ({key: each[key] for key in ("Names", "Ports", "NetworkSettings")} for each in found)
         return EngineView(self._client.engine_version, containers_of(listed))
@@ -318,7 +317,7 @@ class DockerEngine:
 
     async def ensure_egress(self) -> str:
         """Makes sure that the network that leads out of the host exists; returns its name."""
-        await self._networks.ensure_egress(anew=True)
+        await self._networks.ensure_egress(recreate=True)
         return EGRESS
 
     async def events(self, since_s: float) -> AsyncIterator[EngineEvent]:
@@ -429,31 +428,9 @@ def _info_of(shown: Mapping[str, Any]) -> ContainerInfo:
         exit_code=int(state.get("ExitCode") or 0),
         oom_killed=bool(state.get("OOMKilled")),
         error=str(state.get("Error") or ""),
-        health=_health_of(state, (shown.get("Config") or {}).get("Healthcheck") or {}),
-        complaint=_complaint_of(state),
+        health=health_status(state, (shown.get("Config") or {}).get("Healthcheck") or {}),
+        complaint=failure_output(state),
     )
-
-
-def _health_of(state: Mapping[str, Any], check: Mapping[str, Any]) -> str:
-    """The health as the engine names it; empty without a health check.
-
-    The engine also says ``unhealthy`` whenever it stops checking, at a pause or at the container's end. That
-    counts only if enough checks have failed.
-    """
-    health = state.get("Health") or {}
-    found = str(health.get("Status") or "")
-    if found == "unhealthy" and health.get("FailingStreak", 0) < (check.get("Retries") or _HEALTH_RETRIES):
-        return "starting"
-    return "" if found == "none" else found
-
-
-def _complaint_of(state: Mapping[str, Any]) -> str:
-    """The last line of a failed health check: before it, programs print their progress or a traceback."""
-    checks = (state.get("Health") or {}).get("Log") or ()
-    if not checks or not checks[-1].get("ExitCode"):
-        return ""
-    lines = str(checks[-1].get("Output") or "").strip().splitlines()
-    return lines[-1] if lines else ""
 
 
 def _info_of_listed(container: DockerContainer) -> ContainerInfo:

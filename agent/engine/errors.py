@@ -38,7 +38,7 @@ class ImageGone(EngineError):
         super().__init__(f"the image {image} was removed from this host; it is pulled again")
 
 
-class PullWaits(EngineError):
+class PullQueued(EngineError):
     """The engine has not pulled an image yet, as it is busy with others. A later try may succeed."""
 
     http_status: ClassVar[int] = 503

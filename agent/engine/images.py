@@ -10,24 +10,24 @@ from contextlib import aclosing
 
 import aiohttp
 
-from pyswarm.agent.engine.client import CONNECT_LIMIT_S, EngineClient, EngineRefusal, cannot_connect, error_text
-from pyswarm.agent.engine.errors import EngineUnavailable, NoSuchImage, PullWaits
+from pyswarm.agent.engine.client import CONNECT_TIMEOUT_S, EngineClient, EngineRefusal, cannot_connect, error_text
+from pyswarm.agent.engine.errors import EngineUnavailable, NoSuchImage, PullQueued
 from pyswarm.agent.engine.imagestore import Otherwise
-from pyswarm.agent.engine.pulls import Patience, Pull, Pulls, parsed
+from pyswarm.agent.engine.pulls import Pull, Pulls, PullTimeouts, parsed
 from pyswarm.agent.engine.versions import manifests_wait
 from pyswarm.common.image import with_tag
 from pyswarm.common.types import RegistryAuth
 
-_PULL_LIMIT_S = 24 * 3600.0
-_LOOK_S = 5.0
+_PULL_TIMEOUT_S = 24 * 3600.0
+_POLL_INTERVAL_S = 5.0
 
 
 class EngineImages:
     """The images of one engine."""
 
-    def __init__(self, client: EngineClient, patience: Patience) -> None:
+    def __init__(self, client: EngineClient, timeouts: PullTimeouts) -> None:
         self._client = client
-        self._pulls = Pulls(patience)
+        self._pulls = Pulls(timeouts)
         self._locks: dict[str, asyncio.Lock] = {}
         #: Images that were on this host when last looked for. Most tasks use one of them.
         self._seen: set[str] = set()
@@ -76,7 +76,7 @@ class EngineImages:
         pull = self._pulls.begin(loop.time())
         try:
             async with (
-                self._client.call("image_pull", limit_s=_PULL_LIMIT_S),
+                self._client.call("image_pull", timeout_s=_PULL_TIMEOUT_S),
                 aclosing(self._lines(image, auth)) as lines,
             ):
                 while (line := await self._next(lines, pull, image)) is not None:
@@ -90,7 +90,7 @@ class EngineImages:
             self._pulls.end(pull, loop.time())
 
     async def _next(self, lines: AsyncGenerator[bytes, None], pull: Pull, image: str) -> bytes | None:
-        """The next line, or None at the end. Raises NoSuchImage or PullWaits after too long a silence."""
+        """The next line, or None at the end. Raises NoSuchImage or PullQueued after too long a silence."""
         loop = asyncio.get_running_loop()
         reading = asyncio.ensure_future(anext(lines, None))
         try:
@@ -98,10 +98,12 @@ class EngineImages:
                 silence = self._pulls.silence(pull, manifests_wait=manifests_wait(self._client.engine_version))
                 left_s = silence.end_s - loop.time()
                 if left_s <= 0:
-                    raise PullWaits(image, silence.reason) if silence.waits else NoSuchImage(image, silence.reason)
+                    raise (
+                        PullQueued(image, silence.reason) if silence.waits else NoSuchImage(image, silence.reason)
+                    )
                 # Looked at again now and then, as other pulls may end meanwhile and change how long this one may
                 # wait.
-                await asyncio.wait([reading], timeout=min(left_s, _LOOK_S))
+                await asyncio.wait([reading], timeout=min(left_s, _POLL_INTERVAL_S))
                 if reading.done():
                     return reading.result()
         finally:
@@ -113,7 +115,7 @@ class EngineImages:
         # Without a tag the engine would pull every tag of the image.
         params = {"fromImage": with_tag(image)}
         headers = {"X-Registry-Auth": auth.value} if auth.value else {}
-        timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_LIMIT_S)
+        timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT_S)
         async with aiohttp.ClientSession(connector=self._client.connector(), timeout=timeout) as session:
             path = f"{self._client.base_url}/images/create"
             try:

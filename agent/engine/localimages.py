@@ -30,11 +30,11 @@ from urllib.parse import quote
 import aiohttp
 
 from pyswarm.agent.engine.archives import SavedLayer, parts_of, reference_to
-from pyswarm.agent.engine.client import CONNECT_LIMIT_S, EngineClient, EngineRefusal, error_text
+from pyswarm.agent.engine.client import CONNECT_TIMEOUT_S, EngineClient, EngineRefusal, error_text
 from pyswarm.agent.engine.errors import EngineError, EngineUnavailable
 from pyswarm.agent.engine.imagestore import LocalImage
 from pyswarm.agent.engine.pulls import parsed
-from pyswarm.agent.engine.volumes import SIZES_LIMIT_S
+from pyswarm.agent.engine.volumes import SIZES_TIMEOUT_S
 from pyswarm.common.errors import InvalidArgument, PyswarmError
 from pyswarm.common.image import is_image_reference
 from pyswarm.common.imagecontent import ImageContent, content_shown
@@ -47,9 +47,9 @@ from pyswarm.common.types import ImageFilter, ImageInfo, ImagesPruned
 log = get_logger("engine")
 
 #: Some engines write the whole archive to their disk before they send its beginning.
-_SAVE_SILENCE_S = 1800.0
-_LOAD_LIMIT_S = 24 * 3600.0
-_REMOVE_LIMIT_S = 60.0
+_SAVE_IDLE_TIMEOUT_S = 1800.0
+_LOAD_TIMEOUT_S = 24 * 3600.0
+_REMOVE_TIMEOUT_S = 60.0
 #: How engines show images without a name.
 _NAMELESS = "<none>:<none>"
 _LOADED = re.compile(r"^Loaded image(?: ID)?: (\S+)", re.MULTILINE)
@@ -118,7 +118,7 @@ class LocalImages:
             # Only that store has descriptors, and only newer versions of the API than ours show them.
             shown: Any = await self._client.docker._query_json(f"images/{image.id}/json", versioned_api=False)
         if descriptor := shown.get("Descriptor"):
-            async with self._client.call("image_load", limit_s=_REMOVE_LIMIT_S):
+            async with self._client.call("image_load", timeout_s=_REMOVE_TIMEOUT_S):
                 await self._load(reference_to(descriptor))
 
     def assume(self, image_id: str, content: ImageContent) -> None:
@@ -166,7 +166,7 @@ class LocalImages:
     async def _remove(self, name: str, *, keeps_parents: bool = False) -> list[str]:
         """Removes an image or one of its names; returns what was removed."""
         try:
-            async with self._client.call("image_remove", limit_s=_REMOVE_LIMIT_S):
+            async with self._client.call("image_remove", timeout_s=_REMOVE_TIMEOUT_S):
                 gone: Any = await self._client.docker.images.delete(name, noprune=keeps_parents)
         except EngineRefusal as exc:
             # A container has begun to use it since it was listed, or its last name has gone with it.
@@ -177,7 +177,7 @@ class LocalImages:
     async def _size(self) -> int:
         """The bytes of all layers; 0 if the engine takes too long to tell."""
         try:
-            async with self._client.call("system_df", limit_s=SIZES_LIMIT_S):
+            async with self._client.call("system_df", timeout_s=SIZES_TIMEOUT_S):
                 answer: Any = await self._client.docker._query_json("system/df", method="GET")
         except EngineUnavailable:
             return 0
@@ -224,14 +224,14 @@ class LocalImages:
 
         async def sent() -> AsyncGenerator[bytes, None]:
             try:
-                async for piece in archive:
-                    yield piece
+                async for chunk in archive:
+                    yield chunk
             except PyswarmError as exc:
                 failures.append(exc)
                 raise
 
         try:
-            async with self._client.call("image_load", limit_s=_LOAD_LIMIT_S):
+            async with self._client.call("image_load", timeout_s=_LOAD_TIMEOUT_S):
                 said = await self._load(sent())
         except EngineUnavailable as exc:
             raise (failures[0] if failures else exc) from exc
@@ -255,7 +255,7 @@ class LocalImages:
     async def _load(self, archive: AsyncIterator[bytes]) -> str:
         """Returns what the engine has printed."""
         said = ""
-        timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_LIMIT_S)
+        timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT_S)
         async with (
             aiohttp.ClientSession(connector=self._client.connector(), timeout=timeout) as session,
             session.post(
@@ -279,7 +279,7 @@ def _parts(
     sock: socket.socket, path: str, layers: tuple[str, ...], wanted: Container[str], folder: Path
 ) -> Generator[SavedLayer | bytes, None, None]:
     """Asks the engine at the other end of ``sock`` for an archive, and yields parts of it. Blocks."""
-    sock.settimeout(_SAVE_SILENCE_S)
+    sock.settimeout(_SAVE_IDLE_TIMEOUT_S)
     connection = http.client.HTTPConnection("engine")
     connection.sock = sock
     try:

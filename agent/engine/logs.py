@@ -12,7 +12,7 @@ from urllib.parse import quote
 import aiohttp
 
 from pyswarm.agent.engine.api import LogQuery
-from pyswarm.agent.engine.client import CONNECT_LIMIT_S, EngineClient, EngineRefusal, cannot_connect, error_text
+from pyswarm.agent.engine.client import CONNECT_TIMEOUT_S, EngineClient, EngineRefusal, cannot_connect, error_text
 from pyswarm.agent.engine.errors import EngineError, EngineUnavailable, LogsUnreadable, NoSuchContainer
 from pyswarm.common.logframes import (
     HEADER_BYTES,
@@ -26,16 +26,16 @@ from pyswarm.common.logframes import (
 )
 
 #: Lines that exist already come without a pause, unless the engine searches through many that were not asked for.
-SILENCE_LIMIT_S = 60.0
+IDLE_TIMEOUT_S = 60.0
 _TIME = re.compile(rb"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{9}(Z|[+-]\d\d:\d\d) ")
 
 
 class EngineLogs:
     """Reads container logs from one engine."""
 
-    def __init__(self, client: EngineClient, *, silence_limit_s: float = SILENCE_LIMIT_S) -> None:
+    def __init__(self, client: EngineClient, *, idle_timeout_s: float = IDLE_TIMEOUT_S) -> None:
         self._client = client
-        self._silence_limit_s = silence_limit_s
+        self._idle_timeout_s = idle_timeout_s
         self._session: aiohttp.ClientSession | None = None
 
     async def read(self, name: str, query: LogQuery) -> AsyncGenerator[bytes, None]:
@@ -53,9 +53,9 @@ class EngineLogs:
         }
         timeout = aiohttp.ClientTimeout(
             total=None,
-            sock_connect=CONNECT_LIMIT_S,
+            sock_connect=CONNECT_TIMEOUT_S,
             # Also when following, the response begins at once; then there may be no line for days.
-            sock_read=None if query.follow else self._silence_limit_s,
+            sock_read=None if query.follow else self._idle_timeout_s,
         )
         path = f"{self._client.base_url}/containers/{quote(name, safe='')}/logs"
         try:
@@ -69,7 +69,7 @@ class EngineLogs:
                 if frames := parser.end():
                     yield frames
         except TimeoutError as exc:
-            raise EngineUnavailable(f"the engine gave no log of {name} for {self._silence_limit_s:g} s") from exc
+            raise EngineUnavailable(f"the engine gave no log of {name} for {self._idle_timeout_s:g} s") from exc
         except aiohttp.ClientConnectorError as exc:
             raise cannot_connect(self._client.url) from exc
         except (aiohttp.ClientError, OSError) as exc:

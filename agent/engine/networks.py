@@ -48,10 +48,10 @@ class LocalNetworks:
             labels = {NETWORK_LABEL: network.network_id}
             await self._create({**wanted, "Name": network.name, "Labels": labels, "CheckDuplicate": True})
 
-    async def ensure_egress(self, *, anew: bool = False) -> None:
+    async def ensure_egress(self, *, recreate: bool = False) -> None:
         """Makes sure that the network that leads out of the host exists. Containers do not see each other on it.
-        With ``anew`` the engine is asked even if it had the network, as somebody may have pruned it since."""
-        if self._egress_seen and not anew:
+        With ``recreate`` the engine is asked even if it had the network, as somebody may have pruned it since."""
+        if self._egress_seen and not recreate:
             return
         async with self._lock:
             if all(shown["Name"] != EGRESS for shown in await self._list()):

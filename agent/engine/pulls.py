@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 
-class Patience(msgspec.Struct, frozen=True):
+class PullTimeouts(msgspec.Struct, frozen=True):
     """Seconds without any news after which a pull ends."""
 
     #: Until the registry answers at all.
@@ -25,7 +25,7 @@ class Patience(msgspec.Struct, frozen=True):
     turn_s: float = 600.0
 
 
-PATIENCE = Patience()
+PULL_TIMEOUTS = PullTimeouts()
 
 
 class Pull:
@@ -49,7 +49,7 @@ class Pull:
             self.answered, self.news_s = True, now_s
 
 
-class Silence(msgspec.Struct, frozen=True):
+class PullDeadline(msgspec.Struct, frozen=True):
     """``end_s`` is when a pull without any news until then is to be ended. ``waits``: no registry is at fault."""
 
     end_s: float
@@ -60,8 +60,8 @@ class Silence(msgspec.Struct, frozen=True):
 class Pulls:
     """The pulls that are under way on one engine."""
 
-    def __init__(self, patience: Patience) -> None:
-        self._patience = patience
+    def __init__(self, timeouts: PullTimeouts) -> None:
+        self._timeouts = timeouts
         self._under_way: list[Pull] = []
         self._ended_s = float("-inf")
 
@@ -76,20 +76,22 @@ class Pulls:
         self._under_way.remove(pull)
         self._ended_s = now_s
 
-    def silence(self, pull: Pull, *, manifests_wait: bool) -> Silence:
+    def silence(self, pull: Pull, *, manifests_wait: bool) -> PullDeadline:
         """When to end ``pull`` if there is no more news. ``manifests_wait``: in this engine manifests wait for
         their turn as layers do."""
-        patience = self._patience
+        timeouts = self._timeouts
         if pull.downloads:
-            reason = f"the registry has sent nothing for {patience.download_s:g} s"
-            return Silence(pull.news_s + patience.download_s, reason)
+            reason = f"the registry has sent nothing for {timeouts.download_s:g} s"
+            return PullDeadline(pull.news_s + timeouts.download_s, reason)
         busy = any(other.answered for other in self._under_way if other is not pull)
         if not pull.answered and not (manifests_wait and busy):
             since_s = max(pull.news_s, self._ended_s) if manifests_wait else pull.news_s
-            return Silence(since_s + patience.answer_s, f"no answer from the registry for {patience.answer_s:g} s")
+            return PullDeadline(
+                since_s + timeouts.answer_s, f"no answer from the registry for {timeouts.answer_s:g} s"
+            )
         last_s = max(self._ended_s, *(each.news_s for each in self._under_way))
-        reason = f"the engine has downloaded nothing for {patience.turn_s:g} s"
-        return Silence(last_s + patience.turn_s, reason, waits=True)
+        reason = f"the engine has downloaded nothing for {timeouts.turn_s:g} s"
+        return PullDeadline(last_s + timeouts.turn_s, reason, waits=True)
 
 
 def parsed(line: bytes) -> Mapping[str, Any]:

@@ -11,7 +11,7 @@ from pyswarm.common.errors import NotFound, VolumeInUse
 from pyswarm.common.types import VolumeInfo
 
 #: The engine adds up the sizes of all files in all volumes.
-SIZES_LIMIT_S = 2.0
+SIZES_TIMEOUT_S = 2.0
 
 
 class EngineVolumes:
@@ -56,7 +56,7 @@ class EngineVolumes:
 
     async def sizes(self) -> Mapping[str, int]:
         """Bytes in each volume whose size the engine knows, by name."""
-        async with self._client.call("system_df", limit_s=SIZES_LIMIT_S):
+        async with self._client.call("system_df", timeout_s=SIZES_TIMEOUT_S):
             answer: Any = await self._client.docker._query_json("system/df", method="GET")
         sizes = {}
         for shown in answer.get("Volumes") or ():

@@ -7,7 +7,7 @@ import grpc.aio
 
 from pyswarm.agent.engine import Engine, EngineEvent
 from pyswarm.agent.leaderstreams import keep_listening
-from pyswarm.agent.logs.news import EngineNews
+from pyswarm.agent.logs.notifier import LogNotifier
 from pyswarm.agent.logs.subscription import Subscription
 from pyswarm.common.clock import Clock
 from pyswarm.common.errors import PyswarmError
@@ -31,7 +31,7 @@ class LogFeed:
     def __init__(self, engine: Engine, clock: Clock) -> None:
         self._engine = engine
         self._clock = clock
-        self._news = EngineNews()
+        self._news = LogNotifier()
 
     def engine_event(self, event: EngineEvent) -> None:
         """Notes that something happened to a container."""

@@ -8,7 +8,7 @@ from collections.abc import AsyncGenerator
 from contextlib import aclosing
 
 from pyswarm.agent.engine import Engine, EngineUnavailable, LogQuery, NoSuchContainer
-from pyswarm.agent.logs.news import EngineNews
+from pyswarm.agent.logs.notifier import LogNotifier
 from pyswarm.common.clock import Clock
 from pyswarm.common.logframes import Cursor, Resumption, epoch_text, lines, time_text
 from pyswarm.common.tasks import wait_at_most
@@ -31,7 +31,7 @@ class TaskLog:
         cursor: Cursor,
         *,
         engine: Engine,
-        news: EngineNews,
+        news: LogNotifier,
         clock: Clock,
     ) -> None:
         self.task_id = task.task_id
@@ -126,7 +126,7 @@ class TaskLog:
                     async for frames in following:
                         yield frames
                 return
-            except _TooFarBack:
+            except _CursorNotFound:
                 pass
         async with aclosing(self._read(follow=True, tail=-1)) as following:
             async for frames in following:
@@ -153,11 +153,11 @@ class TaskLog:
         async with aclosing(self._engine.logs(self._container, query)) as log:
             async for frames in log:
                 if bound and next(lines(frames)).time > bound:
-                    raise _TooFarBack
+                    raise _CursorNotFound
                 bound = b""
                 if fresh := resumption.take(frames):
                     yield fresh
 
 
-class _TooFarBack(Exception):
+class _CursorNotFound(Exception):
     """The last line read must be looked for from the beginning of the log."""

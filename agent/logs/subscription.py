@@ -10,7 +10,7 @@ from contextlib import AsyncExitStack, aclosing
 from typing import Any
 
 from pyswarm.agent.engine import Engine
-from pyswarm.agent.logs.news import EngineNews
+from pyswarm.agent.logs.notifier import LogNotifier
 from pyswarm.agent.logs.reader import TaskLog
 from pyswarm.common.clock import Clock
 from pyswarm.common.errors import PyswarmError
@@ -29,7 +29,7 @@ MAX_WAITING = 16
 class Subscription:
     """Calls ``run`` with the stream to write to; further orders may add tasks meanwhile."""
 
-    def __init__(self, order: pb.LogOrder, *, engine: Engine, news: EngineNews, clock: Clock) -> None:
+    def __init__(self, order: pb.LogOrder, *, engine: Engine, news: LogNotifier, clock: Clock) -> None:
         self._options = order.options
         self._engine = engine
         self._news = news

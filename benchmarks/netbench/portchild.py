@@ -14,7 +14,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tests"))
 from netbench.generated import behind_one_port
 from pyswarm.common.log import configure_logging
 from pyswarm.overlay.etcd.model import OverlayState
-from pyswarm.overlay.mesh.keeper import MeshKeeper
+from pyswarm.overlay.mesh.reconcile import MeshReconciler
 
 
 def used_s() -> float:
@@ -25,7 +25,7 @@ def used_s() -> float:
 
 def main(node_id: str, addr: str, count: int, rounds: int) -> None:
     """Measures and prints the result."""
-    keeper = MeshKeeper(node_id, addr, vxlan_port=4789)
+    keeper = MeshReconciler(node_id, addr, vxlan_port=4789)
 
     def cost_of_pass(state: OverlayState, *, compare: bool) -> float:
         before = used_s()

@@ -11,8 +11,8 @@ from support.overlay_net import NETWORK, mac_of, state
 from netbench.generated import addresses
 from netbench.report import Comparison, Ratio
 from netbench.rig import A, B, TwoHosts, netns
-from pyswarm.overlay.linux.vips import Namespace
-from pyswarm.overlay.linux.viptable import VipMessages
+from pyswarm.overlay.vips.messages import VipMessages
+from pyswarm.overlay.vips.namespace import Namespace
 
 BACKENDS = (1, 10, 100, 1_000)
 AIM = 0.9

@@ -20,7 +20,7 @@ from pyswarm.manager.raft import RaftStorageError
 from pyswarm.manager.raft.disk import Disk
 from pyswarm.manager.raft.meta import load_meta
 from pyswarm.manager.state import Store, Transaction
-from pyswarm.overlay.etcd.keeper import decode_plan, encode_plan
+from pyswarm.overlay.etcd.controller import decode_plan, encode_plan
 
 log = get_logger("rescue")
 

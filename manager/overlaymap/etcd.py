@@ -22,9 +22,9 @@ from pyswarm.manager.raft import RaftNode
 from pyswarm.manager.state import Store, Transaction, View
 from pyswarm.overlay.etcd.channel import EtcdTLS
 from pyswarm.overlay.etcd.client import EtcdClient
-from pyswarm.overlay.etcd.keeper import (
+from pyswarm.overlay.etcd.controller import (
+    EtcdController,
     EtcdHosts,
-    EtcdKeeper,
     EtcdPlan,
     assignment_for,
     decode_plan,
@@ -44,7 +44,7 @@ RELAYS_SINCE = 2
 
 
 class Keeper(Protocol):
-    """What ``overlay.etcd.keeper.EtcdKeeper`` implements."""
+    """What ``overlay.etcd.controller.EtcdController`` implements."""
 
     async def tick(self, plan: EtcdPlan, managers: EtcdHosts, roles: Mapping[str, str]) -> EtcdStep:
         """Does the next step for etcd. Returns Settled if there was nothing to do."""
@@ -74,7 +74,7 @@ class EtcdManagement:
         self._on_synced = on_synced
         self._sync_metrics = OverlaySyncMetrics(collectors)
         self._releases: dict[str, Release] = {}
-        self._keeper: EtcdKeeper | None = None
+        self._keeper: EtcdController | None = None
 
     def healthy_at_s(self, node_id: str) -> float:
         """When a manager's member of etcd was last found healthy, by the leader's monotonic clock. One that has
@@ -143,7 +143,7 @@ class EtcdManagement:
 
     async def _run_with_own(self) -> None:
         collectors = CollectorRegistry()
-        keeper = EtcdKeeper(self._identity, self._persist, clock=self._clock, collectors=collectors)
+        keeper = EtcdController(self._identity, self._persist, clock=self._clock, collectors=collectors)
         self._figures.collectors, self._keeper = collectors, keeper
         failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 

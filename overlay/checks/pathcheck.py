@@ -6,12 +6,12 @@ from collections.abc import Callable, Collection, Iterable
 
 from pyswarm.common.log import get_logger
 from pyswarm.common.types import UnreachableContainer
-from pyswarm.overlay.checks.paths import ArpQuestion, ContainerPath, paths, sample, unanswered
+from pyswarm.overlay.checks.paths import ContainerPath, paths, sample, unanswered
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState
-from pyswarm.overlay.linux.arp import ask
+from pyswarm.overlay.linux.arp import ArpRequest, ask
 from pyswarm.overlay.metrics import OverlayMetrics
-from pyswarm.overlay.objects import LocalNetwork
+from pyswarm.overlay.types.network import LocalNetwork
 
 log = get_logger("overlay")
 
@@ -35,7 +35,7 @@ class PathCheck:
         metrics: OverlayMetrics,
         state: Callable[[], OverlayState | None],
         attached: Callable[[], Iterable[LocalNetwork]],
-        put: Callable[[Collection[ArpQuestion], float], Collection[ArpQuestion]] = ask,
+        put: Callable[[Collection[ArpRequest], float], Collection[ArpRequest]] = ask,
     ) -> None:
         self._node_id = node_id
         self._underlay_addr = underlay_addr
@@ -90,7 +90,7 @@ class PathCheck:
             return sample((path for path in found if own or path.endpoint.service_id), limit, chance)
 
         chosen = await asyncio.to_thread(choose)
-        answered = await asyncio.to_thread(self._put, [path.question for path in chosen], TIMEOUT_S)
+        answered = await asyncio.to_thread(self._put, [path.request for path in chosen], TIMEOUT_S)
         return len(chosen), tuple(unanswered(chosen, answered, self._state() or state))
 
     def _hostname(self, node_id: str) -> str:

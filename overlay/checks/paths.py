@@ -13,25 +13,16 @@ import msgspec
 
 from pyswarm.common.types import UnreachableContainer
 from pyswarm.overlay.etcd.model import EndpointEntry, OverlayState, endpoint_name
-from pyswarm.overlay.forwarding.plan import normal_addr, normal_mac, remote_entries
-from pyswarm.overlay.objects import LocalNetwork, bridge_name, vxlan_name
-
-
-class ArpQuestion(msgspec.Struct, frozen=True):
-    """An ARP request for ``addr``, sent to ``mac`` into ``bridge`` with ``asker``, the MAC of a container of this
-    host, as its sender. The answer arrives at ``port``."""
-
-    bridge: str
-    port: str
-    asker: str
-    mac: str
-    addr: str
+from pyswarm.overlay.forwarding.plan import remote_entries
+from pyswarm.overlay.linux.arp import ArpRequest
+from pyswarm.overlay.types.addresses import normal_addr, normal_mac
+from pyswarm.overlay.types.network import LocalNetwork, bridge_name, vxlan_name
 
 
 class ContainerPath(msgspec.Struct, frozen=True):
     """The path to one container of another host, on one network."""
 
-    question: ArpQuestion
+    request: ArpRequest
     network: LocalNetwork
     endpoint: EndpointEntry
 
@@ -57,7 +48,7 @@ def paths(
                 continue
             if entries.neighbours.get(addr) == mac:  # otherwise another container holds the address
                 bridge, port = bridge_name(network.vni), vxlan_name(network.vni)
-                found.append(ContainerPath(ArpQuestion(bridge, port, askers[0], mac, addr), network, endpoint))
+                found.append(ContainerPath(ArpRequest(bridge, port, askers[0], mac, addr), network, endpoint))
     return found
 
 
@@ -76,14 +67,14 @@ def sample(found: Iterable[ContainerPath], limit: int, chance: random.Random) ->
 
 
 def unanswered(
-    asked: Iterable[ContainerPath], answered: Collection[ArpQuestion], state: OverlayState
+    asked: Iterable[ContainerPath], answered: Collection[ArpRequest], state: OverlayState
 ) -> Iterator[UnreachableContainer]:
     """Returns who gave no answer, except those that have moved or ended by now according to ``state``, which is
     newer than the question."""
     for path in asked:
         known = path.endpoint
         now = state.endpoints.get((known.network_id, known.endpoint_id))
-        if path.question in answered or now is None or not now.ready:
+        if path.request in answered or now is None or not now.ready:
             continue
         if (now.addr, now.mac, now.node_id) == (known.addr, known.mac, known.node_id):
             yield UnreachableContainer(

@@ -16,9 +16,7 @@ import msgspec
 from pyswarm.common.clock import Clock
 from pyswarm.common.log import get_logger
 from pyswarm.common.types import Finding, NodeReport, ProbeResult, UnreachableContainer
-from pyswarm.overlay.checks.findings import FAILED
 from pyswarm.overlay.checks.pathcheck import PathCheck
-from pyswarm.overlay.checks.repairs import Repairs
 from pyswarm.overlay.dns.probe import RunningContainer, ask_resolver, failed_lookups
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState, endpoint_name
@@ -27,6 +25,8 @@ from pyswarm.overlay.linux.ping import Echo, ping
 from pyswarm.overlay.mesh.names import DEVICE
 from pyswarm.overlay.mesh.plan import probe_addrs
 from pyswarm.overlay.metrics import OverlayMetrics
+from pyswarm.overlay.repairs import Repairs
+from pyswarm.overlay.types.findings import FAILED
 
 log = get_logger("overlay")
 
@@ -41,8 +41,8 @@ LookElsewhere = Callable[[], Awaitable[tuple[int, list[Finding]]]]
 
 
 class SelfCheck:
-    """``look`` compares and repairs networks and published ports. Each of ``look_elsewhere`` does so for another
-    part of the overlay, and returns how much was compared and what cannot be repaired. ``state`` returns the
+    """``look`` compares and repairs networks and published ports. Each of ``check_other_parts`` does so for
+    another part, and returns how much was compared and what cannot be repaired. ``state`` returns the
     newest desired state, ``idle`` the addresses of this host's containers that do not run, and ``pids`` a process
     of each one that does, by the id of its task."""
 
@@ -59,7 +59,7 @@ class SelfCheck:
         idle: Callable[[], tuple[str, ...]],
         pids: Callable[[], Mapping[str, int]],
         look: Callable[[], Awaitable[PassFindings]],
-        look_elsewhere: Sequence[LookElsewhere],
+        check_other_parts: Sequence[LookElsewhere],
     ) -> None:
         self._node_id = node_id
         self._clock = clock
@@ -70,8 +70,8 @@ class SelfCheck:
         self._paths = paths
         self._idle = idle
         self._pids = pids
-        self._look = look
-        self._look_elsewhere = look_elsewhere
+        self._inspect = look
+        self._check_other_parts = check_other_parts
         self._unreachable: set[str] = set()
 
     async def run(self) -> None:
@@ -121,9 +121,9 @@ class SelfCheck:
         networks = tuple(networks)
         probing = asyncio.ensure_future(self.probe())
         try:
-            first = await self._look()
-            second = await self._look()
-            elsewhere = [await look() for look in self._look_elsewhere]
+            first = await self._inspect()
+            second = await self._inspect()
+            elsewhere = [await look() for look in self._check_other_parts]
             failed = [*second.failed, *(f for _, found in elsewhere for f in found)]
             reached = await probing
         finally:

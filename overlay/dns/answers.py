@@ -32,7 +32,7 @@ class Answer(msgspec.Struct, frozen=True):
     rcode: int = NOERROR
 
 
-class _Meaning(msgspec.Struct):
+class _Records(msgspec.Struct):
     """What a name stands for: addresses by network. ``virtual`` has the virtual IPs among them, and ``idle`` those
     without a ready task behind them. ``unlisted`` has the containers with this name that others do not find yet,
     or any more."""
@@ -68,7 +68,7 @@ class ClusterNames:
         self._state = _NOTHING
         self._endpoints = Index[EndpointKey, EndpointEntry, str](_endpoint_names)
         self._services = Index[str, ServiceEntry, str](_service_names)
-        self._meanings: dict[str, _Meaning] = {}  # of the names that were asked for since the last state
+        self._meanings: dict[str, _Records] = {}  # of the names that were asked for since the last state
         self._subnets: list[ipaddress.IPv4Network | ipaddress.IPv6Network] = []
         self._network_ids: dict[str, set[str]] = {}  # by name in lower case
         self._ranks: dict[str, int] = {}  # by network id
@@ -91,7 +91,7 @@ class ClusterNames:
                 self._network_ids.setdefault(network.name.lower(), set()).add(network.network_id)
         self._meanings.clear()
 
-    def _meaning(self, name: str) -> _Meaning:
+    def _meaning(self, name: str) -> _Records:
         meaning = self._meanings.get(name)
         if meaning is None:
             meaning = self._find(name)
@@ -99,8 +99,8 @@ class ClusterNames:
                 self._meanings[name] = meaning
         return meaning
 
-    def _find(self, name: str) -> _Meaning:
-        meaning = _Meaning()
+    def _find(self, name: str) -> _Records:
+        meaning = _Records()
         services, containers = self._services[name], []
         placed = {(service.service_id, place.network_id) for service in services for place in service.networks}
         for endpoint in self._endpoints[name]:
@@ -116,7 +116,7 @@ class ClusterNames:
         meaning.add_containers([endpoint for endpoint in containers if endpoint.network_id not in meaning.addrs])
         return meaning
 
-    def _add_service(self, meaning: _Meaning, name: str, service: ServiceEntry) -> None:
+    def _add_service(self, meaning: _Records, name: str, service: ServiceEntry) -> None:
         for place in service.networks:
             aliases = [alias.lower() for alias in place.aliases]
             tasks = self._ready_tasks(service, place.network_id)
@@ -171,7 +171,7 @@ class ClusterNames:
                 return answer if qtype in (A, ANY) else Answer()
         return None
 
-    def _addresses(self, meaning: _Meaning, networks: frozenset[str], own_addrs: Collection[str]) -> Answer | None:
+    def _addresses(self, meaning: _Records, networks: frozenset[str], own_addrs: Collection[str]) -> Answer | None:
         """Returns the addresses on the first of these networks that has the name, so that no task is listed
         twice."""
         order = sorted(networks, key=lambda network_id: self._ranks.get(network_id, 0))

@@ -9,11 +9,11 @@ from pyswarm.common.log import get_logger
 from pyswarm.common.tasks import TaskGroupOwner
 from pyswarm.overlay.dns import messages
 from pyswarm.overlay.dns.answers import A, Answer
-from pyswarm.overlay.dns.messages import DnsQuestion, DnsRefusal
+from pyswarm.overlay.dns.messages import DnsQuery, DnsRefusal
 from pyswarm.overlay.dns.metrics import DnsMetrics
 from pyswarm.overlay.dns.resolver import Resolver
 from pyswarm.overlay.dns.upstream import Upstream
-from pyswarm.overlay.objects import RESOLVER_NAME
+from pyswarm.overlay.types.network import RESOLVER_NAME
 
 log = get_logger("dns")
 
@@ -83,26 +83,26 @@ class QueryHandler:
 
     def datagram(self, transport: asyncio.DatagramTransport, packet: bytes, peer: tuple[str, int]) -> None:
         """Answers at once if possible, and otherwise in a task of its own."""
-        question = self._read(packet, tcp=False)
-        if isinstance(question, DnsRefusal):
-            self._send(transport, question.packet, peer)
+        query = self._read(packet, tcp=False)
+        if isinstance(query, DnsRefusal):
+            self._send(transport, query.packet, peer)
             return
         source = self.client_id or peer[0]
-        reply = self._answer_now(question, source)
+        reply = self._answer_now(query, source)
         if reply is None and not self._room(source):
-            reply = messages.failure(question)
+            reply = messages.failure(query)
         if reply is not None:
             self._send(transport, reply, peer)
         else:
             self._open[source] += 1
-            task = self._tasks.spawn(self._answer_later(transport, question, source, peer), "query")
+            task = self._tasks.spawn(self._answer_later(transport, query, source, peer), "query")
             # Also if the task is cancelled before its first step, as the counts outlive this handler.
             task.add_done_callback(lambda _task: _less(self._open, source))
 
     async def _answer_later(
-        self, transport: asyncio.DatagramTransport, question: DnsQuestion, source: str, peer: tuple[str, int]
+        self, transport: asyncio.DatagramTransport, query: DnsQuery, source: str, peer: tuple[str, int]
     ) -> None:
-        self._send(transport, await self._resolver.answer(question, source, tcp=False, engine=self._engine), peer)
+        self._send(transport, await self._resolver.answer(query, source, tcp=False, engine=self._engine), peer)
 
     def _send(self, transport: asyncio.DatagramTransport, reply: bytes | None, peer: tuple[str, int]) -> None:
         if reply is not None and not transport.is_closing():
@@ -143,27 +143,27 @@ class QueryHandler:
             writer.close()
 
     async def _answer(self, packet: bytes, source: str) -> bytes | None:
-        question = self._read(packet, tcp=True)
-        if isinstance(question, DnsRefusal):
-            return question.packet
-        reply = self._answer_now(question, source)
-        return reply or await self._resolver.answer(question, source, tcp=True, engine=self._engine)
+        query = self._read(packet, tcp=True)
+        if isinstance(query, DnsRefusal):
+            return query.packet
+        reply = self._answer_now(query, source)
+        return reply or await self._resolver.answer(query, source, tcp=True, engine=self._engine)
 
     # --- both ---
 
-    def _answer_now(self, question: DnsQuestion, source: str) -> bytes | None:
+    def _answer_now(self, query: DnsQuery, source: str) -> bytes | None:
         """Answers what the resolver can answer without waiting. The host's sockets also answer the resolver's own
         name, so a container's query for it tests the whole path of names outside the cluster."""
-        if question.labels == _OWN_LABELS and not self.client_id:
-            return messages.write(question, Answer(), [self._addr] if question.qtype == A else [])
-        return self._resolver.answer_now(question, source)
+        if query.labels == _OWN_LABELS and not self.client_id:
+            return messages.write(query, Answer(), [self._addr] if query.qtype == A else [])
+        return self._resolver.answer_now(query, source)
 
-    def _read(self, packet: bytes, *, tcp: bool) -> DnsQuestion | DnsRefusal:
+    def _read(self, packet: bytes, *, tcp: bool) -> DnsQuery | DnsRefusal:
         self._metrics.queries.labels("tcp" if tcp else "udp").inc()
-        question = messages.read(packet, tcp=tcp)
-        if isinstance(question, DnsRefusal):
+        query = messages.read(packet, tcp=tcp)
+        if isinstance(query, DnsRefusal):
             self._metrics.malformed.inc()
-        return question
+        return query
 
     def _room(self, source: str) -> bool:
         if self._open.total() < self._counts.limit and self._open[source] < self._counts.limit_each:

@@ -12,9 +12,9 @@ import sys
 WAIT_S = 10.0
 
 
-def main(udp: int, tcp: int, door: int) -> None:
+def main(udp: int, tcp: int, holder_socket: int) -> None:
     """Serves one daemon after the other."""
-    listener = socket.socket(fileno=door)
+    listener = socket.socket(fileno=holder_socket)
     listener.settimeout(WAIT_S)
     while True:
         try:

@@ -43,7 +43,7 @@ _MALFORMED = (
 )
 
 
-class DnsQuestion(msgspec.Struct, frozen=True):
+class DnsQuery(msgspec.Struct, frozen=True):
     """A query for one name. ``labels`` are in lower case; ``raw`` is the question section in its usual form."""
 
     packet: bytes
@@ -65,14 +65,14 @@ class DnsRefusal(msgspec.Struct, frozen=True):
     packet: bytes | None
 
 
-def read(packet: bytes, *, tcp: bool) -> DnsQuestion | DnsRefusal:
+def read(packet: bytes, *, tcp: bool) -> DnsQuery | DnsRefusal:
     """Parses a packet, whatever it contains."""
     if len(packet) < HEADER_BYTES or packet[2] & 0x80:
         return DnsRefusal(None)  # answering an answer could go on for ever
     return _read_plain(packet, tcp) or _read_any(packet, tcp)
 
 
-def _read_plain(packet: bytes, tcp: bool) -> DnsQuestion | None:
+def _read_plain(packet: bytes, tcp: bool) -> DnsQuery | None:
     """Parses a question in its usual form, with or without an EDNS record; returns None for any other packet."""
     _, flags, *counts = _HEADER.unpack_from(packet)
     if flags & _OPCODE or counts not in _PLAIN_COUNTS:
@@ -105,10 +105,10 @@ def _read_plain(packet: bytes, tcp: bool) -> DnsQuestion | None:
     if at != end:
         return None
     raw = packet[HEADER_BYTES : end - (_OPT_HEADER.size if edns else 0)]
-    return DnsQuestion(packet, tuple(labels), qtype, raw, edns, MAX_TCP_BYTES if tcp else udp_bytes)
+    return DnsQuery(packet, tuple(labels), qtype, raw, edns, MAX_TCP_BYTES if tcp else udp_bytes)
 
 
-def _read_any(packet: bytes, tcp: bool) -> DnsQuestion | DnsRefusal:
+def _read_any(packet: bytes, tcp: bool) -> DnsQuery | DnsRefusal:
     try:
         record = DNSRecord.parse(packet)
         if record.header.opcode:
@@ -124,7 +124,7 @@ def _read_any(packet: bytes, tcp: bool) -> DnsQuestion | DnsRefusal:
         buffer = DNSBuffer()
         asked.pack(buffer)
         limit_bytes = MAX_TCP_BYTES if tcp else udp_bytes
-        return DnsQuestion(packet, labels, asked.qtype, bytes(buffer.data), size is not None, limit_bytes)
+        return DnsQuery(packet, labels, asked.qtype, bytes(buffer.data), size is not None, limit_bytes)
     except _MALFORMED:
         return _refuse(packet, FORMERR)
 
@@ -135,14 +135,14 @@ def _refuse(packet: bytes, rcode: int) -> DnsRefusal:
     return DnsRefusal(packet[:2] + struct.pack("!5H", flags, 0, 0, 0, 0))
 
 
-def write(question: DnsQuestion, answer: Answer, addrs: Sequence[str]) -> bytes:
+def write(question: DnsQuery, answer: Answer, addrs: Sequence[str]) -> bytes:
     """Returns the answer with as many of ``addrs`` as fit; it is marked as truncated if that is not all."""
     if answer.name:
         return _write_name(question, answer.name)
     return _write_addrs(question, answer.rcode, addrs)
 
 
-def _write_name(question: DnsQuestion, name: str) -> bytes:
+def _write_name(question: DnsQuery, name: str) -> bytes:
     asked = question.record
     header = DNSHeader(id=asked.header.id, qr=1, aa=0, ra=1, rd=asked.header.rd)
     reply = DNSRecord(header, q=asked.q)
@@ -153,7 +153,7 @@ def _write_name(question: DnsQuestion, name: str) -> bytes:
     return bytes(reply.pack())
 
 
-def _write_addrs(question: DnsQuestion, rcode: int, addrs: Sequence[str]) -> bytes:
+def _write_addrs(question: DnsQuery, rcode: int, addrs: Sequence[str]) -> bytes:
     more = _OWN_OPT if question.edns else b""
     room = (question.limit_bytes - HEADER_BYTES - len(question.raw) - len(more)) // (len(_ADDRESS) + 4)
     fitting = addrs[: max(room, 0)]
@@ -165,7 +165,7 @@ def _write_addrs(question: DnsQuestion, rcode: int, addrs: Sequence[str]) -> byt
     return question.packet[:2] + counts + question.raw + answers + more
 
 
-def failure(question: DnsQuestion, rcode: int = SERVFAIL) -> bytes:
+def failure(question: DnsQuery, rcode: int = SERVFAIL) -> bytes:
     """Returns a reply without an answer."""
     return _write_addrs(question, rcode, ())
 
@@ -193,7 +193,7 @@ def rcode_name(packet: bytes) -> str:
     return str(RCODE.get(rcode_of(packet)))
 
 
-def answers(packet: bytes, query_id: bytes, question: DnsQuestion) -> bool:
+def answers(packet: bytes, query_id: bytes, question: DnsQuery) -> bool:
     """Whether a packet from outside answers this question; anybody may send us one."""
     if len(packet) < HEADER_BYTES or packet[:2] != query_id or not packet[2] & 0x80:
         return False

@@ -15,7 +15,7 @@ from dnslib import RCODE, DNSError, DNSRecord
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux.dnsredirect import ENGINE_RESOLVER
 from pyswarm.overlay.linux.netns import entered
-from pyswarm.overlay.objects import RESOLVER_NAME
+from pyswarm.overlay.types.network import RESOLVER_NAME
 
 _TIMEOUT_S = 1.0
 _TRIES = 3

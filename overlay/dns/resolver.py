@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from pyswarm.overlay.dns import messages
 from pyswarm.overlay.dns.answers import NXDOMAIN, Answer, ClusterNames, may_be_ours, rotated
-from pyswarm.overlay.dns.messages import DnsQuestion
+from pyswarm.overlay.dns.messages import DnsQuery
 from pyswarm.overlay.dns.metrics import DnsMetrics
 from pyswarm.overlay.dns.upstream import Upstream
 from pyswarm.overlay.etcd.model import OverlayState
@@ -101,83 +101,81 @@ class Resolver:
             if self._client_ids.get(key) == client_id:
                 del self._client_ids[key]
 
-    def answer_now(self, question: DnsQuestion, source: str) -> bytes | None:
+    def answer_now(self, query: DnsQuery, source: str) -> bytes | None:
         """Returns the answer if the cluster has it and nothing has to be waited for."""
-        answer = self._answer(question, source)
+        answer = self._answer(query, source)
         if answer is None or (answer.virtual and self._is_loading(source)):
             return None
-        return self._write(question, answer)
+        return self._write(query, answer)
 
-    def _answer(self, question: DnsQuestion, source: str) -> Answer | None:
+    def _answer(self, query: DnsQuery, source: str) -> Answer | None:
         names, networks = self._current(), self._scope(source)
         if names is None or networks is None:
             return None
         client = self._client(source)
-        return names.answer(question.labels, question.qtype, networks, client.addrs if client else ())
+        return names.answer(query.labels, query.qtype, networks, client.addrs if client else ())
 
-    def _write(self, question: DnsQuestion, answer: Answer) -> bytes:
+    def _write(self, query: DnsQuery, answer: Answer) -> bytes:
         turn = next(self._turns) if answer.addrs else 0
-        return messages.write(question, answer, rotated(answer.addrs, turn))
+        return messages.write(query, answer, rotated(answer.addrs, turn))
 
-    async def answer(
-        self, question: DnsQuestion, source: str, *, tcp: bool, engine: Upstream | None = None
-    ) -> bytes:
+    async def answer(self, query: DnsQuery, source: str, *, tcp: bool, engine: Upstream | None = None) -> bytes:
         """Returns the answer, after waiting or asking other name servers if necessary. ``engine`` asks the
         engine's resolver, for a query that has not passed it."""
         packet, has_state = None, self._state is not None
-        if engine is not None and self._answer(question, source) is None:
-            packet = await self._ask_engine(engine, question, tcp=tcp)
+        if engine is not None and self._answer(query, source) is None:
+            packet = await self._ask_engine(engine, query, tcp=tcp)
             # Without a state, a name that the engine does not know may be the cluster's.
-            if packet is not None and (has_state or not self._may_be_missing(question, packet)):
+            if packet is not None and (has_state or not self._may_be_missing(query, packet)):
                 return packet
         if packet is not None and self._state is None:
             await self._wait(lambda: self._state is not None)
-        elif self._unsure(question, source):
-            await self._wait(lambda: not self._unsure(question, source))
-        answer = self._answer(question, source)
+        elif self._unsure(query, source):
+            await self._wait(lambda: not self._unsure(query, source))
+        answer = self._answer(query, source)
         if answer is not None:
-            return self._write(question, answer)
-        if self._state is None and (packet is not None or may_be_ours(question.labels)):
-            return messages.failure(question)  # other servers would answer that there is no such name
-        return packet or await self._forward(question, source, tcp=tcp)
+            return self._write(query, answer)
+        if self._state is None and (packet is not None or may_be_ours(query.labels)):
+            return messages.failure(query)  # other servers would answer that there is no such name
+        return packet or await self._forward(query, source, tcp=tcp)
 
-    async def _ask_engine(self, engine: Upstream, question: DnsQuestion, *, tcp: bool) -> bytes | None:
+    async def _ask_engine(self, engine: Upstream, query: DnsQuery, *, tcp: bool) -> bytes | None:
         """Returns the engine's response. Returns None if there is none, and in place of what the engine knows of
         the egress bridge: containers of all networks are on it, but none reaches another there."""
-        if ".".join(question.labels) in self._client_ids:
+        if ".".join(query.labels) in self._client_ids:
             return None
-        packet = await engine.ask(question, tcp=tcp)
+        packet = await engine.ask(query, tcp=tcp)
         addrs = messages.addresses_in(packet) if packet is not None else ()
         is_egress = any((client := self._client(addr)) and client.egress_addr == addr for addr in addrs)
         return None if is_egress else packet
 
-    def _may_be_missing(self, question: DnsQuestion, packet: bytes) -> bool:
+    def _may_be_missing(self, query: DnsQuery, packet: bytes) -> bool:
         """Whether a response may be negative only because the cluster's names are not known yet."""
-        if may_be_ours(question.labels):
+        if may_be_ours(query.labels):
             return not messages.has_records(packet)
         endings = tuple(f".{name.lower()}" for name in self._network_names())
-        return messages.rcode_of(packet) == NXDOMAIN and ".".join(question.labels).endswith(endings)
+        return messages.rcode_of(packet) == NXDOMAIN and ".".join(query.labels).endswith(endings)
 
-    async def _forward(self, question: DnsQuestion, source: str, *, tcp: bool) -> bytes:
+    async def _forward(self, query: DnsQuery, source: str, *, tcp: bool) -> bytes:
         client = self._client(source)
         self._metrics.forwarded.inc()
-        packet = await self._upstream.ask(question, tcp=tcp, servers=client.upstreams if client else ())
+        packet = await self._upstream.ask(query, tcp=tcp, servers=client.upstreams if client else ())
         if packet is None:
             self._metrics.unanswered.inc()
-            return messages.failure(question)
+            return messages.failure(query)
         return packet
 
-    def _unsure(self, question: DnsQuestion, source: str) -> bool:
+    def _unsure(self, query: DnsQuery, source: str) -> bool:
         """Whether it is not known yet what this asker may see."""
         names = self._current()
         if self._scope(source) is None and any(client.upstreams for client in self._clients.values()):
             return True  # it may have name servers of its own
         if names is None:
-            return may_be_ours(question.labels)
+            return may_be_ours(query.labels)
         if self._is_loading(source):
-            answer = self._answer(question, source)
+            answer = self._answer(query, source)
             return answer is not None and answer.virtual
-        return self._scope(source) is None and names.concerns(question.labels)
+        return self._scope(source) is None and names.concerns(query.labels)
 
     async def _wait(self, sure: Callable[[], bool]) -> None:
         self._metrics.held.inc()

@@ -13,19 +13,19 @@ class DnsServer:
     """Listens between ``start`` and ``stop``."""
 
     def __init__(
-        self, resolver: Resolver, metrics: DnsMetrics, addr: str, port: int, door: Path | None = None
+        self, resolver: Resolver, metrics: DnsMetrics, addr: str, port: int, holder_socket: Path | None = None
     ) -> None:
         self._metrics = metrics
         self.addr = addr
         self.port = port
-        self._door = door
+        self._holder_socket = holder_socket
         self._sockets: ResolverSockets | None = None
         self._handler = QueryHandler(resolver, metrics, OpenQueries())
 
     async def start(self) -> None:
         """Starts listening; raises OSError when the address is not available. Port 0 takes any free one, the same
         for UDP and TCP."""
-        self._sockets = await asyncio.to_thread(take_sockets, self.addr, self.port, self._door)
+        self._sockets = await asyncio.to_thread(take_sockets, self.addr, self.port, self._holder_socket)
         self.port = self._sockets.tcp.getsockname()[1]
         await self._handler.start(self._sockets.udp, self._sockets.tcp)
         self._metrics.up.set(1)

@@ -16,7 +16,7 @@ from pyswarm.overlay.dns.server import DnsServer
 from pyswarm.overlay.dns.upstream import PORT, ResolvConf, Upstream
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState
-from pyswarm.overlay.objects import RESOLVER_ADDR, RESOLVER_PORT
+from pyswarm.overlay.types.network import RESOLVER_ADDR, RESOLVER_PORT
 
 log = get_logger("dns")
 
@@ -28,8 +28,8 @@ _CONTAINERS_HOLDER = "dns.sock"
 class NameService:
     """The resolver of this host. ``put_addr`` adds the address to the host, and is called regularly.
     ``upstream_dns`` are asked instead of the name servers in ``resolv_conf``, if there are any.
-    ``door`` is where the host's sockets are held while the daemon is replaced; those in containers are held beside
-    it. ``network_names`` returns the names of this host's networks."""
+    ``holder_socket`` is the Unix socket of the process that holds the host's sockets while the daemon restarts;
+    those in containers are held beside it. ``network_names`` returns the names of this host's networks."""
 
     def __init__(
         self,
@@ -39,7 +39,7 @@ class NameService:
         put_addr: Callable[[], Awaitable[None]],
         addr: str = RESOLVER_ADDR,
         port: int = RESOLVER_PORT,
-        door: Path | None = None,
+        holder_socket: Path | None = None,
         resolv_conf: str = RESOLV_CONF,
         upstream_dns: Sequence[str] = (),
         network_names: Callable[[], Iterable[str]] = tuple,
@@ -51,9 +51,9 @@ class NameService:
         given = [(server, PORT) for server in upstream_dns]
         servers = (lambda: given) if given else ResolvConf(resolv_conf, addr)
         self._resolver = Resolver(Upstream(servers), metrics, own_addr=addr, network_names=network_names)
-        holder_path = None if door is None else door.with_name(_CONTAINERS_HOLDER)
+        holder_path = None if holder_socket is None else holder_socket.with_name(_CONTAINERS_HOLDER)
         self._containers = ContainerListeners(self._resolver, metrics, clock, holder_path, on_failure)
-        self._server = DnsServer(self._resolver, metrics, addr, port, door)
+        self._server = DnsServer(self._resolver, metrics, addr, port, holder_socket)
         self._tasks = TaskGroupOwner("names", on_failure)
         self._listening = False
         self._complaint = ""

@@ -24,17 +24,17 @@ class ResolverSockets(NamedTuple):
     lease: socket.socket | None = None
 
 
-def take_sockets(addr: str, port: int, door: Path | None) -> ResolverSockets:
-    """Returns the sockets that are held behind ``door``, or new ones, which are held there from now on. Without a
-    door nobody holds them. Port 0 takes any free one. Raises OSError when the address is not available. Blocks."""
-    if door is None:
+def take_sockets(addr: str, port: int, holder_socket: Path | None) -> ResolverSockets:
+    """Returns the sockets from the holder at ``holder_socket``, or new ones, which it holds from now on. With
+    None nobody holds them. Port 0 takes any free one. Raises OSError if the address is unavailable. Blocks."""
+    if holder_socket is None:
         return _bind(addr, port)
-    held = _from_holder(door)
+    held = _from_holder(holder_socket)
     if held is not None:
         return held
     made = _bind(addr, port)
-    start_holder(_HOLDER, (made.udp, made.tcp), door)
-    held = _from_holder(door)
+    start_holder(_HOLDER, (made.udp, made.tcp), holder_socket)
+    held = _from_holder(holder_socket)
     if held is None:
         return made
     made.udp.close()
@@ -54,9 +54,9 @@ def _bind(addr: str, port: int) -> ResolverSockets:
     return ResolverSockets(udp, tcp)
 
 
-def _from_holder(door: Path) -> ResolverSockets | None:
+def _from_holder(holder_socket: Path) -> ResolverSockets | None:
     lease = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-    held = received_from(door, lease, 2)
+    held = received_from(holder_socket, lease, 2)
     if not held:
         lease.close()
         return None

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
 from pyswarm.overlay.dns import messages
-from pyswarm.overlay.dns.messages import DnsQuestion
+from pyswarm.overlay.dns.messages import DnsQuery
 
 Server = tuple[str, int]
 NewSocket = Callable[[socket.AddressFamily, socket.SocketKind], Awaitable[socket.socket]]
@@ -77,37 +77,37 @@ class Upstream:
         self.try_s = try_s
         self.port = port
 
-    async def ask(self, question: DnsQuestion, *, tcp: bool, servers: Sequence[str] = ()) -> bytes | None:
+    async def ask(self, query: DnsQuery, *, tcp: bool, servers: Sequence[str] = ()) -> bytes | None:
         """Returns the first usable answer, otherwise the last failure; None when no server answers. ``servers``
         are asked instead of the host's."""
         last = None
         for server in [(addr, self.port) for addr in servers[:MAX_SERVERS]] or self._servers():
             query_id = secrets.token_bytes(2)
-            query = query_id + question.packet[2:]
+            request = query_id + query.packet[2:]
             try:
                 async with asyncio.timeout(self.try_s):
-                    packet = await self._exchange(server, query, question, tcp=tcp)
+                    packet = await self._exchange(server, request, query, tcp=tcp)
             except OSError:
                 continue
-            last = question.packet[:2] + packet[2:]
+            last = query.packet[:2] + packet[2:]
             if messages.rcode_of(packet) not in _TRY_NEXT:
                 break
         return last
 
-    async def _exchange(self, server: Server, query: bytes, question: DnsQuestion, *, tcp: bool) -> bytes:
+    async def _exchange(self, server: Server, request: bytes, query: DnsQuery, *, tcp: bool) -> bytes:
         loop = asyncio.get_running_loop()
         family = socket.AF_INET6 if ":" in server[0] else socket.AF_INET
         # A socket for each query: its random port makes answers hard to forge.
         with await self._new_socket(family, socket.SOCK_STREAM if tcp else socket.SOCK_DGRAM) as sock:
             sock.setblocking(False)
             await loop.sock_connect(sock, server)
-            await loop.sock_sendall(sock, struct.pack("!H", len(query)) + query if tcp else query)
+            await loop.sock_sendall(sock, struct.pack("!H", len(request)) + request if tcp else request)
             while True:
                 packet = await (_receive_tcp(sock) if tcp else loop.sock_recv(sock, messages.MAX_TCP_BYTES))
-                if messages.answers(packet, query[:2], question):
+                if messages.answers(packet, request[:2], query):
                     return packet
                 if tcp:
-                    raise OSError("the server's reply does not match the question")
+                    raise OSError("the server's reply does not match the query")
                 await asyncio.sleep(0)  # a flood of other packets must not keep the timeout from ending this
 
 

@@ -18,30 +18,30 @@ from pyswarm.common.clock import Clock
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.log import get_logger
 from pyswarm.common.types import Finding
-from pyswarm.overlay.checks.findings import FAILED, MISSING
-from pyswarm.overlay.enginerules import plan, unseen
+from pyswarm.overlay.enginerules import plan, rebuild
 from pyswarm.overlay.enginerules.plan import EngineContainer, EngineHost, Rules
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.kernelthread import KernelThread
 from pyswarm.overlay.linux.address import device_subnets, own_addrs
-from pyswarm.overlay.linux.conntrack import forget_flows
+from pyswarm.overlay.linux.conntrack import delete_flows
 from pyswarm.overlay.linux.dockerd import EngineProcess, engine_process
-from pyswarm.overlay.linux.iptables import restore_rules, saved_rules
+from pyswarm.overlay.mesh.iptables import restore_rules, saved_rules
 from pyswarm.overlay.mesh.stale import engine_search
-from pyswarm.overlay.objects import EGRESS_DEVICE
 from pyswarm.overlay.passloop import PassLoop
+from pyswarm.overlay.types.findings import FAILED, MISSING
+from pyswarm.overlay.types.network import EGRESS_DEVICE
 
 log = get_logger("overlay")
 T = TypeVar("T")
 
 #: Between two comparisons, while containers start and end.
-LOOK_PAUSE_S = 0.5
+CHECK_PAUSE_S = 0.5
 #: How long the same chains or rules are missing before they are put back. The engine removes chains only while it
 #: starts, when it does not answer; it also removes rules with a network, one by one, which takes a while on a busy
 #: host.
 CHAINS_SETTLED_S, RULES_SETTLED_S = 0.4, 2.0
 #: After so many comparisons, `check` reports what is still missing.
-_LOOKS = 10
+_CHECKS = 10
 _RETRY_S = 2.0
 #: After so many failures in a row, a warning is logged.
 _FAILURES = 3
@@ -62,7 +62,7 @@ class EngineView(msgspec.Struct, frozen=True):
 AskEngine = Callable[[], Awaitable[EngineView]]
 
 
-class Lasting(Generic[T]):
+class DurationTracker(Generic[T]):
     """Tells for how long the same has been found."""
 
     def __init__(self, nothing: T) -> None:
@@ -100,9 +100,9 @@ class EngineRules:
         self._failures = 0  # in a row
         self._engine: EngineProcess | None = None
         self._known: Rules | None = None  # all rules of the host, as of when the engine's were complete
-        self._missing = Lasting[Rules]({})
+        self._missing = DurationTracker[Rules]({})
         self._put_back: Rules = {}  # and not found right since
-        self._correction = Lasting[plan.Correction](plan.Correction())
+        self._correction = DurationTracker[plan.Correction](plan.Correction())
         self._udp_ports: frozenset[int] | None = None  # forwarded to containers at the last comparison
         self._review_at_s = 0.0
         #: What cannot be put back, with the remedy; empty when nothing is wrong.
@@ -136,13 +136,13 @@ class EngineRules:
                 log.warning("the engine's iptables rules cannot be restored", reason=f"{exc}; {_REMEDY}")
             self._passes.wake()
             await self._clock.sleep(_RETRY_S)
-        await self._clock.sleep(LOOK_PAUSE_S)
+        await self._clock.sleep(CHECK_PAUSE_S)
 
     async def check(self) -> tuple[int, list[Finding]]:
         """Compares the engine's rules with the remembered ones, and puts missing ones back. Returns how many rules
         there are, and what cannot be put back."""
         trouble = ""
-        for _ in range(_LOOKS):
+        for _ in range(_CHECKS):
             try:
                 if await self.look():
                     trouble = ""
@@ -151,7 +151,7 @@ class EngineRules:
                 trouble = f"{exc}; {_REMEDY}"
             except PyswarmError:
                 return 0, []  # the engine does not answer, which is reported elsewhere
-            await self._clock.sleep(LOOK_PAUSE_S)
+            await self._clock.sleep(CHECK_PAUSE_S)
         else:
             trouble = trouble or f"the engine's rules are removed again and again; {_REMEDY}"
         held = sum(len(rules) for chains in plan.engines(self._known or {}).values() for rules in chains.values())
@@ -183,7 +183,7 @@ class EngineRules:
                     await self._review(seen, host)
                     return False
                 return await self._settle(known, seen, missing)
-            missing = unseen.rudiments(view.version, seen, bridged=not _BRIDGES.isdisjoint(host.devices))
+            missing = rebuild.rudiments(view.version, seen, bridged=not _BRIDGES.isdisjoint(host.devices))
             settled = await self._settle(missing, seen, missing)
             if settled and missing:
                 self._complain(f"the engine's rules were removed before this daemon had seen them; {_REMEDY}")
@@ -204,7 +204,7 @@ class EngineRules:
         if before is not None and (begun := now - before):
             try:
                 here = await self._thread.run(own_addrs)
-                await self._thread.run(lambda: forget_flows(engine_search(begun, here)))
+                await self._thread.run(lambda: delete_flows(engine_search(begun, here)))
             except OverlayError as exc:
                 log.warning("UDP senders may not reach a new port", ports=sorted(begun), reason=str(exc))
                 return seen
@@ -237,7 +237,7 @@ class EngineRules:
         a container that is just starting would get its rules twice, and the engine would later remove them once.
         Reviews go on until one finds nothing to correct."""
         now_s = self._clock.monotonic()
-        correction = plan.Correction(plan.removal(self._put_back, seen, host), unseen.port_rules(seen, host))
+        correction = plan.Correction(plan.removal(self._put_back, seen, host), rebuild.port_rules(seen, host))
         if correction == plan.Correction():
             self._put_back = {}
         elif self._correction.for_s(correction, now_s) < RULES_SETTLED_S:
@@ -253,7 +253,7 @@ class EngineRules:
             await self._thread.run(lambda: restore_rules(correction.surplus))
         if ports := correction.ports:
             await self._thread.run(
-                lambda: restore_rules(plan.restoration(ports, unseen.with_ports(seen, ports), seen))
+                lambda: restore_rules(plan.restoration(ports, rebuild.with_ports(seen, ports), seen))
             )
             self._tell(ports, seen)
 

@@ -23,7 +23,7 @@ from pyswarm.overlay.etcd.client import prefix_end
 from pyswarm.overlay.etcd.errors import EtcdCompacted, EtcdError, EtcdUnavailable, translate
 
 RANGE, WATCH = "/etcdserverpb.KV/Range", "/etcdserverpb.Watch/Watch"
-ASK_LIMIT_S = 10.0
+ASK_TIMEOUT_S = 10.0
 #: What is kept for workers that were away for a moment, and how much of it is read when the watch begins. Others
 #: list the whole map again.
 KEPT_REVISIONS = 1000
@@ -157,7 +157,7 @@ class MapFeed:
         stream = call(metadata=(("hasleader", "true"),))
         try:
             create = rpc_pb2.WatchCreateRequest(**self._range, start_revision=first)
-            async with asyncio.timeout(ASK_LIMIT_S):
+            async with asyncio.timeout(ASK_TIMEOUT_S):
                 await stream.write(rpc_pb2.WatchRequest(create_request=create).SerializeToString())
                 message = await stream.read()
             while isinstance(message, bytes):
@@ -183,7 +183,7 @@ class MapFeed:
         request = rpc_pb2.RangeRequest(**self._range, revision=revision, count_only=True)
         call: Any = self._channel.unary_unary(RANGE, None, rpc_pb2.RangeResponse.FromString)
         try:
-            return (await call(request.SerializeToString(), timeout=ASK_LIMIT_S)).header
+            return (await call(request.SerializeToString(), timeout=ASK_TIMEOUT_S)).header
         except grpc.aio.AioRpcError as exc:
             raise translate(exc, "this manager") from exc
 

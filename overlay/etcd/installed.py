@@ -9,7 +9,7 @@ from pyswarm.common.log import get_logger
 from pyswarm.overlay.etcd.server import BINARY, Release, release_of
 
 log = get_logger("etcd")
-_LIMIT_S = 20.0
+_TIMEOUT_S = 20.0
 
 
 class InstalledEtcd:
@@ -36,7 +36,7 @@ class InstalledEtcd:
 async def _ask(path: str) -> Release | None:
     process = await asyncio.create_subprocess_exec(path, "--version", stdin=DEVNULL, stdout=PIPE, stderr=DEVNULL)
     try:
-        async with asyncio.timeout(_LIMIT_S):
+        async with asyncio.timeout(_TIMEOUT_S):
             told, _ = await process.communicate()
     except TimeoutError:
         told = b""

@@ -176,12 +176,12 @@ class EtcdHosts:
 
 
 @dataclass(frozen=True)
-class EtcdPatience:
+class EtcdTimeouts:
     """How patient the leader is."""
 
     broken_after_s: float = 15.0
-    join_patience_s: float = 30.0
-    down_patience_s: float = 60.0
+    join_timeout_s: float = 30.0
+    down_timeout_s: float = 60.0
     retry_failed_after_s: float = 60.0
     #: Founding etcd again on a node where it failed leaves all hosts without updates meanwhile.
     refound_after_s: float = 900.0
@@ -250,10 +250,10 @@ EtcdStep = Bootstrap | Secure | StorePlan | AddLearner | Promote | Remove | Wait
 
 
 def next_step(
-    plan: EtcdPlan, managers: EtcdHosts, health: EtcdHealth, limits: EtcdPatience | None = None
+    plan: EtcdPlan, managers: EtcdHosts, health: EtcdHealth, limits: EtcdTimeouts | None = None
 ) -> EtcdStep:
     """Returns the one thing to do now."""
-    limits = limits or EtcdPatience()
+    limits = limits or EtcdTimeouts()
     if not plan.members:
         return _bootstrap(plan, managers, "there is none yet")
     if not any(managers.addrs.get(m.node_id) in (m.addr, "") for m in plan.members):
@@ -332,8 +332,8 @@ def _bootstrap(plan: EtcdPlan, managers: EtcdHosts, reason: str) -> EtcdStep:
 
 
 def _found(plan: EtcdPlan, managers: EtcdHosts, node_id: str, reason: str) -> Bootstrap:
-    founder = _new_member(plan, managers, node_id)
-    new = EtcdPlan(plan.generation + 1, (founder,), sealed=True, last_incarnation=founder.incarnation)
+    first_member = _new_member(plan, managers, node_id)
+    new = EtcdPlan(plan.generation + 1, (first_member,), sealed=True, last_incarnation=first_member.incarnation)
     return Bootstrap(new, reason)
 
 
@@ -359,7 +359,7 @@ def _can_spare(health: EtcdHealth, member: MemberHealth) -> bool:
     return bool(others) and sum(m.healthy for m in others) > len(others) // 2
 
 
-def _unwanted(plan: EtcdPlan, managers: EtcdHosts, health: EtcdHealth, limits: EtcdPatience) -> EtcdStep | None:
+def _unwanted(plan: EtcdPlan, managers: EtcdHosts, health: EtcdHealth, limits: EtcdTimeouts) -> EtcdStep | None:
     by_url = {m.peer_url: m for m in plan.members}
     for seen in health.members:
         planned = by_url[seen.peer_url]
@@ -369,7 +369,7 @@ def _unwanted(plan: EtcdPlan, managers: EtcdHosts, health: EtcdHealth, limits: E
     return None
 
 
-def _why_unwanted(planned: EtcdMember, seen: MemberHealth, managers: EtcdHosts, limits: EtcdPatience) -> str:
+def _why_unwanted(planned: EtcdMember, seen: MemberHealth, managers: EtcdHosts, limits: EtcdTimeouts) -> str:
     if planned.node_id not in managers.addrs:
         return "its node is no manager any more"
     if managers.addrs[planned.node_id] not in (planned.addr, ""):
@@ -379,8 +379,8 @@ def _why_unwanted(planned: EtcdMember, seen: MemberHealth, managers: EtcdHosts, 
     if planned.node_id in managers.failed_for_s:
         return "it does not start"
     # The member of a manager that is down stays: both come back with their data.
-    patience_s = limits.join_patience_s if seen.learner else limits.down_patience_s
-    if seen.down_for_s >= patience_s and (seen.learner or planned.node_id in managers.alive):
+    timeout_s = limits.join_timeout_s if seen.learner else limits.down_timeout_s
+    if seen.down_for_s >= timeout_s and (seen.learner or planned.node_id in managers.alive):
         return f"it has not answered for {seen.down_for_s:.0f} s"
     return ""
 
@@ -392,7 +392,7 @@ def _learner(health: EtcdHealth) -> EtcdStep | None:
     return None
 
 
-def _missing(plan: EtcdPlan, managers: EtcdHosts, health: EtcdHealth, limits: EtcdPatience) -> EtcdStep | None:
+def _missing(plan: EtcdPlan, managers: EtcdHosts, health: EtcdHealth, limits: EtcdTimeouts) -> EtcdStep | None:
     """Adds the next member. etcd 3.4 takes one learner at a time, and only while every member is connected."""
     if len(plan.members) >= limits.max_members:
         return None

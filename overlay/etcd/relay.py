@@ -24,7 +24,7 @@ from pyswarm.overlay.etcd.codec import PREFIX, Keys
 from pyswarm.overlay.etcd.errors import EtcdError
 from pyswarm.overlay.etcd.feed import RANGE, WATCH, MapFeed
 
-RANGE_LIMIT_S = 10.0
+RANGE_TIMEOUT_S = 10.0
 #: The most keys in an answer. Clients ask for the rest by themselves.
 MAX_KEYS = 500
 #: A worker has one watch, and for a moment another after its connection broke.
@@ -78,7 +78,7 @@ class MapRelay(_Handler):
         channel = await self._channel(context)
         try:
             call: Any = channel.unary_unary(RANGE, None, None)
-            reply: bytes = await call(request.SerializeToString(), timeout=RANGE_LIMIT_S)
+            reply: bytes = await call(request.SerializeToString(), timeout=RANGE_TIMEOUT_S)
         except grpc.aio.AioRpcError as exc:
             await context.abort(exc.code(), exc.details() or "")
         return reply
@@ -96,7 +96,7 @@ class MapRelay(_Handler):
         node_id = peer_identity(context).node_id
         if self._watches[node_id] >= MAX_WATCHES_EACH:
             await context.abort(grpc.StatusCode.UNAVAILABLE, "this node has too many watches open already")
-        feed = self._present_feed(await self._channel(context))
+        feed = self._current_feed(await self._channel(context))
         self._watches[node_id] += 1
         try:
             async with aclosing(feed.follow(request.start_revision)) as responses:
@@ -107,7 +107,7 @@ class MapRelay(_Handler):
         finally:
             self._watches[node_id] -= 1
 
-    def _present_feed(self, channel: grpc.aio.Channel) -> MapFeed:
+    def _current_feed(self, channel: grpc.aio.Channel) -> MapFeed:
         """The watch that all workers share. The first one opens it."""
         if self._feed is None or self._feed.has_ended:
             self._feed = MapFeed(channel, self._root, self._clock)

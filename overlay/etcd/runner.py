@@ -20,7 +20,7 @@ log = get_logger("etcd")
 NOT_INSTALLED = "etcd is not installed: apt-get install etcd-server"
 # When asked to stop, etcd first waits seconds for its watchers to disconnect, which they never do. A killed member
 # loses nothing that it has acknowledged.
-_STOP_PATIENCE_S = 1.0
+_STOP_TIMEOUT_S = 1.0
 _RETRY_FIRST_S, _RETRY_LONGEST_S = 0.5, 10.0
 _STEADY_AFTER_S = 30.0
 #: An etcd that has run this long has probably started well.
@@ -177,7 +177,7 @@ class EtcdRunner:
     async def _end_process(self) -> None:
         process, self._process = self._process, None
         if process is not None:
-            await process.end(_STOP_PATIENCE_S)
+            await process.end(_STOP_TIMEOUT_S)
 
     async def _failed(self, wanted: EtcdAssignment, failure: str) -> None:
         self._failures += 1

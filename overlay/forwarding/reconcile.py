@@ -10,9 +10,9 @@ from collections.abc import Iterable
 import msgspec
 
 from pyswarm.common.types import Finding
-from pyswarm.overlay.checks.findings import network_findings
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState
+from pyswarm.overlay.forwarding.monitor import WatchedDevices
 from pyswarm.overlay.forwarding.plan import (
     desired_networks,
     plan_changes,
@@ -21,10 +21,10 @@ from pyswarm.overlay.forwarding.plan import (
     repairs_among,
     stray_devices,
 )
-from pyswarm.overlay.linux.kernel import Devices, Kernel
 from pyswarm.overlay.linux.linkchanges import netlink
-from pyswarm.overlay.linux.monitor import Watched
-from pyswarm.overlay.objects import ALIAS_PREFIX, DesiredNetwork, Entries, LocalNetwork, NetworkOp, Underlay
+from pyswarm.overlay.linux.networks import Devices, Kernel
+from pyswarm.overlay.types.findings import network_findings
+from pyswarm.overlay.types.network import ALIAS_PREFIX, DesiredNetwork, Entries, LocalNetwork, NetworkOp, Underlay
 
 
 class NetworkOutcome(msgspec.Struct):
@@ -168,9 +168,9 @@ class Reconciler:
         """Returns the entries of each network that is in its desired state."""
         return [want.entries for want in self._in_place.values() if want.entries is not None]
 
-    def watched(self) -> Watched:
+    def watched(self) -> WatchedDevices:
         """Returns what the monitor compares the kernel's reports with."""
-        watched = Watched()
+        watched = WatchedDevices()
         watched.all_bridges = self._bridges
         for network_id, want in self._in_place.items():
             if want.entries is not None and network_id in self._indexes:

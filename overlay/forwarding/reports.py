@@ -5,7 +5,7 @@ from typing import Any
 
 from pyswarm.common.log import get_logger
 from pyswarm.overlay.forwarding.reconcile import NetworkOutcome
-from pyswarm.overlay.objects import LocalNetwork
+from pyswarm.overlay.types.network import LocalNetwork
 
 log = get_logger("overlay")
 

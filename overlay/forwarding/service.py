@@ -16,25 +16,25 @@ from pyswarm.common.log import get_logger
 from pyswarm.common.pace import Pace
 from pyswarm.common.tasks import TaskGroupOwner, wait_at_most
 from pyswarm.common.types import Finding
-from pyswarm.overlay.checks.findings import FAILED
-from pyswarm.overlay.checks.repairs import Repairs
+from pyswarm.overlay.applied import AppliedState
 from pyswarm.overlay.desired import DesiredState
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState
+from pyswarm.overlay.forwarding.monitor import Monitor
 from pyswarm.overlay.forwarding.reconcile import NetworkOutcome, Reconciler
 from pyswarm.overlay.forwarding.reports import Reports
-from pyswarm.overlay.inforce import InForce
 from pyswarm.overlay.kernelthread import KernelThread
-from pyswarm.overlay.linux.conntrack import forget_flows
-from pyswarm.overlay.linux.monitor import Monitor
-from pyswarm.overlay.mesh.keeper import MeshOutcome
+from pyswarm.overlay.linux.conntrack import delete_flows
+from pyswarm.overlay.mesh.reconcile import MeshOutcome
 from pyswarm.overlay.mesh.service import MeshService
 from pyswarm.overlay.mesh.stale import ended_searches
 from pyswarm.overlay.metrics import OverlayMetrics
-from pyswarm.overlay.objects import LocalNetwork
 from pyswarm.overlay.order import Endpoints, UpdateOrder, with_away
 from pyswarm.overlay.passloop import PassLoop
 from pyswarm.overlay.readiness import publishes, same_paths
+from pyswarm.overlay.repairs import Repairs
+from pyswarm.overlay.types.findings import FAILED
+from pyswarm.overlay.types.network import LocalNetwork
 
 log = get_logger("overlay")
 
@@ -43,7 +43,7 @@ _BUSY_FACTOR = 4.0  # a stream of new states takes a fifth of a core
 _PAUSE_CREDIT_S = 0.5  # one or two passes, as a starting task needs, cause no pause
 _MAX_PAUSE_S = 1.0
 _RETRY_FIRST_S = 0.5
-_LET_IN_PATIENCE_S = 2.0
+_LET_IN_TIMEOUT_S = 2.0
 
 
 class PassFindings(msgspec.Struct):
@@ -84,7 +84,7 @@ class Forwarding:
         mesh: MeshService,
         desired: DesiredState,
         order: UpdateOrder,
-        in_force: InForce,
+        applied_state: AppliedState,
         metrics: OverlayMetrics,
         repairs: Repairs,
         longest_retry_s: float,
@@ -97,7 +97,7 @@ class Forwarding:
         self._mesh = mesh
         self._desired = desired
         self._order = order
-        self._in_force = in_force
+        self._applied_state = applied_state
         self._metrics = metrics
         self._repairs = repairs
         self._passes = PassLoop("overlay", self._pass_and_retry, on_failure, collect=self._collect)
@@ -220,7 +220,7 @@ class Forwarding:
         task before it can be reached. Waits only a moment for the task to appear in the desired state."""
         self._mesh.set_egress_addr(client_id, egress_addr)
         try:
-            async with asyncio.timeout(_LET_IN_PATIENCE_S):
+            async with asyncio.timeout(_LET_IN_TIMEOUT_S):
                 await self._desired.until(
                     lambda state: state is not None and any(client_id == task for _, task in state.endpoints)
                 )
@@ -238,7 +238,7 @@ class Forwarding:
 
         def forget() -> None:
             for search in ended_searches(addrs):
-                forget_flows(search)
+                delete_flows(search)
 
         try:
             # One at a time, or a pass that withdraws a task would wait behind the searches of all that stop.
@@ -285,14 +285,14 @@ class Forwarding:
         async with self._passes.turn:
             state, away = self._desired.state, self._desired.away
             if not (compare or has_news) and state is not None and self._is_followed(state, away):
-                self._in_force.ports_applied(state.synced)
+                self._applied_state.ports_applied(state.synced)
                 return
             outcome = await self._pass_over_all(compare=compare)
             in_order = await self._mesh_pass(state, compare=compare)
             if in_order and not outcome.failures and state is not None:
                 self._followed = state, away
         if in_order and state is not None:
-            self._in_force.ports_applied(state.synced)
+            self._applied_state.ports_applied(state.synced)
         if in_order and not outcome.failures:
             if compare:
                 self._repairs.all_in_order()

@@ -5,7 +5,7 @@ import socket
 
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux.linkchanges import LinkChanges
-from pyswarm.overlay.linux.wire import RouteSocket
+from pyswarm.overlay.linux.rtnetlink import RouteSocket
 
 _EEXIST, _EADDRNOTAVAIL = 17, 99
 

@@ -14,7 +14,8 @@ import struct
 import time
 from collections.abc import Collection, Iterator
 
-from pyswarm.overlay.checks.paths import ArpQuestion
+import msgspec
+
 from pyswarm.overlay.errors import OverlayError
 
 _ETH_P_ALL, _ETH_P_ARP = 0x0003, 0x0806
@@ -42,7 +43,18 @@ _FILTER = (
 )
 
 
-def request(question: ArpQuestion) -> bytes:
+class ArpRequest(msgspec.Struct, frozen=True):
+    """An ARP request for ``addr``, sent to ``mac`` into ``bridge`` with ``asker``, the MAC of a container of this
+    host, as its sender. The answer arrives at ``port``."""
+
+    bridge: str
+    port: str
+    asker: str
+    mac: str
+    addr: str
+
+
+def request(question: ArpRequest) -> bytes:
     """Returns the frame with the request."""
     asker, mac = _mac(question.asker), _mac(question.mac)
     head = (mac, asker, _ETH_P_ARP, 1, 0x0800, 6, 4, _REQUEST)
@@ -59,13 +71,13 @@ def read_reply(frame: bytes) -> tuple[str, str] | None:
     return socket.inet_ntoa(addr), mac.hex(":")
 
 
-def ask(questions: Collection[ArpQuestion], timeout_s: float) -> set[ArpQuestion]:
+def ask(questions: Collection[ArpRequest], timeout_s: float) -> set[ArpRequest]:
     """Sends all questions at once, and up to three times within ``timeout_s``; returns those that were answered.
     Raises OverlayError when nothing can be sent at all."""
     waiting = {(q.port, q.addr, q.mac): q for q in questions}
     if not waiting:
         return set()
-    answered: set[ArpQuestion] = set()
+    answered: set[ArpRequest] = set()
     try:
         with socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(_ETH_P_ALL)) as sock:
             _narrow(sock)
@@ -76,8 +88,8 @@ def ask(questions: Collection[ArpQuestion], timeout_s: float) -> set[ArpQuestion
                     for question in left[start : start + _AT_ONCE]:
                         _send(sock, question)
                     answered.update(_answers(sock, waiting, 0.0))
-                while waiting and (patience_s := until - time.monotonic()) > 0:
-                    answered.update(_answers(sock, waiting, patience_s))
+                while waiting and (left_s := until - time.monotonic()) > 0:
+                    answered.update(_answers(sock, waiting, left_s))
                 if not waiting:
                     break
     except OSError as exc:
@@ -96,7 +108,7 @@ def _narrow(sock: socket.socket) -> None:
     sock.setblocking(False)
 
 
-def _send(sock: socket.socket, question: ArpQuestion) -> None:
+def _send(sock: socket.socket, question: ArpRequest) -> None:
     try:
         sock.sendto(request(question), (question.bridge, _ETH_P_ARP))
     except OSError:
@@ -104,12 +116,12 @@ def _send(sock: socket.socket, question: ArpQuestion) -> None:
 
 
 def _answers(
-    sock: socket.socket, waiting: dict[tuple[str, str, str], ArpQuestion], patience_s: float
-) -> Iterator[ArpQuestion]:
+    sock: socket.socket, waiting: dict[tuple[str, str, str], ArpRequest], timeout_s: float
+) -> Iterator[ArpRequest]:
     """Waits for the first answer, yields all that are there, and removes them from ``waiting``."""
     poller = select.poll()
     poller.register(sock, select.POLLIN)
-    if not poller.poll(patience_s * 1000):
+    if not poller.poll(timeout_s * 1000):
         return
     while True:
         try:

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux.linkchanges import LinkChanges
-from pyswarm.overlay.objects import EGRESS_DEVICE, NF_TABLES, BridgeLink, is_overlay_bridge
+from pyswarm.overlay.types.network import EGRESS_DEVICE, NF_TABLES, BridgeLink, is_overlay_bridge
 
 # Under /proc/sys/net each process sees its own network namespace's settings.
 _SETTINGS = {table: Path(f"/proc/sys/net/bridge/bridge-nf-call-{table}") for table in NF_TABLES}

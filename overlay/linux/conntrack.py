@@ -1,106 +1,163 @@
-"""Removes flows of published ports from the kernel's connection tracking.
+"""The client of the kernel's connection tracking (conntrack), in the network namespace of the calling thread.
 
-The kernel routes every packet of a connection like the first. Once it has forgotten the connection, it decides
-anew.
+The kernel applies NAT to every packet of a flow as it did to the first. Deleting the entry makes it decide again.
+
+Messages are packed by hand, as a busy host has hundreds of thousands of flows. A search takes the kernel some
+10 ms however few flows match, as all namespaces share one table.
 """
 
 import os
 import socket
 import struct
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.linux import wire
-from pyswarm.overlay.mesh.objects import PublishedFlow
-from pyswarm.overlay.mesh.stale import FlowSearch
+from pyswarm.overlay.linux import rtnetlink
+from pyswarm.overlay.linux.netfilter import BE32, BE64, NESTED, NFGENMSG, U32, NetfilterSocket
+from pyswarm.overlay.linux.nftmessages import (
+    COUNTER_PACKETS,
+    OBJECT_COUNTER,
+    OBJECT_DATA,
+    OBJECT_NAME,
+    OBJECT_TABLE,
+    OBJECT_TYPE,
+    name,
+)
+from pyswarm.overlay.linux.rtnetlink import Attrs, attr
+from pyswarm.overlay.types.flows import Flow, FlowSearch
 
-_GET, _NEW, _DELETE = (1 << 8) | 1, (1 << 8) | 0, (1 << 8) | 2  # subsystem 1: conntrack
-_NFGENMSG = struct.Struct("=BBH")
-_BIG_U32 = struct.Struct(">I")
-_BIG_U16 = struct.Struct(">H")
-_NATIVE_U32 = struct.Struct("=I")
-# CTA_*: of an entry, of its tuples, and of their addresses and ports.
-_TUPLE_ORIG, _TUPLE_REPLY, _PROTOCOL_INFO, _MARK, _ID, _ZONE, _MARK_MASK, _FILTER = 1, 2, 4, 8, 12, 18, 21, 25
+_NEW, _GET, _DELETE, _GET_STATS = 0x100, 0x101, 0x102, 0x105  # IPCTNL_MSG_CT_*, with subsystem 1
+_NEW_OBJECT, _GET_OBJECT = 0xA12, 0xA13  # NFT_MSG_*, with subsystem 10
+# CTA_*: attributes of an entry, of its tuples, and of their addresses and ports.
+_TUPLE_ORIG, _TUPLE_REPLY, _STATUS, _PROTOCOL_INFO = 1, 2, 3, 4
+_MARK, _ID, _ZONE, _MARK_MASK, _FILTER = 8, 12, 18, 21, 25
 _TUPLE_IP, _TUPLE_PROTO, _V4_SRC, _V4_DST = 1, 2, 1, 2
 _PROTO_NUM, _PROTO_SRC_PORT, _PROTO_DST_PORT = 1, 2, 3
 _FILTER_ORIG_FLAGS, _FILTER_REPLY_FLAGS, _BY_IP_SRC, _BY_PROTO_NUM = 1, 2, 1 << 0, 1 << 3
 _INFO_TCP, _TCP_STATE = 1, 1
+_STATS_ENTRIES = 1
+_SEEN_REPLY = 1 << 1
 _CLOSED = {b"\x07", b"\x08"}  # TIME_WAIT, CLOSE
-_NESTED = 0x8000
-_PROTOCOLS = {socket.IPPROTO_TCP: "tcp", socket.IPPROTO_UDP: "udp"}
+_IPV4 = NFGENMSG.pack(socket.AF_INET, 0, 0)
 
 
-def forget_flows(search: FlowSearch) -> None:
-    """Forgets the flows that match the search. Raises OverlayError."""
-    try:
-        with wire.RouteSocket(wire.NETLINK_NETFILTER) as sock:
-            entries = sock.dump(_GET, _NEW, _question(search))
-            stale = [
-                entry for entry in entries if (flow := _flow(entry, search)) is not None and search.stale(flow)
-            ]
-            refused = [code for _, code in sock.send([_deletion(e) for e in stale]) if code not in wire.GONE]
-    except OSError as exc:
-        raise OverlayError(f"the kernel's connections cannot be read: {exc}") from exc
-    if refused:
-        raise OverlayError(f"cannot end connections that lead nowhere: {os.strerror(refused[0])}")
+class Conntrack(NetfilterSocket):
+    """A conntrack socket for one thread. Every method raises OverlayError."""
+
+    def __init__(self) -> None:
+        with _translated_errors():
+            super().__init__()
+
+    def count(self) -> int:
+        """Returns how many flows of any kind the namespace has, without searching."""
+        with _translated_errors():
+            attrs = self.attributes(_GET_STATS, _GET_STATS, NFGENMSG.pack(socket.AF_UNSPEC, 0, 0))
+            return int(BE32.unpack(attrs[_STATS_ENTRIES])[0])
+
+    def counter(self, table: str, counter: str) -> int:
+        """Returns the packet count of an nftables counter in an ``ip`` table, which can show that a search is
+        needless. libnftables would read the whole table for that. Fails if there is no such counter."""
+        body = _IPV4 + attr(OBJECT_TABLE, name(table)) + attr(OBJECT_NAME, name(counter))
+        body += attr(OBJECT_TYPE, BE32.pack(OBJECT_COUNTER))
+        with _translated_errors():
+            data = _nested(self.attributes(_GET_OBJECT, _NEW_OBJECT, body), OBJECT_DATA)
+            return int(BE64.unpack(data[COUNTER_PACKETS])[0])
+
+    def delete(self, search: FlowSearch) -> list[Flow]:
+        """Deletes the stale flows among those that the search finds, and returns the others."""
+        kept: list[Flow] = []
+        deletions: list[bytes] = []
+        with _translated_errors():
+            for entry in self.dump(_GET, _NEW, _dump_request(search)):
+                attrs = rtnetlink.parse_attrs(entry, NFGENMSG.size, len(entry))
+                flow = _matching_flow(attrs, search)
+                if flow is None:
+                    continue
+                if search.stale(flow):
+                    deletions.append(_delete_request(attrs))
+                else:
+                    kept.append(flow)
+            # A flow may have expired since the dump.
+            errors = [code for _, code in self.send(deletions) if code not in rtnetlink.GONE]
+        if errors:
+            raise OverlayError(f"cannot delete stale conntrack entries: {os.strerror(errors[0])}")
+        return kept
 
 
-def _question(search: FlowSearch) -> bytes:
-    """Returns the request. The kernel filters its flows, of which there may be hundreds of thousands; kernels
-    before 5.8 filter by the mark alone."""
-    body = _NFGENMSG.pack(socket.AF_INET, 0, 0)
-    body += wire.attr(_MARK, _BIG_U32.pack(search.mark)) + wire.attr(_MARK_MASK, _BIG_U32.pack(search.mask))
-    flags = b""
-    if search.protocol:
-        number = next(number for number, name in _PROTOCOLS.items() if name == search.protocol)
-        wanted = wire.attr(_TUPLE_PROTO | _NESTED, wire.attr(_PROTO_NUM, bytes([number])))
-        body += wire.attr(_TUPLE_ORIG | _NESTED, wanted)
-        flags += wire.attr(_FILTER_ORIG_FLAGS, _NATIVE_U32.pack(_BY_PROTO_NUM))
-    if search.addr:
-        wanted = wire.attr(_TUPLE_IP | _NESTED, wire.attr(_V4_SRC, wire.addr_bytes(search.addr)))
-        body += wire.attr(_TUPLE_REPLY | _NESTED, wanted)
-        flags += wire.attr(_FILTER_REPLY_FLAGS, _NATIVE_U32.pack(_BY_IP_SRC))
-    return body + (wire.attr(_FILTER | _NESTED, flags) if flags else b"")
+def delete_flows(search: FlowSearch) -> None:
+    """Runs one search on a socket of its own. Raises OverlayError."""
+    with Conntrack() as conntrack:
+        conntrack.delete(search)
 
 
-def _attrs(data: bytes) -> wire.Attrs:
-    return wire.parse_attrs(data, 0, len(data))
+def _dump_request(search: FlowSearch) -> bytes:
+    body, flags = _IPV4, b""
+    if search.mask:
+        body += attr(_MARK, BE32.pack(search.mark)) + attr(_MARK_MASK, BE32.pack(search.mask))
+    if search.protocol is not None:
+        wanted = attr(_TUPLE_PROTO | NESTED, attr(_PROTO_NUM, bytes([search.protocol])))
+        body += attr(_TUPLE_ORIG | NESTED, wanted)
+        flags += attr(_FILTER_ORIG_FLAGS, U32.pack(_BY_PROTO_NUM))
+    if search.routed_to is not None:
+        wanted = attr(_TUPLE_IP | NESTED, attr(_V4_SRC, rtnetlink.addr_bytes(search.routed_to)))
+        body += attr(_TUPLE_REPLY | NESTED, wanted)
+        flags += attr(_FILTER_REPLY_FLAGS, U32.pack(_BY_IP_SRC))
+    return body + (attr(_FILTER | NESTED, flags) if flags else b"")
 
 
-def _flow(entry: bytes, search: FlowSearch) -> PublishedFlow | None:
-    """Parses an entry; returns None if it does not match the search."""
-    attrs = wire.parse_attrs(entry, _NFGENMSG.size, len(entry))
-    mark = attrs.get(_MARK, bytes(4))  # the kernel omits a mark of 0
-    if _BIG_U32.unpack(mark)[0] & search.mask != search.mark:
+def _matching_flow(attrs: Attrs, search: FlowSearch) -> Flow | None:
+    """Parses an entry. The search is applied again, as kernels before 5.8 filter by the mark alone."""
+    if _number(attrs, _MARK) & search.mask != search.mark:
         return None
-    original, reply = (_attrs(attrs.get(kind, b"")) for kind in (_TUPLE_ORIG, _TUPLE_REPLY))
-    went, answers = (_attrs(each.get(_TUPLE_PROTO, b"")) for each in (original, reply))
-    sent_to = _attrs(original.get(_TUPLE_IP, b"")).get(_V4_DST, b"")
-    addr = _attrs(reply.get(_TUPLE_IP, b"")).get(_V4_SRC, b"")
-    protocol = _PROTOCOLS.get(int.from_bytes(went.get(_PROTO_NUM, b""), "big"))
-    came_to, answered_from = went.get(_PROTO_DST_PORT, b""), answers.get(_PROTO_SRC_PORT, b"")
-    if protocol is None or [len(each) for each in (sent_to, addr, came_to, answered_from)] != [4, 4, 2, 2]:
+    original, reply = _nested(attrs, _TUPLE_ORIG), _nested(attrs, _TUPLE_REPLY)
+    sent_to, routed_to = _nested(original, _TUPLE_IP).get(_V4_DST), _nested(reply, _TUPLE_IP).get(_V4_SRC)
+    if sent_to is None or routed_to is None:
         return None
-    return PublishedFlow(
-        protocol,
-        _BIG_U16.unpack(came_to)[0],
-        wire.addr_text(addr),
-        _BIG_U16.unpack(answered_from)[0],
-        wire.addr_text(sent_to),
-        closed=_attrs(_attrs(attrs.get(_PROTOCOL_INFO, b"")).get(_INFO_TCP, b"")).get(_TCP_STATE) in _CLOSED,
+    transport = _nested(original, _TUPLE_PROTO)
+    flow = Flow(
+        protocol=_number(transport, _PROTO_NUM),
+        sent_to=rtnetlink.addr_text(sent_to),
+        routed_to=rtnetlink.addr_text(routed_to),
+        answered=bool(_number(attrs, _STATUS) & _SEEN_REPLY),
+        sent_to_port=_number(transport, _PROTO_DST_PORT),
+        routed_to_port=_number(_nested(reply, _TUPLE_PROTO), _PROTO_SRC_PORT),
+        closed=_nested(_nested(attrs, _PROTOCOL_INFO), _INFO_TCP).get(_TCP_STATE) in _CLOSED,
+    )
+    return (
+        flow if search.protocol in (None, flow.protocol) and search.routed_to in (None, flow.routed_to) else None
     )
 
 
-def _deletion(entry: bytes) -> bytes:
-    """Returns the request to delete an entry, by what its replies look like and by its id.
+def _delete_request(attrs: Attrs) -> bytes:
+    """Returns the request to delete an entry, which is identified by its reply tuple and its id.
 
-    Since it was read, a client may have begun a connection from the same port. What that one sends looks the same,
-    and it may have the same id, which is derived from that and from the entry's place in memory. But its replies
+    Since the dump, a client may have opened a connection from the same port. That has the same original tuple, and
+    may have the same id, which is derived from this tuple and from the entry's address in memory. But its replies
     come from another task.
     """
-    attrs = wire.parse_attrs(entry, _NFGENMSG.size, len(entry))
-    body = _NFGENMSG.pack(socket.AF_INET, 0, 0)
-    body += wire.attr(_TUPLE_REPLY | _NESTED, attrs[_TUPLE_REPLY])
+    body = _IPV4 + attr(_TUPLE_REPLY | NESTED, attrs[_TUPLE_REPLY])
     for kind in (_ID, _ZONE):
         if kind in attrs:
-            body += wire.attr(kind, attrs[kind])
-    return wire.request(_DELETE, body, put=False)
+            body += attr(kind, attrs[kind])
+    return rtnetlink.request(_DELETE, body, put=False)
+
+
+def _nested(attrs: Attrs, kind: int) -> Attrs:
+    data = attrs.get(kind, b"")
+    return rtnetlink.parse_attrs(data, 0, len(data))
+
+
+def _number(attrs: Attrs, kind: int) -> int:
+    """A missing attribute is 0: the kernel omits a mark of 0, and ports where the protocol has none."""
+    return int.from_bytes(attrs.get(kind, b""), "big")
+
+
+@contextmanager
+def _translated_errors() -> Iterator[None]:
+    try:
+        yield
+    except OSError as exc:
+        raise OverlayError(f"cannot access the conntrack table: {exc}") from exc
+    except (KeyError, struct.error) as exc:
+        raise OverlayError(f"cannot parse the kernel's conntrack response: {exc!r}") from exc

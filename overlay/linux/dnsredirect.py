@@ -17,22 +17,26 @@ from contextlib import ExitStack, contextmanager
 from typing import NamedTuple
 
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.linux import wire
-from pyswarm.overlay.linux.conntrack import forget_flows
-from pyswarm.overlay.linux.netfilter import BE32, NFGENMSG
+from pyswarm.overlay.linux import rtnetlink
+from pyswarm.overlay.linux.conntrack import delete_flows
+from pyswarm.overlay.linux.netfilter import NFGENMSG
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.linux.nftmessages import (
     CREATE,
     DIFFERENT,
+    NAT_PORT_REGISTER,
     NETWORK_HEADER,
     NEW_TABLE,
     REGISTER,
+    TABLE_FLAGS,
     TRANSPORT_HEADER,
     Message,
     TableSocket,
     compare,
+    dnat,
     expression,
     name,
+    number,
     output_nat_chain,
     packed,
     payload,
@@ -40,9 +44,8 @@ from pyswarm.overlay.linux.nftmessages import (
     rule,
     value,
 )
-from pyswarm.overlay.linux.wire import RouteSocket, addr_bytes, attr
-from pyswarm.overlay.mesh.objects import PublishedFlow
-from pyswarm.overlay.mesh.stale import FlowSearch
+from pyswarm.overlay.linux.rtnetlink import RouteSocket, addr_bytes, attr
+from pyswarm.overlay.types.flows import Flow, FlowSearch
 
 TABLE = "pswarm_dns"
 #: The name server that the engine writes into a container's resolv.conf, whichever IP versions the container has.
@@ -79,11 +82,11 @@ class DnsRedirect(NamedTuple):
         """Whether the table still exists."""
         body = NFGENMSG.pack(socket.AF_INET, 0, 0) + attr(1, name(TABLE))
         try:
-            self.table.send(wire.message(_GET_TABLE, _REQUEST, 0, body))
-            kind, *_ = next(wire.messages(self.table.recv(4096, socket.MSG_DONTWAIT)))
+            self.table.send(rtnetlink.message(_GET_TABLE, _REQUEST, 0, body))
+            kind, *_ = next(rtnetlink.messages(self.table.recv(4096, socket.MSG_DONTWAIT)))
         except OSError:
             return False
-        return kind != wire.NLMSG_ERROR
+        return kind != rtnetlink.NLMSG_ERROR
 
     def socket_to_engine(self, kind: socket.SocketKind) -> socket.socket:
         """Returns a new socket in the namespace whose queries are not redirected. Raises OSError."""
@@ -95,11 +98,11 @@ class DnsRedirect(NamedTuple):
         first one went, which may be the port of an earlier daemon. Takes some 10 ms. Raises OSError."""
         own_port = self.udp.getsockname()[1]
 
-        def is_stale(flow: PublishedFlow) -> bool:
-            return flow.came_to == ENGINE_RESOLVER[1] and flow.port != own_port
+        def is_stale(flow: Flow) -> bool:
+            return flow.sent_to_port == ENGINE_RESOLVER[1] and flow.routed_to_port != own_port
 
         with self._entered():
-            forget_flows(FlowSearch(0, 0, is_stale, "udp", ENGINE_RESOLVER[0]))
+            delete_flows(FlowSearch(is_stale, socket.IPPROTO_UDP, ENGINE_RESOLVER[0]))
 
     @contextmanager
     def _entered(self) -> Iterator[None]:
@@ -168,7 +171,7 @@ def _bound(kind: socket.SocketKind) -> socket.socket:
 
 def _messages(udp_port: int, tcp_port: int) -> Iterator[Message]:
     addr, port = addr_bytes(ENGINE_RESOLVER[0]), ENGINE_RESOLVER[1].to_bytes(2, "big")
-    yield NEW_TABLE, CREATE, attr(2, BE32.pack(_OWNER))
+    yield NEW_TABLE, CREATE, number(TABLE_FLAGS, _OWNER)
     yield output_nat_chain(_CHAIN, _PRIORITY)
     for transport, new_port in ((socket.IPPROTO_UDP, udp_port), (socket.IPPROTO_TCP, tcp_port)):
         yield rule(
@@ -178,5 +181,5 @@ def _messages(udp_port: int, tcp_port: int) -> Iterator[Message]:
             *(protocol(), compare(bytes([transport]))),
             *(payload(TRANSPORT_HEADER, offset=2, size=2), compare(port)),
             expression("immediate", attr(1, REGISTER) + value(2, new_port.to_bytes(2, "big"))),
-            expression("nat", attr(1, BE32.pack(1)) + attr(2, BE32.pack(socket.AF_INET)) + attr(5, REGISTER)),
+            dnat(NAT_PORT_REGISTER),
         )

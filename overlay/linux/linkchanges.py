@@ -8,9 +8,9 @@ from typing import Any, Self, TypeVar
 from pyroute2 import IPRoute, NetlinkError
 
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.linux import wire
+from pyswarm.overlay.linux import rtnetlink
 from pyswarm.overlay.linux.links import index_of
-from pyswarm.overlay.objects import (
+from pyswarm.overlay.types.network import (
     NF_TABLES,
     ClearBridgeNf,
     CreateBridge,
@@ -85,10 +85,10 @@ def _explain(op: LinkOp, exc: NetlinkError) -> str:
 
 
 @contextmanager
-def netlink(access: Callable[[LinkChanges, wire.RouteSocket], T]) -> Iterator[T]:
+def netlink(access: Callable[[LinkChanges, rtnetlink.RouteSocket], T]) -> Iterator[T]:
     """Opens this ``access`` to the kernel for one pass; errors are raised as `OverlayError`."""
     try:
-        with LinkChanges() as changes, wire.RouteSocket() as route:
+        with LinkChanges() as changes, rtnetlink.RouteSocket() as route:
             yield access(changes, route)
     except (OSError, NetlinkError) as exc:
         raise OverlayError(f"netlink failed: {exc}") from exc
@@ -101,7 +101,7 @@ def _apply(ipr: IPRoute, op: LinkOp) -> None:
         case CreateBridge(device=device, addr=addr, mtu=mtu, alias=alias):
             local, _, prefix_length = addr.partition("/")
             # Otherwise the bridge would take the MAC of a port, and forget its neighbours whenever that changes.
-            mac = wire.mac_text(b"\x02\x42" + wire.addr_bytes(local)[-4:])
+            mac = rtnetlink.mac_text(b"\x02\x42" + rtnetlink.addr_bytes(local)[-4:])
             ipr.link("add", ifname=device, kind="bridge", mtu=mtu, address=mac)
             index = _need(device)
             ipr.addr("add", index=index, address=local, prefixlen=int(prefix_length))

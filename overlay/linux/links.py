@@ -9,9 +9,9 @@ import struct
 from collections.abc import Iterator
 
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.linux import wire
-from pyswarm.overlay.linux.wire import Attrs, RouteSocket
-from pyswarm.overlay.objects import BridgeLink, PortFlags, Underlay, VxlanLink, VxlanParams
+from pyswarm.overlay.linux import rtnetlink
+from pyswarm.overlay.linux.rtnetlink import Attrs, RouteSocket
+from pyswarm.overlay.types.network import BridgeLink, PortFlags, Underlay, VxlanLink, VxlanParams
 
 _IFF_UP, _IFF_LOOPBACK = 0x1, 0x8
 _MTU, _MASTER, _ALIAS = 4, 10, 20  # IFLA_*
@@ -47,8 +47,8 @@ def bridge_links(route: RouteSocket) -> dict[str, BridgeLink]:
     """Returns every bridge of this host, by name."""
     found = {}
     for index, flags, attrs in route.links("bridge"):
-        data = _nested(_nested(attrs, wire.IFLA_LINKINFO), _DATA)
-        name = _text(attrs, wire.IFLA_IFNAME)
+        data = _nested(_nested(attrs, rtnetlink.IFLA_LINKINFO), _DATA)
+        name = _text(attrs, rtnetlink.IFLA_IFNAME)
         nf_call = frozenset(table for table, kind in _NF_CALL.items() if any(data.get(kind, b"")))
         found[name] = BridgeLink(name, index, bool(flags & _IFF_UP), nf_call, _text(attrs, _ALIAS))
     return found
@@ -63,7 +63,7 @@ def loose_ports(route: RouteSocket) -> dict[str, str]:
     found = {}
     for name, peer, nsid in route.free_veths():
         if mac := route.mac(peer, nsid):
-            found[wire.mac_text(mac)] = name
+            found[rtnetlink.mac_text(mac)] = name
     return found
 
 
@@ -78,12 +78,12 @@ def index_of(name: str) -> int | None:
 
 def _vxlans(route: RouteSocket) -> Iterator[VxlanLink]:
     for index, flags, attrs in route.links("vxlan"):
-        info = _nested(attrs, wire.IFLA_LINKINFO)
+        info = _nested(attrs, rtnetlink.IFLA_LINKINFO)
         data = _nested(info, _DATA)
         local = data.get(_LOCAL) or data.get(_LOCAL6)
         params = VxlanParams(
             vni=_number(data, _VNI),
-            local=wire.addr_text(local) if local else "",
+            local=rtnetlink.addr_text(local) if local else "",
             port=_BE16.unpack(data[_PORT])[0],
             link_index=_number(data, _LINK),
             learning=any(data.get(_LEARNING, b"")),
@@ -94,7 +94,7 @@ def _vxlans(route: RouteSocket) -> Iterator[VxlanLink]:
             port = _nested(info, _PORT_DATA)
             port_flags = PortFlags(**{name: any(port.get(kind, b"")) for name, kind in _PORT_FLAGS.items()})
         yield VxlanLink(
-            name=_text(attrs, wire.IFLA_IFNAME),
+            name=_text(attrs, rtnetlink.IFLA_IFNAME),
             index=index,
             params=params,
             mtu=_number(attrs, _MTU),
@@ -102,13 +102,13 @@ def _vxlans(route: RouteSocket) -> Iterator[VxlanLink]:
             alias=_text(attrs, _ALIAS),
             master_index=_number(attrs, _MASTER),
             flags=port_flags,
-            mac=wire.mac_text(attrs.get(wire.IFLA_ADDRESS, b"")),
+            mac=rtnetlink.mac_text(attrs.get(rtnetlink.IFLA_ADDRESS, b"")),
         )
 
 
 def _nested(attrs: Attrs, kind: int) -> Attrs:
     data = attrs.get(kind, b"")
-    return wire.parse_attrs(data, 0, len(data))
+    return rtnetlink.parse_attrs(data, 0, len(data))
 
 
 def _number(attrs: Attrs, kind: int) -> int:
@@ -117,4 +117,4 @@ def _number(attrs: Attrs, kind: int) -> int:
 
 
 def _text(attrs: Attrs, kind: int) -> str:
-    return wire.text(attrs.get(kind, b""))
+    return rtnetlink.text(attrs.get(kind, b""))

@@ -6,7 +6,7 @@ Reading ``/proc/net/tcp`` would take thirty times as long, as the kernel walks t
 import socket
 import struct
 
-from pyswarm.overlay.linux import wire
+from pyswarm.overlay.linux import rtnetlink
 
 _NETLINK_SOCK_DIAG, _BY_FAMILY = 4, 20
 _LISTEN = 1 << 10
@@ -21,10 +21,10 @@ def tcp_listeners(family: int) -> list[tuple[str, int, int]]:
     """Returns (address, port, inode) of each listening TCP socket of one address family, in the network namespace
     of the calling thread; the address is empty for IPv6. Raises OSError where the kernel cannot be asked."""
     request = _REQUEST.pack(family, socket.IPPROTO_TCP, _LISTEN)
-    with wire.RouteSocket(_NETLINK_SOCK_DIAG) as sockets:
+    with rtnetlink.RouteSocket(_NETLINK_SOCK_DIAG) as sockets:
         return [
             (
-                wire.addr_text(data[_ADDR]) if family == socket.AF_INET else "",
+                rtnetlink.addr_text(data[_ADDR]) if family == socket.AF_INET else "",
                 _PORT.unpack_from(data, _PORT_AT)[0],
                 _INODE.unpack_from(data, _INODE_AT)[0],
             )

@@ -15,7 +15,7 @@ from types import TracebackType
 from typing import Any, Self
 
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.linux import wire
+from pyswarm.overlay.linux import rtnetlink
 
 _LIBRARY = "libnftables.so.1"
 _OUTPUT_JSON, _OUTPUT_NUMERIC_ALL = 1 << 4, 0xF << 7  # as in nftables/libnftables.h
@@ -116,7 +116,7 @@ def _netfilter_socket(descriptor: int) -> socket.socket | None:
     with contextlib.suppress(OSError):  # the descriptor was closed again
         if stat.S_ISSOCK(os.fstat(descriptor).st_mode):
             found = socket.socket(fileno=os.dup(descriptor))
-            if (found.family, found.proto) == (socket.AF_NETLINK, wire.NETLINK_NETFILTER):
+            if (found.family, found.proto) == (socket.AF_NETLINK, rtnetlink.NETLINK_NETFILTER):
                 return found
             found.close()
     return None

@@ -8,9 +8,9 @@ import errno
 import socket
 from collections.abc import Iterable, Iterator, Sequence
 
-from pyswarm.overlay.linux import wire
+from pyswarm.overlay.linux import rtnetlink
 from pyswarm.overlay.linux.netfilter import BE32, NESTED, NFGENMSG, NetfilterSocket
-from pyswarm.overlay.linux.wire import attr
+from pyswarm.overlay.linux.rtnetlink import attr
 
 NEW_TABLE, DEL_TABLE, NEW_CHAIN, DEL_CHAIN, NEW_RULE, DEL_RULE = 0, 2, 3, 5, 6, 8
 NEW_SET, DEL_SET, NEW_ELEMENTS, DEL_ELEMENTS, NEW_OBJECT = 9, 11, 12, 14, 18
@@ -23,7 +23,14 @@ REGISTER = BE32.pack(1)
 VERDICT_REGISTER = BE32.pack(0)
 _EQUAL, DIFFERENT = BE32.pack(0), BE32.pack(1)
 _OUTPUT, _ACCEPT = BE32.pack(3), BE32.pack(1)
-_PROTOCOL = BE32.pack(16)  # NFT_META_L4PROTO
+L4PROTO = 16  # NFT_META_*
+RANDOM = 1  # NFT_NG_*
+TABLE_FLAGS, CHAIN_NAME, RULE_CHAIN, SET_NAME = 2, 3, 2, 2
+ELEMENT_KEY, ELEMENT_DATA = 1, 2
+LOOKUP_SET, LOOKUP_SREG, LOOKUP_DREG, LOOKUP_SET_ID = 1, 2, 3, 4
+NAT_TYPE, NAT_FAMILY, NAT_ADDR_REGISTER, NAT_PORT_REGISTER, DNAT = 1, 2, 3, 5, 1
+OBJECT_TABLE, OBJECT_NAME, OBJECT_TYPE, OBJECT_DATA, OBJECT_COUNTER = 1, 2, 3, 4, 1
+COUNTER_BYTES, COUNTER_PACKETS = 1, 2
 NETWORK_HEADER, TRANSPORT_HEADER = 1, 2
 #: An attribute holds 64 KiB, and an element takes up to 52 bytes.
 _ELEMENTS_AT_ONCE = 1000
@@ -57,9 +64,9 @@ class TableSocket(NetfilterSocket):
         self._socket.send(data)
         while True:
             answer = self._socket.recv(1 << 16)
-            for kind, _, seq, start, end in wire.messages(answer):
-                if kind == wire.NLMSG_ERROR:
-                    wire.check(answer, start, end)
+            for kind, _, seq, start, end in rtnetlink.messages(answer):
+                if kind == rtnetlink.NLMSG_ERROR:
+                    rtnetlink.check(answer, start, end)
                     if seq:
                         return
 
@@ -81,7 +88,7 @@ def packed(table: str, messages: Sequence[Message]) -> bytes:
         return b""
     last = len(messages) - 1
     parts = [
-        wire.message(
+        rtnetlink.message(
             _SUBSYSTEM << 8 | kind,
             _REQUEST | flags | (_ACK if at == last else 0),
             int(at == last),
@@ -93,7 +100,7 @@ def packed(table: str, messages: Sequence[Message]) -> bytes:
 
 
 def _frame(kind: int, attrs: bytes = b"") -> bytes:
-    return wire.message(kind, _REQUEST, 0, NFGENMSG.pack(socket.AF_UNSPEC, 0, _SUBSYSTEM) + attrs)
+    return rtnetlink.message(kind, _REQUEST, 0, NFGENMSG.pack(socket.AF_UNSPEC, 0, _SUBSYSTEM) + attrs)
 
 
 def element(data: bytes) -> bytes:
@@ -135,7 +142,7 @@ def expression(kind: str, data: bytes) -> bytes:
 
 def protocol() -> bytes:
     """Loads ``meta l4proto`` into the register."""
-    return expression("meta", attr(2, _PROTOCOL) + attr(1, REGISTER))
+    return expression("meta", number(2, L4PROTO) + attr(1, REGISTER))
 
 
 def payload(header: int, *, offset: int, size: int) -> bytes:
@@ -152,6 +159,17 @@ def compare(with_: bytes, operator: bytes = _EQUAL) -> bytes:
 def value(kind: int, data: bytes) -> bytes:
     """Returns an attribute that contains plain data."""
     return attr(kind | NESTED, attr(1, data))
+
+
+def number(kind: int, given: int) -> bytes:
+    """Returns an attribute that contains a 32-bit number."""
+    return attr(kind, BE32.pack(given))
+
+
+def dnat(register_attr: int) -> bytes:
+    """Sets the destination address (``NAT_ADDR_REGISTER``) or port (``NAT_PORT_REGISTER``) to the register."""
+    kind = number(NAT_TYPE, DNAT) + number(NAT_FAMILY, socket.AF_INET)
+    return expression("nat", kind + attr(register_attr, REGISTER))
 
 
 def name(text: str) -> bytes:

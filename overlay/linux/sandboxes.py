@@ -13,7 +13,7 @@ import struct
 from collections.abc import Iterator
 
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.linux import nsid, wire
+from pyswarm.overlay.linux import nsid, rtnetlink
 
 _MOUNTS = "/proc/self/mountinfo"
 _RTM_NEWNSID, _RTM_GETNSID = 88, 90
@@ -65,15 +65,15 @@ class Sandboxes:
             except OSError:
                 continue
             number = nsid.origin(ancillary)
-            for kind, _, _, start, end in wire.messages(data) if number != nsid.HERE else ():
-                if kind == wire.RTM_NEWADDR and (addr := wire.local_address(data, start, end)):
+            for kind, _, _, start, end in rtnetlink.messages(data) if number != nsid.HERE else ():
+                if kind == rtnetlink.RTM_NEWADDR and (addr := rtnetlink.local_address(data, start, end)):
                     yield addr, number
 
     def path_of(self, number: int) -> str | None:
         """Returns the path at which the engine keeps the namespace with this number; None if it is not visible
         from here. Raises OverlayError."""
         try:
-            with wire.RouteSocket() as route:
+            with rtnetlink.RouteSocket() as route:
                 # The kernel takes milliseconds to list the mounts of a host with many containers.
                 found = self._search(route, _files_in(self._folder), number) or self._search(
                     route, _kept(), number
@@ -84,7 +84,7 @@ class Sandboxes:
             self._folder = os.path.dirname(found)
         return found
 
-    def _search(self, route: wire.RouteSocket, paths: set[str], number: int) -> str | None:
+    def _search(self, route: rtnetlink.RouteSocket, paths: set[str], number: int) -> str | None:
         # An engine removes the file of a namespace long after the namespace, whose number another may have by now.
         self._numbers = {path: known for path, known in self._numbers.items() if path in paths and known != number}
         self._unnumbered &= paths
@@ -115,15 +115,17 @@ def _kept() -> set[str]:
     return {os.fsdecode(each[4]) for each in fields if len(each) > 4 and each[3].startswith(b"net:[")}
 
 
-def _number_of(route: wire.RouteSocket, path: str) -> int:
+def _number_of(route: rtnetlink.RouteSocket, path: str) -> int:
     """Returns the number of the namespace at ``path``; HERE if it has none, as the kernel answers, or if there is
     no namespace, as it was just removed."""
     try:
         opened = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         try:
-            answer = route.ask(_RTM_GETNSID, _RTM_NEWNSID, _RTGENMSG + wire.attr(_NETNSA_FD, _U32.pack(opened)))
+            answer = route.ask(
+                _RTM_GETNSID, _RTM_NEWNSID, _RTGENMSG + rtnetlink.attr(_NETNSA_FD, _U32.pack(opened))
+            )
         finally:
             os.close(opened)
     except OSError:
         return nsid.HERE
-    return nsid.parse(wire.parse_attrs(answer, len(_RTGENMSG), len(answer)).get(_NETNSA_NSID, b""))
+    return nsid.parse(rtnetlink.parse_attrs(answer, len(_RTGENMSG), len(answer)).get(_NETNSA_NSID, b""))

@@ -5,7 +5,7 @@ import struct
 from pathlib import Path
 
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.linux import wire
+from pyswarm.overlay.linux import rtnetlink
 
 RTM_NEWNETCONF = 80
 #: The group of reports about changed IPv4 settings.
@@ -37,5 +37,5 @@ def write_setting(device: str, name: str, value: str) -> None:
 
 def is_forwarding_off(data: bytes, start: int, end: int) -> bool:
     """Whether a report about a changed setting says that the host forwards nothing any more."""
-    attrs = wire.parse_attrs(data, start + _HEADER_BYTES, end)
+    attrs = rtnetlink.parse_attrs(data, start + _HEADER_BYTES, end)
     return attrs.get(_IFINDEX) == _ALL_DEVICES and attrs.get(_FORWARDING) == _OFF

@@ -15,8 +15,8 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from pyswarm.overlay.mesh import names
-from pyswarm.overlay.mesh.table import NftChain, NftSet, NftTable
-from pyswarm.overlay.objects import EGRESS_DEVICE, RESOLVER_ADDR, RESOLVER_PORT, Underlay, bridge_name
+from pyswarm.overlay.types.network import EGRESS_DEVICE, RESOLVER_ADDR, RESOLVER_PORT, Underlay, bridge_name
+from pyswarm.overlay.types.nftables import NftChain, NftSet, NftTable
 
 _IN = f'iifname "{names.DEVICE}"'
 #: What a host itself accepts through the mesh: replies to its own connections to published ports, and the packets

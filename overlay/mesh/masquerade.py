@@ -8,18 +8,17 @@ site that knows the route back, and a second rule would not respect them.
 from collections.abc import Iterable
 
 from pyswarm.common.types import Finding
-from pyswarm.overlay.checks.findings import MISSING
-from pyswarm.overlay.linux import enginetable, iptables
-from pyswarm.overlay.mesh import names
-from pyswarm.overlay.mesh.table import NftChain, NftTable
-from pyswarm.overlay.mesh.tablekeeper import TableKeeper
+from pyswarm.overlay.mesh import enginetable, iptables, names
+from pyswarm.overlay.mesh.table_reconciler import TableReconciler
+from pyswarm.overlay.types.findings import MISSING
+from pyswarm.overlay.types.nftables import NftChain, NftTable
 
 
 class Masquerade:
     """Not thread-safe: one thread at a time."""
 
     def __init__(self) -> None:
-        self._table = TableKeeper(names.MASQUERADE_TABLE)
+        self._table = TableReconciler(names.MASQUERADE_TABLE)
         self._lacking: frozenset[str] | None = None  # None: not known
 
     @property

@@ -8,7 +8,7 @@ replies return there.
 from ipaddress import IPv4Address
 from typing import Final
 
-from pyswarm.overlay.objects import EGRESS_DEVICE
+from pyswarm.overlay.types.network import EGRESS_DEVICE
 
 #: The device that carries connections between hosts, and its VNI; those of networks are greater.
 DEVICE: Final = "pswin"

@@ -20,10 +20,11 @@ from typing import NamedTuple
 import msgspec
 
 from pyswarm.overlay.etcd.model import MAX_MESH_INDEX, EndpointEntry, OverlayState, PublishedPort, ServiceEntry
-from pyswarm.overlay.forwarding.plan import normal_addr, normal_host
 from pyswarm.overlay.mesh import names
 from pyswarm.overlay.mesh.guard import guard_table
-from pyswarm.overlay.mesh.objects import (
+from pyswarm.overlay.mesh.ruleset import mesh_table
+from pyswarm.overlay.types.addresses import normal_addr, normal_host
+from pyswarm.overlay.types.mesh import (
     DelAddr,
     DelRoute,
     DelRule,
@@ -31,17 +32,16 @@ from pyswarm.overlay.mesh.objects import (
     Mesh,
     MeshBackend,
     MeshLink,
+    MeshOp,
     MeshRoute,
     MeshRule,
     Publication,
     PutAddr,
     PutRoute,
     PutRule,
-    RoutingOp,
     SetSetting,
 )
-from pyswarm.overlay.mesh.ruleset import mesh_table
-from pyswarm.overlay.objects import (
+from pyswarm.overlay.types.network import (
     CreateVxlan,
     DeleteLink,
     DelFdbSelf,
@@ -52,11 +52,6 @@ from pyswarm.overlay.objects import (
     Underlay,
     VxlanParams,
 )
-
-MeshOp = (
-    CreateVxlan | DeleteLink | SetLink | PutAddr | DelAddr | PutFdbSelf | DelFdbSelf | PutNeighbour | DelNeighbour
-    | RoutingOp | SetSetting
-)  # fmt: skip
 
 _MAIN_TABLE = 254
 _ANYWHERE = "0.0.0.0"  # noqa: S104 - a destination, not an address to listen on

@@ -8,9 +8,9 @@ possible, and a rule begins with conditions that are cheap and rarely true.
 from collections.abc import Iterable, Mapping, Sequence
 
 from pyswarm.overlay.mesh import names
-from pyswarm.overlay.mesh.objects import Publication
-from pyswarm.overlay.mesh.table import NftChain, NftSet, NftTable
-from pyswarm.overlay.objects import RESOLVER_ADDR
+from pyswarm.overlay.types.mesh import Publication
+from pyswarm.overlay.types.network import RESOLVER_ADDR
+from pyswarm.overlay.types.nftables import NftChain, NftSet, NftTable
 
 #: IPv4 and TCP headers.
 _HEADERS_BYTES = 40

@@ -3,18 +3,18 @@
 from collections.abc import Awaitable, Callable
 
 from pyswarm.overlay.etcd.model import OverlayState
-from pyswarm.overlay.mesh.keeper import MeshKeeper, MeshOutcome
-from pyswarm.overlay.mesh.objects import Publication
-from pyswarm.overlay.objects import Entries
+from pyswarm.overlay.mesh.reconcile import MeshOutcome, MeshReconciler
+from pyswarm.overlay.types.mesh import Publication
+from pyswarm.overlay.types.network import Entries
 
 
 class MeshService:
     """The mesh's keeper, and the addresses at which it reaches this host's own tasks."""
 
     def __init__(
-        self, keeper: MeshKeeper, in_thread: Callable[[Callable[[], MeshOutcome]], Awaitable[MeshOutcome]]
+        self, keeper: MeshReconciler, in_thread: Callable[[Callable[[], MeshOutcome]], Awaitable[MeshOutcome]]
     ) -> None:
-        self._keeper: MeshKeeper | None = keeper
+        self._keeper: MeshReconciler | None = keeper
         self._in_thread = in_thread
         self._egress_addrs: dict[str, str] = {}  # local task -> egress address; empty once it has ended
         self._guarded: set[int] = set()  # VNIs
@@ -44,7 +44,7 @@ class MeshService:
         self._guarded.discard(vni or 0)
 
     async def look(self, state: OverlayState | None, *, compare: bool = True) -> MeshOutcome | None:
-        """Runs a pass that brings everything to ``state``; for ``compare`` see `MeshKeeper.run`. Returns None
+        """Runs a pass that brings everything to ``state``; for ``compare`` see `MeshReconciler.run`. Returns None
         before a state is known, and after `leave`. Raises OverlayError."""
         if state is None or self._leaving or (keeper := self._keeper) is None:
             return None
@@ -60,7 +60,7 @@ class MeshService:
         if self._keeper is not None:
             self._keeper.move(underlay_addr)
 
-    def leave(self) -> MeshKeeper | None:
+    def leave(self) -> MeshReconciler | None:
         """Ends the passes, and returns the keeper, with which the caller removes everything; None after `left`."""
         self._leaving = True
         return self._keeper

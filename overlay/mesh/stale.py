@@ -7,25 +7,17 @@ the port was forwarded at all. Searching for flows takes the kernel 10 ms, and m
 searched only when a port's targets have changed, and only those with the mark and protocol in question.
 """
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from functools import partial
-
-import msgspec
+from socket import IPPROTO_TCP, IPPROTO_UDP
 
 from pyswarm.overlay.mesh import names
-from pyswarm.overlay.mesh.objects import Mesh, MeshBackend, PublishedFlow
-from pyswarm.overlay.objects import RESOLVER_ADDR
+from pyswarm.overlay.types.flows import Flow, FlowSearch
+from pyswarm.overlay.types.mesh import Mesh, MeshBackend
+from pyswarm.overlay.types.network import RESOLVER_ADDR
 
-
-class FlowSearch(msgspec.Struct, frozen=True):
-    """Describes the flows to forget: those with ``mark`` in the bits of ``mask``, of one protocol unless that is
-    empty, answered from ``addr`` unless that is empty, for which ``stale`` is true."""
-
-    mark: int
-    mask: int
-    stale: Callable[[PublishedFlow], bool]
-    protocol: str = ""
-    addr: str = ""
+_PUBLISHED_PROTOCOLS = {IPPROTO_TCP: "tcp", IPPROTO_UDP: "udp"}
+_BOTH_MARKS = names.ENTRY_MARK | names.ORIGIN_MARK
 
 
 def searches(known: Mesh | None, want: Mesh, here: Collection[str], *, damaged: bool = False) -> list[FlowSearch]:
@@ -34,16 +26,17 @@ def searches(known: Mesh | None, want: Mesh, here: Collection[str], *, damaged: 
     packets in transit at that moment may have got no further than to their mark."""
     found = []
     if known is None or damaged or _targets(known) - _targets(want):
-        found.append(FlowSearch(names.ENTRY_MARK, names.ENTRY_MARK, partial(is_stale, kept=kept_flows(want))))
+        stale = partial(is_stale, kept=kept_flows(want))
+        found.append(FlowSearch(stale, mark=names.ENTRY_MARK, mask=names.ENTRY_MARK))
     before = frozenset[int]() if known is None or damaged else _served_udp_ports(known)
     if begun := _served_udp_ports(want) - before:
         not_forwarded = partial(was_not_forwarded, ports=begun, here=here)
-        found.append(FlowSearch(0, names.ENTRY_MARK | names.ORIGIN_MARK, not_forwarded, "udp"))
+        found.append(FlowSearch(not_forwarded, IPPROTO_UDP, mark=0, mask=_BOTH_MARKS))
     ways = _egress_addrs(want)
     gone = {addr: way for addr, way in _egress_addrs(known or Mesh()).items() if ways.get(addr) != way}
     if gone:
         forwarded_on = partial(was_forwarded_on, gone=gone)
-        found.append(FlowSearch(names.ORIGIN_MARK, names.ENTRY_MARK | names.ORIGIN_MARK, forwarded_on))
+        found.append(FlowSearch(forwarded_on, mark=names.ORIGIN_MARK, mask=_BOTH_MARKS))
     return found
 
 
@@ -61,42 +54,49 @@ def kept_flows(mesh: Mesh) -> set[tuple[str, int, str, int]]:
     }
 
 
-def is_stale(flow: PublishedFlow, kept: Collection[tuple[str, int, str, int]]) -> bool:
+def is_stale(flow: Flow, kept: Collection[tuple[str, int, str, int]]) -> bool:
     """Whether a flow that this host forwarded to a task has lost its target."""
-    return (flow.protocol, flow.came_to, flow.addr, flow.port) not in kept
+    protocol = _PUBLISHED_PROTOCOLS.get(flow.protocol)
+    return protocol is not None and (protocol, flow.sent_to_port, flow.routed_to, flow.routed_to_port) not in kept
 
 
-def was_not_forwarded(flow: PublishedFlow, ports: Collection[int], here: Collection[str]) -> bool:
+def was_not_forwarded(flow: Flow, ports: Collection[int], here: Collection[str]) -> bool:
     """Whether a UDP flow came to one of these published ports before the port was forwarded."""
     to_here = flow.sent_to in here or flow.sent_to.startswith("127.")
-    return flow.protocol == "udp" and flow.came_to in ports and to_here and flow.sent_to != RESOLVER_ADDR
+    return (
+        flow.protocol == IPPROTO_UDP and flow.sent_to_port in ports and to_here and flow.sent_to != RESOLVER_ADDR
+    )
+
+
+_PUBLISHED_PROTOCOLS = {IPPROTO_TCP: "tcp", IPPROTO_UDP: "udp"}
+_BOTH_MARKS = names.ENTRY_MARK | names.ORIGIN_MARK
 
 
 def engine_search(ports: Collection[int], here: Collection[str]) -> FlowSearch:
     """Returns the search for flows that came to UDP ports before the engine forwarded these to containers. Engines
     before 23 do not forget them."""
 
-    def stale(flow: PublishedFlow) -> bool:
-        return flow.addr == flow.sent_to and was_not_forwarded(flow, ports, here)
+    def stale(flow: Flow) -> bool:
+        return flow.routed_to == flow.sent_to and was_not_forwarded(flow, ports, here)
 
-    return FlowSearch(0, names.ENTRY_MARK | names.ORIGIN_MARK, stale, "udp")
+    return FlowSearch(stale, IPPROTO_UDP, mark=0, mask=_BOTH_MARKS)
 
 
-def was_forwarded_on(flow: PublishedFlow, gone: Mapping[str, str]) -> bool:
+def was_forwarded_on(flow: Flow, gone: Mapping[str, str]) -> bool:
     """Whether a flow came from another host to a local task that is ``gone``: its address on the network, which
     the next task may get, and the one on the egress bridge."""
-    return gone.get(flow.sent_to) == flow.addr
+    return flow.protocol in _PUBLISHED_PROTOCOLS and gone.get(flow.sent_to) == flow.routed_to
 
 
 def ended_searches(addrs: Iterable[str]) -> list[FlowSearch]:
     """Returns the searches for connections to these addresses that have ended. The kernel remembers them for two
     minutes more."""
-    return [FlowSearch(0, 0, partial(has_ended, addr=addr), "tcp", addr) for addr in addrs]
+    return [FlowSearch(partial(has_ended, addr=addr), IPPROTO_TCP, addr) for addr in addrs]
 
 
-def has_ended(flow: PublishedFlow, addr: str) -> bool:
+def has_ended(flow: Flow, addr: str) -> bool:
     """Whether this is a connection to that address that both ends have closed."""
-    return flow.closed and flow.addr == addr
+    return flow.closed and flow.routed_to == addr
 
 
 def _targets(mesh: Mesh) -> set[tuple[str, int, MeshBackend]]:

@@ -11,10 +11,8 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from pyswarm.common.log import get_logger
 from pyswarm.common.types import Finding
-from pyswarm.overlay.checks.findings import FAILED, WRONG
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.kernelthread import KernelThread
-from pyswarm.overlay.linux.shaping import TrafficMonitor, is_limited, open_shaper, space_of
 from pyswarm.overlay.passloop import PassLoop
 from pyswarm.overlay.shaping.plan import (
     IN,
@@ -26,6 +24,8 @@ from pyswarm.overlay.shaping.plan import (
     plan_task,
     stray,
 )
+from pyswarm.overlay.shaping.traffic_control import TrafficMonitor, is_limited, open_shaper, space_of
+from pyswarm.overlay.types.findings import FAILED, WRONG
 
 log = get_logger("shaping")
 
@@ -92,7 +92,7 @@ class ShapingService:
         if space is None:
             return  # the container has ended, which will be reported
         client = LimitedContainer(space, limits)
-        if self._in_force(task_id) and self._in_place[task_id] == client == self._clients.get(task_id):
+        if self._applied_state(task_id) and self._in_place[task_id] == client == self._clients.get(task_id):
             return
         self._clients[task_id] = client
         await self._pass()
@@ -132,7 +132,7 @@ class ShapingService:
                     log.info("cannot search for the devices that limited ended tasks", reason=str(exc))
             self._take(clients, seen)
 
-    def _in_force(self, task_id: str) -> bool:
+    def _applied_state(self, task_id: str) -> bool:
         return task_id in self._in_place and task_id not in self._complaints
 
     def _take(self, clients: dict[str, LimitedContainer], seen: ShapingPass) -> None:
@@ -152,7 +152,7 @@ class ShapingService:
                 log.warning("repaired a task's bandwidth limits after an outside change", task=task_id)
             self._complaints.pop(task_id, None)
             self._in_place[task_id] = client
-        self._limited.set(sum(map(self._in_force, self._in_place)))
+        self._limited.set(sum(map(self._applied_state, self._in_place)))
         self._failing.set(len(self._complaints))
 
 

@@ -31,9 +31,9 @@ from typing import Any
 import msgspec
 
 from pyswarm.overlay.etcd.model import EndpointEntry, EndpointKey, OverlayState
-from pyswarm.overlay.forwarding.plan import is_ipv4
 from pyswarm.overlay.index import Index
-from pyswarm.overlay.objects import ContainerFlow
+from pyswarm.overlay.types.addresses import is_ipv4
+from pyswarm.overlay.types.flows import Flow
 
 TABLE = "pswarm"
 COUNTER = "datagrams"
@@ -235,7 +235,7 @@ def gone(have: VipTable, want: VipTable, there: Collection[str]) -> frozenset[st
     )
 
 
-def is_stale(flow: ContainerFlow, vips: Collection[str], want: VipTable, lost: Collection[str] = ()) -> bool:
+def is_stale(flow: Flow, vips: Collection[str], want: VipTable, lost: Collection[str] = ()) -> bool:
     """Whether a flow to one of ``vips`` goes to a task that is no longer behind it, and would continue to do so.
 
     That is a UDP client or a ping that keeps its port or number, or a connection that was not answered yet. An

@@ -26,13 +26,13 @@ from pyswarm.common.log import get_logger
 from pyswarm.common.pace import Pace
 from pyswarm.common.tasks import wait_at_most
 from pyswarm.common.types import Finding
-from pyswarm.overlay.checks.findings import FAILED, vip_findings
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState, endpoint_name
 from pyswarm.overlay.kernelthread import KernelThread
-from pyswarm.overlay.linux.vips import Namespace, NamespaceGone
-from pyswarm.overlay.linux.viptable import VipMessages
 from pyswarm.overlay.passloop import PassLoop
+from pyswarm.overlay.types.findings import FAILED, vip_findings
+from pyswarm.overlay.vips.messages import VipMessages
+from pyswarm.overlay.vips.namespace import Namespace, NamespaceGone
 from pyswarm.overlay.vips.plan import ReadyTasks, VipTable, can_wait, gone, tables, withdrawn
 from pyswarm.overlay.vips.starts import EarlyLoader, ExpectedStart
 
@@ -42,7 +42,7 @@ _EMPTY: VipTable = {}
 
 #: Pause between two readings of all tables: a container whose root may change its table could cause them without
 #: end.
-LOOK_PAUSE_S = 1.0
+CHECK_PAUSE_S = 1.0
 
 #: What it takes to give one table further tasks.
 _ADDITION_S = 0.0004
@@ -87,7 +87,7 @@ class _Client(msgspec.Struct):
         return self.known and self.stale == _NO_FLOWS
 
 
-class _PerPair(Generic[T]):
+class _PairCache(Generic[T]):
     """Caches what a function finds for two tables, as many containers have the same ones. Tables are compared by
     identity."""
 
@@ -103,7 +103,7 @@ class _PerPair(Generic[T]):
 
 
 class _Job(msgspec.Struct):
-    """One container's turn: what is to be done, and the result. ``anew``: its table was made anew; ``withdrawn``:
+    """One container's turn: what is to be done, and the result. ``recreated``: its table is new; ``withdrawn``:
     its virtual IPs that have lost a task; ``lost``: addresses of such tasks that have ended; ``doubts``: see
     `VipService`."""
 
@@ -114,7 +114,7 @@ class _Job(msgspec.Struct):
     namespace: Namespace | None = None
     have: VipTable | None = None
     quiet_at: int | None = None
-    anew: bool = False
+    recreated: bool = False
     withdrawn: frozenset[str] = frozenset()
     lost: frozenset[str] = frozenset()
     repaired: bool = False
@@ -142,11 +142,11 @@ class VipService:
         self._on_repaired = on_repaired
         self._thread = KernelThread("overlay-vips")
         self._passes = PassLoop("vips", self._pass, on_failure)
-        self._damages = PassLoop("vips-damages", self._look_again, on_failure)
+        self._damages = PassLoop("vips-damages", self._recheck, on_failure)
         self._additions = PassLoop("vips-additions", self._add_later, on_failure)
         self._retries = PassLoop("vips-retries", self._retry_later, on_failure)
         self._backoff = Backoff(_RETRY_FIRST_S, _RETRY_LONGEST_S)
-        self._failed_anew = asyncio.Event()
+        self._failed_again = asyncio.Event()
         self._pace = Pace(
             debounce_s=0.0, busy_factor=_BUSY_FACTOR, credit_s=_PAUSE_CREDIT_S, max_pause_s=_MAX_PAUSE_S
         )
@@ -271,9 +271,9 @@ class VipService:
         for client in self._clients.values():
             client.known = False
 
-    async def _look_again(self) -> None:
+    async def _recheck(self) -> None:
         self.resync()
-        await self._clock.sleep(LOOK_PAUSE_S)
+        await self._clock.sleep(CHECK_PAUSE_S)
 
     async def _pass(self) -> None:
         async with self._passes.turn:
@@ -300,9 +300,9 @@ class VipService:
             self._count()
 
     async def _retry_later(self) -> None:
-        self._failed_anew.clear()
-        await wait_at_most(self._failed_anew, self._clock, self._backoff.next_s())
-        if not self._failed_anew.is_set():  # otherwise the shortest wait follows
+        self._failed_again.clear()
+        await wait_at_most(self._failed_again, self._clock, self._backoff.next_s())
+        if not self._failed_again.is_set():  # otherwise the shortest wait follows
             self._passes.wake()
 
     def _follow(self, state: OverlayState) -> None:
@@ -342,7 +342,7 @@ class VipService:
     def _jobs(self) -> list[_Job]:
         """Returns the work for the containers that are due. Those that need none are no longer due."""
         jobs: list[_Job] = []
-        is_same = _PerPair(operator.eq)
+        is_same = _PairCache(operator.eq)
         for client_id in sorted(self._due):
             client = self._clients[client_id]
             want = self._wanted[client.networks]
@@ -388,7 +388,7 @@ class VipService:
         if (job.error and not client.complaint) or (job.flows_error and client.stale == _NO_FLOWS):
             # What fails for the first time shall not wait as long as what keeps failing.
             self._backoff.reset()
-            self._failed_anew.set()
+            self._failed_again.set()
         before = client.have
         client.namespace, client.have = job.namespace, job.have
         client.known = not job.error and job.doubts == self._doubts
@@ -426,7 +426,7 @@ def _carry_out(
     thread. ``there`` are the addresses of all tasks that run or are ending; ``settle`` waits for what is being
     loaded for the start of a container."""
     changes = VipMessages()
-    losses = _PerPair(lambda have, want: (withdrawn(have, want), gone(have, want, there)))
+    losses = _PairCache(lambda have, want: (withdrawn(have, want), gone(have, want, there)))
     for job in batch:
         job.namespace, job.have, job.quiet_at = job.client.namespace, job.client.have, job.client.quiet_at
         if job.namespace is None:
@@ -453,7 +453,7 @@ def _carry_out(
 def _bring(
     job: _Job,
     changes: VipMessages,
-    losses: _PerPair[tuple[frozenset[str], frozenset[str]]],
+    losses: _PairCache[tuple[frozenset[str], frozenset[str]]],
     closing: ExitStack,
 ) -> None:
     client = job.client
@@ -467,16 +467,16 @@ def _bring(
     if (job.have or {}) != job.want or job.namespace.is_misshapen:
         withdrawn_vips, lost = losses(job.have or {}, job.want)
         job.withdrawn, job.lost = job.withdrawn | withdrawn_vips, job.lost | lost
-        job.anew = job.namespace.bring(job.want, job.have, changes, closing)
+        job.recreated = job.namespace.bring(job.want, job.have, changes, closing)
         # Then the table was not as it was left: somebody else has changed it.
-        job.repaired |= job.anew and job.have is not None and not client.complaint
+        job.repaired |= job.recreated and job.have is not None and not client.complaint
         job.have = job.want
 
 
 def _forget_flows(job: _Job, closing: ExitStack) -> None:
     if job.namespace is None or job.error:
         return
-    if job.anew:
+    if job.recreated:
         job.quiet_at = None
         job.namespace.forget_early(job.want, closing)
     if job.withdrawn:

@@ -14,8 +14,8 @@ from contextlib import ExitStack
 import msgspec
 
 from pyswarm.overlay.addresswatcher import AddressWatcher, FindNamespace
-from pyswarm.overlay.linux.vips import Namespace, NamespaceGone
-from pyswarm.overlay.linux.viptable import VipMessages
+from pyswarm.overlay.vips.messages import VipMessages
+from pyswarm.overlay.vips.namespace import Namespace, NamespaceGone
 from pyswarm.overlay.vips.plan import VipTable
 
 

@@ -9,7 +9,7 @@ from support.worker_bench import NODE, S, WorkerBench, bench
 
 from pyswarm.agent.attachments import RETRY_S, UNUSED_S
 from pyswarm.agent.engine import ContainerInfo, EngineError, EngineEvent
-from pyswarm.agent.worker import Removal, Staying
+from pyswarm.agent.worker import Removal, UnremovedObjects
 from pyswarm.common.types import Network, NetworkAttachmentSpec, Task, TaskSpec
 from pyswarm.overlay.api import RESOLVER_ADDR
 
@@ -141,7 +141,7 @@ async def test_a_container_is_disconnected_when_its_place_is_removed_or_its_node
         await b.worker.attached(place.id)
         make(b)
         await b.reaches(place, S.RUNNING, passing=False)
-        assert await b.worker.remove_everything() == Staying(containers=[], networks=[])
+        assert await b.worker.remove_everything() == UnremovedObjects(containers=[], networks=[])
         assert not b.engine.places
         assert not b.engine.networks
 

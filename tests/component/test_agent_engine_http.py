@@ -19,8 +19,8 @@ from pyswarm.agent.engine import (
     NoSuchImage,
 )
 from pyswarm.agent.engine.api import NO_AUTH
-from pyswarm.agent.engine.errors import ImageGone, PullWaits
-from pyswarm.agent.engine.pulls import Patience
+from pyswarm.agent.engine.errors import ImageGone, PullQueued
+from pyswarm.agent.engine.pulls import PullTimeouts
 from pyswarm.common.types import RegistryAuth
 from pyswarm.common.types.node import (
     DiscreteGenericResource,
@@ -80,8 +80,8 @@ async def fake(tmp_path: Path) -> AsyncIterator[FakeHttpEngine]:
 async def engine(
     fake: FakeHttpEngine, tmp_path: Path, request: pytest.FixtureRequest
 ) -> AsyncIterator[DockerEngine]:
-    """Its parameter is the patience with pulls."""
-    engine = DockerEngine(f"unix://{tmp_path}/engine.sock", patience=getattr(request, "param", Patience()))
+    """Its parameter is the timeouts with pulls."""
+    engine = DockerEngine(f"unix://{tmp_path}/engine.sock", timeouts=getattr(request, "param", PullTimeouts()))
     yield engine
     await engine.close()
 
@@ -153,7 +153,7 @@ async def test_the_description_of_a_host_has_its_resources_and_plugins(
     assert description.engine.live_restore
 
 
-@pytest.mark.parametrize("engine", [Patience(answer_s=0.2)], indirect=True)
+@pytest.mark.parametrize("engine", [PullTimeouts(answer_s=0.2)], indirect=True)
 async def test_a_pull_from_a_registry_that_does_not_answer_is_given_up(
     engine: DockerEngine, fake: FakeHttpEngine
 ) -> None:
@@ -171,7 +171,7 @@ async def test_a_pull_from_a_registry_that_does_not_answer_is_given_up(
     released.set()
 
 
-@pytest.mark.parametrize("engine", [Patience(2.0, 2.0, 2.0)], indirect=True)
+@pytest.mark.parametrize("engine", [PullTimeouts(2.0, 2.0, 2.0)], indirect=True)
 async def test_a_slow_pull_that_progresses_is_not_given_up(engine: DockerEngine, fake: FakeHttpEngine) -> None:
     pulled = False
 
@@ -194,7 +194,7 @@ async def test_a_slow_pull_that_progresses_is_not_given_up(engine: DockerEngine,
     assert pulled
 
 
-@pytest.mark.parametrize("engine", [Patience(turn_s=0.6)], indirect=True)
+@pytest.mark.parametrize("engine", [PullTimeouts(turn_s=0.6)], indirect=True)
 async def test_a_pull_that_waited_too_long_for_its_turn_is_tried_again(
     engine: DockerEngine, fake: FakeHttpEngine
 ) -> None:
@@ -211,7 +211,7 @@ async def test_a_pull_that_waited_too_long_for_its_turn_is_tried_again(
 
     fake.handlers["images/create"] = waits
     async with asyncio.timeout(5):
-        with pytest.raises(PullWaits, match="foo:latest waits to be pulled") as caught:
+        with pytest.raises(PullQueued, match="foo:latest waits to be pulled") as caught:
             await engine.ensure_image("foo:latest")
     assert caught.value.retryable
     released.set()

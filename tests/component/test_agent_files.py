@@ -14,7 +14,7 @@ from support.worker_bench import NODE, S, bench, wanted
 
 from pyswarm.agent.agent import DATABASE
 from pyswarm.agent.engine import FileMount
-from pyswarm.agent.files import TaskFiles
+from pyswarm.agent.secrets_configs import TaskFiles
 from pyswarm.agent.worker import Removal
 from pyswarm.common.tasks import TaskGroupOwner
 from pyswarm.common.types import Config, ConfigSpec, FileTarget, NodeDescription

@@ -9,7 +9,7 @@ from support.fake_engine import FakeEngine
 from support.worker_bench import NODE, bench, wanted
 
 from pyswarm.agent.engine.interruptions import stop_signal_in
-from pyswarm.agent.health import AUDIT_S
+from pyswarm.agent.engine_monitor import AUDIT_S
 from pyswarm.common.types import TaskState
 
 S = TaskState

@@ -10,7 +10,7 @@ from support.fake_engine import FakeEngine
 from support.virtual_clock import VirtualClock
 
 from pyswarm.agent.engine import LogsUnreadable
-from pyswarm.agent.logs.news import EngineNews
+from pyswarm.agent.logs.notifier import LogNotifier
 from pyswarm.agent.logs.reader import NEAR_END_LINES, TaskLog
 from pyswarm.common.ids import new_id
 from pyswarm.common.logframes import STDERR, Cursor, lines
@@ -26,7 +26,7 @@ class Rig:
 
     def __init__(self) -> None:
         self.engine = FakeEngine()
-        self.news = EngineNews()
+        self.news = LogNotifier()
         # February of the year in whose first seconds the containers write their lines.
         self.clock = VirtualClock(1_770_000_000)
         self.task: Task = a_task(NODE)

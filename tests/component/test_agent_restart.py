@@ -14,7 +14,7 @@ from support.worker_bench import NODE, S, bench, wanted
 from pyswarm.agent.agent import DATABASE
 from pyswarm.agent.dataplane import local
 from pyswarm.agent.engine import EngineUnavailable
-from pyswarm.agent.health import AUDIT_S, DESCRIBE_S, PATIENCE_S
+from pyswarm.agent.engine_monitor import AUDIT_S, DESCRIBE_S, ENGINE_TIMEOUT_S
 from pyswarm.agent.taskdb import Change, PutTask, TaskDB, TaskRecord
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.types import TaskStatus
@@ -275,7 +275,7 @@ async def test_an_engine_counts_as_lost_after_a_minute_and_until_it_is_back(tmp_
     async with bench(tmp_path) as b:
         await until(lambda: b.health.up, "the engine")
         b.engine.go_down()
-        await b.clock.advance(PATIENCE_S - 3)
+        await b.clock.advance(ENGINE_TIMEOUT_S - 3)
         assert b.health.description.engine_error
         assert not b.health.description.engine_lost
         await b.clock.advance(6)
@@ -285,7 +285,7 @@ async def test_an_engine_counts_as_lost_after_a_minute_and_until_it_is_back(tmp_
         assert b.health.description == await b.engine.describe()
         # A second absence is measured from its own start.
         b.engine.go_down()
-        await b.clock.advance(PATIENCE_S - 3)
+        await b.clock.advance(ENGINE_TIMEOUT_S - 3)
         assert not b.health.description.engine_lost
 
 
@@ -294,7 +294,7 @@ async def test_an_engine_that_cannot_list_its_containers_counts_as_lost(tmp_path
     async with bench(tmp_path, engine) as b:
         await until(lambda: b.health.up, "the engine")
         engine.hangs, engine.knows_itself = True, True
-        await b.clock.advance(PATIENCE_S + AUDIT_S + 3)
+        await b.clock.advance(ENGINE_TIMEOUT_S + AUDIT_S + 3)
         assert b.health.description.engine_lost
         engine.hangs = False
         await b.clock.advance(3)

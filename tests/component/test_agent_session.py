@@ -16,7 +16,7 @@ from support.virtual_clock import VirtualClock
 
 from pyswarm.agent import session
 from pyswarm.agent.agent import Agent
-from pyswarm.agent.goodbye import LIMIT_S
+from pyswarm.agent.leave_notice import TIMEOUT_S
 from pyswarm.agent.reports import Report, StatusReports
 from pyswarm.agent.session import BACKOFF_FIRST_S
 from pyswarm.common.errors import (
@@ -403,7 +403,7 @@ async def test_leaving_without_an_engine_warns_that_containers_stay_on_the_host(
         leader.assign(items=[network, task])
         await leader.until((task, S.RUNNING))
         node.engine.go_down()
-        async with asyncio.timeout(LIMIT_S):  # also when the engine goes away at that very moment
+        async with asyncio.timeout(TIMEOUT_S):  # also when the engine goes away at that very moment
             warning = await agent.leave([leader.addr])
     assert "stay on this host (cannot connect to the Docker Engine)" in warning
     assert leader.left == [node.node_id, node.node_id]
@@ -430,7 +430,7 @@ async def test_leaving_does_not_take_long_without_a_manager(node: Node, leader: 
     async with node.running(leader) as agent:
         await until(lambda: agent.connected, "a session")
         await leader.kill()
-        async with asyncio.timeout(LIMIT_S + 2):
+        async with asyncio.timeout(TIMEOUT_S + 2):
             assert await agent.leave([leader.addr]) == ""
 
 

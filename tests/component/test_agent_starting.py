@@ -191,7 +191,7 @@ async def test_a_bind_mount_source_that_does_not_answer_keeps_no_other_task_wait
     """As on a network file system whose server is gone."""
     back = threading.Event()
     monkeypatch.setattr(binds, "_exists", lambda _path: back.wait())
-    monkeypatch.setattr(binds, "LOOK_LIMIT_S", 0.1)
+    monkeypatch.setattr(binds, "STAT_TIMEOUT_S", 0.1)
     mounts = (Mount(type="bind", source="/shared", target="/a"),)
     # More than there are threads for other work.
     waiting = [a_task(NODE, slot=slot, mounts=mounts) for slot in range(1, 40)]

@@ -81,17 +81,17 @@ async def test_hosts_keep_their_networks_while_etcd_is_away_and_then_get_all_cha
     await world.remove(1)
     await world.clock.advance(TEN_MINUTES_S / 2)
     assert len(world.states) == delivered, "what was known stays in force"
-    assert not world.sample("pyswarm_registry_connected")
+    assert not world.sample("pyswarm_etcd_connected")
     assert world.etcd.asked - asked < TEN_MINUTES_S / 2 * 3, "nobody asks without pause"
-    resyncs = world.sample("pyswarm_registry_resyncs_total")
+    resyncs = world.sample("pyswarm_etcd_resyncs_total")
     if forgotten:
         world.etcd.revision += 1
         world.etcd.compact()
     world.etcd.come_back()
     await world.clock.advance(BACK_S)
-    assert world.sample("pyswarm_registry_connected")
+    assert world.sample("pyswarm_etcd_connected")
     assert world.in_force == {"n2", "n3"}
-    assert world.sample("pyswarm_registry_resyncs_total") - resyncs == (1 if forgotten else 0)
+    assert world.sample("pyswarm_etcd_resyncs_total") - resyncs == (1 if forgotten else 0)
     await world.make(4)
     await world.clock.advance(1)
     assert world.in_force == {"n2", "n3", "n4"}

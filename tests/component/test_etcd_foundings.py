@@ -6,10 +6,10 @@ import pytest
 from support.pki import Pki
 from support.virtual_clock import VirtualClock
 
-from pyswarm.overlay.etcd import keeper
+from pyswarm.overlay.etcd import controller
 from pyswarm.overlay.etcd.admin import ListedMember, MemberStatus
+from pyswarm.overlay.etcd.controller import EtcdController, EtcdHosts, EtcdPlan
 from pyswarm.overlay.etcd.errors import EtcdUnavailable
-from pyswarm.overlay.etcd.keeper import EtcdHosts, EtcdKeeper, EtcdPlan
 
 ADDRS = {"a": "192.0.2.1", "b": "192.0.2.2", "c": "192.0.2.3"}
 RELEASES = {"a": (3, 5), "b": (3, 5), "c": (3, 4)}
@@ -29,7 +29,7 @@ class Etcd:
             self.founders.append(plan.members[0].node_id)
         self.plan = plan
 
-    # --- what the keeper asks for ---
+    # --- what the controller asks for ---
 
     async def get(self, _key: bytes) -> None:
         if self.down >= {member.node_id for member in self.plan.members}:
@@ -46,7 +46,7 @@ class Etcd:
         return MemberStatus(member.incarnation, version, 1, 1, 1, False, ())
 
     async def done(self, *_what: object) -> None:
-        """Does what else the keeper asks for."""
+        """Does what else the controller asks for."""
 
     set_endpoints = add_learner = remove = secure = ensure = done
 
@@ -54,8 +54,8 @@ class Etcd:
 async def test_an_older_etcd_that_was_down_for_long_is_founded_anew_once(monkeypatch: pytest.MonkeyPatch) -> None:
     clock, etcd = VirtualClock(), Etcd()
     for name in ("EtcdClient", "EtcdAdmin", "UserDirectory"):
-        monkeypatch.setattr(keeper, name, lambda *_args, **_options: etcd)
-    leader = EtcdKeeper(Pki().identity("manager", "a"), etcd.persist, clock=clock)
+        monkeypatch.setattr(controller, name, lambda *_args, **_options: etcd)
+    leader = EtcdController(Pki().identity("manager", "a"), etcd.persist, clock=clock)
     managers = EtcdHosts("a", ADDRS, frozenset(ADDRS), releases=RELEASES)
     roles: Mapping[str, str] = dict.fromkeys(ADDRS, "manager")
 

@@ -12,7 +12,7 @@ from pyswarm.common.types import Cluster, ManagerStatus, Node, NodeDescription, 
 from pyswarm.manager.dispatcher.liveness import described
 from pyswarm.manager.overlaymap.etcd import CHECK_INTERVAL_S, TICK_S, keep, managers_of
 from pyswarm.manager.state import Transaction
-from pyswarm.overlay.etcd.keeper import EtcdHosts, EtcdPlan
+from pyswarm.overlay.etcd.controller import EtcdHosts, EtcdPlan
 from pyswarm.overlay.etcd.plan import EtcdStep, Settled, Wait
 
 

@@ -26,7 +26,7 @@ from pyswarm.manager.raft.disk import Disk
 from pyswarm.manager.raft.storage import open_storage
 from pyswarm.manager.raft.types import Member
 from pyswarm.manager.state import Store, Transaction
-from pyswarm.overlay.etcd.keeper import decode_plan, encode_plan
+from pyswarm.overlay.etcd.controller import decode_plan, encode_plan
 from pyswarm.overlay.etcd.plan import EtcdMember, EtcdPlan
 
 ORDER = RescueOrder(id="r1", addr="192.0.2.9")

@@ -10,7 +10,7 @@ from support.virtual_clock import VirtualClock
 from support.worker_bench import NODE
 
 from pyswarm.agent.dataplane import local
-from pyswarm.agent.networks import NetworkKeeper
+from pyswarm.agent.networks import JoinedNetworks
 from pyswarm.common.tasks import TaskGroupOwner
 
 APP, BACK = a_network(), a_network("back", 4098, "10.77.2.0/24")
@@ -40,7 +40,7 @@ class Host:
     def __init__(self) -> None:
         self.engine, self.overlay, self.clock = FakeEngine(), Overlay(), VirtualClock()
         self.tasks = TaskGroupOwner("test")
-        self.keeper = NetworkKeeper(self.engine, self.overlay, self.clock, self.tasks, tuple)
+        self.keeper = JoinedNetworks(self.engine, self.overlay, self.clock, self.tasks, tuple)
         for network in (APP, BACK):
             self.keeper.know(network)
 

@@ -8,8 +8,8 @@ from pyswarm.overlay.dns.service import NameService
 from pyswarm.overlay.enginerules.service import EngineRules
 from pyswarm.overlay.etcd.model import OverlayState, Synced
 from pyswarm.overlay.forwarding.service import Forwarding
-from pyswarm.overlay.linux.nftmonitor import NftMonitor
 from pyswarm.overlay.nameupdates import NameUpdates
+from pyswarm.overlay.nftmonitor import NftMonitor
 from pyswarm.overlay.shaping.service import ShapingService
 from pyswarm.overlay.vips.service import VipService
 

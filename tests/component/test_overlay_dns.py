@@ -340,7 +340,7 @@ async def test_before_the_first_state_the_engine_does_not_deny_a_name_of_the_clu
 
     async def ask(name: str) -> DNSRecord:
         question = messages.read(DNSRecord.question(name).pack(), tcp=False)
-        assert isinstance(question, messages.DnsQuestion)
+        assert isinstance(question, messages.DnsQuery)
         return DNSRecord.parse(await resolver.answer(question, "task", tcp=False, engine=bench.upstream))
 
     asking = asyncio.ensure_future(ask(name))

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from support.virtual_clock import VirtualClock
 
 from pyswarm.common.clock import SystemClock
-from pyswarm.overlay.checks.repairs import Repairs
+from pyswarm.overlay.applied import AppliedState
 from pyswarm.overlay.desired import DesiredState
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import (
@@ -19,16 +19,16 @@ from pyswarm.overlay.etcd.model import (
     ServiceEntry,
     Synced,
 )
+from pyswarm.overlay.forwarding.monitor import Monitor, WatchedDevices
 from pyswarm.overlay.forwarding.reconcile import NetworkOutcome
 from pyswarm.overlay.forwarding.service import Forwarding
-from pyswarm.overlay.inforce import InForce
 from pyswarm.overlay.kernelthread import KernelThread
-from pyswarm.overlay.linux.monitor import Monitor, Watched
-from pyswarm.overlay.mesh.keeper import MeshOutcome
+from pyswarm.overlay.mesh.reconcile import MeshOutcome
 from pyswarm.overlay.mesh.service import MeshService
 from pyswarm.overlay.metrics import OverlayMetrics
-from pyswarm.overlay.objects import LocalNetwork
 from pyswarm.overlay.order import UpdateOrder
+from pyswarm.overlay.repairs import Repairs
+from pyswarm.overlay.types.network import LocalNetwork
 
 RETRY_S = 5.0
 NETWORK = LocalNetwork("n", "app", 4097, "10.0.0.0/24", "10.0.0.1", 1450)
@@ -56,7 +56,7 @@ class Networks:
         return NetworkOutcome(failures=self.failures)
 
     def watched(self):
-        return Watched()
+        return WatchedDevices()
 
     def entries_in_place(self):
         return ()
@@ -93,7 +93,7 @@ class Host:
     def __init__(self, clock=None, thread=None):
         clock, metrics, thread = clock or SystemClock(), OverlayMetrics(None), thread or KernelThread("test")
         self.thread, self.desired, self.networks, self.keeper = thread, DesiredState(), Networks(), Keeper()
-        self.in_force, self.told = InForce(lambda fence, _asked: self.told.append(fence)), []
+        self.applied_state, self.told = AppliedState(lambda fence, _asked: self.told.append(fence)), []
         self.forwarding = Forwarding(
             clock=clock,
             thread=thread,
@@ -101,7 +101,7 @@ class Host:
             mesh=MeshService(self.keeper, thread.run),
             desired=self.desired,
             order=UpdateOrder(),
-            in_force=self.in_force,
+            applied_state=self.applied_state,
             metrics=metrics,
             repairs=Repairs(clock, metrics),
             longest_retry_s=30.0,
@@ -216,7 +216,7 @@ async def test_a_state_is_not_in_force_while_published_ports_cannot_be_put_in_or
     following.keeper.failure = OverlayError("nftables refused it")
     for number in (1, 2):
         synced = Synced((1, number))
-        following.in_force.names_applied(synced)
+        following.applied_state.names_applied(synced)
         following.desired.take(replace(WITH_A_PORT, synced=synced))
         following.forwarding.follow(at_once=True)
         await clock.settle()
@@ -228,7 +228,7 @@ async def test_a_state_is_not_in_force_while_published_ports_cannot_be_put_in_or
 
 async def test_a_pass_does_not_wait_behind_the_searches_of_all_containers_that_stop(host, monkeypatch):
     searched = []
-    monkeypatch.setattr("pyswarm.overlay.forwarding.service.forget_flows", searched.append)
+    monkeypatch.setattr("pyswarm.overlay.forwarding.service.delete_flows", searched.append)
     stops = [asyncio.ensure_future(host.forwarding.forget_ended([f"10.0.0.{n}"])) for n in range(2, 52)]
     await asyncio.sleep(0)  # all have begun
     assert await host.thread.run(lambda: len(searched)) == 1

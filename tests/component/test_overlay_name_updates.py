@@ -3,9 +3,9 @@
 from support.vips import state
 from support.virtual_clock import VirtualClock
 
+from pyswarm.overlay.applied import AppliedState
 from pyswarm.overlay.desired import DesiredState
 from pyswarm.overlay.etcd.model import OverlayState
-from pyswarm.overlay.inforce import InForce
 from pyswarm.overlay.nameupdates import NameUpdates
 from pyswarm.overlay.order import UpdateOrder
 
@@ -34,7 +34,7 @@ async def test_names_follow_each_state_at_once_though_many_tasks_start() -> None
     updates = NameUpdates(
         desired=desired,
         order=UpdateOrder(),
-        in_force=InForce(lambda _fence, _asked: None),
+        applied_state=AppliedState(lambda _fence, _asked: None),
         forwarding=parts,  # type: ignore[arg-type]
         vips=parts,  # type: ignore[arg-type]
         names=parts,  # type: ignore[arg-type]

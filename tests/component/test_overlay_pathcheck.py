@@ -5,10 +5,10 @@ from collections.abc import Collection
 from prometheus_client import CollectorRegistry
 
 from pyswarm.overlay.checks.pathcheck import PathCheck
-from pyswarm.overlay.checks.paths import ArpQuestion
 from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, NodeEntry, OverlayState
+from pyswarm.overlay.linux.arp import ArpRequest
 from pyswarm.overlay.metrics import OverlayMetrics
-from pyswarm.overlay.objects import LocalNetwork
+from pyswarm.overlay.types.network import LocalNetwork
 
 NETS = [LocalNetwork(f"net{n}", f"app{n}", 4096 + n, f"10.0.{n}.0/24", f"10.0.{n}.1", 1450) for n in (1, 2)]
 
@@ -37,7 +37,7 @@ async def test_regular_probes_ask_tasks_and_checks_ask_all_containers() -> None:
     metrics, known = CollectorRegistry(), state()
     reached = {"10.0.1.3"}
 
-    def put(questions: Collection[ArpQuestion], _timeout_s: float) -> Collection[ArpQuestion]:
+    def put(questions: Collection[ArpRequest], _timeout_s: float) -> Collection[ArpRequest]:
         return {question for question in questions if question.addr in reached}
 
     check = PathCheck(

@@ -9,8 +9,8 @@ from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, NodeEntry, OverlayState
 from pyswarm.overlay.forwarding import reconcile
 from pyswarm.overlay.forwarding.reconcile import Reconciler
-from pyswarm.overlay.linux.kernel import Devices
-from pyswarm.overlay.objects import KernelNetwork, LocalNetwork, NetworkOp, Underlay
+from pyswarm.overlay.linux.networks import Devices
+from pyswarm.overlay.types.network import KernelNetwork, LocalNetwork, NetworkOp, Underlay
 
 NETWORK = LocalNetwork("n", "app", 4097, "10.0.0.0/24", "10.0.0.1", 1450)
 

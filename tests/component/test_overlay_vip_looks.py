@@ -2,7 +2,7 @@
 
 from support.virtual_clock import VirtualClock
 
-from pyswarm.overlay.vips.service import LOOK_PAUSE_S, VipService
+from pyswarm.overlay.vips.service import CHECK_PAUSE_S, VipService
 
 
 class CountedLooks(VipService):
@@ -26,9 +26,9 @@ async def test_tables_that_keep_changing_are_not_read_continuously() -> None:
         assert service.looks == 1
         for _ in range(100):  # a container whose root changes its table without end
             service.damaged()
-            await clock.advance(LOOK_PAUSE_S / 50)
+            await clock.advance(CHECK_PAUSE_S / 50)
         assert service.looks == 3
-        await clock.advance(10 * LOOK_PAUSE_S)
+        await clock.advance(10 * CHECK_PAUSE_S)
         assert service.looks in (3, 4), "the last one is looked at, and then there is nothing to look for"
     finally:
         await service.stop()

@@ -204,7 +204,7 @@ def test_tasks_keep_running_when_their_engine_dies_and_returns(cluster: Cluster,
 def impatient(cluster: Cluster) -> Iterator[str]:
     """A manager whose daemon considers an engine lost after three seconds."""
     host = "h3"
-    restart(cluster, host, "pyswarmd --engine-patience 3")
+    restart(cluster, host, "pyswarmd --engine-timeout 3")
     yield host
     cluster.lab.start(host, "engine")
     restart(cluster, host)

@@ -61,7 +61,7 @@ def wait_until_none(cluster: Cluster, has_some: Callable[[str], bool]) -> None:
         wait_until(lambda: not any(map(has_some, cluster.hosts)), 60, "nothing of earlier tests is left", 0.2)
     except BaseException:
         for host in cluster.hosts:
-            known = [line for line in cluster.metrics(host).splitlines() if line.startswith("pyswarm_registry_")]
+            known = [line for line in cluster.metrics(host).splitlines() if line.startswith("pyswarm_etcd_")]
             print(host, traces(cluster.lab, host), known, cluster.lab.docker(host, "ps", "-a"))
         raise
 

@@ -66,7 +66,7 @@ def answer_question(packet: bytes) -> None:
     """Every packet gets an answer that fits, or none."""
     for tcp in (False, True):
         found = dns.read(packet, tcp=tcp)
-        if isinstance(found, dns.DnsQuestion):
+        if isinstance(found, dns.DnsQuery):
             for answer, addrs in ((Answer(), ["10.0.0.2"] * 9), (Answer(name="web.1.app"), [])):
                 assert len(dns.write(found, answer, addrs)) <= max(found.limit_bytes, len(packet) + 600)
 

@@ -15,7 +15,7 @@ from support.pki import Pki
 
 from pyswarm.agent.agent import Agent
 from pyswarm.agent.engine import DockerEngine, EngineError, FileMount
-from pyswarm.agent.files import remove_leftover_files
+from pyswarm.agent.secrets_configs import remove_leftover_files
 from pyswarm.agent.tmpfs import FileInMemory, TmpfsFolders
 from pyswarm.common.types import FileTarget, TaskState
 from pyswarm.common.types.container import Mount

@@ -18,7 +18,7 @@ from support.dockerd import Dockerd
 from support.env import require_binary, wait_until
 
 from pyswarm.agent.engine import DockerEngine, NoSuchImage
-from pyswarm.agent.engine.pulls import Patience
+from pyswarm.agent.engine.pulls import PullTimeouts
 
 pytestmark = pytest.mark.integration_docker
 FAST, SLOW = "127.0.0.1:5000", "127.0.0.1:5001"
@@ -80,8 +80,8 @@ async def test_many_large_images_are_pulled_over_a_slow_line(dockerd: Dockerd) -
     # The last ones wait longer than a registry may take to answer. On a busy machine the engine alone takes
     # seconds until it reports the answer, so there the limits are longer, and the line is slower.
     slower = pace()
-    patience = Patience(answer_s=2 * slower, download_s=10 * slower, turn_s=20 * slower)
-    engine = DockerEngine(dockerd.url, patience=patience)
+    timeouts = PullTimeouts(answer_s=2 * slower, download_s=10 * slower, turn_s=20 * slower)
+    engine = DockerEngine(dockerd.url, timeouts=timeouts)
     try:
         await engine.describe()
         with slow_way(dockerd, last_byte=2 * IMAGES * IMAGE_BYTES, slower=max(slower / 2, 1)):
@@ -92,7 +92,7 @@ async def test_many_large_images_are_pulled_over_a_slow_line(dockerd: Dockerd) -
 
 @pytest.mark.usefixtures("registry")
 async def test_a_pull_is_given_up_if_the_registry_stops_during_the_download(dockerd: Dockerd) -> None:
-    engine = DockerEngine(dockerd.url, patience=Patience(answer_s=30, download_s=3, turn_s=1000))
+    engine = DockerEngine(dockerd.url, timeouts=PullTimeouts(answer_s=30, download_s=3, turn_s=1000))
     try:
         with slow_way(dockerd, last_byte=IMAGE_BYTES):
             async with asyncio.timeout(60):

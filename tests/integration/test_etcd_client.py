@@ -107,7 +107,7 @@ class Seen:
         """Waits for the link to be up, or down."""
 
         async def there() -> bool:
-            return self.sample("pyswarm_registry_connected") == connected
+            return self.sample("pyswarm_etcd_connected") == connected
 
         await eventually(there, f"watcher connected: {connected}")
 
@@ -299,7 +299,7 @@ async def test_a_watch_goes_on_after_restarts_and_compaction_of_etcd(
     writer = EtcdWriter(client)
     await writer.sync(state_of(3), (1, 1))
     await seen.until(state_of(3), "the first state is delivered")
-    resyncs = seen.sample("pyswarm_registry_resyncs_total")
+    resyncs = seen.sample("pyswarm_etcd_resyncs_total")
     hosts[0].kill()
     await seen.until_connected(False)
     assert seen.states[-1] == state_of(3)
@@ -307,7 +307,7 @@ async def test_a_watch_goes_on_after_restarts_and_compaction_of_etcd(
     # The writer need not read etcd's content again, as etcd kept it.
     assert await eventually(lambda: writer.sync(state_of(5), (1, 2)), "etcd is back") is not None
     await seen.until(state_of(5), "the watch resumed")
-    assert seen.sample("pyswarm_registry_resyncs_total") == resyncs
+    assert seen.sample("pyswarm_etcd_resyncs_total") == resyncs
     # The watcher is cut off while etcd's history grows and is compacted: it must list again.
     seen.watcher.set_endpoints(["127.0.0.1:1"])
     await seen.until_connected(False)
@@ -316,7 +316,7 @@ async def test_a_watch_goes_on_after_restarts_and_compaction_of_etcd(
     await compact(client, (await client.list(KEYS.root)).revision)
     seen.watcher.set_endpoints([hosts[0].client_url])
     await seen.until(state_of(11), "the state after the compaction")
-    assert seen.sample("pyswarm_registry_resyncs_total") == resyncs + 1
+    assert seen.sample("pyswarm_etcd_resyncs_total") == resyncs + 1
 
 
 async def test_a_wiped_etcd_is_refilled_without_effect_on_hosts(
@@ -335,7 +335,7 @@ async def test_a_wiped_etcd_is_refilled_without_effect_on_hosts(
         await eventually(lambda k=key, v=value: client.txn([], [(k, v)], []), "etcd is back")  # type: ignore[misc]
 
     async def read_anew() -> bool:
-        return seen.sample("pyswarm_registry_revision") == (await client.list(KEYS.root)).revision
+        return seen.sample("pyswarm_etcd_revision") == (await client.list(KEYS.root)).revision
 
     await eventually(read_anew, "the watcher has read the half-filled etcd")
     assert len(seen.states) == delivered, "the state of a half-filled etcd was delivered"

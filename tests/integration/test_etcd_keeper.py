@@ -15,10 +15,10 @@ from support.etcd_lab import EtcdHost, EtcdPki, eventually
 
 from pyswarm.common.clock import SystemClock
 from pyswarm.common.tls import TLSIdentity
+from pyswarm.overlay.etcd.controller import EtcdController, EtcdHosts, EtcdPlan, assignment_for
 from pyswarm.overlay.etcd.errors import EtcdError
-from pyswarm.overlay.etcd.keeper import EtcdHosts, EtcdKeeper, EtcdPlan, assignment_for
 from pyswarm.overlay.etcd.model import NodeEntry, OverlayState
-from pyswarm.overlay.etcd.plan import EtcdAssignment, EtcdPatience, EtcdStep, Settled
+from pyswarm.overlay.etcd.plan import EtcdAssignment, EtcdStep, EtcdTimeouts, Settled
 from pyswarm.overlay.etcd.runner import NOT_INSTALLED, EtcdRunner
 from pyswarm.overlay.etcd.watcher import EtcdWatcher
 from pyswarm.overlay.etcd.writer import EtcdWriter
@@ -70,12 +70,12 @@ class Cluster:
         self.seen: list[EtcdPlan] = []
         self.keeper = self.new_keeper(self.hosts[0].identity, broken_after_s=5)
 
-    def new_keeper(self, identity: TLSIdentity, broken_after_s: float) -> EtcdKeeper:
+    def new_keeper(self, identity: TLSIdentity, broken_after_s: float) -> EtcdController:
         """Makes a new keeper, as a new leader does. On a busy machine etcd may need longer to answer."""
-        limits = EtcdPatience(
-            broken_after_s=broken_after_s * pace(), join_patience_s=10 * pace(), down_patience_s=3 * pace()
+        limits = EtcdTimeouts(
+            broken_after_s=broken_after_s * pace(), join_timeout_s=10 * pace(), down_timeout_s=3 * pace()
         )
-        return EtcdKeeper(identity, self.persist, limits=limits)
+        return EtcdController(identity, self.persist, limits=limits)
 
     async def persist(self, plan: EtcdPlan) -> None:
         """Stores the plan and tells the daemons."""

@@ -9,9 +9,9 @@ from lab import programs
 from support.env import require_binary
 from support.etcd_lab import EtcdHost, EtcdPki, eventually
 
+from pyswarm.overlay.etcd.controller import EtcdController, EtcdHosts, EtcdPlan, assignment_for
 from pyswarm.overlay.etcd.installed import InstalledEtcd
-from pyswarm.overlay.etcd.keeper import EtcdHosts, EtcdKeeper, EtcdPlan, assignment_for
-from pyswarm.overlay.etcd.plan import EtcdPatience, EtcdStep, Settled
+from pyswarm.overlay.etcd.plan import EtcdStep, EtcdTimeouts, Settled
 from pyswarm.overlay.etcd.runner import EtcdRunner
 
 pytestmark = pytest.mark.integration_etcd
@@ -29,7 +29,7 @@ class Cluster:
         self.runners: dict[str, EtcdRunner] = {}
         self.releases: dict[str, tuple[int, int]] = {}
         self.plan = EtcdPlan()
-        self.keeper: EtcdKeeper | None = None
+        self.keeper: EtcdController | None = None
 
     async def join(self, release: tuple[int, int]) -> EtcdHost:
         """One more manager, with that etcd."""
@@ -37,8 +37,8 @@ class Cluster:
         self.hosts.append(host)
         await self.start(host, release)
         if self.keeper is None:
-            limits = EtcdPatience(broken_after_s=20, join_patience_s=20)
-            self.keeper = EtcdKeeper(host.identity, self._persist, limits=limits)
+            limits = EtcdTimeouts(broken_after_s=20, join_timeout_s=20)
+            self.keeper = EtcdController(host.identity, self._persist, limits=limits)
         return host
 
     async def start(self, host: EtcdHost, release: tuple[int, int]) -> None:

@@ -14,11 +14,10 @@ from support.mesh_net import ask_often
 from support.mesh_world import HOSTS, A, B, World
 from support.vips import ADDRS, VIP, Container
 
-from pyswarm.overlay.linux.conntrack import forget_flows
-from pyswarm.overlay.linux.flows import Flows
+from pyswarm.overlay.linux.conntrack import Conntrack, delete_flows
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.linux.nft import Nft
-from pyswarm.overlay.mesh.stale import FlowSearch
+from pyswarm.overlay.types.flows import FlowSearch
 
 pytestmark = pytest.mark.integration_netns
 
@@ -31,12 +30,12 @@ Stale = Callable[[str], bool]
 
 
 def of_published_ports(stale: Stale) -> None:
-    forget_flows(FlowSearch(MARK, MARK, lambda flow: stale(flow.addr)))
+    delete_flows(FlowSearch(lambda flow: stale(flow.routed_to), mark=MARK, mask=MARK))
 
 
 def of_virtual_ips(stale: Stale) -> None:
-    with Flows() as flows:
-        flows.forget(lambda flow: stale(flow.routed_to), protocol=socket.IPPROTO_TCP)
+    with Conntrack() as flows:
+        flows.delete(FlowSearch(lambda flow: stale(flow.routed_to), socket.IPPROTO_TCP))
 
 
 def lead_to(addr: str) -> None:
@@ -104,8 +103,8 @@ def test_a_stopped_container_leaves_no_ended_connection_for_the_engine_to_forget
     """The engine has the kernel forget those to a container that ends, and names them by what clients send."""
 
     def remembered(*, forget: bool = False) -> dict[str, int]:
-        with entered(f"/run/netns/{world.one.name}"), Flows() as flows:
-            found = flows.forget(lambda _flow: forget, protocol=socket.IPPROTO_TCP)
+        with entered(f"/run/netns/{world.one.name}"), Conntrack() as flows:
+            found = flows.delete(FlowSearch(lambda _flow: forget, socket.IPPROTO_TCP))
         count = Counter(flow.routed_to for flow in found)
         return {addr: count[addr] for addr in (A, WAY_IN, B)}
 

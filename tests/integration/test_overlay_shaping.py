@@ -15,9 +15,9 @@ from support.agents import until
 from support.env import require_binary
 
 from pyswarm.common.types import Finding
-from pyswarm.overlay.linux.shaping import space_of
 from pyswarm.overlay.shaping.plan import IN, OUT, BandwidthLimits, device_name
 from pyswarm.overlay.shaping.service import LimitedContainer, ShapingService, bring_all
+from pyswarm.overlay.shaping.traffic_control import space_of
 
 TASK = "shaped-task"
 #: The part of a full Ethernet frame that is payload of TCP with timestamps.

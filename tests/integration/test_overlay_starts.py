@@ -21,8 +21,8 @@ from pyswarm.overlay.etcd.model import EndpointEntry, OverlayState, ServiceEntry
 from pyswarm.overlay.linux import dnsredirect
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.linux.sandboxes import Sandboxes
-from pyswarm.overlay.linux.vips import Namespace
-from pyswarm.overlay.linux.viptable import VipMessages
+from pyswarm.overlay.vips.messages import VipMessages
+from pyswarm.overlay.vips.namespace import Namespace
 from pyswarm.overlay.vips.plan import VipTable
 from pyswarm.overlay.vips.service import VipService
 

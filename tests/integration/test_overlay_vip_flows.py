@@ -9,9 +9,10 @@ from support.managers import eventually
 from support.vips import ADDRS, VIP, Container, started, state
 
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.linux import flows
+from pyswarm.overlay.linux.conntrack import Conntrack
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.linux.nft import Nft
+from pyswarm.overlay.types.flows import FlowSearch
 
 pytestmark = pytest.mark.integration_netns
 
@@ -95,8 +96,10 @@ async def test_an_open_connection_to_a_stopping_task_is_kept_until_the_task_has_
     service = await started(container, ADDRS[0])
 
     def remembered() -> bool:
-        with entered(container.netns), flows.Flows() as found:
-            return any(flow.routed_to == ADDRS[0] for flow in found.forget(lambda _flow: False, protocol=6))
+        with entered(container.netns), Conntrack() as found:
+            return any(
+                flow.routed_to == ADDRS[0] for flow in found.delete(FlowSearch(lambda _flow: False, protocol=6))
+            )
 
     with entered(container.netns):
         listener = socket.create_server((ADDRS[0], 80))
@@ -117,8 +120,8 @@ async def test_a_running_ping_gets_another_task_when_its_own_is_withdrawn(contai
     ping = container.start("busybox", "ping", "-i", "0.1", VIP)
 
     def leads_to(addr: str) -> bool:
-        with entered(container.netns), flows.Flows() as found:
-            return [flow.routed_to for flow in found.forget(lambda _flow: False, protocol=1)] == [addr]
+        with entered(container.netns), Conntrack() as found:
+            return [flow.routed_to for flow in found.delete(FlowSearch(lambda _flow: False, protocol=1))] == [addr]
 
     try:
         await eventually(lambda: leads_to(ADDRS[0]), "it is led to the one task")
@@ -140,7 +143,7 @@ async def test_a_udp_client_from_before_the_table_was_loaded_reaches_a_task(cont
         sender = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         sender.settimeout(3)
         sender.sendto(b"lost", (VIP, 80))
-        with flows.Flows() as found:
+        with Conntrack() as found:
             assert found.count() == 1
     with sender, container.server(ADDRS[0], socket.SOCK_DGRAM):
         service = await started(container, ADDRS[0])
@@ -155,8 +158,8 @@ async def test_flows_are_searched_only_in_containers_that_may_have_some(
     container: Container, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     looks: list[Any] = []
-    forget = flows.Flows.forget
-    monkeypatch.setattr(flows.Flows, "forget", lambda *a, **how: looks.append(how) or forget(*a, **how))
+    forget = Conntrack.delete
+    monkeypatch.setattr(Conntrack, "delete", lambda *a, **how: looks.append(how) or forget(*a, **how))
     service = await started(container, *ADDRS)
 
     async def withdraw_and_count() -> int:
@@ -181,14 +184,14 @@ async def test_a_udp_client_leaves_a_lost_task_also_if_its_flow_could_not_be_for
     container: Container, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     service = await started(container, ADDRS[0])
-    forget, refusals = flows.Flows.forget, [OverlayError("the dump was interrupted")]
+    forget, refusals = Conntrack.delete, [OverlayError("the dump was interrupted")]
 
     def refused_once(*args: Any, **how: Any) -> Any:
         if refusals:
             raise refusals.pop()
         return forget(*args, **how)
 
-    monkeypatch.setattr(flows.Flows, "forget", refused_once)
+    monkeypatch.setattr(Conntrack, "delete", refused_once)
     try:
         with entered(container.netns):
             sender = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)

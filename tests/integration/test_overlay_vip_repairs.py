@@ -11,8 +11,8 @@ from support.vips import ADDRS, VIP, Container, bring, started, state
 from pyswarm.overlay.etcd.model import OverlayState
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.linux.nft import Nft
-from pyswarm.overlay.linux.nftmonitor import NftMonitor
-from pyswarm.overlay.linux.vips import Namespace
+from pyswarm.overlay.nftmonitor import NftMonitor
+from pyswarm.overlay.vips.namespace import Namespace
 from pyswarm.overlay.vips.plan import TABLE, VipTable
 from pyswarm.overlay.vips.service import VipService
 

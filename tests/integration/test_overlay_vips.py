@@ -13,8 +13,8 @@ from support.virtual_clock import VirtualClock
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.linux.nft import Nft
-from pyswarm.overlay.linux.vips import Namespace, NamespaceGone
-from pyswarm.overlay.linux.viptable import VipMessages
+from pyswarm.overlay.vips.messages import VipMessages
+from pyswarm.overlay.vips.namespace import Namespace, NamespaceGone
 from pyswarm.overlay.vips.plan import TABLE, VipTable
 from pyswarm.overlay.vips.service import VipService
 

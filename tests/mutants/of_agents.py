@@ -34,7 +34,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "files-swept-away",
         "secrets of a task that is about to start stay in place",
-        "agent/files.py",
+        "agent/secrets_configs.py",
         "            if task_id in self._users:\n                return\n",
         "",
         "component/test_agent_files.py::test_the_files_of_a_task_that_is_not_started_yet_are_not_swept_away",

@@ -10,7 +10,7 @@ from prometheus_client import CollectorRegistry
 
 from pyswarm.agent.agent import Agent
 from pyswarm.agent.engine import Engine
-from pyswarm.agent.files import FolderDoor
+from pyswarm.agent.secrets_configs import MemoryDirectories
 from pyswarm.common.clock import Clock, SystemClock
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
@@ -215,7 +215,7 @@ def an_agent(
     overlay: RememberingOverlay | None = None,
     on_session: Callable[[Any], None] = lambda _message: None,
     clock: Clock | None = None,
-    folders: FolderDoor | None = None,
+    folders: MemoryDirectories | None = None,
     on_removed: Callable[[str], None] = lambda _reason: None,
 ) -> Agent:
     """Returns an agent with its data in ``folder``."""

@@ -11,9 +11,9 @@ from pyswarm.overlay.etcd.model import (
     PublishedPort,
     ServiceEntry,
 )
-from pyswarm.overlay.mesh.objects import Mesh
 from pyswarm.overlay.mesh.plan import MeshHost, desired_mesh
-from pyswarm.overlay.objects import Underlay
+from pyswarm.overlay.types.mesh import Mesh
+from pyswarm.overlay.types.network import Underlay
 
 UNDERLAY = Underlay("192.0.2.1", 2, 1500)
 WEB = PublishedPort("tcp", 8080, 80)

@@ -10,12 +10,12 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from pyswarm.agent.agent import DATABASE
-from pyswarm.agent.files import TaskFiles
-from pyswarm.agent.health import EngineHealth
+from pyswarm.agent.engine_monitor import EngineMonitor
 from pyswarm.agent.images import SwarmImages
 from pyswarm.agent.logs import LogFeed
 from pyswarm.agent.metrics import AgentMetrics
 from pyswarm.agent.reports import StatusReports
+from pyswarm.agent.secrets_configs import TaskFiles
 from pyswarm.agent.taskdb import TaskDB, TaskJournal
 from pyswarm.agent.worker import Assignment, Worker
 from pyswarm.common.ids import new_id
@@ -71,7 +71,7 @@ class WorkerBench:
             describe=lambda: msgspec.structs.replace(self.health.description, routes=self.routes),
             swarm_socket=SWARM_SOCKET,
         )
-        self.health = EngineHealth(
+        self.health = EngineMonitor(
             engine,
             self.clock,
             metrics,

@@ -11,8 +11,8 @@ from pyswarm.agent.listening import (
     LASTING_S,
     MAX_LISTENING,
     BoundSocket,
-    Lasting,
     ListeningPorts,
+    SocketAges,
     bound_sockets,
     read_sockets,
     reported,
@@ -53,7 +53,7 @@ def test_listening_ports_are_read_from_the_kernels_lists() -> None:
 
 
 def test_a_udp_socket_on_an_ephemeral_port_counts_as_a_server_only_after_a_while() -> None:
-    lasting = Lasting()
+    lasting = SocketAges()
 
     def seen(now_s: float, *sockets: BoundSocket) -> list[int]:
         return [found.port for found in lasting.servers(sockets, CLIENTS, now_s)]

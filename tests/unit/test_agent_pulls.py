@@ -2,10 +2,10 @@
 
 import pytest
 
-from pyswarm.agent.engine.pulls import Patience, Pull, Pulls, parsed
+from pyswarm.agent.engine.pulls import Pull, Pulls, PullTimeouts, parsed
 from pyswarm.agent.engine.versions import manifests_wait
 
-PATIENCE = Patience(answer_s=30, download_s=120, turn_s=600)
+TIMEOUTS = PullTimeouts(answer_s=30, download_s=120, turn_s=600)
 PULLING = {"id": "latest", "status": "Pulling from app"}
 WAITING = {"id": "a1", "status": "Waiting"}
 
@@ -22,7 +22,7 @@ def begun(pulls: Pulls, *lines: dict[str, object], now_s: float = 0) -> Pull:
 
 
 def test_a_pull_from_a_silent_registry_is_given_up_even_if_other_pulls_progress() -> None:
-    pulls = Pulls(PATIENCE)
+    pulls = Pulls(TIMEOUTS)
     dead, good = begun(pulls), begun(pulls, PULLING)
     good.told(downloading(5), 29)
     silence = pulls.silence(dead, manifests_wait=False)
@@ -31,7 +31,7 @@ def test_a_pull_from_a_silent_registry_is_given_up_even_if_other_pulls_progress(
 
 
 def test_a_pull_that_waits_for_its_turn_goes_on_while_other_pulls_progress() -> None:
-    pulls = Pulls(PATIENCE)
+    pulls = Pulls(TIMEOUTS)
     waits, good = begun(pulls, PULLING, WAITING), begun(pulls, PULLING)
     for now_s in range(0, 5000, 100):
         good.told(downloading(now_s), now_s)
@@ -42,7 +42,7 @@ def test_a_pull_that_waits_for_its_turn_goes_on_while_other_pulls_progress() -> 
 
 
 def test_a_stopped_download_is_given_up_before_the_pulls_that_wait_for_it() -> None:
-    pulls = Pulls(PATIENCE)
+    pulls = Pulls(TIMEOUTS)
     stopped, waits = begun(pulls, PULLING, downloading(5)), begun(pulls, PULLING, WAITING)
     for now_s in range(100):
         stopped.told(downloading(5), now_s)
@@ -52,13 +52,13 @@ def test_a_stopped_download_is_given_up_before_the_pulls_that_wait_for_it() -> N
 
 
 def test_a_pull_whose_layer_is_being_extracted_does_not_count_as_silent() -> None:
-    pulls = Pulls(PATIENCE)
+    pulls = Pulls(TIMEOUTS)
     pull = begun(pulls, PULLING, downloading(5), {"id": "a1", "status": "Extracting"})
     assert pulls.silence(pull, manifests_wait=False).waits
 
 
 def test_a_pull_without_an_answer_may_be_waiting_if_the_engine_queues_manifests() -> None:
-    pulls = Pulls(PATIENCE)
+    pulls = Pulls(TIMEOUTS)
     silent, good = begun(pulls), begun(pulls, PULLING)
     good.told(downloading(5), 29)
     assert pulls.silence(silent, manifests_wait=True).end_s == 629
@@ -68,7 +68,7 @@ def test_a_pull_without_an_answer_may_be_waiting_if_the_engine_queues_manifests(
 
 
 def test_one_silent_registry_gives_another_no_more_time() -> None:
-    pulls = Pulls(PATIENCE)
+    pulls = Pulls(TIMEOUTS)
     first, _ = begun(pulls), begun(pulls)
     assert pulls.silence(first, manifests_wait=True).end_s == 30
 

@@ -16,7 +16,7 @@ EVERYTHING = """\
 data-dir = "/srv/pyswarm"
 run-dir = "/run/other"
 engine = "unix:///run/docker.sock"
-engine-patience = 30
+engine-timeout = 30
 log-level = "debug"
 metrics-addr = "127.0.0.1:9400"
 mtu = 1400
@@ -33,7 +33,7 @@ READ = Options(
     data_dir="/srv/pyswarm",
     run_dir="/run/other",
     engine="unix:///run/docker.sock",
-    engine_patience=30,
+    engine_timeout=30,
     log_level="debug",
     metrics_addr="127.0.0.1:9400",
     mtu=1400,
@@ -67,6 +67,20 @@ def test_a_configuration_file_is_read_in_usual_encodings_and_with_any_line_ends(
 ) -> None:
     path.write_bytes(content)
     assert options_of(["--config", str(path)]) == READ
+
+
+@pytest.mark.parametrize("key", ["engine-timeout", "engine-patience"])
+@pytest.mark.parametrize("flag", ["--engine-timeout", "--engine-patience"])
+def test_the_engine_timeout_is_also_accepted_by_its_former_name(path: Path, key: str, flag: str) -> None:
+    path.write_text(f"{key} = 30")
+    assert options_of(["--config", str(path)]).host_settings.engine_timeout_s == 30
+    assert options_of(["--config", str(path), flag, "5"]).host_settings.engine_timeout_s == 5
+
+
+def test_a_file_with_both_names_of_an_option_is_rejected(path: Path) -> None:
+    path.write_text("engine-patience = 30\nengine-timeout = 40\n")
+    with pytest.raises(InvalidArgument, match="line 2: engine-timeout is set twice"):
+        options_of(["--config", str(path)])
 
 
 def test_on_a_terminal_only_problems_are_logged_unless_asked(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from pyswarm.overlay.enginerules import plan, unseen
+from pyswarm.overlay.enginerules import plan, rebuild
 from pyswarm.overlay.enginerules.plan import EngineContainer, EngineHost, EnginePort, Rules
 from pyswarm.overlay.linux.dockerd import engine_process, makes_rules
-from pyswarm.overlay.linux.iptables import restore_rules, saved_rules
+from pyswarm.overlay.mesh.iptables import restore_rules, saved_rules
 
 #: The rules of engine 20.10, with some of the host's owner (for 192.0.2.0/24) among them.
 V20 = """
@@ -224,37 +224,37 @@ def test_restored_rules_of_an_ended_container_are_removed() -> None:
 @pytest.mark.parametrize("saved", [V20, V28])
 def test_a_port_without_rules_gets_those_that_the_engine_writes(saved: str) -> None:
     known = plan.parse(saved)
-    assert unseen.port_rules(known, AROUND) == {}
+    assert rebuild.port_rules(known, AROUND) == {}
     seen = after(known, plan.removal(known, known, EngineHost(DEVICES, [])))
     assert "172.17.0.2" not in str(seen)
     addr = "127.0.0.1" if saved is V28 else ""
     on_cluster = frozenset({"10.0.1.9", "172.17.0.2"})
     host = EngineHost(DEVICES, [EngineContainer(on_cluster, frozenset({EnginePort("tcp", 80, 9090, addr)}))])
-    ports = unseen.port_rules(seen, host)
-    done = after(seen, plan.restoration(ports, unseen.with_ports(seen, ports), seen))
+    ports = rebuild.port_rules(seen, host)
+    done = after(seen, plan.restoration(ports, rebuild.with_ports(seen, ports), seen))
     assert done["nat"]["DOCKER"] == list(known["nat"]["DOCKER"])
     assert done["filter"]["DOCKER"] == list(known["filter"]["DOCKER"])
-    assert unseen.port_rules(done, host) == {}
+    assert rebuild.port_rules(done, host) == {}
 
 
 @pytest.mark.parametrize(("version", "saved"), [("20.10.24+dfsg1", V20), ("28.5.2", V28)])
 def test_the_basic_rules_equal_those_of_an_engine_without_networks(version: str, saved: str) -> None:
     known = plan.parse(saved)
-    assert unseen.rudiments(version, known, bridged=True) == {}
-    missing = unseen.rudiments(version, {}, bridged=False)
+    assert rebuild.rudiments(version, known, bridged=True) == {}
+    missing = rebuild.rudiments(version, {}, bridged=False)
     done = after({}, plan.restoration(missing, missing, {}))
     for table in ("filter", "nat"):
         for name, rules in known[table].items():
             own = [r for r in rules if "docker0" not in r and "pswb" not in r and "/32" not in r]
             assert done[table].get(name, []) == [r for r in own if not any(o in r for o in OWNERS)], name
     flushed = swept(known, chains_too=False)
-    assert unseen.rudiments(version, flushed, bridged=True)
-    assert unseen.rudiments(version, flushed, bridged=False) == {}, "it has made no bridge yet"
+    assert rebuild.rudiments(version, flushed, bridged=True)
+    assert rebuild.rudiments(version, flushed, bridged=False) == {}, "it has made no bridge yet"
 
 
 def test_the_basic_rules_of_an_engine_without_userland_proxy_are_recognized() -> None:
     unproxied = plan.parse(V20.replace("-A OUTPUT ! -d 127.0.0.0/8 ", "-A OUTPUT "))
-    assert unseen.rudiments("20.10.24", unproxied, bridged=True) == {}
+    assert rebuild.rudiments("20.10.24", unproxied, bridged=True) == {}
 
 
 @pytest.mark.parametrize(

@@ -13,8 +13,8 @@ from pyswarm.overlay.etcd.plan import (
     EtcdHealth,
     EtcdHosts,
     EtcdMember,
-    EtcdPatience,
     EtcdPlan,
+    EtcdTimeouts,
     MemberHealth,
     Promote,
     Remove,
@@ -262,7 +262,7 @@ class Simulation:
     def step(self, leader: str) -> bool:
         alive = frozenset(self.managers) - self.down
         step = next_step(
-            self.plan, EtcdHosts(leader, self.managers, alive), self.health(), EtcdPatience(5, 5, 5, 5)
+            self.plan, EtcdHosts(leader, self.managers, alive), self.health(), EtcdTimeouts(5, 5, 5, 5)
         )
         match step:
             case Bootstrap(plan, _):

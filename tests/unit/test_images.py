@@ -15,11 +15,11 @@ import pytest
 from msgspec.structs import replace
 from support.fake_images import a_configuration, digest_of, saved
 
-from pyswarm.agent.broughtimages import BroughtImages
 from pyswarm.agent.engine import EngineError
 from pyswarm.agent.engine.archives import ImageLayer, SavedLayer, loadable, parts_of
 from pyswarm.agent.engine.localimages import prunable
 from pyswarm.agent.images import manager_order, require_architecture
+from pyswarm.agent.received_images import ReceivedImages
 from pyswarm.common.architecture import architecture
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
 from pyswarm.common.image import name_in_store
@@ -228,6 +228,6 @@ def test_nodes_ask_the_same_manager_for_an_image_and_the_leader_last() -> None:
 def test_a_damaged_record_of_the_images_that_came_from_the_swarm_is_made_anew(tmp_path: Path) -> None:
     """Otherwise the host would reject every task whose image has a tag."""
     (tmp_path / "brought").write_bytes(b"\0" * 100)
-    assert not BroughtImages(tmp_path / "brought").key("app:1")
-    BroughtImages(tmp_path / "brought").put("app:1", "key")
-    assert BroughtImages(tmp_path / "brought").key("app:1") == "key"
+    assert not ReceivedImages(tmp_path / "brought").key("app:1")
+    ReceivedImages(tmp_path / "brought").put("app:1", "key")
+    assert ReceivedImages(tmp_path / "brought").key("app:1") == "key"

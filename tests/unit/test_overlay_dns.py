@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from pyswarm.overlay.dns import messages
 from pyswarm.overlay.dns.answers import Answer, ClusterNames, may_be_ours, rotated
-from pyswarm.overlay.dns.messages import DnsQuestion, DnsRefusal
+from pyswarm.overlay.dns.messages import DnsQuery, DnsRefusal
 from pyswarm.overlay.dns.upstream import ResolvConf
 from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, OverlayState, ServiceEntry, ServiceNetwork
 
@@ -128,12 +128,12 @@ def test_the_addresses_of_a_name_take_turns_at_coming_first() -> None:
 # --- messages ---
 
 
-def query(name: str, qtype: str = "A", *, tcp: bool = False, edns: int = 0) -> DnsQuestion:
+def query(name: str, qtype: str = "A", *, tcp: bool = False, edns: int = 0) -> DnsQuery:
     record = DNSRecord.question(name, qtype)
     if edns:
         record.add_ar(EDNS0(udp_len=edns))
     question = messages.read(record.pack(), tcp=tcp)
-    assert isinstance(question, DnsQuestion)
+    assert isinstance(question, DnsQuery)
     return question
 
 
@@ -220,7 +220,7 @@ def test_only_an_answer_to_the_question_counts() -> None:
 
 def survives(packet: bytes, tcp: bool) -> None:
     question = messages.read(packet, tcp=tcp)
-    if isinstance(question, DnsQuestion):
+    if isinstance(question, DnsQuery):
         answer = ClusterNames(STATE).answer(question.labels, question.qtype, frozenset({"n1"})) or Answer()
         assert len(messages.write(question, answer, answer.addrs)) <= question.limit_bytes
         assert messages.failure(question)[3] & 0xF == messages.SERVFAIL

@@ -9,13 +9,6 @@ from hypothesis import strategies as st
 
 from pyswarm.common.errors import InvalidArgument, NotFound
 from pyswarm.common.types import Finding
-from pyswarm.overlay.checks.findings import (
-    MAX_LINES,
-    listing_findings,
-    mesh_findings,
-    network_findings,
-    vip_findings,
-)
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import (
     EndpointEntry,
@@ -28,11 +21,18 @@ from pyswarm.overlay.etcd.model import (
 from pyswarm.overlay.forwarding.reconcile import NetworkOutcome
 from pyswarm.overlay.forwarding.service import pass_findings
 from pyswarm.overlay.linux.ping import checksum, echo_request, read_reply
-from pyswarm.overlay.mesh.keeper import MeshOutcome
-from pyswarm.overlay.mesh.objects import DelRule, KernelMesh, MeshRoute, MeshRule, PutAddr, PutRoute, PutRule
 from pyswarm.overlay.mesh.plan import probe_addrs
+from pyswarm.overlay.mesh.reconcile import MeshOutcome
 from pyswarm.overlay.netmap import network_map
-from pyswarm.overlay.objects import (
+from pyswarm.overlay.types.findings import (
+    MAX_LINES,
+    listing_findings,
+    mesh_findings,
+    network_findings,
+    vip_findings,
+)
+from pyswarm.overlay.types.mesh import DelRule, KernelMesh, MeshRoute, MeshRule, PutAddr, PutRoute, PutRule
+from pyswarm.overlay.types.network import (
     BridgeLink,
     CreateVxlan,
     DelFdbMaster,

@@ -1,10 +1,10 @@
 """Whose frames a host accepts and forwards, and what keeps networks apart."""
 
-from pyswarm.overlay.linux.iptables import leaving_masqueraded
 from pyswarm.overlay.mesh.guard import guard_table
+from pyswarm.overlay.mesh.iptables import leaving_masqueraded
 from pyswarm.overlay.mesh.masquerade import stand_in
-from pyswarm.overlay.mesh.table import NftTable
-from pyswarm.overlay.objects import Underlay
+from pyswarm.overlay.types.network import Underlay
+from pyswarm.overlay.types.nftables import NftTable
 
 
 def guard(**given: object) -> NftTable:

@@ -3,8 +3,8 @@
 from ipaddress import IPv4Network
 
 from pyswarm.common.types import HostRoute
-from pyswarm.overlay.linux.hostroutes import to_somebody
-from pyswarm.overlay.linux.routing import PlainRoute
+from pyswarm.overlay.hostroutes import to_somebody
+from pyswarm.overlay.mesh.routing import PlainRoute
 
 NAMES = {1: "eth0", 2: "docker0", 3: "pswb4097", 4: "pswin", 5: "tun0", 0: ""}
 

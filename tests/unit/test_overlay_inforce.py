@@ -1,40 +1,40 @@
 """A host confirms a state once both its names and its published ports have applied it."""
 
+from pyswarm.overlay.applied import AppliedState
 from pyswarm.overlay.etcd.model import Synced
-from pyswarm.overlay.inforce import InForce
 
 
 def test_a_state_is_confirmed_once_both_names_and_ports_have_applied_it() -> None:
     told: list[tuple[tuple[int, int], bool]] = []
-    force = InForce(lambda fence, asked: told.append((fence, asked)))
+    applied = AppliedState(lambda fence, asked: told.append((fence, asked)))
     first, second, third = Synced((1, 10)), Synced((1, 20), asked=(1, 20)), Synced((1, 30), asked=(1, 20))
-    force.received(first)
-    force.names_applied(first)
+    applied.received(first)
+    applied.names_applied(first)
     assert told == [], "ports are not led yet"
-    force.ports_applied(first)
+    applied.ports_applied(first)
     assert told.pop() == ((1, 10), False)
-    force.received(second)
-    force.names_applied(second)
+    applied.received(second)
+    applied.names_applied(second)
     assert told.pop() == ((1, 10), False), "only names are as of the second"
-    force.received(third)
-    force.ports_applied(third)
+    applied.received(third)
+    applied.ports_applied(third)
     assert told.pop() == ((1, 20), True), "only ports are as of the third"
-    force.names_applied(third)
+    applied.names_applied(third)
     assert told.pop() == ((1, 30), False), "what was asked is said once"
 
 
 def test_a_state_that_was_skipped_is_confirmed_with_a_later_one() -> None:
     told: list[tuple[tuple[int, int], bool]] = []
-    force = InForce(lambda fence, asked: told.append((fence, asked)))
-    force.ports_applied(Synced((1, 3), asked=(1, 2)))
-    force.names_applied(Synced((1, 3), asked=(1, 2)))
+    applied = AppliedState(lambda fence, asked: told.append((fence, asked)))
+    applied.ports_applied(Synced((1, 3), asked=(1, 2)))
+    applied.names_applied(Synced((1, 3), asked=(1, 2)))
     assert told == [((1, 3), True)]
 
 
 def test_a_state_without_a_mark_is_not_confirmed() -> None:
     told: list[object] = []
-    force = InForce(lambda fence, asked: told.append((fence, asked)))
-    force.received(None)
-    force.names_applied(None)
-    force.ports_applied(Synced((1, 3)))
+    applied = AppliedState(lambda fence, asked: told.append((fence, asked)))
+    applied.received(None)
+    applied.names_applied(None)
+    applied.ports_applied(Synced((1, 3)))
     assert told == []

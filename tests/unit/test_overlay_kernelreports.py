@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from pyswarm.overlay.linux import wire
-from pyswarm.overlay.linux.kernelreports import KernelReports
-from pyswarm.overlay.linux.monitor import Monitor
-from pyswarm.overlay.linux.nftmonitor import NftMonitor
+from pyswarm.overlay.forwarding.monitor import Monitor
+from pyswarm.overlay.linux import rtnetlink
+from pyswarm.overlay.linux.notifications import KernelNotifications
+from pyswarm.overlay.nftmonitor import NftMonitor
 
 
 class FullSocket:
@@ -29,7 +29,7 @@ class FullSocket:
         return found, [], 0, None
 
 
-class Listener(KernelReports):
+class Listener(KernelNotifications):
     def __init__(self, full: FullSocket) -> None:
         super().__init__(lambda: None)
         self._socket = full  # type: ignore[assignment]
@@ -66,7 +66,7 @@ def test_everything_is_compared_after_a_loss_of_reports_about_nftables() -> None
     assert sorted(called) == ["engine", "mesh", "tables"]
 
 
-class Judge(KernelReports):
+class Judge(KernelNotifications):
     """Notes what it judges, as it comes in by a socket of its own."""
 
     def __init__(self) -> None:
@@ -135,6 +135,6 @@ def test_new_features_of_a_bridge_are_no_reason_to_compare_everything(event: int
         def matters(self, data: bytes) -> bool:
             return self._matters(data)
 
-    body = struct.pack("=BxHiII", 0, 1, 5, 0, 0) + wire.attr(wire.IFLA_IFNAME, b"pswb4097\0")
-    body += b"" if event is None else wire.attr(44, struct.pack("=I", event))
-    assert Told(lambda: None).matters(wire.message(wire.RTM_NEWLINK, 0, 0, body)) is compares
+    body = struct.pack("=BxHiII", 0, 1, 5, 0, 0) + rtnetlink.attr(rtnetlink.IFLA_IFNAME, b"pswb4097\0")
+    body += b"" if event is None else rtnetlink.attr(44, struct.pack("=I", event))
+    assert Told(lambda: None).matters(rtnetlink.message(rtnetlink.RTM_NEWLINK, 0, 0, body)) is compares

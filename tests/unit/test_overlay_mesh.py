@@ -1,6 +1,7 @@
 """What the mesh of a host should be, for a cluster's state."""
 
 import re
+import socket
 
 import msgspec
 import pytest
@@ -9,10 +10,11 @@ from support.mesh_plans import WEB, desired, endpoint, state
 
 from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, NodeEntry, PublishedPort, ServiceEntry
 from pyswarm.overlay.mesh import names
-from pyswarm.overlay.mesh import table as tables
-from pyswarm.overlay.mesh.objects import Mesh, MeshBackend, MeshRoute, MeshRule, Publication, PublishedFlow
 from pyswarm.overlay.mesh.plan import only_tasks_differ
 from pyswarm.overlay.mesh.stale import is_stale, kept_flows
+from pyswarm.overlay.types import nftables as tables
+from pyswarm.overlay.types.flows import Flow
+from pyswarm.overlay.types.mesh import Mesh, MeshBackend, MeshRoute, MeshRule, Publication
 
 
 def leads_to(mesh: Mesh, chain: str = "tcp_8080") -> list[str]:
@@ -46,6 +48,12 @@ def only_guarded(mesh: Mesh) -> bool:
     closed = 'iifname "pswin" drop' in mesh.guard.chains["pass"].rules
     ways = msgspec.structs.replace(mesh, guard=None, link=None, fdb={}, neighbours={}, routes=frozenset())
     return closed and ways == Mesh() and {route.table for route in mesh.routes} <= {254}
+
+
+def flow_to(protocol: str, published: int, addr: str, port: int) -> Flow:
+    """A flow that came to a published port of this host, and was forwarded to a task."""
+    number = {"tcp": socket.IPPROTO_TCP, "udp": socket.IPPROTO_UDP}[protocol]
+    return Flow(number, "192.0.2.1", addr, sent_to_port=published, routed_to_port=port)
 
 
 def test_without_published_ports_there_are_only_routes_between_hosts() -> None:
@@ -232,8 +240,8 @@ def test_each_task_is_reached_as_it_was_published() -> None:
     assert leads_to(mesh) == ["172.18.0.2:80", "10.0.0.3:80", "10.0.0.4:81"]
     assert elements(mesh, "targets") == {"10.0.0.2 . tcp . 80"}
     assert elements(desired(what, "n2"), "targets") == {"10.0.0.3 . tcp . 80", "10.0.0.4 . tcp . 81"}
-    assert not is_stale(PublishedFlow("tcp", 8080, "10.0.0.3", 80), kept_flows(mesh))
-    assert is_stale(PublishedFlow("tcp", 8080, "10.0.0.3", 81), kept_flows(mesh)), "the other tasks' port"
+    assert not is_stale(flow_to("tcp", 8080, "10.0.0.3", 80), kept_flows(mesh))
+    assert is_stale(flow_to("tcp", 8080, "10.0.0.3", 81), kept_flows(mesh)), "the other tasks' port"
 
 
 @pytest.mark.parametrize(
@@ -260,7 +268,7 @@ def test_connections_without_a_task_are_stale() -> None:
     mesh = desired(state(endpoint(2, 1), endpoint(3, 2, ready=False), web=(WEB, PublishedPort("udp", 53, 53))))
 
     def stale(protocol: str, published: int, addr: str, port: int) -> bool:
-        return is_stale(PublishedFlow(protocol, published, addr, port), kept_flows(mesh))
+        return is_stale(flow_to(protocol, published, addr, port), kept_flows(mesh))
 
     assert not stale("tcp", 8080, "172.18.0.2", 80)
     assert not stale("tcp", 8080, "10.0.0.3", 80), "what a task began it may finish"
@@ -269,4 +277,4 @@ def test_connections_without_a_task_are_stale() -> None:
     assert stale("udp", 53, "10.0.0.3", 53)
     assert stale("udp", 54, "172.18.0.2", 53), "not published any more"
     assert stale("udp", 53, "172.18.0.2", 54), "published otherwise"
-    assert is_stale(PublishedFlow("tcp", 8080, "10.0.0.2", 80), kept_flows(Mesh()))
+    assert is_stale(flow_to("tcp", 8080, "10.0.0.2", 80), kept_flows(Mesh()))

@@ -7,15 +7,17 @@ from msgspec.structs import replace
 from support.mesh_plans import WEB, desired, endpoint, state
 
 from pyswarm.common.types import Finding
-from pyswarm.overlay.checks.findings import mesh_findings
 from pyswarm.overlay.etcd.model import PublishedPort
 from pyswarm.overlay.mesh import names
-from pyswarm.overlay.mesh.objects import (
+from pyswarm.overlay.mesh.plan import only_tasks_differ, plan_mesh, plan_tasks
+from pyswarm.overlay.types.findings import mesh_findings
+from pyswarm.overlay.types.mesh import (
     DelAddr,
     DelRoute,
     DelRule,
     KernelMesh,
     Mesh,
+    MeshOp,
     MeshRoute,
     MeshRule,
     PutAddr,
@@ -23,8 +25,7 @@ from pyswarm.overlay.mesh.objects import (
     PutRule,
     SetSetting,
 )
-from pyswarm.overlay.mesh.plan import MeshOp, only_tasks_differ, plan_mesh, plan_tasks
-from pyswarm.overlay.objects import (
+from pyswarm.overlay.types.network import (
     CreateVxlan,
     DeleteLink,
     DelFdbSelf,

@@ -2,8 +2,8 @@
 
 from typing import Any
 
-from pyswarm.overlay.mesh import table as tables
-from pyswarm.overlay.mesh.table import NftChain, NftSet, NftTable
+from pyswarm.overlay.types import nftables as tables
+from pyswarm.overlay.types.nftables import NftChain, NftSet, NftTable
 
 
 def table(**chains: tuple[str, ...]) -> NftTable:

@@ -92,7 +92,7 @@ def test_a_question_after_a_new_state_costs_little_however_many_tasks_there_are(
     resolver.set_client("client", ["10.0.0.9"], ["n1"])
     resolver.tables_loaded("client")
     question = messages.read(b"\0\1\1\0\0\1\0\0\0\0\0\0\4web7\0\0\1\0\1", tcp=False)
-    assert isinstance(question, messages.DnsQuestion)
+    assert isinstance(question, messages.DnsQuery)
 
     def took_s(tasks: list[EndpointEntry]) -> float:
         began_s = time.thread_time()

@@ -6,10 +6,10 @@ from msgspec.structs import replace
 
 from pyswarm.common.types import NodeReport, UnreachableContainer
 from pyswarm.manager.control.network_check import MAX_NAMED, with_paths
-from pyswarm.overlay.checks.paths import ArpQuestion, paths, sample, unanswered
+from pyswarm.overlay.checks.paths import paths, sample, unanswered
 from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, NodeEntry, OverlayState
-from pyswarm.overlay.linux.arp import read_reply, request
-from pyswarm.overlay.objects import LocalNetwork
+from pyswarm.overlay.linux.arp import ArpRequest, read_reply, request
+from pyswarm.overlay.types.network import LocalNetwork
 
 NETS = [LocalNetwork(f"net{n}", f"app{n}", 4096 + n, f"10.0.{n}.0/24", f"10.0.{n}.1", 1450) for n in (1, 2)]
 OTHERS = ("n2", "n3")
@@ -37,7 +37,7 @@ def test_ready_containers_are_asked_on_networks_that_hosts_share() -> None:
     known = state(here, there, endpoint(1, "n2", 4, ready=False), endpoint(1, "n3", 5), endpoint(2, "n2", 3))
     (path,) = paths(known, NETS, "n1", "192.0.2.1", ["n2"])
     assert path.endpoint == there, "nobody here is on the second network, and n3 is not reached at all"
-    assert path.question == ArpQuestion("pswb4097", "pswv4097", here.mac, there.mac, there.addr)
+    assert path.request == ArpRequest("pswb4097", "pswv4097", here.mac, there.mac, there.addr)
 
 
 def test_each_network_and_host_is_asked_once_before_any_is_asked_twice() -> None:
@@ -61,11 +61,11 @@ def test_containers_that_ended_meanwhile_are_not_reported() -> None:
     assert missed == UnreachableContainer(
         network="app1", name="web.5", addr="10.0.1.5", mac=silent.mac, node_id="n2"
     )
-    assert not list(unanswered(asked, [path.question for path in asked], now))
+    assert not list(unanswered(asked, [path.request for path in asked], now))
 
 
 def test_only_replies_to_our_requests_are_answers() -> None:
-    question = ArpQuestion("pswb1", "pswv1", "02:42:0a:00:01:02", "02:42:0a:00:01:03", "10.0.1.3")
+    question = ArpRequest("pswb1", "pswv1", "02:42:0a:00:01:02", "02:42:0a:00:01:03", "10.0.1.3")
     frame = request(question)
     assert frame[:14].hex() == "02420a00010302420a0001020806"
     assert read_reply(frame) is None, "a request"

@@ -21,7 +21,7 @@ from pyswarm.overlay.forwarding.plan import (
     repairs_among,
     stray_devices,
 )
-from pyswarm.overlay.objects import (
+from pyswarm.overlay.types.network import (
     NF_TABLES,
     BridgeLink,
     ClearBridgeNf,

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyswarm.overlay.etcd.model import EndpointEntry, OverlayState, ServiceEntry, ServiceNetwork
-from pyswarm.overlay.objects import ContainerFlow
+from pyswarm.overlay.types.flows import Flow
 from pyswarm.overlay.vips.plan import (
     ReadyTasks,
     VipAction,
@@ -125,16 +125,16 @@ def test_only_further_tasks_of_a_service_can_wait(have: VipTable, want: VipTable
 def test_flows_to_tasks_that_are_gone_are_stale(
     protocol: int, sent_to: str, routed_to: str, answered: bool, stale: bool
 ) -> None:
-    flow = ContainerFlow(protocol, sent_to, routed_to, answered)
+    flow = Flow(protocol, sent_to, routed_to, answered)
     assert is_stale(flow, {VIP}, {VIP: (TASK,), "10.0.1.251": (TASK,)}) == stale
 
 
 def test_a_connection_ends_with_its_task_but_not_before() -> None:
     """Otherwise a new one from the same port would be sent to an address without a task."""
-    flow = ContainerFlow(TCP, VIP, GONE, answered=True)
+    flow = Flow(TCP, VIP, GONE, answered=True)
     assert not is_stale(flow, {VIP}, {VIP: (TASK,)}, lost=())
     assert is_stale(flow, {VIP}, {VIP: (TASK,)}, lost={GONE})
-    assert not is_stale(ContainerFlow(TCP, "10.0.1.251", GONE, answered=True), {VIP}, {VIP: (TASK,)}, lost={GONE})
+    assert not is_stale(Flow(TCP, "10.0.1.251", GONE, answered=True), {VIP}, {VIP: (TASK,)}, lost={GONE})
 
 
 def test_addresses_of_ended_tasks_are_found() -> None:
@@ -145,7 +145,7 @@ def test_addresses_of_ended_tasks_are_found() -> None:
 
 
 def test_flows_of_a_removed_service_are_stale() -> None:
-    assert is_stale(ContainerFlow(UDP, VIP, TASK, True), {VIP}, {})
+    assert is_stale(Flow(UDP, VIP, TASK, True), {VIP}, {})
 
 
 def dnat(count: int, data: str = "@t0a0001fa") -> dict[str, Any]:

@@ -1,6 +1,6 @@
 """The size of the messages that change containers' tables; integration tests check their meaning on a kernel."""
 
-from pyswarm.overlay.linux.viptable import VipMessages
+from pyswarm.overlay.vips.messages import VipMessages
 from pyswarm.overlay.vips.plan import VipTable
 
 

@@ -1,0 +1,47 @@
+"""A task's health check: its configuration for the engine, and its result. Pure.
+
+The engine runs the check. ``agent/transitions.py`` decides what the result means for the task.
+"""
+
+from collections.abc import Mapping
+from typing import Any
+
+from pyswarm.common.types.container import HealthConfig
+
+#: The engine's default for how many health checks in a row have to fail.
+_DEFAULT_RETRIES = 3
+
+
+def healthcheck_config(given: HealthConfig) -> dict[str, Any]:
+    """The ``Healthcheck`` of ``POST /containers/create``. Fields that are left out come from the image."""
+    found: dict[str, Any] = {
+        "Test": list(given.test),
+        "Interval": given.interval_ns,
+        "Timeout": given.timeout_ns,
+        "Retries": given.retries,
+        "StartPeriod": given.start_period_ns,
+        "StartInterval": given.start_interval_ns,
+    }
+    return {key: value for key, value in found.items() if value}
+
+
+def health_status(state: Mapping[str, Any], check: Mapping[str, Any]) -> str:
+    """The health as the engine names it; empty without a health check.
+
+    The engine also says ``unhealthy`` whenever it stops checking, at a pause or at the container's end. That
+    counts only if enough checks have failed.
+    """
+    health = state.get("Health") or {}
+    found = str(health.get("Status") or "")
+    if found == "unhealthy" and health.get("FailingStreak", 0) < (check.get("Retries") or _DEFAULT_RETRIES):
+        return "starting"
+    return "" if found == "none" else found
+
+
+def failure_output(state: Mapping[str, Any]) -> str:
+    """The last line of a failed health check: before it, programs print their progress or a traceback."""
+    checks = (state.get("Health") or {}).get("Log") or ()
+    if not checks or not checks[-1].get("ExitCode"):
+        return ""
+    lines = str(checks[-1].get("Output") or "").strip().splitlines()
+    return lines[-1] if lines else ""

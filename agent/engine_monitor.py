@@ -1,0 +1,151 @@
+"""Follows whether the engine answers, and learns what changed while it did not."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+import msgspec
+
+from pyswarm.agent.engine import RELOADED, Engine, EngineError, EngineEvent, EngineUnavailable
+from pyswarm.agent.metrics import AgentMetrics
+from pyswarm.common.backoff import Backoff
+from pyswarm.common.clock import Clock
+from pyswarm.common.log import get_logger
+from pyswarm.common.tasks import until_first_ends, wait_at_most
+from pyswarm.common.types import NodeDescription
+
+log = get_logger("agent")
+
+RETRY_FIRST_S = 0.1
+RETRY_MAX_S = 2.0
+#: Also how long, beyond one call's limit, an engine that hangs with its connections open can go unnoticed.
+AUDIT_S = 15.0
+#: A host can be renamed, and an engine's labels changed, while both run. Users expect to see that within a minute.
+DESCRIBE_S = 30.0
+#: After this long without an engine, the tasks of its host are to run elsewhere. Restarting an engine with all its
+#: containers takes less.
+ENGINE_TIMEOUT_S = 60.0
+#: Events are asked for from a little before the look at all containers, so that none is missed in between.
+_OVERLAP_S = 1.0
+
+
+class EngineMonitor:
+    """Follows the engine's events; when they break off, the engine is absent until it answers again.
+
+    ``on_up`` is awaited each time the engine answers (again), as everything may have changed meanwhile. ``audit``
+    is awaited at intervals while the engine answers, and raises when it does not.
+    """
+
+    def __init__(
+        self,
+        engine: Engine,
+        clock: Clock,
+        metrics: AgentMetrics,
+        *,
+        description: NodeDescription,
+        on_up: Callable[[], Awaitable[None]],
+        audit: Callable[[], Awaitable[None]],
+        on_down: Callable[[], None],
+        on_event: Callable[[EngineEvent], None],
+        on_description: Callable[[], None],
+        timeout_s: float = ENGINE_TIMEOUT_S,
+    ) -> None:
+        self._engine = engine
+        self._clock = clock
+        self._metrics = metrics
+        self._on_up = on_up
+        self._on_event = on_event
+        self._on_description = on_description
+        self._audit = audit
+        self._on_down = on_down
+        self._timeout_s = timeout_s
+        self._up = False
+        #: Since when the engine has not been usable; None while it is.
+        self._down_since_s: float | None = None
+        self._asked = asyncio.Event()
+        self._reloaded = asyncio.Event()
+        self.description = description
+
+    @property
+    def up(self) -> bool:
+        """Whether the engine answered when last asked."""
+        return self._up
+
+    async def asked(self) -> None:
+        """Waits until the engine was asked once, with or without an answer."""
+        await self._asked.wait()
+
+    async def run(self) -> None:
+        """Follows the engine until cancelled."""
+        retry = Backoff(RETRY_FIRST_S, RETRY_MAX_S)
+        while True:
+            began_s = self._clock.monotonic()
+            try:
+                since_s = self._clock.now() - _OVERLAP_S
+                description = await self._engine.describe()
+                if not self.up:
+                    log.info("engine is ready", version=description.engine.engine_version)
+                self._up = True
+                self._metrics.engine_up.set(1)
+                if not self.description.engine_lost:
+                    self._tell(description)
+                await self._on_up()
+                if self._down_since_s is not None:
+                    # An engine that describes itself may still hang when asked about a container.
+                    await self._audit()
+                    self._down_since_s = None
+                    self._tell(description)
+                await self._follow(since_s)
+            except EngineError as exc:
+                self._absent(str(exc))
+            except Exception as exc:
+                log.exception("cannot follow the engine")
+                self._absent(f"internal error of the agent: {exc!r}")
+            if self._clock.monotonic() - began_s > RETRY_MAX_S:
+                retry.reset()
+            await self._clock.sleep(retry.next_s())
+
+    async def _follow(self, since_s: float) -> None:
+        """Passes events on, and looks at everything at intervals; raises when the engine does not answer."""
+        await until_first_ends(self._events(since_s), self._audits(), self._descriptions())
+
+    async def _events(self, since_s: float) -> None:
+        async for event in self._engine.events(since_s):
+            if event.action == RELOADED:
+                self._reloaded.set()
+            else:
+                self._on_event(event)
+        raise EngineUnavailable("the engine's events ended")
+
+    async def _audits(self) -> None:
+        while True:
+            await self._clock.sleep(AUDIT_S)
+            await self._audit()
+
+    async def _descriptions(self) -> None:
+        """Describes host and engine anew at intervals, and when the engine has read its configuration."""
+        while True:
+            await wait_at_most(self._reloaded, self._clock, DESCRIBE_S)
+            self._reloaded.clear()
+            try:
+                self._tell(await self._engine.describe())
+            except EngineError as exc:
+                # Whether the engine is away is decided by its events and the audits.
+                log.debug("the engine does not describe itself", reason=str(exc))
+
+    def _absent(self, reason: str) -> None:
+        if self._up:
+            log.warning("engine is not usable", reason=reason)
+        self._up = False
+        self._metrics.engine_up.set(0)
+        self._on_down()
+        now_s = self._clock.monotonic()
+        if self._down_since_s is None:
+            self._down_since_s = now_s
+        lost = now_s - self._down_since_s >= self._timeout_s
+        self._tell(msgspec.structs.replace(self.description, engine_error=reason, engine_lost=lost))
+
+    def _tell(self, description: NodeDescription) -> None:
+        if description != self.description:
+            self.description = description
+            self._on_description()
+        self._asked.set()

@@ -1,0 +1,79 @@
+"""Which images of this host came from the swarm. Only these lose their names to other builds: what somebody made
+or loaded here keeps its name."""
+
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from pyswarm.common.durable import read_struct, write_durably
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.imagecontent import ImageContent, content_described
+from pyswarm.common.log import get_logger
+
+log = get_logger("images")
+
+_MEANING = "the images on this host count as its own"
+#: For how many images the content is remembered.
+MOST_CONTENTS = 1000
+
+
+class ReceivedImages:
+    """The names of these images, with the keys of what came, in a file.
+
+    A second file has the contents of those that this host's engine shows otherwise than the sender's did. Engines
+    drop settings that they do not know, so the key of such an image cannot be computed here.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._contents_path = path.with_name(f"{path.name}-contents")
+        self._keys: dict[str, str] | None = None
+
+    def key(self, name: str) -> str:
+        """The key of the image that came with this name; empty if none did."""
+        return self._known().get(name, "")
+
+    def put(self, name: str, key: str) -> None:
+        """Notes that an image came; without a key, that this host has one of its own."""
+        known = self._known()
+        if known.get(name, "") == key:
+            return
+        known.pop(name, None)
+        if key:
+            known[name] = key
+        _write(self._path, known)
+
+    def contents(self) -> dict[str, ImageContent]:
+        """The remembered contents, by the engine's ids of their images."""
+        found = {}
+        for image_id, text in _read(self._contents_path).items():
+            with suppress(ValueError):
+                found[image_id] = content_described(text.encode())
+        return found
+
+    def put_content(self, image_id: str, content: ImageContent) -> None:
+        """Remembers the content of an image that came."""
+        texts = _read(self._contents_path) | {image_id: content.text.decode()}
+        _write(self._contents_path, dict(list(texts.items())[-MOST_CONTENTS:]))
+
+    def _known(self) -> dict[str, str]:
+        if self._keys is None:
+            self._keys = _read(self._path)
+        return self._keys
+
+
+def _read(path: Path) -> dict[str, str]:
+    try:
+        return read_struct(path, dict[str, str], _MEANING) or {}
+    except FailedPrecondition as exc:
+        log.warning("it is not known which images came from the swarm", reason=str(exc))
+        return {}
+
+
+def _write(path: Path, values: dict[str, str]) -> None:
+    try:
+        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        write_durably(path, msgspec.msgpack.encode(values))
+    except OSError as exc:
+        log.warning("after a restart an image counts as this host's own", reason=exc.strerror)

@@ -1,0 +1,86 @@
+"""Makes those of the engine's rules that were removed before this daemon had seen them: the least that the engine
+needs to work, and those for published ports. Pure."""
+
+from collections.abc import Collection, Iterator, Mapping
+from ipaddress import IPv4Address, IPv4Network
+
+from pyswarm.overlay.enginerules.plan import (
+    ENGINE_CHAIN,
+    LEADS_TO,
+    PORT,
+    RETURN,
+    USER_CHAIN,
+    EngineContainer,
+    EngineHost,
+    Rules,
+    lost,
+)
+from pyswarm.overlay.types.network import is_overlay_bridge
+
+
+def rudiments(version: str, seen: Rules, *, bridged: bool) -> Rules:
+    """Returns the missing ones of those rules without which an engine of this version cannot make a network or
+    publish a port. The jumps to its chains count only once it has a bridge (``bridged``)."""
+    number = int(major) if (major := version.partition(".")[0]).isdigit() else 0
+    isolation = {"DOCKER-ISOLATION-STAGE-1": (RETURN,), "DOCKER-ISOLATION-STAGE-2": (RETURN,)}
+    chains: dict[str, tuple[str, ...]] = {"DOCKER": (), USER_CHAIN: (RETURN,)}
+    if number < 28:
+        chains |= {**isolation, "FORWARD": ("-j DOCKER-USER", "-j DOCKER-ISOLATION-STAGE-1")}
+    else:
+        inner = ("DOCKER-CT", "DOCKER-ISOLATION-STAGE-1" if number < 29 else "DOCKER-INTERNAL", "DOCKER-BRIDGE")
+        chains |= dict.fromkeys((*inner, *(["DOCKER-ISOLATION-STAGE-2"] if number < 29 else [])), ())
+        chains |= {USER_CHAIN: (), "DOCKER-FORWARD": tuple(f"-j {name}" for name in inner)}
+        chains |= {"FORWARD": ("-j DOCKER-USER", "-j DOCKER-FORWARD")}
+    to_host = "-m addrtype --dst-type LOCAL -j DOCKER"
+    # Without its proxy ("userland-proxy": false) the engine redirects the host's connections to 127.0.0.0/8 as
+    # well.
+    unproxied = to_host in seen.get("nat", {}).get("OUTPUT", ())
+    output = to_host if unproxied else f"! -d 127.0.0.0/8 {to_host}"
+    nat = {"DOCKER": (), "PREROUTING": (to_host,), "OUTPUT": (output,)}
+    gone = lost({"filter": chains, "nat": nat}, seen)
+    return (
+        gone if bridged or any(name not in seen.get(table, {}) for table in gone for name in gone[table]) else {}
+    )
+
+
+def port_rules(seen: Rules, host: EngineHost) -> Rules:
+    """Returns the rules for published ports that have none: their containers started just when the other rules
+    were removed, so that nobody has seen theirs. All versions of the engine write them alike."""
+    nat = seen.get("nat", {}).get(ENGINE_CHAIN, ())
+    led = {
+        (*came.groups(), *leads.groups())
+        for rule in nat
+        if (leads := LEADS_TO.search(rule)) and (came := PORT.search(rule))
+    }
+    dnat, accept = [], []
+    for container in host.containers:
+        ways = sorted(_bridges_of(container, host.devices))
+        for port in sorted(container.ports, key=lambda port: (port.protocol, port.published, port.addr)):
+            served = any((port.protocol, str(port.published), addr, str(port.number)) in led for _, addr in ways)
+            if not port.published or not ways or served:
+                continue
+            bridge, addr = ways[0]
+            to, kind = f"-d {port.addr}/32 " if port.addr else "", f"-p {port.protocol} -m {port.protocol}"
+            # With its proxy, the engine leaves packets from the bridge itself to that.
+            to += f"! -i {bridge} " if f"-i {bridge} -j RETURN" in nat else ""
+            dnat.append(f"{to}{kind} --dport {port.published} -j DNAT --to-destination {addr}:{port.number}")
+            accept.append(f"-d {addr}/32 ! -i {bridge} -o {bridge} {kind} --dport {port.number} -j ACCEPT")
+    return {"nat": {ENGINE_CHAIN: dnat}, "filter": {ENGINE_CHAIN: accept}} if dnat else {}
+
+
+def with_ports(seen: Rules, ports: Rules) -> Rules:
+    """Returns the order in which the engine has `port_rules` among the present rules."""
+    order: dict[str, dict[str, list[str]]] = {}
+    for table, chains in ports.items():
+        there, new = list(seen.get(table, {}).get(ENGINE_CHAIN, ())), list(chains[ENGINE_CHAIN])
+        order[table] = {ENGINE_CHAIN: there + new if table == "nat" else new + there}
+    return order
+
+
+def _bridges_of(container: EngineContainer, devices: Mapping[str, Collection[str]]) -> Iterator[tuple[str, str]]:
+    """Returns the host's bridges that a container is on, with its address there. Bridges of the cluster's networks
+    are left out: the engine publishes nothing through them."""
+    for device, subnets in devices.items():
+        for addr in container.addrs:
+            if not is_overlay_bridge(device) and any(IPv4Address(addr) in IPv4Network(s) for s in subnets):
+                yield device, addr

@@ -1,0 +1,284 @@
+"""The leader's management of etcd: checks its health, asks ``plan.next_step`` what to do, and does it."""
+
+import asyncio
+import dataclasses
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+
+from prometheus_client import CollectorRegistry, Counter, Gauge
+
+from pyswarm.common.clock import Clock, SystemClock
+from pyswarm.common.log import get_logger
+from pyswarm.overlay.etcd.admin import EtcdAdmin, ListedMember
+from pyswarm.overlay.etcd.channel import EtcdTLS, Identity
+from pyswarm.overlay.etcd.client import EtcdClient
+from pyswarm.overlay.etcd.codec import PREFIX, Keys
+from pyswarm.overlay.etcd.errors import EtcdError, EtcdUnavailable
+from pyswarm.overlay.etcd.plan import (
+    AddLearner,
+    Bootstrap,
+    EtcdAssignment,
+    EtcdHealth,
+    EtcdHosts,
+    EtcdMember,
+    EtcdPlan,
+    EtcdStep,
+    EtcdTimeouts,
+    MemberHealth,
+    Promote,
+    Remove,
+    Secure,
+    Settled,
+    StorePlan,
+    Wait,
+    assignment_for,
+    decode_plan,
+    encode_plan,
+    next_step,
+)
+from pyswarm.overlay.etcd.server import QUOTA_BYTES, release_of
+from pyswarm.overlay.etcd.users import UserDirectory
+
+__all__ = [
+    "EtcdAssignment",
+    "EtcdController",
+    "EtcdHosts",
+    "EtcdPlan",
+    "assignment_for",
+    "decode_plan",
+    "encode_plan",
+]
+log = get_logger("etcd")
+_STEPS_PER_TICK = 8
+_STATUS_TIMEOUT_S = 1.5
+
+
+class ControllerMetrics:
+    """Metrics that exist while this manager leads."""
+
+    def __init__(self, collectors: CollectorRegistry) -> None:
+        self.reachable = Gauge("pyswarm_etcd_reachable", "1 while etcd has a quorum", registry=collectors)
+        self.members = Gauge("pyswarm_etcd_members", "Members that vote", registry=collectors)
+        self.etcd_generation = Gauge("pyswarm_etcd_generation", "Times etcd was founded", registry=collectors)
+        self.steps = Counter(
+            "pyswarm_etcd_steps", "Changes made to etcd's membership", ["step"], registry=collectors
+        )
+
+
+class MemberDowntimes:
+    """How long members have not answered. A node that is added again is another member, and has its own time to
+    start, even at the same address."""
+
+    def __init__(self) -> None:
+        self._since_s: dict[int, float] = {}  # by member id
+
+    def of(self, member: ListedMember, now_s: float, *, healthy: bool) -> float:
+        """Returns for how many seconds the member has not answered; 0 if it is ``healthy``."""
+        if healthy:
+            self._since_s.pop(member.member_id, None)
+            return 0.0
+        return now_s - self._since_s.setdefault(member.member_id, now_s)
+
+
+class EtcdController:
+    """Exists while this manager leads. ``client`` follows the plan; the writer uses it too."""
+
+    def __init__(
+        self,
+        identity: Identity,
+        persist: Callable[[EtcdPlan], Awaitable[None]],
+        *,
+        prefix: str = PREFIX,
+        clock: Clock | None = None,
+        limits: EtcdTimeouts | None = None,
+        collectors: CollectorRegistry | None = None,
+    ) -> None:
+        self._persist = persist
+        self._keys = Keys(prefix)
+        self._prefix = prefix
+        self._clock: Clock = clock or SystemClock()
+        self._limits = limits or EtcdTimeouts()
+        self._metrics = ControllerMetrics(collectors or CollectorRegistry())
+        self.client = EtcdClient((), EtcdTLS.of_identity(identity), timeout_s=2.0)
+        self._admin = EtcdAdmin(self.client)
+        self._etcd_generation = -1
+        self._users: UserDirectory | None = None
+        self._secured = False
+        self._refusal = ""
+        self._failed_bootstraps = 0
+        self._lost_at: float | None = None
+        self._downtimes = MemberDowntimes()
+        self._failed_at: dict[str, float] = {}  # by node
+        #: When each node's member was last found healthy.
+        self.healthy_at_s: dict[str, float] = {}
+
+    async def close(self) -> None:
+        """Closes the connections."""
+        await self.client.close()
+
+    async def set_identity(self, identity: Identity) -> None:
+        """Uses a renewed certificate from now on."""
+        await self.client.set_tls(EtcdTLS.of_identity(identity))
+
+    async def tick(self, plan: EtcdPlan, managers: EtcdHosts, roles: Mapping[str, str]) -> EtcdStep:
+        """Does what is to be done now, and returns the last step: Settled, or the one that has to be continued
+        later.
+
+        ``roles`` are all nodes of the cluster (node id -> ``manager`` or ``worker``). Call it again after a second
+        or so, and whenever managers or nodes have changed. Raises what ``persist`` raises.
+        """
+        step: EtcdStep = Settled()
+        for _ in range(_STEPS_PER_TICK):
+            await self._adopt(plan)
+            health = await self._inspect(plan)
+            limits = self._timeouts()
+            if self._failed_bootstraps and health.unreachable_for_s >= limits.broken_after_s:
+                self._failed(plan.members)
+            step = next_step(plan, self._with_failures(managers), health, limits)
+            try:
+                # First, as steps may take long: a node without a user cannot read the data plane's state.
+                if health.reachable and not plan.sealed and self._users is not None:
+                    await self._users.ensure(roles)
+                if isinstance(step, Settled | Wait):
+                    return step
+                before, plan = plan, await self._do(step, plan, roles)
+            except EtcdError as exc:
+                self._note(f"{type(step).__name__}: {exc}")
+                return Wait(str(exc))
+            if isinstance(step, Remove):
+                gone = [member for member in before.members if member not in plan.members]
+                self._failed(member for member in gone if managers.addrs.get(member.node_id) == member.addr)
+            elif isinstance(step, AddLearner | Bootstrap):
+                # The newcomer has its own time to start, even where etcd failed before.
+                self._failed_at.pop(plan.members[-1].node_id, None)
+            self._metrics.steps.labels(type(step).__name__).inc()
+            if isinstance(step, Bootstrap | StorePlan):
+                return step  # daemons have to start or restart etcd first
+        return step
+
+    def _failed(self, members: Iterable[EtcdMember]) -> None:
+        """Remembers that etcd failed on these nodes: others are tried before them."""
+        self._failed_at.update({member.node_id: self._clock.monotonic() for member in members})
+
+    def _with_failures(self, managers: EtcdHosts) -> EtcdHosts:
+        now_s = self._clock.monotonic()
+        failed = {node_id: now_s - at_s for node_id, at_s in self._failed_at.items()}
+        return dataclasses.replace(managers, failed_for_s={**failed, **managers.failed_for_s})
+
+    def _timeouts(self) -> EtcdTimeouts:
+        """Returns the limits, with a longer wait after each unsuccessful founding: a slow machine may need more
+        time to start etcd than the usual limit allows."""
+        factor = 2 ** min(self._failed_bootstraps, 4)
+        return dataclasses.replace(self._limits, broken_after_s=self._limits.broken_after_s * factor)
+
+    def _note(self, refusal: str) -> None:
+        """Logs once why a step does not work yet."""
+        if refusal != self._refusal:
+            log.debug("etcd does not take this step yet", reason=refusal)
+        self._refusal = refusal
+
+    async def _adopt(self, plan: EtcdPlan) -> None:
+        """Follows a plan that has changed, perhaps by another leader."""
+        await self.client.set_endpoints(plan.client_endpoints)
+        if plan.generation != self._etcd_generation:
+            self._etcd_generation = plan.generation
+            self._users = UserDirectory(self._admin, self._prefix)
+            self._secured = False
+            self._lost_at = None
+            self._downtimes = MemberDowntimes()
+            self._metrics.etcd_generation.set(plan.generation)
+
+    async def _inspect(self, plan: EtcdPlan) -> EtcdHealth:
+        now = self._clock.monotonic()
+        members: tuple[ListedMember, ...] = ()
+        try:
+            if not plan.members:
+                raise EtcdUnavailable("no etcd member is planned")
+            await self.client.get(self._keys.fence)
+            members = await self._admin.members()
+        except EtcdError as exc:
+            if self._lost_at is None:
+                self._lost_at = now
+                if not isinstance(exc, EtcdUnavailable):
+                    log.warning("etcd refuses the leader", reason=str(exc))
+            self._metrics.reachable.set(0)
+            return EtcdHealth(False, unreachable_for_s=now - self._lost_at)
+        self._lost_at = None
+        self._failed_bootstraps = 0
+        seen = await asyncio.gather(*(self._inspect_member(plan, m, now) for m in members))
+        healthy = {health.peer_url for health, _ in seen if health.healthy}
+        self.healthy_at_s |= {member.node_id: now for member in plan.members if member.peer_url in healthy}
+        self._metrics.reachable.set(1)
+        self._metrics.members.set(sum(not m.learner for m in members))
+        return EtcdHealth(
+            True,
+            members=tuple(health for health, _ in seen),
+            no_space=any(no_space for _, no_space in seen),
+            secured=self._secured,
+        )
+
+    async def _inspect_member(self, plan: EtcdPlan, member: ListedMember, now: float) -> tuple[MemberHealth, bool]:
+        """Returns the health of one member, and whether its disk quota is used up."""
+        peer_url = member.peer_urls[0] if member.peer_urls else ""
+        healthy, no_space, release = False, False, None
+        planned = next((m for m in plan.members if m.peer_url == peer_url), None)
+        if planned is not None:
+            try:
+                status = await self._admin.status(planned.client_endpoint, _STATUS_TIMEOUT_S)
+                healthy = status.member_id == member.member_id and status.leader_id != 0
+                release = release_of(status.version)
+                if any("NOSPACE" in error for error in status.errors):
+                    # Any node may raise this alarm in etcd 3.4, so it counts only if the size agrees.
+                    no_space = status.db_size_bytes > QUOTA_BYTES // 2
+                    if not no_space:
+                        log.warning("etcd's alarm of missing space is false; clearing it", node=planned.node_id)
+                        await self._clear_alarm()
+            except EtcdError:
+                healthy = False
+        down_for_s = self._downtimes.of(member, now, healthy=healthy)
+        return MemberHealth(member.member_id, peer_url, member.learner, healthy, down_for_s, release), no_space
+
+    async def _clear_alarm(self) -> None:
+        try:
+            await self._admin.clear_no_space()
+        except EtcdError as exc:
+            log.warning("the alarm was not cleared", reason=str(exc))
+
+    async def _do(self, step: EtcdStep, plan: EtcdPlan, roles: Mapping[str, str]) -> EtcdPlan:
+        """Does ``step``, and returns the plan that is stored after it.
+
+        etcd is changed before the plan. If the leader is lost in between, etcd has a member that is not in the
+        plan, and the next leader removes it.
+        """
+        match step:
+            case Bootstrap(new, reason):
+                if plan.members:
+                    log.warning("founding etcd anew", reason=reason)
+                else:
+                    log.info("founding etcd", reason=reason)
+                await self._persist(new)
+                self._failed_bootstraps += 1
+                return new
+            case Secure():
+                assert self._users is not None  # noqa: S101 - _adopt has made it
+                await self._users.secure(roles)
+                self._secured = True
+            case StorePlan(new, reason):
+                log.info("etcd plan changed", reason=reason)
+                await self._persist(new)
+                return new
+            case AddLearner(member, new):
+                await self._admin.add_learner(member.peer_url)
+                await self._persist(new)
+                log.info("etcd member added", node=member.node_id)
+                return new
+            case Promote(member_id):
+                await self._admin.promote(member_id)
+            case Remove(member_id, new, reason):
+                await self._admin.remove(member_id)
+                if new != plan:
+                    await self._persist(new)
+                log.warning("etcd member removed", reason=reason)
+                return new
+            case Wait() | Settled():
+                pass
+        return plan

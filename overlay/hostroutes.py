@@ -1,0 +1,53 @@
+"""Finds the destinations of this host's own routes, which a cluster network with the same addresses would make
+unreachable."""
+
+import socket
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from ipaddress import IPv4Network
+
+from pyswarm.common.types import HostRoute
+from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.linux import rtnetlink
+from pyswarm.overlay.mesh.names import DEVICE
+from pyswarm.overlay.mesh.routing import PlainRoute, unicast_routes
+from pyswarm.overlay.types.network import is_overlay_bridge
+
+#: A wider route is half of a default route, as VPNs add it beside the real one.
+_WIDEST_PREFIX = 8
+_PRIVATE = tuple(IPv4Network(text) for text in ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16"))
+
+
+def host_routes() -> tuple[HostRoute, ...]:
+    """Returns the routes to real destinations, in any table of the namespace of this process; the widest first.
+    Blocking; raises OverlayError."""
+    try:
+        with rtnetlink.RouteSocket() as sock:
+            routes = list(unicast_routes(sock))
+        names = {index: _name_of(index) for index in {route.device for route in routes}}
+        return tuple(to_somebody(routes, names))
+    except OSError as exc:
+        raise OverlayError(f"cannot read this host's routes: {exc.strerror or exc}") from exc
+
+
+def _name_of(index: int) -> str:
+    with suppress(OSError):  # the device may be gone
+        return socket.if_indextoname(index)
+    return ""
+
+
+def to_somebody(routes: Iterable[PlainRoute], names: Mapping[int, str]) -> Iterator[HostRoute]:
+    """Yields the routes to real destinations.
+
+    Those of cluster networks and of the mesh are left out, and so are routes for everything else: default routes,
+    and those to a gateway for a whole private range. ``names``: of devices, by index. Pure.
+    """
+    found = {
+        (route.dst, names[route.device])
+        for route in routes
+        if route.dst.prefixlen >= _WIDEST_PREFIX
+        and not (route.has_gateway and any(private.subnet_of(route.dst) for private in _PRIVATE))
+    }
+    for dst, device in sorted(found, key=lambda each: (each[0].prefixlen, each)):
+        if not is_overlay_bridge(device) and device != DEVICE:
+            yield HostRoute(str(dst), device)

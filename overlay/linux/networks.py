@@ -1,0 +1,195 @@
+"""Reads everything that the kernel has of a network, and carries out a plan.
+
+Blocking, and meant for one worker thread: netlink answers at once, but reading thousands of entries takes tens of
+milliseconds, for which the event loop must not wait.
+"""
+
+import os
+from collections.abc import Sequence
+
+import msgspec
+
+from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.linux import rtnetlink
+from pyswarm.overlay.linux.bridge_nf import give_back, spare_overlay_bridges
+from pyswarm.overlay.linux.linkchanges import LinkChanges, netlink
+from pyswarm.overlay.linux.links import bridge_links, find_underlay, index_of, loose_ports, vxlan_links
+from pyswarm.overlay.types.network import (
+    BridgeLink,
+    ClearBridgeNf,
+    CreateBridge,
+    CreateVxlan,
+    DeleteLink,
+    DelFdbMaster,
+    DelFdbSelf,
+    DelNeighbour,
+    EntryOp,
+    KernelNetwork,
+    NetworkOp,
+    PutFdbMaster,
+    PutFdbSelf,
+    PutNeighbour,
+    SetLink,
+    SetPortFlags,
+    Underlay,
+    VxlanLink,
+    bridge_name,
+    vxlan_name,
+)
+
+_LINK_OPS = (DeleteLink, CreateBridge, CreateVxlan, SetLink, SetPortFlags, ClearBridgeNf)
+_SELF_STATE = rtnetlink.NUD_PERMANENT | rtnetlink.NUD_NOARP
+_FOREIGN = (rtnetlink.NDA_PORT, rtnetlink.NDA_VNI, rtnetlink.NDA_IFINDEX)
+
+
+class Devices(msgspec.Struct, frozen=True):
+    """The devices of this host that matter to the overlay, by name."""
+
+    bridges: dict[str, BridgeLink]
+    vxlans: dict[str, VxlanLink]
+    loose: dict[str, str]  # see `loose_ports`
+
+
+class Kernel:
+    """Opens netlink sockets in the network namespace of the calling thread."""
+
+    def __init__(self, changes: LinkChanges, route: rtnetlink.RouteSocket) -> None:
+        self._changes = changes
+        self._route = route
+
+    def underlay(self, addr: str) -> Underlay:
+        """Returns the device that has this host's underlay address."""
+        return find_underlay(self._route, addr)
+
+    def devices(self) -> Devices:
+        """Returns all bridges and VXLAN devices, and containers' interfaces that should be on a bridge."""
+        return Devices(bridge_links(self._route), vxlan_links(self._route), loose_ports(self._route))
+
+    def spare_overlay_bridges(self, devices: Devices) -> bool:
+        """See `bridge_nf`."""
+        return spare_overlay_bridges(self._changes, devices.bridges.values())
+
+    def give_back_bridge_settings(self) -> None:
+        """See `bridge_nf`."""
+        give_back(self._changes, self.devices().bridges.values())
+
+    def network(self, vni: int, devices: Devices) -> KernelNetwork:
+        """Returns everything that the kernel has of the network with this VNI."""
+        bridge = devices.bridges.get(bridge_name(vni))
+        vxlan = devices.vxlans.get(vxlan_name(vni))
+        fdb_self: dict[str, str] = {}
+        fdb_master: dict[str, bool] = {}
+        if vxlan is not None:
+            for state, flags, attrs in self._route.fdb(vxlan.index):
+                mac = rtnetlink.mac_text(attrs.get(rtnetlink.NDA_LLADDR, b""))
+                if flags & rtnetlink.NTF_SELF:
+                    fdb_self[mac] = _destination(state, attrs, seen=mac in fdb_self)
+                # The bridge itself adds a permanent entry for the port's own MAC. Entries with a VLAN are
+                # duplicates that the kernel adds, and does not use without VLAN filtering.
+                elif not state & rtnetlink.NUD_PERMANENT and rtnetlink.NDA_VLAN not in attrs:
+                    fdb_master[mac] = bool(state & rtnetlink.NUD_NOARP)
+        neighbours = self.neighbours(bridge.index) if bridge is not None else {}
+        return KernelNetwork(bridge, vxlan, fdb_self, fdb_master, neighbours, devices.loose)
+
+    def destinations(self, index: int) -> dict[str, str]:
+        """Returns the destination for each MAC on a VXLAN device that is no bridge port, as in
+        ``KernelNetwork``."""
+        found: dict[str, str] = {}
+        for state, _, attrs in self._route.fdb(index):
+            mac = rtnetlink.mac_text(attrs.get(rtnetlink.NDA_LLADDR, b""))
+            found[mac] = _destination(state, attrs, seen=mac in found)
+        return found
+
+    def neighbours(self, index: int) -> dict[str, str]:
+        """Returns the permanent neighbours on a device: address -> MAC."""
+        found = {}
+        for state, _, attrs in self._route.neighbours(index):
+            if state & rtnetlink.NUD_PERMANENT and rtnetlink.NDA_DST in attrs:
+                addr = rtnetlink.addr_text(attrs[rtnetlink.NDA_DST])
+                found[addr] = rtnetlink.mac_text(attrs.get(rtnetlink.NDA_LLADDR, b""))
+        return found
+
+    def index_of(self, device: str) -> int | None:
+        """Returns the index of a device, or None if there is none of that name."""
+        return index_of(device)
+
+    def apply(self, ops: Sequence[NetworkOp]) -> None:
+        """Carries out a plan: devices in order, then entries in batches. If one entry is refused, the others are
+        still tried before that is reported."""
+        entries: list[EntryOp] = []
+        for op in ops:
+            if isinstance(op, _LINK_OPS):
+                self._changes.apply(op)
+            else:
+                entries.append(op)
+        if entries:
+            self._apply_entries(entries)
+
+    def _apply_entries(self, ops: Sequence[EntryOp]) -> None:
+        indexes = {name: index_of(name) for name in {op.device for op in ops}}
+        present = [(op, index) for op in ops if (index := indexes[op.device]) is not None]
+        missing = next((op for op in ops if indexes[op.device] is None and not _removes(op)), None)
+        refused = self._route.send([_message(op, index) for op, index in present])
+        failures = [(op, code) for at, code in refused if not _tolerable(op := present[at][0], code)]
+        if failures:
+            op, code = failures[0]
+            more = f" (and {len(failures) - 1} more)" if len(failures) > 1 else ""
+            raise OverlayError(f"cannot change an entry of {op.device}: {os.strerror(code)}{more}")
+        if missing is not None:
+            raise OverlayError(f"there is no network device {missing.device}")
+
+
+def _destination(state: int, attrs: rtnetlink.Attrs, seen: bool) -> str:
+    dst = rtnetlink.addr_text(attrs[rtnetlink.NDA_DST]) if rtnetlink.NDA_DST in attrs else ""
+    exact = dst and not seen and state & rtnetlink.NUD_PERMANENT and not any(kind in attrs for kind in _FOREIGN)
+    return dst if exact else f"?{dst}"
+
+
+def _removes(op: EntryOp) -> bool:
+    return isinstance(op, DelFdbSelf | DelFdbMaster | DelNeighbour)
+
+
+def _tolerable(op: EntryOp, code: int) -> bool:
+    return _removes(op) and code in rtnetlink.GONE
+
+
+def _message(op: EntryOp, index: int) -> bytes:
+    match op:
+        case PutFdbSelf(mac=mac, dst=dst):
+            return _fdb(True, index, _SELF_STATE, rtnetlink.NTF_SELF, mac, rtnetlink.addr_bytes(dst))
+        case DelFdbSelf(mac=mac):
+            return _fdb(False, index, _SELF_STATE, rtnetlink.NTF_SELF, mac)
+        case PutFdbMaster(mac=mac):
+            return _fdb(True, index, rtnetlink.NUD_NOARP | rtnetlink.NUD_REACHABLE, rtnetlink.NTF_MASTER, mac)
+        case DelFdbMaster(mac=mac):
+            return _fdb(False, index, rtnetlink.NUD_NOARP | rtnetlink.NUD_REACHABLE, rtnetlink.NTF_MASTER, mac)
+        case PutNeighbour(addr=addr, mac=mac):
+            return _neighbour(True, index, addr, bytes.fromhex(mac.replace(":", "")))
+        case DelNeighbour(addr=addr):
+            return _neighbour(False, index, addr)
+
+
+def _fdb(put: bool, index: int, state: int, flags: int, mac: str, dst: bytes = b"") -> bytes:
+    lladdr = bytes.fromhex(mac.replace(":", ""))
+    return rtnetlink.entry_message(
+        put=put, family=rtnetlink.AF_BRIDGE, index=index, state=state, flags=flags, dst=dst, lladdr=lladdr
+    )
+
+
+def _neighbour(put: bool, index: int, addr: str, lladdr: bytes = b"") -> bytes:
+    return rtnetlink.entry_message(
+        put=put,
+        family=2,
+        index=index,
+        state=rtnetlink.NUD_PERMANENT,
+        flags=0,
+        dst=rtnetlink.addr_bytes(addr),
+        lladdr=lladdr,
+    )
+
+
+def overlay_mtu(underlay_addr: str, at_most: int = 0) -> int:
+    """Returns the largest packet of a container that fits into one from this address to other hosts; see
+    ``Underlay.narrowed``. Raises OverlayError."""
+    with netlink(Kernel) as kernel:
+        return kernel.underlay(underlay_addr).narrowed(at_most).overlay_mtu()

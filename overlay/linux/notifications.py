@@ -1,0 +1,126 @@
+"""Receives what the kernel reports by netlink, on the event loop."""
+
+import asyncio
+import errno
+import itertools
+import socket
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import ClassVar
+
+from pyswarm.common.log import get_logger
+from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.linux import nsid
+
+log = get_logger("overlay")
+
+_READS_AT_ONCE = 64
+#: An engine that starts a container causes more than a hundred reports, one by one. So after some were read, those
+#: of this time are read together.
+_REST_S = 0.05
+_RECEIVE_BUFFER_BYTES = 8 << 20
+_SO_RCVBUFFORCE = 33  # beyond the host's limit for ordinary sockets
+
+
+def _enlarge(sock: socket.socket) -> None:
+    """Makes room for the reports caused by a pass over thousands of entries. If some are lost, that only costs
+    another pass."""
+    try:
+        sock.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _RECEIVE_BUFFER_BYTES)
+    except PermissionError:
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BUFFER_BYTES)
+
+
+class KernelNotifications:
+    """Base of what listens to reports. Calls ``on_change`` if one matters, or if some were lost."""
+
+    #: What the reports are about, for messages to users.
+    _subject: ClassVar[str]
+    _protocol: ClassVar[int] = socket.NETLINK_ROUTE
+
+    def __init__(self, on_change: Callable[[], None]) -> None:
+        self._on_change = on_change
+        self._socket: socket.socket | None = None
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._lost = False
+        self._is_held = False
+
+    def start(self) -> None:
+        """Subscribes in the network namespace of this process. Raises OverlayError."""
+        kind = socket.SOCK_RAW | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK
+        try:
+            sock = socket.socket(socket.AF_NETLINK, kind, self._protocol)
+            _enlarge(sock)
+            self._subscribe(sock)
+        except OSError as exc:
+            raise OverlayError(f"cannot watch this host's {self._subject}: {exc.strerror}") from exc
+        self._socket, self._loop = sock, asyncio.get_running_loop()
+        self._listen()
+
+    def stop(self) -> None:
+        """Stops listening."""
+        self._pause()
+        if self._socket is not None:
+            self._socket.close()
+        self._socket = None
+
+    def _listen(self) -> None:
+        if self._socket is not None and self._loop is not None and not self._is_held:
+            self._loop.add_reader(self._socket.fileno(), self._readable)
+
+    def _pause(self) -> None:
+        if self._socket is not None and self._loop is not None:
+            self._loop.remove_reader(self._socket.fileno())
+
+    @contextmanager
+    def held(self) -> Iterator[None]:
+        """Leaves reports that arrive inside the block unread until it ends."""
+        self._is_held = True
+        self._pause()
+        try:
+            yield
+        finally:
+            self._is_held = False
+            self._listen()
+
+    def _subscribe(self, sock: socket.socket) -> None:
+        raise NotImplementedError
+
+    def _matters(self, data: bytes) -> bool:
+        raise NotImplementedError
+
+    def _readable(self) -> None:
+        changed = False
+        for received in self._received():
+            changed = changed or received is None or self._matters(received[0])
+        if changed:
+            self._on_change()
+
+    def _received(self) -> Iterator[tuple[bytes, int] | None]:
+        """Yields each datagram that has arrived, with the number of its network namespace, or None if some were
+        lost: then everything has to be compared.
+
+        The kernel says once that it lost some, and goes on losing until all others are read. So None comes after
+        those.
+        """
+        for done in itertools.count():
+            if self._socket is None:
+                return
+            if done >= _READS_AT_ONCE and not self._lost:
+                return  # the rest is read later, as the event loop has other work too
+            try:
+                data, ancillary, _, _ = self._socket.recvmsg(1 << 16, nsid.ANCILLARY_BYTES)
+            except BlockingIOError:
+                if self._loop is not None:
+                    self._pause()
+                    self._loop.call_later(_REST_S, self._listen)
+                if self._lost:
+                    self._lost = False
+                    yield None
+                return
+            except OSError as exc:
+                self._lost = True
+                if exc.errno != errno.ENOBUFS:
+                    log.warning(f"missed changes to this host's {self._subject}", reason=str(exc))
+                continue
+            yield data, nsid.origin(ancillary)

@@ -1,0 +1,209 @@
+"""One pass over this host's part of the mesh: reads the kernel, plans, and applies the changes. Runs in a worker
+thread. It remembers what was in place, to tell repairs from changes of the desired state."""
+
+import contextlib
+from collections.abc import Mapping
+
+import msgspec
+
+from pyswarm.common.types import Finding
+from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.etcd.model import OverlayState
+from pyswarm.overlay.linux.conntrack import delete_flows
+from pyswarm.overlay.linux.linkchanges import netlink
+from pyswarm.overlay.linux.nft import Nft
+from pyswarm.overlay.mesh import names
+from pyswarm.overlay.mesh.enginetable import let_pass
+from pyswarm.overlay.mesh.iptables import CHAIN
+from pyswarm.overlay.mesh.masquerade import Masquerade
+from pyswarm.overlay.mesh.netlink import MeshNetlink
+from pyswarm.overlay.mesh.plan import (
+    MeshHost,
+    desired_mesh,
+    only_tasks_differ,
+    plan_mesh,
+    plan_tasks,
+)
+from pyswarm.overlay.mesh.stale import searches
+from pyswarm.overlay.mesh.table_reconciler import TableReconciler
+from pyswarm.overlay.types.findings import MISSING, mesh_findings
+from pyswarm.overlay.types.mesh import Mesh, MeshOp, Publication, SetSetting
+from pyswarm.overlay.types.network import Entries, Underlay
+
+
+class MeshOutcome(msgspec.Struct):
+    """The result of a pass. ``repairs``: how many of the changes undid outside changes."""
+
+    operations: int = 0
+    repairs: int = 0
+    repaired: list[Finding] = []
+    compared: int = 0  # entries, rules, routes and the content of tables
+
+
+class SeenHost(msgspec.Struct, frozen=True):
+    """What the desired state depends on in this kernel. ``egress`` has the subnets of each egress bridge, and
+    ``attached`` the VNIs of the networks that have a device here."""
+
+    underlay: Underlay
+    egress: dict[str, list[str]]
+    attached: frozenset[int]
+
+
+class MeshReconciler:
+    """Compares and repairs. Not thread-safe: one thread at a time."""
+
+    def __init__(self, node_id: str, underlay_addr: str, vxlan_port: int, mtu: int = 0) -> None:
+        self._node_id = node_id
+        self._underlay_addr = underlay_addr
+        self._port = vxlan_port
+        self._mtu = mtu
+        self._in_place: Mesh | None = None  # None: not known
+        self._seen: SeenHost | None = None  # at the last look
+        self._table = TableReconciler(names.NFT_TABLE)
+        self._guard = TableReconciler(names.GUARD_TABLE)
+        self._masquerade = Masquerade()
+        self._index = 0
+        #: What an earlier process left for tasks that still run: address on the network -> address on the egress
+        #: bridge.
+        self._adopted: dict[str, str] | None = None
+
+    def move(self, underlay_addr: str) -> None:
+        """Takes this host's new address; device and guard follow in the next pass."""
+        self._underlay_addr = underlay_addr
+        self._seen = None
+
+    def run(
+        self,
+        state: OverlayState,
+        egress_addrs: Mapping[str, str],
+        guarded: frozenset[int] = frozenset(),
+        *,
+        compare: bool = True,
+    ) -> MeshOutcome:
+        """Brings this host's part to the cluster's state. ``egress_addrs`` has the address of each local task on
+        the egress bridge; empty for one that has ended. ``guarded`` has the VNIs of networks that are about to
+        have a device here. Without ``compare`` it does not look at what is in place if only tasks have changed.
+        Raises OverlayError; another pass continues then."""
+        if self._adopted is None:
+            self._adopted = _egress_addrs_in_place()
+        known = {e.endpoint_id: way for e in state.endpoints.values() if (way := self._adopted.get(e.addr))}
+        seen = self._inspect(compare=compare)
+        here = MeshHost(
+            node_id=self._node_id,
+            underlay=seen.underlay,
+            port=self._port,
+            egress_addrs={**known, **egress_addrs},
+            egress_subnets=tuple(subnet for subnets in seen.egress.values() for subnet in subnets),
+            attached=guarded | seen.attached,
+        )
+        want = desired_mesh(state, here)
+        followed = None if compare else self._follow(want)
+        outcome = followed or self._bring(want)
+        # A new cluster state does not change the engine's rules.
+        if self._masquerade.stands_in or (followed is None and (compare or self._guard.damage)):
+            lost = self._masquerade.look(seen.egress)
+            outcome.repairs += len(lost)
+            outcome.repaired += lost
+        return outcome
+
+    def _inspect(self, *, compare: bool) -> SeenHost:
+        """Looks at this host anew to compare, or when the engine had not given a new bridge its address yet."""
+        if compare or self._seen is None or not all(self._seen.egress.values()):
+            with netlink(MeshNetlink) as kernel:
+                underlay = kernel.underlay(self._underlay_addr).narrowed(self._mtu)
+                self._seen = SeenHost(underlay, kernel.egress_subnets(), kernel.attached())
+        return self._seen
+
+    def remove(self) -> bool:
+        """Removes the whole mesh, also what an earlier process made. Returns whether there was anything."""
+        return self._bring(Mesh()).operations + self._masquerade.remove() > 0
+
+    def _follow(self, want: Mesh) -> MeshOutcome | None:
+        """Brings everything to ``want`` without comparing it with the kernel, which takes as long as there are
+        tasks. Returns None if not only tasks have changed, or if the kernel refuses something."""
+        known = self._in_place
+        if known == want:
+            return MeshOutcome(compared=_size(want))
+        if known is None or want.table is None or not only_tasks_differ(known, want):
+            return None
+        self._in_place = None
+        with contextlib.suppress(OverlayError), netlink(MeshNetlink) as kernel:
+            before, after = plan_tasks(want, known, kernel.settings())
+            kernel.apply(before)
+            changed = self._table.change(want.table)
+            kernel.apply(after)
+            for search in searches(known, want, kernel.addresses()):
+                delete_flows(search)
+            self._in_place = want
+            return MeshOutcome(operations=len(before) + len(after) + changed, compared=_size(want))
+        self._in_place = known
+        return None
+
+    def _bring(self, want: Mesh) -> MeshOutcome:
+        known = self._in_place
+        outcome = MeshOutcome()
+        self._in_place = None
+        # Without the mesh's table, the guard refuses packets from the mesh. So it is closed before the table is
+        # removed, and opened after it is there.
+        closing = want.table is None
+        changed = self._guard.keep(want.guard) if closing else 0
+        with netlink(MeshNetlink) as kernel:
+            have = kernel.look()
+            before, after = plan_mesh(want, have)
+            kernel.apply(before)
+            changed += self._table.keep(want.table)
+            if not closing:
+                changed += self._guard.keep(want.guard)
+            # Without published ports, now and before, the engine's chains need no check.
+            idle = closing and known is not None and known.table is None
+            chain, chain_damaged = (0, False) if idle else let_pass(not closing)
+            kernel.apply(after)
+            self._index = kernel.index()
+            here = kernel.addresses()
+        damaged = bool(self._table.damage)
+        for search in searches(known, want, here, damaged=damaged):
+            delete_flows(search)
+        outcome.operations = len(before) + len(after) + changed + chain
+        outcome.repairs = sum(bool(table.damage) for table in (self._guard, self._table))
+        outcome.repaired = [*self._guard.damage, *self._table.damage]
+        # If the desired state has changed, repairs cannot be told from new entries.
+        if known == want:
+            repairs = [op for op in (*before, *after) if not _is_of_new_bridge(op)]
+            outcome.repairs += int(chain_damaged) + len(repairs)
+            chains = [Finding("rule", MISSING, f"in iptables' chain {CHAIN}")] if chain_damaged else []
+            outcome.repaired += [*mesh_findings(repairs, have), *chains]
+        outcome.compared = _size(want)
+        self._in_place = want
+        return outcome
+
+    @property
+    def publications(self) -> tuple[Publication, ...]:
+        """The published ports that are in place."""
+        return self._in_place.publications if self._in_place is not None else ()
+
+    def watched(self) -> tuple[int, Entries] | None:
+        """Returns the index of the mesh's device, and the entries that it shall have."""
+        if self._in_place is None or self._in_place.link is None or not self._index:
+            return None
+        return self._index, Entries(self._in_place.fdb, self._in_place.neighbours)
+
+
+def _egress_addrs_in_place() -> dict[str, str]:
+    with Nft() as nft, contextlib.suppress(OverlayError):
+        listed = nft.listing(f"list map ip {names.NFT_TABLE} ways_in")
+        pairs = [pair for entry in listed if "map" in entry for pair in entry["map"].get("elem", ())]
+        return {str(addr): str(way) for addr, way in pairs}
+    return {}
+
+
+def _is_of_new_bridge(op: MeshOp) -> bool:
+    """Whether the setting belongs to a bridge that the engine may have just made, so that it was not changed from
+    outside."""
+    return isinstance(op, SetSetting) and op.device in names.EGRESS_BRIDGES
+
+
+def _size(mesh: Mesh) -> int:
+    tables = [table for table in (mesh.table, mesh.guard) if table is not None]
+    held = sum(len(chain.rules) for table in tables for chain in table.chains.values())
+    held += sum(len(named.elements) for table in tables for named in table.sets.values())
+    return len(mesh.fdb) + len(mesh.neighbours) + len(mesh.rules) + len(mesh.routes) + held

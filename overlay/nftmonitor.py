@@ -1,0 +1,149 @@
+"""Receives the kernel's reports of changes to nftables by others, and calls back when something has to be
+repaired.
+
+On the host, these are changes to the mesh's table and to the chains in which it has rules: reloading a firewall
+often begins with ``nft flush ruleset``, which removes the table, and an engine that starts writes its chains anew.
+The engine's rules have a callback of their own, as they change with each container. In containers, it is the table
+of virtual IPs: one socket receives reports from every network namespace that is connected to this one by a pair of
+devices. Changes by this process are reported too and ignored; the kernel says which of its threads made them.
+"""
+
+import os
+import socket
+import struct
+from collections.abc import Callable
+from enum import Flag, auto
+
+from pyswarm.overlay.linux import nsid, rtnetlink
+from pyswarm.overlay.linux.notifications import KernelNotifications
+from pyswarm.overlay.mesh import enginetable
+from pyswarm.overlay.mesh.iptables import CHAIN, ENTRANCE
+from pyswarm.overlay.mesh.names import GUARD_TABLE, MASQUERADE_TABLE, NFT_TABLE
+from pyswarm.overlay.vips.plan import TABLE
+
+_SOL_NETLINK, _ADD_MEMBERSHIP, _GROUP_NFTABLES = 270, 1, 7
+_SUBSYSTEM_NFTABLES = 10
+# NFT_MSG_*: the last message of each transaction, with the process that made it.
+_NEWTABLE, _DELTABLE, _NEWCHAIN, _DELCHAIN, _NEWRULE, _DELRULE, _NEWGEN = 0, 2, 3, 5, 6, 8, 15
+_TABLE, _CHAIN_OF_RULE, _CHAIN_NAME, _GEN_PID = 1, 2, 3, 2
+_NFGENMSG_BYTES = 4
+_CONTAINERS_TABLE = TABLE.encode() + b"\0"
+_BIG_U32 = struct.Struct(">I")
+
+
+#: The iptables tables in which the engine has rules, and the shared chains in which it has some.
+_ENGINE_TABLES = frozenset({"filter", "nat", "raw"})
+_SHARED_CHAINS = frozenset({"FORWARD", "PREROUTING", "POSTROUTING", "OUTPUT"})
+
+
+class _Changes(Flag):
+    """What a transaction has changed."""
+
+    NOTHING = 0
+    MESH = auto()
+    ENGINE = auto()
+    TABLE = auto()
+
+
+_ALL_OF_HOST = _Changes.MESH | _Changes.ENGINE
+
+
+class NftMonitor(KernelNotifications):
+    """Calls ``on_change`` when another process changed the mesh's table or a chain in which it has rules,
+    ``on_table`` when one changed a container's table of virtual IPs, and ``on_engine`` when the engine's rules may
+    have changed, by the engine itself or others. Runs on the event loop."""
+
+    _subject = "nftables"
+    _protocol = rtnetlink.NETLINK_NETFILTER
+
+    def __init__(
+        self, on_change: Callable[[], None], on_table: Callable[[], None], on_engine: Callable[[], None]
+    ) -> None:
+        super().__init__(on_change)
+        self._calls = {_Changes.MESH: on_change, _Changes.TABLE: on_table, _Changes.ENGINE: on_engine}
+        self._touched: dict[int, _Changes] = {}  # namespace -> changes of its present transaction
+
+    def _subscribe(self, sock: socket.socket) -> None:
+        sock.bind((0, 0))
+        nsid.hear_all(sock)
+        sock.setsockopt(_SOL_NETLINK, _ADD_MEMBERSHIP, _GROUP_NFTABLES)
+
+    def _readable(self) -> None:
+        for received in self._received():
+            if received is None:
+                self._touched.clear()
+                self._call(~_Changes.NOTHING)
+            else:
+                self._call(self._heard(*received))
+
+    def _call(self, touched: _Changes) -> None:
+        for what, call in self._calls.items():
+            if what in touched:
+                call()
+
+    def _heard(self, data: bytes, where: int) -> _Changes:
+        """Returns what the completed transactions of other processes have changed."""
+        if where != nsid.HERE:
+            return self._heard_of_container(data, where)
+        changed = _Changes.NOTHING
+        for kind, _, _, start, end in rtnetlink.messages(data):
+            is_last = kind & 0xFF == _NEWGEN
+            so_far = self._touched.get(where, _Changes.NOTHING)
+            if kind >> 8 != _SUBSYSTEM_NFTABLES or (so_far == _ALL_OF_HOST and not is_last):
+                continue
+            attrs = rtnetlink.parse_attrs(data, start + _NFGENMSG_BYTES, end)
+            if is_last:
+                if so_far and not _is_own(attrs):
+                    changed |= so_far
+                self._touched.pop(where, None)
+            elif found := _touches(kind & 0xFF, attrs):
+                self._touched[where] = so_far | found
+        return changed
+
+    def _heard_of_container(self, data: bytes, where: int) -> _Changes:
+        """Returns the same for a container's namespace.
+
+        For each new task, this process changes a table in each container, and the kernel reports every part of
+        that. So messages before the end of a transaction, which comes alone, are only searched for the table's
+        name.
+        """
+        kind, _, _, start, end = next(rtnetlink.messages(data))
+        if kind & 0xFF != _NEWGEN:
+            if _CONTAINERS_TABLE in data:
+                self._touched[where] = _Changes.TABLE
+            return _Changes.NOTHING
+        touched = self._touched.pop(where, _Changes.NOTHING)
+        if touched and _is_own(rtnetlink.parse_attrs(data, start + _NFGENMSG_BYTES, end)):
+            return _Changes.NOTHING
+        return touched
+
+
+def _is_own(end: rtnetlink.Attrs) -> bool:
+    """Whether a thread of this process made the transaction that ends with this message."""
+    pid = end.get(_GEN_PID, b"")
+    return len(pid) == _BIG_U32.size and os.path.exists(f"/proc/self/task/{_BIG_U32.unpack(pid)[0]}")
+
+
+def _touches(kind: int, attrs: rtnetlink.Attrs) -> _Changes:
+    found = _Changes.MESH if _touches_mesh(kind, attrs) else _Changes.NOTHING
+    return found | (_Changes.ENGINE if _touches_engine(kind, attrs) else _Changes.NOTHING)
+
+
+def _touches_engine(kind: int, attrs: rtnetlink.Attrs) -> bool:
+    if rtnetlink.text(attrs.get(_TABLE, b"")) not in _ENGINE_TABLES:
+        return False
+    chain = rtnetlink.text(attrs.get(_CHAIN_OF_RULE if kind in (_NEWRULE, _DELRULE) else _CHAIN_NAME, b""))
+    return chain.startswith("DOCKER") or chain in _SHARED_CHAINS
+
+
+def _touches_mesh(kind: int, attrs: rtnetlink.Attrs) -> bool:
+    table = rtnetlink.text(attrs.get(_TABLE, b""))
+    if table in (NFT_TABLE, GUARD_TABLE, MASQUERADE_TABLE):
+        return True
+    if table == enginetable.TABLE:
+        # Its chains for networks and ports change all the time.
+        return kind == _DELTABLE or rtnetlink.text(attrs.get(_CHAIN_OF_RULE, b"")) == enginetable.FORWARD
+    if kind in (_NEWRULE, _DELRULE):
+        chain = rtnetlink.text(attrs.get(_CHAIN_OF_RULE, b""))
+        return chain in (CHAIN, ENTRANCE) or (kind == _DELRULE and chain == "POSTROUTING")
+    return kind in (_NEWCHAIN, _DELCHAIN) and rtnetlink.text(attrs.get(_CHAIN_NAME, b"")) == CHAIN

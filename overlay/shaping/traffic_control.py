@@ -1,0 +1,236 @@
+"""Access to the kernel's traffic control. Blocking, for one worker thread.
+
+A container's interfaces are found from the host's side: they are the veth pairs whose other end is in the network
+namespace of its process. Nothing inside the container is read.
+"""
+
+import errno
+import os
+import socket
+import struct
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from functools import cached_property
+from typing import Any
+
+from pyroute2 import IPRoute, NetlinkError
+
+from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.linux import rtnetlink
+from pyswarm.overlay.linux.notifications import KernelNotifications
+from pyswarm.overlay.shaping.plan import (
+    IN,
+    OUT,
+    ContainerNetns,
+    Ifb,
+    MakeIfb,
+    RedirectVeth,
+    RemoveIfb,
+    ShapingOp,
+    Veth,
+)
+
+_PARENTS = {IN: 0xFFFFFFF3, OUT: 0xFFFFFFF2}  # clsact: what leaves the host's end is what the container receives
+_ROOT_HANDLE = 0x10000
+_ALL_PROTOCOLS = 0x0003
+# u32 keeps the filters of both directions in one list, and shows those of equal priority as one.
+_PRIORITIES = {IN: 1, OUT: 2}
+_NO_CLASS = 0x10001  # clsact has no classes, but pyroute2 requires one
+_UP = 0x1
+_NOT_A_NAMESPACE = 0xFFFFFFFF
+_RTMGRP_TC = 0x8
+_RTM_NEWQDISC, _RTM_DELQDISC, _RTM_NEWTFILTER, _RTM_DELTFILTER = 36, 37, 44, 45
+_TCMSG_INDEX = struct.Struct("=i")
+_TC = (_RTM_NEWQDISC, _RTM_DELQDISC, _RTM_NEWTFILTER, _RTM_DELTFILTER)
+
+
+def space_of(pid: int) -> ContainerNetns | None:
+    """Returns the network namespace of a process; None when it is gone, or is the host's own."""
+    try:
+        inode = os.stat(f"/proc/{pid}/ns/net").st_ino
+    except OSError:
+        return None
+    return None if inode == os.stat("/proc/self/ns/net").st_ino else ContainerNetns(pid, inode)
+
+
+class Shaper:
+    """Reads the host's devices once, and applies the changes after that."""
+
+    def __init__(self, ipr: IPRoute) -> None:
+        self._ipr = ipr
+        self._clsact: set[int] = set()
+
+    @cached_property
+    def _veths(self) -> list[tuple[int, int | None]]:
+        """Devices, and the namespaces of their other ends. Slow to read, so only read when a task is limited."""
+        return [(int(m["index"]), m.get_attr("IFLA_LINK_NETNSID")) for m in self._ipr.get_links(kind="veth")]
+
+    def ifbs(self) -> dict[str, Ifb]:
+        """Returns the ifb devices of this host, by name."""
+        if not (links := list(self._ipr.get_links(kind="ifb"))):
+            return {}
+        rates: dict[int, int] = {}
+        for message in self._ipr.get_qdiscs():
+            kind, options = message.get_attr("TCA_KIND"), message.get_attr("TCA_OPTIONS")
+            if kind == "clsact":
+                self._clsact.add(message["index"])
+            elif kind == "tbf" and options is not None:
+                rates[message["index"]] = int(options.get_attr("TCA_TBF_PARMS")["rate"])
+        found = {}
+        for link in links:
+            name, index = link.get_attr("IFLA_IFNAME"), link["index"]
+            alias, up = link.get_attr("IFLA_IFALIAS") or "", bool(link["flags"] & _UP)
+            found[name] = Ifb(name, index, alias, up, rates.get(index, 0))
+        return found
+
+    def veths(self, space: ContainerNetns) -> list[Veth]:
+        """Returns the host's ends of a container's interfaces; none when the container is gone."""
+        try:
+            known = self._ipr.get_netnsid(pid=space.pid)
+        except NetlinkError as exc:
+            if exc.code == errno.ESRCH:
+                return []
+            raise
+        nsid = known["nsid"] if known is not None else None
+        if nsid in (None, _NOT_A_NAMESPACE) or space_of(space.pid) != space:
+            return []
+        return [Veth(index, self._redirects(index)) for index, there in self._veths if there == nsid]
+
+    def _redirects(self, index: int) -> dict[str, int]:
+        if index not in self._clsact:
+            return {}
+        return {way: self._redirected_to(index, parent) for way, parent in _PARENTS.items()}
+
+    def _redirected_to(self, index: int, parent: int) -> int:
+        for message in self._ipr.get_filters(index=index, parent=parent):
+            if found := _target(message.get_attr("TCA_OPTIONS")):
+                return found
+        return 0
+
+    def apply(self, ops: Iterable[ShapingOp]) -> None:
+        """Carries out a plan. Raises OverlayError."""
+        with _explained():
+            for op in ops:
+                self._apply(op)
+
+    def _apply(self, op: ShapingOp) -> None:
+        match op:
+            case RemoveIfb(name=name):
+                for index in self._ipr.link_lookup(ifname=name):
+                    self._ipr.link("del", index=index)
+            case MakeIfb():
+                self._make(op)
+            case RedirectVeth():
+                self._redirect(op)
+
+    def _index_of(self, name: str) -> int:
+        for index in self._ipr.link_lookup(ifname=name):
+            return int(index)
+        raise OverlayError(f"the device {name} was removed meanwhile")
+
+    def _make(self, op: MakeIfb) -> None:
+        self._ipr.link("add", ifname=op.name, kind="ifb")
+        index = self._index_of(op.name)
+        try:
+            # First, as a device without it is never removed.
+            self._ipr.link("set", index=index, ifalias=op.alias)
+            burst, limit = op.bucket.burst, op.bucket.limit
+            rate = f"{op.bucket.rate * 8}bit"
+            self._ipr.tc("add", "tbf", index, _ROOT_HANDLE, rate=rate, burst=burst, limit=limit)
+            self._ipr.link("set", index=index, state="up")
+        except NetlinkError:
+            self._ipr.link("del", index=index)
+            raise
+
+    def _redirect(self, op: RedirectVeth) -> None:
+        target = self._index_of(op.name)
+        parent = _PARENTS[op.way]
+        if op.veth not in self._clsact:
+            with _unless(errno.EEXIST):
+                self._ipr.tc("add", "clsact", op.veth)
+            self._clsact.add(op.veth)
+        action = {"kind": "mirred", "direction": "egress", "action": "redirect", "ifindex": target}
+        rule: dict[str, Any] = {
+            "parent": parent,
+            "prio": _PRIORITIES[op.way],
+            "protocol": _ALL_PROTOCOLS,
+            "keys": ["0x0/0x0+0"],
+            "target": _NO_CLASS,
+        }
+        with _unless(errno.ENOENT, errno.EINVAL):  # removes a redirection to another device
+            self._ipr.tc("del-filter", "u32", op.veth, **rule)
+        self._ipr.tc("add-filter", "u32", op.veth, action=[action], **rule)
+
+
+def _target(options: Any) -> int:
+    """Returns the index of the device to which an u32 filter redirects everything."""
+    actions = options.get_attr("TCA_U32_ACT") if hasattr(options, "get_attr") else None
+    for _, action in actions["attrs"] if actions is not None else ():
+        given = action.get_attr("TCA_ACT_OPTIONS")
+        if action.get_attr("TCA_ACT_KIND") == "mirred" and given is not None:
+            return int(given.get_attr("TCA_MIRRED_PARMS")["ifindex"])
+    return 0
+
+
+@contextmanager
+def _unless(*codes: int) -> Iterator[None]:
+    try:
+        yield
+    except NetlinkError as exc:
+        if exc.code not in codes:
+            raise
+
+
+@contextmanager
+def _explained() -> Iterator[None]:
+    try:
+        yield
+    except (OSError, NetlinkError) as exc:
+        raise OverlayError(f"traffic control failed: {exc}") from exc
+
+
+def is_limited() -> bool:
+    """Whether there is any ifb device, which could limit a task. pyroute2 would take a thousand times longer."""
+    with _explained(), rtnetlink.RouteSocket() as route:
+        return any(True for _ in route.links("ifb"))
+
+
+@contextmanager
+def open_shaper() -> Iterator[Shaper]:
+    """Opens access to traffic control for one pass; errors are raised as OverlayError."""
+    with _explained(), IPRoute() as ipr:
+        yield Shaper(ipr)
+
+
+class TrafficMonitor(KernelNotifications):
+    """Calls ``on_change`` when traffic control of a watched device changes, or a device is added or removed. Runs
+    on the event loop, and listens only while there is something to watch."""
+
+    _subject = "traffic control"
+
+    def __init__(self, on_change: Callable[[], None]) -> None:
+        super().__init__(on_change)
+        self._watched: frozenset[int] = frozenset()
+
+    def watch(self, devices: frozenset[int]) -> None:
+        """Watches these devices, by index, from now on."""
+        before, self._watched = self._watched, devices
+        if devices and not before:
+            self.start()
+            self._on_change()  # as nobody has listened since these devices were looked at
+        elif before and not devices:
+            self.stop()
+
+    def _subscribe(self, sock: socket.socket) -> None:
+        sock.bind((0, rtnetlink.RTMGRP_LINK | _RTMGRP_TC))
+
+    def _matters(self, data: bytes) -> bool:
+        with suppress(struct.error):
+            return any(self._message_matters(data, kind, at) for kind, _, _, at, _ in rtnetlink.messages(data))
+        return False
+
+    def _message_matters(self, data: bytes, kind: int, start: int) -> bool:
+        index = _TCMSG_INDEX.unpack_from(data, start + 4)[0]
+        if kind in _TC or kind == rtnetlink.RTM_DELLINK:
+            return index in self._watched
+        return kind == rtnetlink.RTM_NEWLINK and index not in self._watched

@@ -1,0 +1,177 @@
+"""Describes what was missing, wrong or surplus in the kernel, for ``network check``. Pure.
+
+Nothing is compared here: the descriptions are made from the operations that the plans return.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+
+from pyswarm.common.types import Finding
+from pyswarm.overlay.types.mesh import (
+    DelAddr,
+    DelRoute,
+    DelRule,
+    KernelMesh,
+    MeshOp,
+    MeshRoute,
+    MeshRule,
+    PutAddr,
+    PutRoute,
+    PutRule,
+    SetSetting,
+)
+from pyswarm.overlay.types.network import (
+    ClearBridgeNf,
+    CreateBridge,
+    CreateVxlan,
+    DeleteLink,
+    DelFdbMaster,
+    DelFdbSelf,
+    DelNeighbour,
+    KernelNetwork,
+    NetworkOp,
+    PutFdbMaster,
+    PutFdbSelf,
+    PutNeighbour,
+    SetLink,
+    SetPortFlags,
+)
+
+MISSING, WRONG, SURPLUS, FAILED = "missing", "wrong", "surplus", "failed"
+#: Findings for each table: one that was flushed differs in thousands of lines.
+MAX_LINES = 20
+
+
+def network_findings(ops: Iterable[NetworkOp], have: KernelNetwork, network: str) -> list[Finding]:
+    """Describes what ``ops`` repaired on a network, given what the kernel had before."""
+    ops = list(ops)
+    found = [_link_finding(op, have.vxlan is not None, any(isinstance(o, CreateVxlan) for o in ops)) for op in ops]
+    found += [_entry_finding(op, have.fdb_self, have.fdb_master, have.neighbours) for op in ops]
+    return [Finding(kind, what, text, network) for kind, what, text in _distinct(found)]
+
+
+def mesh_findings(ops: Iterable[MeshOp], have: KernelMesh) -> list[Finding]:
+    """Describes what ``ops`` repaired on the tunnel that all networks share."""
+    ops = list(ops)
+    found = [_link_finding(op, have.link is not None, any(isinstance(o, CreateVxlan) for o in ops)) for op in ops]
+    found += [_entry_finding(op, have.fdb, {}, have.neighbours) for op in ops]
+    routes = {route.key for route in have.routes}
+    for op in ops:
+        match op:
+            case PutAddr(device=device, addr=addr):
+                found.append(("address", MISSING, f"{addr} on {device}"))
+            case DelAddr(device=device, addr=addr):
+                found.append(("address", SURPLUS, f"{addr} on {device}"))
+            case PutRule(rule=rule):
+                found.append(("rule", MISSING, _rule_text(rule)))
+            case DelRule(rule=rule):
+                found.append(("rule", SURPLUS, _rule_text(rule)))
+            case PutRoute(route=route):
+                found.append(("route", WRONG if route.key in routes else MISSING, _route_text(route)))
+            case DelRoute(route=route):
+                found.append(("route", SURPLUS, _route_text(route)))
+            case SetSetting(device=device, name=name, value=value):
+                if (seen := have.settings.get((device, name), value)) != value:
+                    found.append(("setting", WRONG, f"net.ipv4.conf.{device}.{name} was {seen}"))
+    return [Finding(kind, what, text) for kind, what, text in _distinct(found)]
+
+
+def _distinct(found: Iterable[tuple[str, str, str] | None]) -> Iterator[tuple[str, str, str]]:
+    return iter(dict.fromkeys(each for each in found if each is not None))
+
+
+def _link_finding(op: object, there: bool, recreated: bool) -> tuple[str, str, str] | None:
+    match op:
+        case CreateVxlan(device=device):
+            return "device", WRONG if there else MISSING, device
+        case CreateBridge(device=device):
+            return "device", MISSING, device
+        case DeleteLink(device=device) if not recreated:
+            return "device", SURPLUS, device
+        case SetLink(device=device, mtu=mtu, alias=alias, master=master, up=up) if not recreated:
+            wrong = {"MTU": mtu, "mark": alias, "bridge": master, "down": up}
+            return "device", WRONG, f"{device}: {', '.join(k for k, v in wrong.items() if v is not None)}"
+        case SetPortFlags(device=device) if not recreated:
+            return "device", WRONG, f"{device}: port settings"
+        case ClearBridgeNf(device=device):
+            return "device", WRONG, f"{device}: frames through iptables"
+    return None
+
+
+def _entry_finding(
+    op: object, fdb: Mapping[str, str], ports: Mapping[str, bool], neighbours: Mapping[str, str]
+) -> tuple[str, str, str] | None:
+    match op:
+        case PutFdbSelf(device=device, mac=mac, dst=dst):
+            return "fdb", WRONG if mac in fdb else MISSING, f"{mac} behind {dst} on {device}"
+        case DelFdbSelf(device=device, mac=mac):
+            return "fdb", SURPLUS, f"{mac} behind {fdb.get(mac, '?')} on {device}"
+        case PutFdbMaster(device=device, mac=mac):
+            return "fdb", WRONG if mac in ports else MISSING, f"{mac} of the bridge's port {device}"
+        case DelFdbMaster(device=device, mac=mac):
+            return "fdb", SURPLUS, f"{mac} of the bridge's port {device}"
+        case PutNeighbour(device=device, addr=addr, mac=mac):
+            return "neighbour", WRONG if addr in neighbours else MISSING, f"{addr} is {mac} on {device}"
+        case DelNeighbour(device=device, addr=addr):
+            return "neighbour", SURPLUS, f"{addr} is {neighbours.get(addr, '?')} on {device}"
+    return None
+
+
+def _rule_text(rule: MeshRule) -> str:
+    mark = f" mark {rule.mark:#x}/{rule.mask:#x}" if rule.mark else ""
+    target = f" {rule.target}" if rule.target else ""
+    return f"{rule.priority}:{' not' if rule.invert else ''}{mark} {rule.action}{target}"
+
+
+def _route_text(route: MeshRoute) -> str:
+    via = f" via {route.via}" if route.via else ""
+    return f"{'default' if route.dst == '0.0.0.0' else route.dst}{via} in table {route.table}"  # noqa: S104
+
+
+def listing_findings(table: str, wanted: str, seen: str | None) -> list[Finding]:
+    """Describes the lines in which a table of nftables differs from what was loaded. ``seen`` is None if there is
+    no table."""
+    if seen is None:
+        return [Finding("table", MISSING, table)]
+    want, have = _lines(wanted), _lines(seen)
+    found = [Finding("table", MISSING, f"{table} {place}: {line}") for place, line in _beyond(want, have)]
+    found += [Finding("table", SURPLUS, f"{table} {place}: {line}") for place, line in _beyond(have, want)]
+    # The same rules in another order have another effect.
+    return found[:MAX_LINES] or [Finding("table", WRONG, f"{table}: order of its rules")]
+
+
+def _beyond(ours: list[tuple[str, str]], others: list[tuple[str, str]]) -> Iterator[tuple[str, str]]:
+    left = Counter(others)
+    for each in ours:
+        if left[each]:
+            left[each] -= 1
+        else:
+            yield each
+
+
+def _lines(listing: str) -> list[tuple[str, str]]:
+    """Returns each line with the chain or set that it stands in."""
+    place, found = "", []
+    for raw in listing.splitlines():
+        line = raw.strip()
+        if line.endswith("{") and line.startswith(("chain ", "set ", "map ", "counter ")):
+            place = line.removesuffix("{").strip()
+        elif line and line != "}" and not line.startswith("table "):
+            found.append((place, line))
+    return found
+
+
+def vip_findings(
+    wanted: Mapping[str, tuple[str, ...]], seen: Mapping[str, tuple[str, ...]] | None, task: str
+) -> list[Finding]:
+    """Describes the virtual IPs in which a container's table differs from what was loaded. ``seen`` is None if
+    there is no table of ours."""
+    if seen is None:
+        return [Finding("vip", MISSING, f"the table of {task}")]
+    found = [Finding("vip", MISSING, f"{vip} for {task}") for vip in wanted if vip not in seen]
+    found += [Finding("vip", SURPLUS, f"{vip} for {task}") for vip in seen if vip not in wanted]
+    for vip in wanted:
+        if vip in seen and seen[vip] != wanted[vip]:
+            leads = ", ".join(seen[vip]) or "nobody"
+            found.append(Finding("vip", WRONG, f"{vip} for {task} leads to {leads}"))
+    return found[:MAX_LINES]

@@ -1,0 +1,307 @@
+"""The data plane as data: names, the desired state, the kernel's state, and the operations between them.
+
+Pure; the plan and the kernel access share it.
+"""
+
+import re
+
+import msgspec
+
+VXLAN_OVERHEAD_BYTES = 50
+"""Outer IPv4, UDP and VXLAN headers and the inner Ethernet header."""
+
+VXLAN_OVERHEAD_V6_BYTES = 70
+"""The same over an IPv6 underlay."""
+
+ALIAS_PREFIX = "pyswarm:"
+"""Each VXLAN device carries ``pyswarm:<network id>`` as its alias, by which it is recognized after a restart."""
+
+RESOLVER_ADDR = "169.254.53.53"
+"""The resolver's address. It is the same on every host, so that it can be written into a container's settings, and
+link-local, so that no packet for it leaves the host."""
+
+RESOLVER_PORT = 53
+#: Resolves to the resolver's address for every container, so that checks can tell whether queries reach it.
+RESOLVER_NAME = "resolver.pyswarm.internal"
+
+EGRESS_DEVICE = "pswgw"
+"""The egress bridge: containers leave the host through it."""
+
+_VXLAN_NAME = re.compile(r"pswv[1-9][0-9]{0,7}")
+_BRIDGE_NAME = re.compile(r"pswb[1-9][0-9]{0,7}")
+
+
+class LocalNetwork(msgspec.Struct, frozen=True):
+    """A cluster network that this host is attached to."""
+
+    network_id: str
+    name: str
+    vni: int
+    subnet: str
+    gateway: str
+    mtu: int
+
+
+def bridge_name(vni: int) -> str:
+    """The bridge that the engine makes for the network with this VNI."""
+    return f"pswb{vni}"
+
+
+def vxlan_name(vni: int) -> str:
+    """The VXLAN device of the network with this VNI."""
+    return f"pswv{vni}"
+
+
+def is_overlay_bridge(name: str) -> bool:
+    """Whether a bridge of this name belongs to a cluster network."""
+    return _BRIDGE_NAME.fullmatch(name) is not None
+
+
+def is_vxlan_device(name: str) -> bool:
+    """Whether a VXLAN device of this name is one of ours."""
+    return _VXLAN_NAME.fullmatch(name) is not None
+
+
+# --- desired ---
+
+
+class Underlay(msgspec.Struct, frozen=True):
+    """How this host reaches the others. ``index`` is 0 when the address sits on no usable device (loopback)."""
+
+    addr: str
+    index: int
+    mtu: int
+
+    @property
+    def _overhead_bytes(self) -> int:
+        return VXLAN_OVERHEAD_V6_BYTES if ":" in self.addr else VXLAN_OVERHEAD_BYTES
+
+    def overlay_mtu(self) -> int:
+        """The largest frame payload that fits into one packet between hosts."""
+        return self.mtu - self._overhead_bytes
+
+    def narrowed(self, overlay_mtu: int) -> "Underlay":
+        """Returns the same with an ``overlay_mtu`` of at most so many bytes, as packets may meet a smaller limit
+        on their way than this host's device has. 0 means no other limit."""
+        mtu = min(self.mtu, overlay_mtu + self._overhead_bytes) if overlay_mtu else self.mtu
+        return msgspec.structs.replace(self, mtu=mtu)
+
+
+class VxlanParams(msgspec.Struct, frozen=True):
+    """What is fixed when a VXLAN device is made; a device that differs has to be replaced."""
+
+    vni: int
+    local: str
+    port: int
+    link_index: int
+    learning: bool = False
+    #: Whether packets between hosts carry a checksum over IPv4. What is inside has its own. A network card that
+    #: can segment large packets inside a tunnel, but cannot checksum the outer ones as well, would leave the
+    #: segmenting to the processor.
+    udp_csum: bool = False
+
+
+class PortFlags(msgspec.Struct, frozen=True):
+    """The settings of the VXLAN device as a bridge port: nothing is learned from or flooded onto the wire."""
+
+    learning: bool = False
+    flood: bool = False
+    mcast_flood: bool = False
+    bcast_flood: bool = False
+    neigh_suppress: bool = True
+
+
+class Entries(msgspec.Struct, frozen=True):
+    """The addresses of a network's containers on other hosts."""
+
+    fdb: dict[str, str]  # MAC -> underlay address of its host
+    neighbours: dict[str, str]  # address -> MAC
+
+
+class DesiredNetwork(msgspec.Struct, frozen=True):
+    """The desired state of one attached network. ``entries`` is None when nothing is known of them: they stay as
+    they are."""
+
+    network: LocalNetwork
+    vxlan: VxlanParams
+    mtu: int
+    entries: Entries | None
+    flags: PortFlags = PortFlags()
+    here: frozenset[str] = frozenset()  # MACs of this host's containers
+
+    @property
+    def bridge(self) -> str:
+        """The name of the engine's bridge."""
+        return bridge_name(self.network.vni)
+
+    @property
+    def device(self) -> str:
+        """The name of our VXLAN device."""
+        return vxlan_name(self.network.vni)
+
+    @property
+    def alias(self) -> str:
+        """The mark by which the VXLAN device is recognized as ours."""
+        return ALIAS_PREFIX + self.network.network_id
+
+
+# --- kernel ---
+
+
+NF_TABLES = ("iptables", "ip6tables")
+"""The firewalls that a bridge can pass its frames through."""
+
+
+class BridgeLink(msgspec.Struct, frozen=True):
+    """A bridge as the kernel has it. ``nf_call`` are the tables its frames pass (`NF_TABLES`)."""
+
+    name: str
+    index: int
+    up: bool
+    nf_call: frozenset[str] = frozenset()
+    alias: str = ""
+
+
+class VxlanLink(msgspec.Struct, frozen=True):
+    """A VXLAN device as the kernel has it. ``flags`` is None when it is no bridge port."""
+
+    name: str
+    index: int
+    params: VxlanParams
+    mtu: int
+    up: bool
+    alias: str
+    master_index: int
+    flags: PortFlags | None
+    mac: str = ""
+
+
+class KernelNetwork(msgspec.Struct, frozen=True):
+    """What the kernel has of one network.
+
+    An FDB destination that is not exactly as we would make it begins with ``?``.
+    """
+
+    bridge: BridgeLink | None = None
+    vxlan: VxlanLink | None = None
+    fdb_self: dict[str, str] = {}  # MAC -> destination
+    fdb_master: dict[str, bool] = {}  # MAC the bridge sends out of our port -> static, as we make it, or learned
+    neighbours: dict[str, str] = {}  # permanent ones on the bridge
+    loose: dict[str, str] = {}  # MAC of a container's interface whose other end is on no bridge -> that end's name
+
+
+# --- operations ---
+
+
+class KernelOp(msgspec.Struct, frozen=True):
+    """One change. Devices are named, as an index exists only once the device is made."""
+
+
+class DeleteLink(KernelOp, frozen=True, tag=True):
+    """Removes a device with its entries."""
+
+    device: str
+
+
+class CreateBridge(KernelOp, frozen=True, tag=True):
+    """Makes a bridge like the engine's, and sets it up. ``addr`` is this host's address on it, with the prefix
+    length."""
+
+    device: str
+    addr: str
+    mtu: int
+    alias: str
+
+
+class CreateVxlan(KernelOp, frozen=True, tag=True):
+    """Makes a VXLAN device that is no bridge port and not up yet."""
+
+    device: str
+    params: VxlanParams
+    mtu: int
+    alias: str
+    mac: str = ""  # any, when empty
+
+
+class SetLink(KernelOp, frozen=True, tag=True):
+    """Changes those properties of a device that are not None."""
+
+    device: str
+    mtu: int | None = None
+    alias: str | None = None
+    master: str | None = None
+    up: bool | None = None
+
+
+class SetPortFlags(KernelOp, frozen=True, tag=True):
+    """Sets a device's settings as a bridge port."""
+
+    device: str
+    flags: PortFlags
+
+
+class ClearBridgeNf(KernelOp, frozen=True, tag=True):
+    """Keeps an overlay bridge's frames out of iptables."""
+
+    device: str
+
+
+class PutFdbSelf(KernelOp, frozen=True, tag=True):
+    """Sends frames for a MAC to the host ``dst``."""
+
+    device: str
+    mac: str
+    dst: str
+
+
+class DelFdbSelf(KernelOp, frozen=True, tag=True):
+    """Removes the host that frames for a MAC are sent to."""
+
+    device: str
+    mac: str
+
+
+class PutFdbMaster(KernelOp, frozen=True, tag=True):
+    """Has the bridge send frames for a MAC out of the VXLAN port."""
+
+    device: str
+    mac: str
+
+
+class DelFdbMaster(KernelOp, frozen=True, tag=True):
+    """Has the bridge no longer send frames for a MAC out of the VXLAN port."""
+
+    device: str
+    mac: str
+
+
+class PutNeighbour(KernelOp, frozen=True, tag=True):
+    """Sets the MAC of an address."""
+
+    device: str
+    addr: str
+    mac: str
+
+
+class DelNeighbour(KernelOp, frozen=True, tag=True):
+    """Removes the MAC of an address."""
+
+    device: str
+    addr: str
+
+
+LinkOp = DeleteLink | CreateBridge | CreateVxlan | SetLink | SetPortFlags | ClearBridgeNf
+EntryOp = PutFdbSelf | DelFdbSelf | PutFdbMaster | DelFdbMaster | PutNeighbour | DelNeighbour
+NetworkOp = LinkOp | EntryOp
+
+
+class EntryEvent(msgspec.Struct, frozen=True):
+    """The kernel's report that an entry of one of our devices was added or removed.
+
+    ``key`` is a MAC for the two FDBs and an address for neighbours; ``value`` is what the entry maps it to.
+    """
+
+    kind: str  # "self", "master" or "neighbour"
+    present: bool
+    key: str
+    value: str

@@ -1,0 +1,197 @@
+"""Reads and changes containers' tables of virtual IPs. Blocking, for one worker thread."""
+
+import errno
+import os
+import socket
+from collections.abc import Collection, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from typing import Self
+
+from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.linux.conntrack import Conntrack
+from pyswarm.overlay.linux.netns import entered
+from pyswarm.overlay.linux.nft import Nft
+from pyswarm.overlay.linux.nftmessages import TableSocket, next_nft_generation, was_overtaken
+from pyswarm.overlay.linux.rtnetlink import RouteSocket
+from pyswarm.overlay.types.flows import Flow, FlowSearch
+from pyswarm.overlay.vips import plan
+from pyswarm.overlay.vips.messages import VipMessages
+from pyswarm.overlay.vips.plan import VipTable
+
+_OWN = "/proc/self/ns/net"
+
+
+class NamespaceGone(OverlayError):
+    """Raised when the container, and its network namespace with it, is gone."""
+
+
+class Namespace:
+    """A container's network namespace. It is opened by its path each time, and checked to be still the same: one
+    open descriptor for each container would be more than libnftables can work with.
+
+    Methods that change something leave their sockets to ``closing``. Closing one waits some 15 ms until the kernel
+    has cleaned up behind the change, and closing those of many namespaces together takes no longer.
+    """
+
+    def __init__(self, path: str, addrs: Collection[str]) -> None:
+        """Opens the namespace at ``path``. Raises OverlayError when it is gone, or does not have one of
+        ``addrs``."""
+        self._path = path
+        self._inode = 0
+        #: The number of the last change to its tables at the time when ours held ``_left``.
+        self._nft_generation: int | None = None
+        self._left: VipTable | None = None
+        #: Whether there is a table that does not have our form, such as one of an earlier release.
+        self.is_misshapen = False
+        own = os.stat(_OWN).st_ino
+        with self._entered() as inode:
+            if inode == own:
+                raise OverlayError(f"{path} is no network namespace of its own")
+            if _addresses().isdisjoint(addrs):
+                raise OverlayError(f"{path} has none of the container's addresses")
+        self._inode = inode
+
+    @classmethod
+    def of_process(cls, pid: int, addrs: Collection[str]) -> Self:
+        """Returns the namespace of process ``pid``. Raises OverlayError as the class does."""
+        return cls(f"/proc/{pid}/ns/net", addrs)
+
+    def has_process(self, pid: int) -> bool:
+        """Whether this is the namespace of process ``pid``."""
+        try:
+            return os.stat(f"/proc/{pid}/ns/net").st_ino == self._inode
+        except OSError:
+            return False
+
+    @contextmanager
+    def _entered(self) -> Iterator[int]:
+        try:
+            opened = os.open(self._path, os.O_RDONLY | os.O_CLOEXEC)
+        except OSError as exc:
+            kind = NamespaceGone if exc.errno in (errno.ENOENT, errno.ESRCH) else OverlayError
+            raise kind(f"the network namespace {self._path} cannot be opened: {exc.strerror}") from exc
+        try:
+            inode = os.fstat(opened).st_ino
+            if self._inode not in (0, inode):
+                raise NamespaceGone(f"the network namespace {self._path} is another one now")
+            with entered(f"/proc/self/fd/{opened}"):
+                yield inode
+        finally:
+            os.close(opened)
+
+    def still_holds(self, have: VipTable) -> bool:
+        """Whether this object left the table with ``have``, and no table was changed since."""
+        if self._nft_generation is None or self._left != have:
+            return False
+        with self._entered(), _refusals(), TableSocket() as tables:
+            return tables.nft_generation() == self._nft_generation
+
+    def read(self) -> VipTable | None:
+        """Returns the content of its table; None without a table, or with one that does not have our form."""
+        with self._entered():
+            with _refusals(), TableSocket() as tables:
+                self._nft_generation = tables.nft_generation()
+            self._left, self.is_misshapen = None, False
+            with Nft() as nft, suppress(OverlayError):  # raised when there is none
+                self._left = plan.parse(nft.listing(f"list table ip {plan.TABLE}"))
+                self.is_misshapen = self._left is None
+            return self._left
+
+    def bring(self, want: VipTable, have: VipTable | None, changes: VipMessages, closing: ExitStack) -> bool:
+        """Changes its table from ``have`` (None: there is no table) to ``want``. Returns whether the table was
+        made anew. Raises OverlayError."""
+        with self._entered():
+            if have is not None and self._change(changes.between(have, want), closing):
+                self._left = want
+                return False
+            self._nft_generation = None
+            with _refusals():
+                self._commit(changes.between(None, want), closing)
+            self.is_misshapen = False
+            return True
+
+    def _change(self, batch: bytes, closing: ExitStack) -> bool:
+        """Returns False when the table is not as it was left; then nothing was changed."""
+        if not batch:
+            return True
+        try:
+            self._commit(batch, closing)
+        except OSError as exc:
+            if self._nft_generation is None or not was_overtaken(exc):
+                return False
+            # Something was changed from outside, perhaps in another table: the next reading will show it.
+            self._nft_generation = None
+            return self._change(batch, closing)
+        if self._nft_generation is not None:
+            self._nft_generation = next_nft_generation(self._nft_generation)
+        return True
+
+    def _commit(self, batch: bytes, closing: ExitStack) -> None:
+        """Applies the batch. Raises OSError when the kernel refuses it."""
+        with _refusals():
+            tables = closing.enter_context(TableSocket())
+        tables.commit(batch, self._nft_generation)
+
+    def forget_stale(
+        self,
+        vips: Collection[str],
+        lost: Collection[str],
+        want: VipTable,
+        quiet_at: int | None,
+        closing: ExitStack,
+    ) -> int | None:
+        """Forgets the stale flows to ``vips`` after tasks were withdrawn, some of which are ``lost``.
+
+        ``want`` is the table's present content. Searching for flows is slow, so it is skipped if no task is lost
+        and the table's counter still has the value ``quiet_at``, at which there were no flows without a
+        connection. Returns the ``quiet_at`` for the next call, None while there are such flows. Raises
+        OverlayError.
+        """
+
+        def stale(flow: Flow) -> bool:
+            return plan.is_stale(flow, vips, want, lost)
+
+        with self._entered():
+            conntrack = closing.enter_context(Conntrack())
+            counted = conntrack.counter(plan.TABLE, plan.COUNTER)
+            if not conntrack.count():
+                return counted
+            if len(lost) == 1:
+                conntrack.delete(FlowSearch(stale, routed_to=next(iter(lost))))
+            elif lost:
+                conntrack.delete(FlowSearch(stale, socket.IPPROTO_TCP))
+            if counted == quiet_at:
+                return quiet_at
+            staying = [
+                flow for each in plan.DATAGRAM_PROTOCOLS for flow in conntrack.delete(FlowSearch(stale, each))
+            ]
+            return None if any(flow.sent_to in want for flow in staying) else counted
+
+    def forget_early(self, want: VipTable, closing: ExitStack) -> None:
+        """Forgets flows to virtual IPs from before there was a table, or while it was damaged, so that repeated
+        packets are routed anew. Raises OverlayError."""
+        with self._entered():
+            conntrack = closing.enter_context(Conntrack())
+            if conntrack.count():
+                conntrack.delete(FlowSearch(lambda flow: plan.is_stale(flow, want, want)))
+            with _route() as route:
+                route.give_up_waiting(want)
+
+
+def _addresses() -> set[str]:
+    with _route() as route:
+        return route.addresses()
+
+
+@contextmanager
+def _route() -> Iterator[RouteSocket]:
+    with _refusals(), RouteSocket() as route:
+        yield route
+
+
+@contextmanager
+def _refusals() -> Iterator[None]:
+    try:
+        yield
+    except OSError as exc:
+        raise OverlayError(f"netlink failed: {exc}") from exc
