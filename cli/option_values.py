@@ -194,16 +194,6 @@ def _between(lowest: int, highest: int, what: str) -> Any:
     return parse
 
 
-def _zero_or(lowest: int, highest: int, what: str) -> Any:
-    def parse(text: str) -> int:
-        number = parse_int(text)
-        if number and not lowest <= number <= highest:
-            raise ValueError(f"invalid {what} {number}: it must be 0 or from {lowest} to {highest}")
-        return number
-
-    return parse
-
-
 def _security_option(text: str) -> str:
     name, separator, value = text.partition("=")
     if text != "no-new-privileges" and (not name or not separator or not value):
@@ -226,8 +216,5 @@ OPERATION_RATE = Parsed("rate", parse_operation_rate)
 DEPENDENCY = Parsed("dependency", parse_dependency)
 SWAP = Parsed("bytes", parse_swap)
 POSITIVE_DURATION = Parsed("duration", parse_positive_duration)
-OOM_SCORE = Parsed("int", _between(-1000, 1000, "oom score adjustment"))
 SWAPPINESS = Parsed("int", _between(-1, 100, "memory swappiness"))
-CPU_SHARES = Parsed("int", _zero_or(2, 262_144, "number of CPU shares"))
-BLKIO_WEIGHT = Parsed("int", _zero_or(10, 1000, "block IO weight"))
 SECURITY_OPTION = Parsed("option", _security_option)

@@ -7,16 +7,9 @@ from typing import Any
 import click
 
 from pyswarm.cli.base import Parsed, together
-from pyswarm.cli.option_values import (
-    BLKIO_WEIGHT,
-    CPU_SHARES,
-    LOG_OPTION,
-    OOM_SCORE,
-    POSITIVE_DURATION,
-    SWAP,
-    SWAPPINESS,
-)
+from pyswarm.cli.option_values import LOG_OPTION, POSITIVE_DURATION, SWAP, SWAPPINESS
 from pyswarm.cli.units import parse_bit_rate, parse_cpus, parse_int, parse_ratio, parse_size, parse_uint
+from pyswarm.common.plain_options import PLAIN_OPTIONS, PlainOption
 
 _SIZE = Parsed("bytes", parse_size)
 _CPUS = Parsed("decimal", parse_cpus)
@@ -56,12 +49,25 @@ def _update_options(kind: str, done: str, actions: list[str]) -> tuple[Declare, 
     )
 
 
+def _plain_option(option: PlainOption) -> Declare:
+    def parse(text: str) -> int:
+        number = parse_size(text) if option.kind == "bytes" else parse_int(text)
+        option.check(number)
+        return number
+
+    flag = f"--{option.flag}"
+    if option.kind == "switch":
+        return _option(flag, is_flag=True, default=None, help=option.help)
+    if option.kind == "text":
+        choices = click.Choice(["", *option.choices]) if option.choices else None
+        return _option(flag, type=choices, metavar=option.metavar, help=option.help)
+    return _option(flag, type=Parsed(option.kind, parse), metavar=option.metavar, help=option.help)
+
+
 _SHARED = (
-    _option("--blkio-weight", type=BLKIO_WEIGHT, help="Block IO weight, 10 to 1000"),
+    *map(_plain_option, PLAIN_OPTIONS),
     _option("--cap-add", multiple=True, metavar="CAPABILITY", help="Add Linux capabilities"),
     _option("--cap-drop", multiple=True, metavar="CAPABILITY", help="Drop Linux capabilities"),
-    _option("--cpu-shares", type=CPU_SHARES, help="CPU shares, a weight relative to other containers"),
-    _option("--cpuset-cpus", metavar="CPUS", help='CPUs on which the container may run ("0-3", "0,1")'),
     _option("-d", "--detach", is_flag=True, help="Exit immediately instead of waiting for convergence"),
     _option("--endpoint-mode", type=click.Choice(["vip", "dnsrr"]), help="Endpoint mode [vip]"),
     _option("--entrypoint", type=SHELL_WORDS, help="Overwrite the default ENTRYPOINT of the image"),
@@ -73,7 +79,6 @@ _SHARED = (
     _option("--health-timeout", type=POSITIVE_DURATION, help="Maximum time to allow one check to run"),
     _option("--hostname", help='Container hostname; may be a template ("{{.Node.Hostname}}")'),
     _option("--init", is_flag=True, default=None, help="Use an init inside each service container"),
-    _option("--ipc", type=click.Choice(["", "host", "private", "shareable"]), help="IPC namespace"),
     _option("--isolation", help="Only default is accepted; the others are for Windows"),
     _option("--limit-cpu", type=_CPUS, help="Limit CPUs"),
     _option("--limit-egress", type=_BIT_RATE, help="Limit a task's total outgoing bandwidth (e.g. 10mbit)"),
@@ -83,14 +88,10 @@ _SHARED = (
     _option("--log-driver", metavar="DRIVER", help="Logging driver for the service"),
     _option("--log-opt", multiple=True, type=LOG_OPTION, metavar="KEY=VALUE", help="Logging driver options"),
     _option("--max-concurrent", type=_UINT, help="Job tasks to run concurrently [same as --replicas]"),
-    _option("--memory-reservation", type=_SIZE, help="Memory soft limit"),
     _option("--memory-swap", type=SWAP, help="Swap in addition to the memory limit, -1 for unlimited"),
     _option("--memory-swappiness", type=SWAPPINESS, help="Swappiness on cgroup v1 (0-100, -1: the host's)"),
     _option("--no-healthcheck", is_flag=True, help="Disable any container-specified HEALTHCHECK"),
     _option("--no-resolve-image", is_flag=True, help="Do not resolve the image tag to a digest"),
-    _option("--oom-score-adj", type=OOM_SCORE, help="Tune the host's OOM preferences (-1000 to 1000)"),
-    _option("--pid", type=click.Choice(["", "host"]), help="PID namespace"),
-    _option("--privileged", is_flag=True, default=None, help="Give extended privileges to the container"),
     _option("-q", "--quiet", is_flag=True, help="Suppress progress output"),
     _option("--read-only", is_flag=True, default=None, help="Mount the container's root filesystem as read only"),
     _option("--replicas", type=_UINT, help="Number of tasks; for a job, the number of completions"),
@@ -106,7 +107,6 @@ _SHARED = (
     _option("--restart-max-attempts", type=_UINT, help="Maximum number of restarts before giving up"),
     _option("--restart-window", type=POSITIVE_DURATION, help="Window used to evaluate the restart policy"),
     *_update_options("rollback", "rollback", ["pause", "continue", "rollback"]),
-    _option("--shm-size", type=_SIZE, help="Size of /dev/shm"),
     _option(
         "--stop-grace-period", type=POSITIVE_DURATION, help="Time to wait before force killing a container [10s]"
     ),

@@ -7,6 +7,7 @@ from pyswarm.cli.ports import pretty_ports
 from pyswarm.cli.service_mode import MODES, completions_of, concurrent_of, mode_of
 from pyswarm.cli.units import ago, format_bit_rate, go_duration, human_bytes
 from pyswarm.common.enginesocket import leads_to_swarm
+from pyswarm.common.plain_options import PLAIN_OPTIONS
 
 
 def pretty_service(service: Any, networks: dict[str, str]) -> list[str]:
@@ -203,15 +204,11 @@ def _host_options(options: Any) -> list[str]:
     for device in options.get("Devices") or []:
         inside = device.get("PathInContainer") or device["PathOnHost"]
         lines.append(f" Device:\t{device['PathOnHost']}:{inside}:{device.get('CgroupPermissions', 'rwm')}")
-    for title, key in (
-        ("Privileged", "Privileged"), ("CPUs", "CpusetCpus"), ("CPU Shares", "CpuShares"),
-        ("Block IO Weight", "BlkioWeight"), ("PID Mode", "PidMode"), ("IPC Mode", "IpcMode"),
-    ):  # fmt: skip
-        if options.get(key):
-            lines.append(f" {title}:\t{str(options[key]).lower()}")
-    for title, key in (("Shm Size", "ShmSizeBytes"), ("Memory Reservation", "MemoryReservationBytes")):
-        if options.get(key):
-            lines.append(f" {title}:\t{human_bytes(options[key])}")
+    for option in PLAIN_OPTIONS:
+        if option.title and (value := options.get(option.api_path[1])):
+            lines.append(
+                f" {option.title}:\t{human_bytes(value) if option.kind == 'bytes' else str(value).lower()}"
+            )
     bandwidth = options.get("Bandwidth") or {}
     for title, key in (("Ingress Limit", "IngressBps"), ("Egress Limit", "EgressBps")):
         if bandwidth.get(key):

@@ -5,6 +5,7 @@ from typing import Any
 
 from pyswarm.cli import capabilities
 from pyswarm.cli.errors import CliError, not_supported
+from pyswarm.common.plain_options import PLAIN_OPTIONS
 
 Spec = dict[str, Any]
 Given = Mapping[str, Any]
@@ -19,7 +20,7 @@ _DEFAULT_RESTART = {"Condition": "any", "Delay": 5 * _SECOND_NS, "MaxAttempts": 
 _CONTAINER = (
     ("entrypoint", "Command"), ("hostname", "Hostname"), ("init", "Init"), ("read_only", "ReadOnly"),
     ("stop_grace_period", "StopGracePeriod"), ("stop_signal", "StopSignal"), ("tty", "TTY"), ("user", "User"),
-    ("workdir", "Dir"), ("oom_score_adj", "OomScoreAdj"),
+    ("workdir", "Dir"),
 )  # fmt: skip
 _RESOURCES = (
     ("Limits", "limit_cpu", "NanoCPUs"), ("Limits", "limit_memory", "MemoryBytes"),
@@ -38,14 +39,8 @@ _HEALTH = (
     ("health_interval", "Interval"), ("health_timeout", "Timeout"), ("health_start_period", "StartPeriod"),
     ("health_start_interval", "StartInterval"), ("health_retries", "Retries"),
 )  # fmt: skip
-#: Options that Docker's services do not have, in the task template's ``Pyswarm``.
-_HOST = (
-    ("privileged", "Privileged"), ("cpuset_cpus", "CpusetCpus"), ("cpu_shares", "CpuShares"),
-    ("shm_size", "ShmSizeBytes"), ("blkio_weight", "BlkioWeight"),
-    ("memory_reservation", "MemoryReservationBytes"), ("pid", "PidMode"), ("ipc", "IpcMode"),
-)  # fmt: skip
 _BANDWIDTH = (("limit_ingress", "IngressBps"), ("limit_egress", "EgressBps"))
-#: The same for the ``Pyswarm`` of the spec itself.
+#: Options that Docker's services do not have, in the spec's ``Pyswarm``.
 _EXTRAS = (("update_progress_deadline", "ProgressDeadline"), ("volume_placement", "VolumePlacement"))
 
 
@@ -70,9 +65,12 @@ def apply_shared(spec: Spec, given: Given) -> None:
             spec[field] = {**_DEFAULT_UPDATE, **(spec.get(field) or {}), **config}
     if given["endpoint_mode"] is not None:
         spec["EndpointSpec"] = {**(spec.get("EndpointSpec") or {}), "Mode": given["endpoint_mode"]}
-    for holder, options in ((template, _HOST), (spec, _EXTRAS)):
-        if extras := _chosen(given, options):
-            holder["Pyswarm"] = {**(holder.get("Pyswarm") or {}), **extras}
+    if extras := _chosen(given, _EXTRAS):
+        spec["Pyswarm"] = {**(spec.get("Pyswarm") or {}), **extras}
+    for option in PLAIN_OPTIONS:
+        if (value := given[option.flag.replace("-", "_")]) is not None:
+            part, field = option.api_path
+            template[part] = {**(template.get(part) or {}), field: value}
     if bandwidth := _chosen(given, _BANDWIDTH):
         extras = template.get("Pyswarm") or {}
         template["Pyswarm"] = {**extras, "Bandwidth": {**(extras.get("Bandwidth") or {}), **bandwidth}}

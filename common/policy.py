@@ -1,6 +1,7 @@
 """Which permissions of the cluster's policy a task needs. Pure."""
 
-from pyswarm.common.types.container import HostOptions, Mount, Privileges, SELinuxContext
+from pyswarm.common.plain_options import PLAIN_OPTIONS
+from pyswarm.common.types.container import Mount, Privileges, SELinuxContext
 from pyswarm.common.types.service import TaskSpec
 from pyswarm.common.volumedrivers import lies_elsewhere
 
@@ -9,11 +10,10 @@ _BINDING = frozenset({"bind", "rbind", "move"})
 _NETWORKS = {name: f"network-{name}" for name in ("host", "none", "bridge")}
 #: What users call the things that need each permission.
 WORDS = {
+    **{o.permission: f"--{o.flag} {o.restricted_value}".rstrip() for o in PLAIN_OPTIONS if o.permission},
     "bind": "a bind mount", "blkio": "--blkio-weight and --device-read-bps and its like", "cap-add": "--cap-add",
-    "cpu-shares": "--cpu-shares", "cpuset": "--cpuset-cpus", "device": "--device", "ipc-host": "--ipc host",
-    "memory-reservation": "--memory-reservation", "network-bridge": "--network bridge",
-    "network-host": "--network host", "network-none": "--network none", "pid-host": "--pid host",
-    "privileged": "--privileged", "security-opt": "--security-opt", "shm-size": "--shm-size",
+    "device": "--device", "network-bridge": "--network bridge", "network-host": "--network host",
+    "network-none": "--network none", "security-opt": "--security-opt",
 }  # fmt: skip
 
 
@@ -27,7 +27,17 @@ def permissions_of(spec: TaskSpec) -> frozenset[str]:
         found.add("cap-add")
     if _loosens(container.privileges) or any(not _tightens(option) for option in options.security_opt):
         found.add("security-opt")
-    return frozenset(found | _of_options(options))
+    if options.devices:
+        found.add("device")
+    if (
+        options.device_read_bps
+        or options.device_write_bps
+        or options.device_read_iops
+        or options.device_write_iops
+    ):
+        found.add("blkio")
+    found.update(option.permission for option in PLAIN_OPTIONS if option.needs_permission(option.value_in(spec)))
+    return frozenset(found)
 
 
 def _mounts_the_host(mount: Mount) -> bool:
@@ -40,27 +50,6 @@ def _mounts_the_host(mount: Mount) -> bool:
     # mount(2) ignores the type of a bind mount. What a template becomes is only known on the host.
     binds = "{{" in options or not _BINDING.isdisjoint(options.split(","))
     return given and driver.name in ("", "local") and (binds or not lies_elsewhere(driver))
-
-
-def _of_options(options: HostOptions) -> set[str]:
-    rates = (
-        *options.device_read_bps,
-        *options.device_write_bps,
-        *options.device_read_iops,
-        *options.device_write_iops,
-    )
-    needed = {
-        "device": bool(options.devices),
-        "privileged": options.privileged,
-        "cpuset": bool(options.cpuset_cpus),
-        "cpu-shares": options.cpu_shares != 0,
-        "shm-size": options.shm_size_bytes != 0,
-        "blkio": options.blkio_weight != 0 or bool(rates),
-        "memory-reservation": options.memory_reservation_bytes != 0,
-        "pid-host": options.pid_mode == "host",
-        "ipc-host": options.ipc_mode == "host",
-    }
-    return {name for name, yes in needed.items() if yes}
 
 
 def _loosens(privileges: Privileges) -> bool:

@@ -7,7 +7,14 @@ from typing import Any
 from pyswarm.agent.engine.api import NODE_LABEL, OURS_LABEL, TASK_LABEL, Attachment, FileMount
 from pyswarm.agent.engine.endpoints import dns, endpoints, extra_hosts, network_mode, port_bindings
 from pyswarm.agent.engine.healthcheck import healthcheck_config
-from pyswarm.agent.engine.hostconfig import confinement, host_options, kernel_settings, limits, resource_env
+from pyswarm.agent.engine.hostconfig import (
+    confinement,
+    devices,
+    kernel_settings,
+    limits,
+    plain_options,
+    resource_env,
+)
 from pyswarm.agent.engine.mounts import file_mount, user_mount
 from pyswarm.common.types import Task
 
@@ -81,7 +88,8 @@ def _host_config(
         **limits(task.spec.resources),
         **kernel_settings(spec),
         **confinement(spec.privileges, task.spec.pyswarm.security_opt),
-        **host_options(task.spec.pyswarm),
+        **devices(task.spec.pyswarm),
+        **plain_options(task.spec),
         **dns(spec.dns_config, attachments, egress=egress),
     }
     if spec.init is not None:

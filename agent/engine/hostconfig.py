@@ -3,7 +3,8 @@
 from collections.abc import Sequence
 from typing import Any
 
-from pyswarm.common.types import ContainerSpec, ResourceRequirements
+from pyswarm.common.plain_options import PLAIN_OPTIONS
+from pyswarm.common.types import ContainerSpec, ResourceRequirements, TaskSpec
 from pyswarm.common.types.container import DeviceRate, HostOptions, Privileges, SELinuxContext
 from pyswarm.common.types.node import GenericResource
 
@@ -37,7 +38,6 @@ def kernel_settings(spec: ContainerSpec) -> dict[str, Any]:
         "CapDrop": list(spec.capability_drop),
         "Sysctls": dict(spec.sysctls),
         "Ulimits": [{"Name": each.name, "Soft": each.soft, "Hard": each.hard} for each in spec.ulimits],
-        "OomScoreAdj": spec.oom_score_adj,
     }
     return {key: value for key, value in found.items() if value}
 
@@ -70,8 +70,13 @@ def _label_options(given: SELinuxContext) -> list[str]:
     return [f"label={name}:{value}" for name, value in parts.items() if value]
 
 
-def host_options(given: HostOptions) -> dict[str, Any]:
-    """Options that Docker's services do not have."""
+def plain_options(spec: TaskSpec) -> dict[str, Any]:
+    """The options of ``common.plain_options`` that are set."""
+    return {option.engine_field: value for option in PLAIN_OPTIONS if (value := option.value_in(spec))}
+
+
+def devices(given: HostOptions) -> dict[str, Any]:
+    """The host's devices in the container, and the limits of their use."""
     found: dict[str, Any] = {
         "Devices": [
             {
@@ -81,18 +86,10 @@ def host_options(given: HostOptions) -> dict[str, Any]:
             }
             for device in given.devices
         ],
-        "Privileged": given.privileged,
-        "CpusetCpus": given.cpuset_cpus,
-        "CpuShares": given.cpu_shares,
-        "ShmSize": given.shm_size_bytes,
-        "BlkioWeight": given.blkio_weight,
         "BlkioDeviceReadBps": _rates(given.device_read_bps),
         "BlkioDeviceWriteBps": _rates(given.device_write_bps),
         "BlkioDeviceReadIOps": _rates(given.device_read_iops),
         "BlkioDeviceWriteIOps": _rates(given.device_write_iops),
-        "MemoryReservation": given.memory_reservation_bytes,
-        "PidMode": given.pid_mode,
-        "IpcMode": given.ipc_mode,
     }
     return {key: value for key, value in found.items() if value}
 

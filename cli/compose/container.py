@@ -15,7 +15,7 @@ Spec = dict[str, Any]
 _SAME = {
     "entrypoint": "Command", "command": "Args", "hostname": "Hostname", "working_dir": "Dir", "user": "User",
     "stop_grace_period": "StopGracePeriod", "stop_signal": "StopSignal", "tty": "TTY", "stdin_open": "OpenStdin",
-    "read_only": "ReadOnly", "init": "Init", "sysctls": "Sysctls", "oom_score_adj": "OomScoreAdj",
+    "read_only": "ReadOnly", "init": "Init", "sysctls": "Sysctls",
 }  # fmt: skip
 _HEALTH = {
     "test": "Test", "timeout": "Timeout", "interval": "Interval", "retries": "Retries",

@@ -7,7 +7,7 @@ import re
 from typing import Any, NamedTuple
 
 from pyswarm.cli.compose.container import container
-from pyswarm.cli.compose.host import dependencies, engine_network, host_options
+from pyswarm.cli.compose.host import apply_plain_options, dependencies, engine_network, host_options
 from pyswarm.cli.compose.merge import Config
 from pyswarm.cli.compose.names import labelled, scoped
 from pyswarm.cli.compose.references import DEFAULT_NETWORK
@@ -161,6 +161,7 @@ def _service(stack: str, key: str, service: Config, config: Config) -> Spec:
         template["LogDriver"] = {"Name": logging.get("driver", ""), "Options": logging.get("options", {})}
     if options := host_options(key, service):
         template["Pyswarm"] = options
+    apply_plain_options(template, key, service)
     spec: Spec = {
         "Name": name,
         "Labels": {**labelled(stack, deploy.get("labels")), IMAGE_LABEL: image},

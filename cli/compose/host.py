@@ -7,6 +7,7 @@ from pyswarm.cli.compose.merge import Config
 from pyswarm.cli.compose.value import ComposeError, Misfit, Value, place
 from pyswarm.cli.option_values import parse_device
 from pyswarm.cli.units import parse_size
+from pyswarm.common.plain_options import PLAIN_OPTIONS
 
 Spec = dict[str, Any]
 
@@ -16,28 +17,13 @@ _CONDITIONS = {
     "service_started": "started", "service_healthy": "healthy", "service_completed_successfully": "completed",
 }  # fmt: skip
 CONDITIONS = tuple(_CONDITIONS)
-
-
-def _pid(text: str | None) -> str:
-    if text not in ("host", "", None):
-        raise ValueError(f'invalid PID mode "{text}": it must be host')
-    return text or ""
-
-
-def _ipc(text: str) -> str:
-    if text not in ("host", "private", "shareable"):
-        raise ValueError(f'invalid IPC mode "{text}": it must be host, private or shareable')
-    return text
-
+#: The plain options that stack files have, by their keys.
+PLAIN_KEYS = {option.compose.name: option for option in PLAIN_OPTIONS if option.compose is not None}
 
 #: Key of a service -> its name in the task template's ``Pyswarm``, and how to convert its value.
 _OPTIONS: dict[str, tuple[str, Callable[[Any], Any]]] = {
     "devices": ("Devices", lambda given: [parse_device(text) for text in given]),
-    "ipc": ("IpcMode", _ipc),
-    "pid": ("PidMode", _pid),
-    "privileged": ("Privileged", bool),
     "security_opt": ("SecurityOpt", list),
-    "shm_size": ("ShmSizeBytes", parse_size),
 }
 
 
@@ -51,6 +37,21 @@ def host_options(key: str, service: Config) -> Spec:
             except ValueError as exc:
                 raise Misfit(str(exc), "services", key, given) from exc
     return {name: value for name, value in found.items() if value}
+
+
+def apply_plain_options(template: Spec, key: str, service: Config) -> None:
+    """Puts the plain options of the service called ``key`` into its task template, in place; raises Misfit."""
+    for given, option in PLAIN_KEYS.items():
+        if given not in service:
+            continue
+        try:
+            value = parse_size(service[given]) if option.kind == "bytes" else service[given]
+            option.check(value)
+        except ValueError as exc:
+            raise Misfit(str(exc), "services", key, given) from exc
+        if value:
+            part, field = option.api_path
+            template.setdefault(part, {})[field] = value
 
 
 def engine_network(key: str, service: Config) -> str:
@@ -102,16 +103,14 @@ def check_policy(found: Collection[Need], files: list[Value], allowed: Collectio
 
 def _permissions(service: Config) -> list[tuple[str, str]]:
     """The keys of a service that need a permission, each with the permission."""
-    found = [
-        (key, permission)
-        for key, permission in (
-            ("devices", "device"), ("privileged", "privileged"), ("shm_size", "shm-size"), ("cap_add", "cap-add"),
-        )
-        if service.get(key)
-    ]  # fmt: skip
+    found = [("devices", "device")] if service.get("devices") else []
+    found += [
+        (key, option.permission) for key, option in PLAIN_KEYS.items() if option.needs_permission(service.get(key))
+    ]
+    if service.get("cap_add"):
+        found.append(("cap_add", "cap-add"))
     if any(not option.startswith("no-new-privileges") for option in service.get("security_opt", [])):
         found.append(("security_opt", "security-opt"))
-    found += [(key, f"{key}-host") for key in ("pid", "ipc") if service.get(key) == "host"]
     if service.get("network_mode"):
         found.append(("network_mode", f"network-{service['network_mode']}"))
     if any(volume.get("type") == "bind" for volume in service.get("volumes", [])):

@@ -40,6 +40,7 @@ from pyswarm.cli.compose.shared import (
     or_nothing,
     ratio,
 )
+from pyswarm.common.plain_options import PLAIN_OPTIONS
 
 NEWEST = FormatVersion(3, 13)
 #: The minor versions from which on a file may have keys ``x-...``, at its top level and within objects.
@@ -204,77 +205,88 @@ _VOLUME_OF_SERVICE = Either(
 #: A list of names or, as in newer formats, a condition for each of them.
 _DEPENDS_ON = Either(STRINGS, MappingOf(Fields({"condition": one_of(*CONDITIONS)}), named=True))
 
-SERVICE = Fields(
-    {
-        "build": _BUILD,
-        "cap_add": STRINGS,
-        "cap_drop": STRINGS,
-        "cgroupns_mode": Field(STRING, since=9),
-        "cgroup_parent": STRING,
-        "command": COMMAND,
-        "configs": Field(Items(_FILE_REFERENCE), since=3),
-        "container_name": STRING,
-        "credential_spec": Field(
-            Fields({"config": Field(STRING, since=8), "file": STRING, "registry": STRING}), since=3
+_PLAIN_SHAPES: dict[str, Shape] = {
+    "switch": BOOLEAN, "int": INTEGER, "bytes": Meaning(Scalar("number", "string"), as_text), "text": STRING,
+}  # fmt: skip
+
+
+def _with_plain_options(fields: dict[str, Field | Shape]) -> dict[str, Field | Shape]:
+    """Adds the keys of the plain options, each before the first key that follows it in the alphabet."""
+    items = list(fields.items())
+    for option in PLAIN_OPTIONS:
+        if (key := option.compose) is not None:
+            shape = _PLAIN_SHAPES[option.kind]
+            index = next((i for i, (name, _) in enumerate(items) if name > key.name), len(items))
+            items.insert(
+                index, (key.name, Field(Scalar(*shape.kinds, "empty") if key.nullable else shape, key.since))
+            )
+    return dict(items)
+
+
+_SERVICE_KEYS: dict[str, Field | Shape] = {
+    "build": _BUILD,
+    "cap_add": STRINGS,
+    "cap_drop": STRINGS,
+    "cgroupns_mode": Field(STRING, since=9),
+    "cgroup_parent": STRING,
+    "command": COMMAND,
+    "configs": Field(Items(_FILE_REFERENCE), since=3),
+    "container_name": STRING,
+    "credential_spec": Field(
+        Fields({"config": Field(STRING, since=8), "file": STRING, "registry": STRING}), since=3
+    ),
+    "depends_on": _DEPENDS_ON,
+    "deploy": or_nothing(_DEPLOY),
+    "devices": STRINGS,
+    "dns": STRING_LIST,
+    "dns_search": STRING_LIST,
+    "domainname": STRING,
+    "entrypoint": COMMAND,
+    "environment": ENVIRONMENT,
+    "env_file": STRING_LIST,
+    "expose": Items(Meaning(Scalar("string", "number"), as_text), unique=True),
+    "external_links": STRINGS,
+    "extra_hosts": HOSTS,
+    "hostname": STRING,
+    "healthcheck": Field(_HEALTHCHECK, keep=True),
+    "image": STRING,
+    "init": Field(BOOLEAN, since=7, keep=True),
+    "isolation": Field(STRING, since=5),
+    "labels": LABELS,
+    "links": STRINGS,
+    "logging": Field(
+        Fields(
+            {
+                "driver": STRING,
+                "options": Meaning(
+                    MappingOf(Scalar("string", "number", "empty")),
+                    lambda given: {k: "" if given[k] is None else as_text(given[k]) for k in sorted(given)},
+                ),
+            }
         ),
-        "depends_on": _DEPENDS_ON,
-        "deploy": or_nothing(_DEPLOY),
-        "devices": STRINGS,
-        "dns": STRING_LIST,
-        "dns_search": STRING_LIST,
-        "domainname": STRING,
-        "entrypoint": COMMAND,
-        "environment": ENVIRONMENT,
-        "env_file": STRING_LIST,
-        "expose": Items(Meaning(Scalar("string", "number"), as_text), unique=True),
-        "external_links": STRINGS,
-        "extra_hosts": HOSTS,
-        "hostname": STRING,
-        "healthcheck": Field(_HEALTHCHECK, keep=True),
-        "image": STRING,
-        "init": Field(BOOLEAN, since=7, keep=True),
-        "ipc": STRING,
-        "isolation": Field(STRING, since=5),
-        "labels": LABELS,
-        "links": STRINGS,
-        "logging": Field(
-            Fields(
-                {
-                    "driver": STRING,
-                    "options": Meaning(
-                        MappingOf(Scalar("string", "number", "empty")),
-                        lambda given: {k: "" if given[k] is None else as_text(given[k]) for k in sorted(given)},
-                    ),
-                }
-            ),
-            keep=True,
-        ),
-        "mac_address": STRING,
-        "network_mode": STRING,
-        "networks": _NETWORKS_OF_SERVICE,
-        "oom_score_adj": Field(INTEGER, since=13),
-        "pid": Scalar("string", "empty"),
-        "ports": Items(_PORT, flat=True),
-        "privileged": BOOLEAN,
-        "read_only": BOOLEAN,
-        "restart": STRING,
-        "secrets": Field(Items(_FILE_REFERENCE), since=1),
-        "security_opt": STRINGS,
-        "shm_size": Meaning(Scalar("number", "string"), as_text),
-        "stdin_open": BOOLEAN,
-        "stop_grace_period": Field(DURATION, keep=True),
-        "stop_signal": STRING,
-        "sysctls": LABELS,
-        "tmpfs": STRING_LIST,
-        "tty": BOOLEAN,
-        "ulimits": Meaning(MappingOf(_ULIMIT), lambda given: dict(sorted(given.items()))),
-        "user": STRING,
-        "userns_mode": STRING,
-        "volumes": Items(_VOLUME_OF_SERVICE),
-        "working_dir": STRING,
-    },
-    extra=_EXTRA_WITHIN,
-)
+        keep=True,
+    ),
+    "mac_address": STRING,
+    "network_mode": STRING,
+    "networks": _NETWORKS_OF_SERVICE,
+    "ports": Items(_PORT, flat=True),
+    "read_only": BOOLEAN,
+    "restart": STRING,
+    "secrets": Field(Items(_FILE_REFERENCE), since=1),
+    "security_opt": STRINGS,
+    "stdin_open": BOOLEAN,
+    "stop_grace_period": Field(DURATION, keep=True),
+    "stop_signal": STRING,
+    "sysctls": LABELS,
+    "tmpfs": STRING_LIST,
+    "tty": BOOLEAN,
+    "ulimits": Meaning(MappingOf(_ULIMIT), lambda given: dict(sorted(given.items()))),
+    "user": STRING,
+    "userns_mode": STRING,
+    "volumes": Items(_VOLUME_OF_SERVICE),
+    "working_dir": STRING,
+}
+SERVICE = Fields(_with_plain_options(_SERVICE_KEYS), extra=_EXTRA_WITHIN)
 
 _EXTERNAL = Either(
     Meaning(BOOLEAN, lambda external: {"external": external}),

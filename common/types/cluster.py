@@ -3,6 +3,7 @@
 from datetime import datetime
 from typing import Annotated
 
+from pyswarm.common.plain_options import PLAIN_OPTIONS
 from pyswarm.common.types.base import EPOCH, Object, Since, Version
 from pyswarm.common.types.ca import CASettings, RootRotation
 from pyswarm.common.types.container import Driver
@@ -10,14 +11,15 @@ from pyswarm.common.types.registry import RegistryLogin
 from pyswarm.common.types.service import SECOND_NS
 from pyswarm.common.types.user import Access
 
-#: The permissions that a policy can grant; ``common.policy`` says which options need them.
-PERMISSIONS = (
-    *("bind", "blkio", "cap-add", "cpu-shares", "cpuset", "device", "ipc-host", "memory-reservation"),
-    *("network-bridge", "network-host", "network-none", "pid-host", "privileged", "security-opt", "shm-size"),
+#: The default of the first release, which must never change.
+_ALLOWED_AT_FIRST = (
+    *("bind", "blkio", "cap-add", "cpu-shares", "cpuset", "memory-reservation", "network-bridge", "network-none"),
+    "shm-size",
 )
-#: Permissions for what services of Docker's swarms cannot do.
-BEYOND_SWARM = ("device", "ipc-host", "pid-host", "privileged")
-_NOT_AT_FIRST = (*BEYOND_SWARM, "network-host", "security-opt")
+#: What a new swarm allows by default: whatever services of Docker's swarms can do.
+ALLOWED_AT_INIT = tuple(sorted((*_ALLOWED_AT_FIRST, "network-host", "security-opt")))
+#: The permissions that a policy can grant; ``common.policy`` says which options need them.
+PERMISSIONS = tuple(sorted({*ALLOWED_AT_INIT, "device", *(o.permission for o in PLAIN_OPTIONS if o.permission)}))
 
 
 class Policy(Object, frozen=True):
@@ -26,12 +28,8 @@ class Policy(Object, frozen=True):
     The default is that of the first release, whose swarms stored no policy unless it was changed.
     """
 
-    allowed: tuple[str, ...] = tuple(name for name in PERMISSIONS if name not in _NOT_AT_FIRST)
+    allowed: tuple[str, ...] = _ALLOWED_AT_FIRST
     nodes: dict[str, tuple[str, ...]] = {}
-
-
-#: What a new swarm allows by default: whatever services of Docker's swarms can do.
-ALLOWED_AT_INIT = tuple(name for name in PERMISSIONS if name not in BEYOND_SWARM)
 
 
 class ClusterExtras(Object, frozen=True):

@@ -53,8 +53,6 @@ def check_container(spec: ContainerSpec, expand: Expand) -> None:
         if not _SYSCTL.fullmatch(name):
             raise InvalidArgument(f'invalid sysctl "{excerpt(name)}": its name must not be empty or have blanks')
     _check_ulimits(spec.ulimits)
-    if not -1000 <= spec.oom_score_adj <= 1000:
-        raise InvalidArgument(f"invalid oom score adjustment {spec.oom_score_adj}: it must be from -1000 to 1000")
     _check_privileges(spec.privileges)
     check_mounts(spec, expand)
 

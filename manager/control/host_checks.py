@@ -4,6 +4,7 @@ import re
 from typing import Final
 
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.plain_options import PLAIN_OPTIONS
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import ENGINE_NETWORKS, DeviceMapping, EndpointSpec, HostOptions, TaskSpec
 
@@ -36,19 +37,14 @@ def check_host_options(spec: TaskSpec) -> None:
         raise InvalidArgument("--privileged conflicts with --cap-drop and --security-opt")
     if options.cpuset_cpus:
         _check_cpus(options.cpuset_cpus)
-    if options.cpu_shares != 0 and not 2 <= options.cpu_shares <= 262_144:
-        raise InvalidArgument(f"invalid cpu shares {options.cpu_shares}: it must be from 2 to 262144")
-    if options.shm_size_bytes < 0:
-        raise InvalidArgument(f"invalid shm size {options.shm_size_bytes}: it must be greater than 0")
-    _check_blkio(options)
+    _check_device_rates(options)
     _check_memory_reservation(spec)
     _check_bandwidth(spec)
-    if options.pid_mode not in ("", "host"):
-        raise InvalidArgument(f'invalid pid mode "{excerpt(options.pid_mode)}": it must be host')
-    if options.ipc_mode not in ("", "host", "private", "shareable"):
-        raise InvalidArgument(
-            f'invalid ipc mode "{excerpt(options.ipc_mode)}": it must be host, private or shareable'
-        )
+    for plain in PLAIN_OPTIONS:
+        try:
+            plain.check(plain.value_in(spec), plain.noun.lower())
+        except ValueError as exc:
+            raise InvalidArgument(str(exc)) from exc
 
 
 def _check_device(device: DeviceMapping) -> None:
@@ -71,9 +67,7 @@ def _check_cpus(text: str) -> None:
             raise InvalidArgument(f'invalid cpuset "{excerpt(text)}": cpus must be below {MAX_CPUS}')
 
 
-def _check_blkio(options: HostOptions) -> None:
-    if options.blkio_weight != 0 and not 10 <= options.blkio_weight <= 1000:
-        raise InvalidArgument(f"invalid blkio weight {options.blkio_weight}: it must be from 10 to 1000")
+def _check_device_rates(options: HostOptions) -> None:
     for field in _RATES:
         flag = "--" + field.replace("_", "-")
         for limit in getattr(options, field):

@@ -52,6 +52,9 @@ def test_the_permissions_that_a_task_needs_are_found(template: dict[str, Any], n
 def test_a_new_swarm_has_the_default_policy_and_an_old_one_keeps_its_own() -> None:
     """Swarms of the first release did not store the default policy, so it must never change."""
     assert set(WORDS) == set(PERMISSIONS)
-    beyond_swarm = {"privileged", "device", "pid-host", "ipc-host"}
-    assert set(ALLOWED_AT_INIT) == set(PERMISSIONS) - beyond_swarm
+    assert (
+        *("bind", "blkio", "cap-add", "cpu-shares", "cpuset", "memory-reservation", "network-bridge"),
+        *("network-host", "network-none", "security-opt", "shm-size"),
+    ) == ALLOWED_AT_INIT
+    assert set(PERMISSIONS) >= {*ALLOWED_AT_INIT, "privileged", "device", "pid-host", "ipc-host"}
     assert set(Policy().allowed) == set(ALLOWED_AT_INIT) - {"network-host", "security-opt"}
