@@ -14,6 +14,7 @@ from pyswarm.cli.compose.load import load
 from pyswarm.cli.compose.support import check_supported
 from pyswarm.cli.main import root
 from pyswarm.daemon.options import options_of
+from pyswarm.gateway.app import ROUTES
 
 _LINK = re.compile(r"\]\(([^):\s]+)\)")
 _FOLDERS = "agent|benchmarks|cli|common|daemon|deploy|docs|gateway|manager|overlay|proto|tests|vagrant"
@@ -99,6 +100,14 @@ def test_metrics_named_in_the_documentation_exist() -> None:
     named = set(_METRIC.findall(section(ROOT / "docs/reference.md", "## Metrics")))
     assert len(named) > 10
     assert {name.removesuffix("_total") for name in named} <= known
+
+
+def test_the_api_page_lists_every_endpoint_of_pyswarm_with_its_role() -> None:
+    rows = re.findall(
+        r"^\| `(\w+ /pyswarm/.+?)` \|.*\| (\w+) \|$", (ROOT / "docs/api.md").read_text(), re.MULTILINE
+    )
+    routes = [route for part in ROUTES for route in part.ROUTES if route.path.startswith("/pyswarm/")]
+    assert dict(rows) == {f"{route.method} {route.path}".replace(":.+", ""): route.role for route in routes}
 
 
 def test_figures_in_the_readme_are_those_of_the_measurements() -> None:
