@@ -11,7 +11,7 @@ from pyswarm.common.errors import AlreadyExists
 from pyswarm.common.labels import STACK_LABEL
 from pyswarm.common.types import ServiceSpec, User
 from pyswarm.manager.access.patterns import pattern_of
-from pyswarm.manager.access.visibility import has_had_users
+from pyswarm.manager.access.visibility import has_limited_operator
 from pyswarm.manager.state import View
 
 
@@ -29,11 +29,17 @@ class _Capture(NamedTuple):
 def require_no_capture(user: User | None, view: View, spec: ServiceSpec, before: ServiceSpec | None) -> None:
     """Raises AlreadyExists if with ``spec`` an alias or hostname would newly answer for another stack's service,
     whichever of the two came first. Users who see both stacks may choose such an alias themselves."""
-    if not spec.task_template.networks or not has_had_users(view) or (before and _naming(before) == _naming(spec)):
+    if not spec.task_template.networks or (before and _naming(before) == _naming(spec)):
+        return
+    if view.cluster is None or not view.cluster.access.users:
         return
     others = [service.spec for service in view.services.values() if service.spec.name != spec.name]
     known = set(_captures(view, [*others, before] if before is not None else others))
     for capture in sorted(set(_captures(view, [*others, spec])) - known):
+        # `stack deploy` adds the short name itself, so its user could not avoid that of a service without a stack.
+        is_short_name = not capture.victim and capture.holder == f"{capture.stack}_{capture.name}"
+        if is_short_name or not has_limited_operator(view, capture.stack):
+            continue
         network = view.networks.get(capture.network_id)
         taken = f"the name {capture.name} is taken on network {network.spec.name if network else ''}"
         if user is not None and user.stacks and not {capture.stack, capture.victim} <= set(user.stacks):

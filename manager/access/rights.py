@@ -98,7 +98,7 @@ def check_exec(user: User, service: Service, running: ServiceSpec, view: View) -
 def _check_service(user: User, old: Service | None, spec: ServiceSpec, view: View) -> None:
     before = old.spec if old is not None else None
     # As with the swarm's policy, a service may still be scaled when its user could not create it.
-    if before is None or _changes_tasks(before, spec, view):
+    if before is None or _changes_tasks(before, spec, view) or _ports(spec) - _ports(before):
         _check_tasks(user, spec, before, view)
     earlier = [one for one in (before, old.previous_spec if old is not None else None) if one is not None]
     kept = {option for one in earlier for option in _at_the_hosts_cost(one, view)}
@@ -109,6 +109,12 @@ def _check_service(user: User, old: Service | None, spec: ServiceSpec, view: Vie
         # Tasks that wait for a name would tell about any service that has it, now or later.
         if dependency.service not in known and view_for(user, view).services.by_name(dependency.service) is None:
             raise NotFound(f"depends-on: service {dependency.service} not found: create it first")
+
+
+def _ports(spec: ServiceSpec) -> set[tuple[str, int]]:
+    """The ports of its containers that a service publishes. A new one may expose what an admin gave it."""
+    ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
+    return {(port.protocol or "tcp", port.target_port) for port in ports}
 
 
 def _check_followers(user: User, new: Secret | Config, view: View) -> None:

@@ -88,10 +88,11 @@ def stacks_in_words(user: User) -> str:
     return f"the stack{'s' if len(user.stacks) > 1 else ''} {', '.join(user.stacks)}"
 
 
-def has_had_users(view: View) -> bool:
-    """Whether a stack may hold what an operator put there, even one who was removed since. In other swarms all
-    stacks are root's, and share names as they do in Docker."""
-    return view.cluster is not None and bool(view.cluster.access.ca_cert)
+def has_limited_operator(view: View, stack: str) -> bool:
+    """Whether the stack may hold what a limited operator put there. Other stacks share names as they do in Docker,
+    and as they did in release 0.2."""
+    users = view.cluster.access.users if view.cluster is not None else ()
+    return any(user.role == "operator" and stack in user.stacks for user in users)
 
 
 def _referred_to(spec: ServiceSpec, view: View) -> Iterable[str]:

@@ -12,7 +12,7 @@ from pyswarm.common.labels import STACK_LABEL
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Mount, ServiceSpec, User, VolumeInfo
 from pyswarm.manager.access.patterns import Pattern, pattern_of
-from pyswarm.manager.access.visibility import has_had_users, stacks_in_words
+from pyswarm.manager.access.visibility import has_limited_operator, stacks_in_words
 from pyswarm.manager.state import View
 
 
@@ -64,7 +64,7 @@ def require_no_adoption(view: View, spec: ServiceSpec, before: ServiceSpec | Non
     """Raises AlreadyExists if a service newly mounts as its stack's own a volume that another stack owns, whose
     operators could read and change the data. An external volume of another stack is what the admin asked for."""
     stack = spec.labels.get(STACK_LABEL, "")
-    if not stack or not has_had_users(view):
+    if not stack:
         return
     kept = {names for _, names in mounted_volumes(before)} if before is not None else set()
     new = [(mount, names) for mount, names in mounted_volumes(spec) if names not in kept]
@@ -72,6 +72,8 @@ def require_no_adoption(view: View, spec: ServiceSpec, before: ServiceSpec | Non
     for mount, names in new:
         owner = max((use for use in owners if use.names.overlaps(names)), key=lambda use: use.rank, default=None)
         if owner is None or owner.stack == stack or not names.prefix.startswith(f"{owner.stack}_"):
+            continue
+        if not (has_limited_operator(view, owner.stack) or has_limited_operator(view, stack)):
             continue
         if _label_of(mount) == stack or _Use(stack, names).rank > owner.rank:
             raise AlreadyExists(

@@ -63,6 +63,8 @@ class EngineReach:
         if user is None or user.role == "admin":
             return
         task = find_task(view_for(user, view), ref)
+        if task.is_attachment:
+            raise PermissionDenied("exec into a container that belongs to no service needs the role admin")
         service = view.services.find(task.service_id)
         # A container keeps what it was created with, whatever its service has by now.
         running = replace(

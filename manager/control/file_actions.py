@@ -12,7 +12,7 @@ from pyswarm.common.fileversions import file_of, split_name, version_id, version
 from pyswarm.common.ids import new_id
 from pyswarm.common.types import Config, ConfigSpec, Secret, SecretSpec, Service, ServiceSpec, Version
 from pyswarm.manager.access import callers_view
-from pyswarm.manager.access.visibility import has_had_users, stack_of
+from pyswarm.manager.access.visibility import has_limited_operator, stack_of
 from pyswarm.manager.control.file_checks import check_file_spec, check_file_update
 from pyswarm.manager.fileversions.deployed import last_deployed, would_undo_update
 from pyswarm.manager.fileversions.keeping import drop, drop_old, services_needing
@@ -57,7 +57,11 @@ def _require_no_adoption(view: View, found: Secret | Config, stack: str) -> None
     """Raises AlreadyExists if a deployment of ``stack`` would give its content to another stack's secret or config
     of the same name: the services of that stack would follow to it."""
     owner = stack_of(found, view)
-    if stack and owner not in ("", stack) and has_had_users(view):
+    if (
+        stack
+        and owner not in ("", stack)
+        and (has_limited_operator(view, owner) or has_limited_operator(view, stack))
+    ):
         raise AlreadyExists(
             f"{key_of(found)[0]} {found.spec.name} belongs to the stack {owner}: remove it, choose another name, "
             "or declare it as external"

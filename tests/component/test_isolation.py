@@ -63,6 +63,20 @@ async def test_a_deployment_names_what_another_stack_has_taken(world: StackWorld
     assert (await world.operator("POST", "/services/create", service("shop_x", "shop", Mounts=data))).status == 201
 
 
+async def test_stacks_without_a_limited_operator_share_names_as_before(world: StackWorld) -> None:
+    await world.admin("POST", "/secrets/create", file_spec("blog_pw", "news", "shared"))
+    aliased = service("news_db", "news", {"Target": "shared", "Aliases": ["blog_db"]})
+    assert (await world.admin("POST", "/services/create", aliased)).status == 201
+    assert (await world.deploy("blog", [service("blog_db", "blog", "shared")])).status == 201
+
+
+async def test_a_short_name_may_equal_a_service_without_a_stack(world: StackWorld) -> None:
+    plain = {**service("redis", "", "shared"), "Labels": {}}
+    assert (await world.admin("POST", "/services/create", plain)).status == 201
+    own = service("shop_redis", "shop", {"Target": "shared", "Aliases": ["redis"]})
+    assert (await world.operator("POST", "/services/create", own)).status == 201
+
+
 async def test_what_an_admin_shares_works_and_errors_name_nothing_of_the_other_stack(world: StackWorld) -> None:
     subnet = {"IPAM": {"Config": [{"Subnet": "10.9.0.0/24"}]}, "Driver": "overlay"}
     await world.admin("POST", "/networks/create", {"Name": "edge_web", "Labels": labels("edge"), **subnet})

@@ -125,6 +125,8 @@ async def test_an_operators_services_get_nothing_of_their_hosts_unless_an_admin_
     version = (await asyncio.to_thread(ann.inspect_service, "web"))["Version"]["Index"]
     changed = template(Mount("/host", "/", type="bind"), env=["a=b"])
     assert "a bind mount" in await refused(ann.update_service, "web", version, changed, name="web")
+    published = {"name": "web", "endpoint_spec": EndpointSpec(ports={8080: 80})}
+    assert "a bind mount" in await refused(ann.update_service, "web", version, spec["TaskTemplate"], **published)
 
 
 async def test_an_operator_cannot_change_what_a_privileged_service_runs(api: UserApi) -> None:
