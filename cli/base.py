@@ -6,13 +6,16 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing
 from fnmatch import fnmatchcase
 from functools import update_wrapper
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
 from pyswarm.cli.errors import DaemonError, UsageError, not_supported
 from pyswarm.cli.names import complete_names
 from pyswarm.common.errors import Leaderless
+
+if TYPE_CHECKING:
+    from pyswarm.cli.client import Client
 
 Function = Callable[..., Any]
 
@@ -234,3 +237,9 @@ def refused(*options: str) -> Callable[[click.Command], click.Command]:
         return target
 
     return add
+
+
+def is_confirmed(client: "Client") -> bool:
+    """Asks the user whether to continue, after naming the swarm if it is a remote one."""
+    client.host.announce()
+    return click.confirm("Are you sure you want to continue?")

@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 import click
 
-from pyswarm.cli.base import command, may_be_stale, pass_client, refused
+from pyswarm.cli.base import command, is_confirmed, may_be_stale, pass_client, refused
 from pyswarm.cli.client import Client
 from pyswarm.cli.errors import DaemonError, UsageError
 from pyswarm.cli.key_values import pairs
@@ -181,8 +181,7 @@ def prune(client: Client, force: bool, filters: tuple[str, ...]) -> None:
     wanted = parse_filters(filters)
     if not force:
         emit("WARNING! This will remove all custom networks not used by at least one container or service.")
-        client.host.announce()
-        if not click.confirm("Are you sure you want to continue?"):
+        if not is_confirmed(client):
             return
     if deleted := client.post("/networks/prune", None, filters=json.dumps(wanted))["NetworksDeleted"]:
         emit("Deleted Networks:")

@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from pyswarm.cli.base import command, may_be_stale, pass_client
+from pyswarm.cli.base import command, is_confirmed, may_be_stale, pass_client
 from pyswarm.cli.client import Client
 from pyswarm.cli.output import Row, emit, fail_with, list_rows, natural, parse_filters, truncated_id, warn
 from pyswarm.cli.progress import Display
@@ -168,8 +168,7 @@ def prune(client: Client, every: bool, force: bool, filters: tuple[str, ...], no
         emit(f"WARNING! This will remove all {which} on {f'node {node}' if node else 'all nodes'}.")
         if every:
             emit("Images that services need stay, unless a registry is known to have them.")
-        client.host.announce()
-        if not click.confirm("Are you sure you want to continue?"):
+        if not is_confirmed(client):
             return
     wanted = {**parse_filters(filters), "dangling": [str(not every).lower()]}
     answer = client.post("/pyswarm/images/prune", None, filters=json.dumps(wanted), node=node)

@@ -6,7 +6,7 @@ from urllib.parse import quote
 
 import click
 
-from pyswarm.cli.base import command, may_be_stale, pass_client
+from pyswarm.cli.base import command, is_confirmed, may_be_stale, pass_client
 from pyswarm.cli.client import Client
 from pyswarm.cli.errors import DaemonError, UsageError
 from pyswarm.cli.output import Row, each, emit, list_rows, natural, parse_filters, warn
@@ -162,8 +162,7 @@ def prune(client: Client, every: bool, force: bool, filters: tuple[str, ...], no
         which = "volumes" if every else "anonymous volumes"
         where = f"node {node}" if node else "all nodes"
         emit(f"WARNING! This will remove all {which} on {where} that are not used by a container or service.")
-        client.host.announce()
-        if not click.confirm("Are you sure you want to continue?"):
+        if not is_confirmed(client):
             return
     answer = client.post("/pyswarm/volumes/prune", None, filters=json.dumps(wanted), node=node)
     warn(answer)
