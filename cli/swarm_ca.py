@@ -159,7 +159,7 @@ def _wait_rotated(client: Client, display: Display) -> bool:
             time.sleep(_POLL_S)
     except KeyboardInterrupt:
         display.say("Operation continuing in background.")
-        display.say("Use `pyswarm swarm ca` to see which root is in force.")
+        display.say("Use `pyswarm swarm ca` to see the current root CA.")
         return False
 
 

@@ -2,7 +2,7 @@
 
 Clients find a running task on every host by name, by its service's virtual IP and through published ports. So its
 agent is told to stop it only after the leader has written to etcd that it is not ready (``synced``), and every
-host that is not lost has reported that this is in force there (``applied``), or after ``TIMEOUT_S``. Until then
+host that is not lost has reported that it has applied this (``applied``), or after ``TIMEOUT_S``. Until then
 the agent is shown a task that keeps running. Hosts without a session count too: after an election, and on a busy
 machine, agents open theirs anew.
 
