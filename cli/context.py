@@ -69,7 +69,7 @@ def _parse_endpoint(text: str) -> Endpoint:
     required=True,
     type=Parsed("endpoint", _parse_endpoint),
     metavar="host=URL[,ca=FILE,cert=FILE,key=FILE]",
-    help="The address of a manager, and the files for TLS, which are copied",
+    help="A manager's address, and TLS files to copy",
 )
 def create(name: str, description: str, endpoint: Endpoint) -> None:
     """Create a context, which docker can use as well."""
@@ -128,9 +128,9 @@ def show() -> None:
 @command("use", "pyswarm context use production\npyswarm context use default")
 @click.argument("name", metavar="CONTEXT")
 def use(name: str) -> None:
-    """Set the context of pyswarm. That of docker stays as it is.
+    """Set the context of pyswarm. Docker's current context is not changed.
 
-    The name "default" takes the choice back.
+    The name "default" resets it.
     """
     if name != DEFAULT_CONTEXT:
         load_context(name)

@@ -14,13 +14,13 @@ from pyswarm.cli.errors import CliError, Reported
 @command("doctor", "pyswarm doctor\npyswarm doctor 192.0.2.1:2377    # before joining the swarm of this manager")
 @click.argument("managers", metavar="[MANAGER...]", nargs=-1)
 @click.option(
-    "--config", metavar="FILE", default="", help="The configuration file of pyswarmd, while it does not run"
+    "--config", metavar="FILE", default="", help="Configuration file to check if pyswarmd is not running"
 )
 def doctor(managers: tuple[str, ...], config: str) -> None:
-    """Look for what is wrong with this host.
+    """Diagnose problems on this host.
 
-    Before and after it joins a swarm, with and without a running daemon. One line says what is wrong and what to
-    do; the exit code is 1 if something is broken.
+    Works in or outside a swarm, with or without a running daemon. Each line names a problem and its
+    remedy. The exit code is 1 if something is broken.
     """
     given = ["--config", config] if config else []
     # In a process of its own, as it imports all that the daemon needs, and this command starts faster without.

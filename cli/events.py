@@ -33,7 +33,7 @@ def _moment(text: str) -> str:
 )
 @click.option("-f", "--filter", "filters", multiple=True, help='Filter output ("type=node", "service=web")')
 @click.option("--format", "form", help="'json' or a Go template")
-@click.option("--audit", is_flag=True, help="Show who changed what, also what was refused, and exit")
+@click.option("--audit", is_flag=True, help="Show the audit trail of changes and rejected requests, and exit")
 @click.option("--since", type=Parsed("time", _moment), help=f"Show all events created since {_MOMENT}")
 @click.option("--until", type=Parsed("time", _moment), help=f"Stream events until {_MOMENT}")
 @pass_client

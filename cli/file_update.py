@@ -22,13 +22,13 @@ _BEGIN_S = 60.0
 
 
 def _make_update(kind: str, example: str) -> click.Command:
-    @command("update", example, help=f"Give a {kind} a new version, and update the services that follow it.")
+    @command("update", example, help=f"Create a new version of a {kind}, and update its services.")
     @click.argument("name", metavar=kind.upper())
     @click.argument("path", metavar="file|-")
     @click.option("-d", "--detach", is_flag=True, help="Do not wait for the services to converge")
     @click.option("-l", "--label", multiple=True, metavar="KEY=VALUE", help="Replace the labels")
     @click.option("-q", "--quiet", is_flag=True, help="Suppress progress output")
-    @click.option("--template-driver", metavar="golang|none", help="Whether to fill in templates [as before]")
+    @click.option("--template-driver", metavar="golang|none", help="Template driver [unchanged]")
     @pass_client
     def update(
         client: Client,

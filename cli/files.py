@@ -41,7 +41,9 @@ def _make_create(kind: str, unsupported: tuple[str, ...], example: str) -> click
     @click.argument("name", metavar=kind.upper())
     @click.argument("path", metavar="file|-")
     @click.option("-l", "--label", multiple=True, metavar="KEY=VALUE", help=f"{kind.capitalize()} labels")
-    @click.option("--template-driver", metavar="golang", default="", help="Fill in templates for each task")
+    @click.option(
+        "--template-driver", metavar="golang", default="", help="Template driver; expands templates for each task"
+    )
     @pass_client
     def create(client: Client, name: str, path: str, label: tuple[str, ...], template_driver: str) -> None:
         templating = {"Templating": {"Name": template_driver}} if template_driver else {}

@@ -9,7 +9,7 @@ from pyswarm.cli.errors import UsageError
 @command("help", "pyswarm help service create")
 @click.argument("words", metavar="[COMMAND...]", nargs=-1)
 def show_help(words: tuple[str, ...]) -> None:
-    """Show what a command does."""
+    """Show help for a command."""
     shown = click.get_current_context().find_root()
     for word in words:
         group = shown.command

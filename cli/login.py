@@ -25,7 +25,7 @@ _COLUMNS = {"Registry": "REGISTRY", "Username": "USERNAME", "UpdatedAt": "LAST L
 )
 @click.argument("registry", metavar="[SERVER]", default="")
 @click.option("-u", "--username", help="Username")
-@click.option("-p", "--password", help="Password or access token; better: --password-stdin")
+@click.option("-p", "--password", help="Password or access token; prefer --password-stdin")
 @click.option("--password-stdin", is_flag=True, help="Take the password from stdin")
 @click.option("--ls", "lists", is_flag=True, help="List the registries that the swarm is logged in to")
 @click.option("--format", "form", help="With --ls: 'json', 'table TEMPLATE' or a Go template")
@@ -42,7 +42,7 @@ def login(
     """Log the swarm in to a registry.
 
     All hosts then pull images from there with these credentials, for services that have none of their own
-    (--with-registry-auth). Tasks that start later use those of the last login. Without SERVER it is Docker Hub.
+    (--with-registry-auth). Tasks that start later use those of the last login. SERVER defaults to Docker Hub.
     """
     if lists:
         if registry or username is not None or password is not None or password_stdin:
@@ -62,7 +62,7 @@ def login(
 def logout(client: Client, registry: str) -> None:
     """Log the swarm out of a registry.
 
-    Tasks that run go on. Without SERVER it is Docker Hub.
+    Running tasks are not affected. SERVER defaults to Docker Hub.
     """
     client.delete(f"/pyswarm/registries/{quote(registry or HUB, safe='')}")
     emit(f"Removed the swarm's credentials for {registry or HUB}")

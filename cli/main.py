@@ -20,14 +20,14 @@ def _group(name: str, text: str, example: str, entries: dict[str, Entry]) -> Laz
 
 
 _SWARM = {
-    "advertise": Entry("swarm", "advertise", "Change the address at which others reach this manager"),
-    "backup": Entry("swarm_backup", "backup", "Save the swarm to a file"),
+    "advertise": Entry("swarm", "advertise", "Change this manager's advertised address"),
+    "backup": Entry("swarm_backup", "backup", "Back up the swarm to a file"),
     "ca": Entry("swarm_ca", "ca", "Display and rotate the root CA"),
     "init": Entry("swarm", "init", "Initialize a swarm"),
     "join": Entry("swarm", "join", "Join a swarm as a node and/or manager"),
     "join-token": Entry("swarm", "join_token", "Manage join tokens"),
     "leave": Entry("swarm", "leave", "Leave the swarm"),
-    "restore": Entry("swarm_backup", "restore", "Start a swarm again from a backup"),
+    "restore": Entry("swarm_backup", "restore", "Restore a swarm from a backup"),
     "unlock": Entry("swarm_lock", "unlock", "Unlock this host's manager"),
     "unlock-key": Entry("swarm_lock", "unlock_key", "Manage the unlock key"),
     "update": Entry("swarm", "update", "Update the swarm"),
@@ -38,7 +38,7 @@ _NODE = {
     "ls": Entry("node", "ls", "List nodes in the swarm", "list"),
     "promote": Entry("node_update", "promote", "Promote one or more nodes to manager in the swarm"),
     "ps": Entry("node", "ps", "List tasks running on one or more nodes"),
-    "readmit": Entry("node_update", "readmit", "Let a node back in whose certificate is no longer valid"),
+    "readmit": Entry("node_update", "readmit", "Readmit a node whose certificate has expired"),
     "rm": Entry("node", "rm", "Remove one or more nodes from the swarm", "remove"),
     "update": Entry("node_update", "update", "Update a node"),
 }
@@ -53,7 +53,7 @@ _SERVICE = {
     "rm": Entry("service", "rm", "Remove one or more services", "remove"),
     "rollback": Entry("service_update", "rollback", "Revert changes to a service's configuration"),
     "scale": Entry("service", "scale", "Scale one or multiple replicated services"),
-    "stats": Entry("service_stats", "stats", "Display what running tasks use, on all nodes"),
+    "stats": Entry("service_stats", "stats", "Display resource usage of tasks on all nodes"),
     "top": Entry("service_top", "top", "Display the running processes of tasks"),
     "update": Entry("service_update", "update", "Update a service"),
     "why": Entry("service_why", "why", "Show why tasks of a service do not run"),
@@ -62,7 +62,7 @@ _TASK = {
     "inspect": Entry("task", "inspect", "Display detailed information on one or more tasks"),
 }
 _NETWORK = {
-    "capture": Entry("network_capture", "capture", "Show the frames of a network that pass this host"),
+    "capture": Entry("network_capture", "capture", "Capture a network's packets on this host"),
     "check": Entry("network_check", "check", "Check, repair and probe networks on all hosts"),
     "connect": Entry("network_connect", "connect", "Connect a container to a network"),
     "create": Entry("network", "create", "Create a network"),
@@ -77,14 +77,14 @@ _SECRET = {
     "inspect": Entry("files", "secret_inspect", "Display detailed information on one or more secrets"),
     "ls": Entry("files", "secret_ls", "List secrets", "list"),
     "rm": Entry("files", "secret_rm", "Remove one or more secrets", "remove"),
-    "update": Entry("file_update", "secret_update", "Give a secret a new version"),
+    "update": Entry("file_update", "secret_update", "Create a new version of a secret"),
 }
 _CONFIG = {
     "create": Entry("files", "config_create", "Create a config from a file or STDIN"),
     "inspect": Entry("files", "config_inspect", "Display detailed information on one or more configs"),
     "ls": Entry("files", "config_ls", "List configs", "list"),
     "rm": Entry("files", "config_rm", "Remove one or more configs", "remove"),
-    "update": Entry("file_update", "config_update", "Give a config a new version"),
+    "update": Entry("file_update", "config_update", "Create a new version of a config"),
 }
 _VOLUME = {
     "adopt": Entry("volume", "adopt", "Make a slot use another node's copy of its volume"),
@@ -96,7 +96,7 @@ _VOLUME = {
 _IMAGE = {
     "ls": Entry("swarm_images", "ls", "List images of all nodes", "list"),
     "prune": Entry("swarm_images", "prune", "Remove unused images on all nodes"),
-    "push": Entry("swarm_images", "push", "Give an image to all nodes"),
+    "push": Entry("swarm_images", "push", "Send an image to all nodes"),
 }
 _CONTEXT = {
     "create": Entry("context", "create", "Create a context"),
@@ -119,7 +119,7 @@ _USER = {
     "create": Entry("user", "create", "Create a user, with a certificate for docker"),
     "ls": Entry("user", "ls", "List users", "list"),
     "rm": Entry("user", "rm", "Remove one or more users", "remove"),
-    "update": Entry("user", "update", "Change a user's rights, or renew the certificate"),
+    "update": Entry("user", "update", "Change a user's permissions, or renew the certificate"),
 }
 
 
@@ -127,10 +127,10 @@ _USER = {
     "pyswarm",
     cls=LazyGroup,
     entries={
-        "doctor": Entry("doctor", "doctor", "Look for what is wrong with this host"),
+        "doctor": Entry("doctor", "doctor", "Diagnose problems on this host"),
         "events": Entry("events", "events", "Get real time events from the swarm and from this host's engine"),
         "info": Entry("system", "info", "Display system-wide information"),
-        "help": Entry("help", "show_help", "Show what a command does"),
+        "help": Entry("help", "show_help", "Show help for a command"),
         "login": Entry("login", "login", "Log the swarm in to a registry"),
         "logout": Entry("login", "logout", "Log the swarm out of a registry"),
         "version": Entry("system", "version", "Show the version information"),
@@ -160,7 +160,7 @@ for _name, _text, _example, _entries in (
     ("stack", "Manage Swarm stacks", "deploy -c stack.yml app", _STACK),
     ("task", "Manage tasks", "inspect web.3", _TASK),
     ("swarm", "Manage the swarm", "init --advertise-addr 192.0.2.1", _SWARM),
-    ("user", "Manage who may use the API over TCP", "create ann --role operator --stack shop", _USER),
+    ("user", "Manage users of the API over TCP", "create ann --role operator --stack shop", _USER),
     ("volume", "Manage volumes of all nodes", "ls", _VOLUME),
 ):
     root.add_command(_group(_name, _text, _example, _entries))

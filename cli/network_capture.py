@@ -57,14 +57,14 @@ def _seconds(text: str) -> float:
 @command(
     "capture",
     "pyswarm network capture app --count 20\npyswarm network capture app --timeout 10 -w app.pcap",
-    help="Show the frames of a network that pass between this host and others, with their times and the "
-    "names of tasks and hosts. Needs root. Ends with Ctrl-C.",
+    help="Capture a network's packets between this host and others, labelled with their times and the "
+    "names of tasks and hosts. Needs root. Stop it with Ctrl-C.",
 )
 @click.argument("network", metavar="NETWORK")
-@click.option("-c", "--count", type=Parsed("number", _count), help="End after this many frames")
-@click.option("--timeout", "timeout_s", type=Parsed("seconds", _seconds), help="End after this many seconds")
+@click.option("-c", "--count", type=Parsed("number", _count), help="Exit after this many packets")
+@click.option("--timeout", "timeout_s", type=Parsed("seconds", _seconds), help="Exit after this many seconds")
 @click.option(
-    "-w", "--write", "path", metavar="FILE", help="Write the frames to a pcap file instead of showing them"
+    "-w", "--write", "path", metavar="FILE", help="Write the packets to a pcap file instead of showing them"
 )
 @pass_client
 def capture(client: Client, network: str, count: int | None, timeout_s: float | None, path: str | None) -> None:

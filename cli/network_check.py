@@ -17,12 +17,12 @@ _MAX_NAMED = 10
 @command(
     "check",
     "pyswarm network check\npyswarm network check app back\npyswarm network check --format json",
-    help="Have every host compare its networks with what the swarm wants, repair them, probe all other hosts "
-    "through the tunnel, and ask containers there whether they are reached. Fails if something is still broken.",
+    help="Check and repair the networks on all hosts. Each host also probes the other hosts and their "
+    "containers. Fails if something is still broken.",
 )
 @click.argument("networks", metavar="[NETWORK...]", nargs=-1)
 @click.option("-f", "--format", "form", help="'json' or a Go template")
-@click.option("-q", "--quiet", is_flag=True, help="Print nothing if all is well or was repaired")
+@click.option("-q", "--quiet", is_flag=True, help="Print nothing unless something is still broken")
 @pass_client
 def check(client: Client, networks: tuple[str, ...], form: str | None, quiet: bool) -> None:
     """Check all hosts at once."""

@@ -83,10 +83,10 @@ def demote(client: Client, nodes: tuple[str, ...]) -> None:
 @click.argument("nodes", metavar="NODE [NODE...]", nargs=-1, required=True)
 @pass_client
 def readmit(client: Client, nodes: tuple[str, ...]) -> None:
-    """Let nodes back in whose certificate is no longer valid, as they were off for too long.
+    """Readmit nodes whose certificates expired while they were offline.
 
-    A node proves by its key that it is the one that the swarm knows, and gets a new certificate within a minute.
-    This counts for an hour.
+    A node proves its identity with its existing key, and gets a new certificate within a minute. The permission
+    expires after an hour.
     """
 
     def admit(ref: str) -> str:
@@ -102,11 +102,11 @@ def readmit(client: Client, nodes: tuple[str, ...]) -> None:
     "pyswarm node update --label-add disk=ssd h2",
 )
 @click.argument("node", metavar="NODE")
-@click.option("--availability", type=click.Choice(["active", "pause", "drain"]), help="Whether tasks may run")
+@click.option("--availability", type=click.Choice(["active", "pause", "drain"]), help="Availability of the node")
 @click.option(
     "--drain-order",
     type=click.Choice(["start-first", "stop-first"]),
-    help="Whether drained tasks end before or after others take their place; kept for every drain [stop-first]",
+    help="Whether drained tasks stop before or after their replacements start; kept for later drains [stop-first]",
 )
 @click.option("--label-add", multiple=True, type=LABEL, metavar="KEY=VALUE", help="Add or update a node label")
 @click.option("--label-rm", multiple=True, metavar="KEY", help="Remove a node label if exists")

@@ -30,15 +30,15 @@ def _permission_on(text: str) -> tuple[str, str]:
 _OPTIONS = (
     click.option(
         "--allow", multiple=True, type=Parsed("permission", _permission), metavar="NAME",
-        help="Let services use an option of their hosts (privileged, device, ...)",
+        help="Allow services to use a host feature (privileged, device, ...)",
     ),
     click.option(
         "--allow-on", multiple=True, type=Parsed("permission", _permission_on), metavar="NAME:CONSTRAINT",
-        help="The same, only on nodes that meet the constraint",
+        help="Allow a host feature only on nodes that match the constraint",
     ),
     click.option(
         "--disallow", multiple=True, type=Parsed("permission", _permission), metavar="NAME",
-        help="Do not let services use an option of their hosts",
+        help="Forbid services to use a host feature",
     ),
 )  # fmt: skip
 

@@ -28,8 +28,11 @@ from pyswarm.cli.running_tasks import RunningTask, ask_each, running_tasks
 @click.option("-a", "--archive", "keep_owner", is_flag=True, help="Archive mode (copy all uid/gid information)")
 @pass_client
 def cp(client: Client, source: str, target: str, keep_owner: bool) -> None:
-    """Copy files or folders between tasks and this host. One of the two is SERVICE:PATH or TASK:PATH, the other a
-    path of this host, or "-" for an archive (tar) on STDIN or STDOUT."""
+    """Copy files or directories between tasks and this host.
+
+    One argument is SERVICE:PATH or TASK:PATH. The other is a local path, or "-" for a tar archive on STDIN or
+    STDOUT.
+    """
     source_ref, source_path = _parse(source)
     target_ref, target_path = _parse(target)
     if source_ref and target_ref:

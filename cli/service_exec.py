@@ -31,7 +31,7 @@ from pyswarm.cli.running_tasks import RunningTask, running_tasks
 @click.option("--privileged", is_flag=True, help="Give extended privileges to the command")
 @click.option("-t", "--tty", is_flag=True, help="Allocate a pseudo-TTY")
 @click.option("-u", "--user", default="", metavar="USER", help="Username or UID, and group: NAME|UID[:GROUP|GID]")
-@click.option("-w", "--workdir", default="", metavar="FOLDER", help="Working directory inside the container")
+@click.option("-w", "--workdir", default="", metavar="DIRECTORY", help="Working directory inside the container")
 @pass_client
 def run(
     client: Client,
@@ -47,7 +47,7 @@ def run(
     user: str,
     workdir: str,
 ) -> None:
-    """Execute a command in a running task, on whatever node it runs."""
+    """Execute a command in a running task, on any node."""
     tasks = running_tasks(client, target)
     if interactive and tty and not detach and not (sys.stdin and sys.stdin.isatty()):
         raise CliError("the input device is not a TTY")

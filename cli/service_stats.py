@@ -33,7 +33,7 @@ class Sample(NamedTuple):
 @click.option("--no-stream", is_flag=True, help="Disable streaming stats and only pull the first result")
 @pass_client
 def stats(client: Client, targets: tuple[str, ...], form: str | None, no_stream: bool) -> None:
-    """Display what tasks use of their hosts: those named, or all that run."""
+    """Display resource usage of the given tasks, or of all running tasks."""
     before: dict[str, Sample] = {}
     names = node_names(client)
     while True:

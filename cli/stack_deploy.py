@@ -48,7 +48,7 @@ class _StackFile(NamedTuple):
     "--resolve-image",
     type=click.Choice(["always", "changed", "never"]),
     default="always",
-    help="When to ask the registry which version a tag means [always]",
+    help="When to resolve image tags to digests [always]",
 )
 @click.option("--with-registry-auth", is_flag=True, help="Send your registry credentials to the nodes")
 @pass_client

@@ -45,16 +45,14 @@ def _settings(spec: dict[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
 def _raft_options(function: Callable[..., Any]) -> Callable[..., Any]:
     """Declares the options for the managers' log."""
     return together(
-        click.option(
-            "--max-snapshots", type=_UINT, help="Older snapshots to keep (only stored; there is always one) [0]"
-        ),
+        click.option("--max-snapshots", type=_UINT, help="Old snapshots to keep; accepted but has no effect [0]"),
         click.option("--snapshot-interval", type=_UINT, help="Log entries between snapshots [10000]"),
     )(function)
 
 
 def _log_driver_options(function: Callable[..., Any]) -> Callable[..., Any]:
     """Declares the options for the default log driver of services."""
-    text = 'Logging driver of services that name none ["": the one of each engine]'
+    text = 'Default logging driver for services ["": that of each engine]'
     return together(
         click.option("--log-driver", metavar="DRIVER", help=text),
         click.option(
@@ -108,9 +106,9 @@ def print_join_command(client: Client, role: str, only: bool = False) -> None:
 @click.option(
     "--availability", type=_AVAILABILITY, default="active", show_default=True, help="Availability of this node"
 )
-@click.option("--autolock", is_flag=True, help="Lock managers: each needs the unlock key after a start")
+@click.option("--autolock", is_flag=True, help="Lock managers: each needs the unlock key after a restart")
 @click.option("--cert-expiry", type=_DURATION, help="Validity period of node certificates [2160h0m0s]")
-@click.option("--data-path-addr", metavar="ADDR", default="", help="Address for the traffic of containers")
+@click.option("--data-path-addr", metavar="ADDR", default="", help="Address for data path traffic")
 @click.option("--data-path-port", type=_UINT, help="UDP port of the overlay (1024 - 49151) [4789]")
 @click.option("--default-addr-pool", multiple=True, metavar="CIDR", help="Pool of subnets [10.0.0.0/8]")
 @click.option("--default-addr-pool-mask-length", type=_UINT, help="Mask length of subnets from the pool [24]")
@@ -121,13 +119,13 @@ def print_join_command(client: Client, role: str, only: bool = False) -> None:
     type=EXTERNAL_CA,
     multiple=True,
     metavar="protocol=cfssl,url=URL,cacert=FILE",
-    help="Who signs certificates, in place of a new root CA",
+    help="External CA that signs node certificates",
 )
 @click.option("--force-new-cluster", is_flag=True, help="Start a new cluster from the current state")
 @click.option("--listen-addr", metavar="ADDR", default="0.0.0.0:2377", show_default=True, help="Listen address")
 @_log_driver_options
 @_raft_options
-@click.option("--task-history-limit", type=_INT, help="Ended tasks kept per slot [5]")
+@click.option("--task-history-limit", type=_INT, help="Finished tasks to keep per slot [5]")
 @pass_client
 def init(client: Client, **given: Any) -> None:
     """Initialize a swarm."""
@@ -167,7 +165,7 @@ def init(client: Client, **given: Any) -> None:
 @click.option(
     "--availability", type=_AVAILABILITY, default="active", show_default=True, help="Availability of this node"
 )
-@click.option("--data-path-addr", metavar="ADDR", default="", help="Address for the traffic of containers")
+@click.option("--data-path-addr", metavar="ADDR", default="", help="Address for data path traffic")
 @click.option("--listen-addr", metavar="ADDR", default="0.0.0.0:2377", show_default=True, help="Listen address")
 @click.option("--token", default="", help="Token for entry into the swarm")
 @pass_client
@@ -212,10 +210,10 @@ def join_token(client: Client, role: str, quiet: bool, rotate: bool) -> None:
 @click.argument("addr", metavar="[ADDR]", default="")
 @pass_client
 def advertise(client: Client, addr: str) -> None:
-    """Change the address at which the other nodes reach this manager.
+    """Change this manager's advertised address.
 
-    To be run on a manager whose host has a new address. ADDR is an address or interface of this host; the default
-    is its present address. Workers do not need this.
+    Run it on a manager whose host has a new address. ADDR is an address or interface of this host, and defaults to
+    its current address. Workers do not need this.
     """
     now = client.post("/pyswarm/swarm/advertise", None, **({"addr": addr} if addr else {}))["Addr"]
     emit(f"The other nodes reach this manager at {now} now.")
@@ -250,14 +248,14 @@ def leave(client: Client, force: bool) -> None:
     "--autolock",
     is_flag=True,
     default=None,
-    help="Lock managers: each needs the unlock key after a start (true|false)",
+    help="Lock managers: each needs the unlock key after a restart (true|false)",
 )
 @click.option("--cert-expiry", type=_DURATION, help="Validity period of node certificates")
 @click.option("--dispatcher-heartbeat", type=_DURATION, help="Heartbeat period of nodes")
 @external_ca_option
 @_log_driver_options
 @_raft_options
-@click.option("--task-history-limit", type=_INT, help="Ended tasks kept per slot")
+@click.option("--task-history-limit", type=_INT, help="Finished tasks to keep per slot")
 @pass_client
 def update(client: Client, **given: Any) -> None:
     """Update the swarm."""

@@ -68,7 +68,7 @@ external_ca_option = click.option(
     type=EXTERNAL_CA,
     multiple=True,
     metavar="protocol=cfssl,url=URL",
-    help="Who signs certificates",
+    help="External CA that signs node certificates",
 )
 
 
@@ -77,15 +77,15 @@ external_ca_option = click.option(
     "pyswarm swarm ca > root.crt\npyswarm swarm ca --rotate\n"
     "pyswarm swarm ca --rotate --ca-cert root.crt --ca-key root.key",
 )
-@click.option("--ca-cert", metavar="FILE", help="The root CA certificate to change to")
-@click.option("--ca-key", metavar="FILE", help="The key of that certificate")
+@click.option("--ca-cert", metavar="FILE", help="Path to the new root CA certificate")
+@click.option("--ca-key", metavar="FILE", help="Path to the new root CA key")
 @click.option(
     "--cert-expiry", type=Parsed("duration", parse_duration), help="Validity period of node certificates"
 )
-@click.option("-d", "--detach", is_flag=True, help="Do not wait until all nodes have followed")
+@click.option("-d", "--detach", is_flag=True, help="Do not wait for the rotation to converge")
 @external_ca_option
 @click.option("-q", "--quiet", is_flag=True, help="Suppress progress output")
-@click.option("--rotate", is_flag=True, help="Replace the root CA certificate: by a new one if none is given")
+@click.option("--rotate", is_flag=True, help="Rotate the root CA; generates a new one if none is given")
 @pass_client
 def ca(client: Client, detach: bool, quiet: bool, rotate: bool, **given: Any) -> None:
     """Display and rotate the root CA certificate."""

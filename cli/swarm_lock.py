@@ -59,7 +59,7 @@ def unlock(client: Client) -> None:
 def unlock_key(client: Client, quiet: bool, rotate: bool) -> None:
     """Manage the unlock key.
 
-    Keep the old key until all managers run: one that is away at the moment still needs it.
+    After a rotation, keep the old key until all managers are running: an offline manager still needs it.
     """
     if rotate:
         swarm = client.get("/swarm")

@@ -23,10 +23,12 @@ _COLUMNS = {
     "CreatedAt": "CREATED",
     "ExpiresAt": "CERTIFICATE EXPIRES",
 }
-_ROLE = "viewer: sees; operator: also changes services, networks, secrets, configs; admin: everything, as root"
-_STACK = "Only what belongs to this stack (repeatable)"
-_ALLOW = "Let an operator's services use an option of their hosts, such as bind; 'exec' lets them enter tasks"
-_FOLDER = click.option("-o", "--output", metavar="FOLDER", help="Where to write the files [./NAME]")
+_ROLE = (
+    "viewer: read-only; operator: also changes services, networks, secrets, configs; admin: everything, as root"
+)
+_STACK = "Limit the user to this stack (repeatable)"
+_ALLOW = "Allow an operator's services a host feature, such as bind; 'exec' allows service exec"
+_FOLDER = click.option("-o", "--output", metavar="DIRECTORY", help="Where to write the files [./NAME]")
 
 
 @command("create", "pyswarm user create ann --role operator --stack shop\npyswarm user create bob --role viewer")
@@ -39,9 +41,9 @@ _FOLDER = click.option("-o", "--output", metavar="FOLDER", help="Where to write 
 def create(
     client: Client, name: str, role: str, stack: tuple[str, ...], allow: tuple[str, ...], output: str | None
 ) -> None:
-    """Create a user, and write a certificate for docker into a folder.
+    """Create a user, and write a client certificate to a directory.
 
-    Who has the files is the user: they are kept nowhere else. They are valid for a year.
+    Anyone who has these files can act as the user, and the swarm keeps no copy. They are valid for a year.
     """
     folder = _prepared(output or name)
     body = {"Name": name, "Role": role, "Stacks": stack, "Allowed": allow}
@@ -53,7 +55,7 @@ def create(
 @click.option("--role", metavar="viewer|operator|admin", help=_ROLE)
 @click.option("--stack", multiple=True, metavar="STACK", help=f"{_STACK}; '' for all")
 @click.option("--allow", multiple=True, metavar="NAME", help=f"{_ALLOW}; '' for none")
-@click.option("--renew", is_flag=True, help="Write a new certificate; the former one is refused from then on")
+@click.option("--renew", is_flag=True, help="Write a new certificate and revoke the old one")
 @_FOLDER
 @pass_client
 def update(
@@ -65,7 +67,7 @@ def update(
     renew: bool,
     output: str | None,
 ) -> None:
-    """Change a user's rights, or renew the certificate."""
+    """Change a user's permissions, or renew the certificate."""
     body: dict[str, Any] = {"Role": role} if role is not None else {}
     for field, given in (("Stacks", stack), ("Allowed", allow)):
         if given:
