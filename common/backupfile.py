@@ -73,10 +73,10 @@ def decode_backup(content: bytes, name: str = "this") -> Backup:
     try:
         head = msgspec.msgpack.decode(content[begin : begin + length], type=Head)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as exc:
-        raise InvalidArgument(f"{name} is damaged: {exc}; take another backup") from exc
+        raise InvalidArgument(f"{name} is corrupt: {exc}; use another backup") from exc
     whole = begin + length + head.state_bytes + _SUM_BYTES
     if len(content) < whole:
         raise InvalidArgument(f"{name} is cut off: it has {len(content)} of {whole} bytes")
     if len(content) > whole or hashlib.sha256(content[:-_SUM_BYTES]).digest() != content[-_SUM_BYTES:]:
-        raise InvalidArgument(f"{name} is damaged: its checksum is wrong; take another backup")
+        raise InvalidArgument(f"{name} is corrupt: its checksum is wrong; use another backup")
     return Backup(head, content[begin + length : -_SUM_BYTES])

@@ -26,7 +26,7 @@ def read_struct(path: Path, of: type[T], remedy: str) -> T | None:
     try:
         return msgspec.msgpack.decode(data, type=of)
     except UNREADABLE_DATA as exc:
-        raise FailedPrecondition(f"{path} is damaged: {exc}; {remedy}") from exc
+        raise FailedPrecondition(f"{path} is corrupt: {exc}; {remedy}") from exc
 
 
 def write_durably(path: Path, data: bytes, mode: int = 0o600) -> None:

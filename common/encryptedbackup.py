@@ -50,7 +50,7 @@ def lock_of(content: bytes, name: str = "this") -> Lock | None:
     try:
         return msgspec.msgpack.decode(_parts(content)[0], type=Lock)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, struct.error) as exc:
-        raise InvalidArgument(f"{name} is damaged; take another backup") from exc
+        raise InvalidArgument(f"{name} is corrupt; take another backup") from exc
 
 
 def decrypt_backup(content: bytes, passphrase: str, name: str = "this") -> bytes:
@@ -62,7 +62,7 @@ def decrypt_backup(content: bytes, passphrase: str, name: str = "this") -> bytes
     try:
         return _cipher(lock, passphrase).decrypt(encrypted, head)
     except WrongKeyError as exc:
-        raise InvalidArgument(f"{name} does not open: that is not its {lock.opened_by}, or it is damaged") from exc
+        raise InvalidArgument(f"{name} does not open: that is not its {lock.opened_by}, or it is corrupt") from exc
 
 
 def _parts(content: bytes) -> tuple[bytes, bytes]:

@@ -17,7 +17,7 @@ async def take_lock(path: Path, what: str, wait_s: float = 10.0) -> int:
     try:
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     except OSError as exc:
-        raise FailedPrecondition(f"cannot use the folder {path.parent}: {exc.strerror}") from exc
+        raise FailedPrecondition(f"cannot use the directory {path.parent}: {exc.strerror}") from exc
     loop = asyncio.get_running_loop()
     deadline = loop.time() + wait_s
     while True:

@@ -95,4 +95,4 @@ class TaskGroupOwner:
             return
         _, stuck = await asyncio.wait(waiting, timeout=timeout_s)
         for task in stuck:
-            log.error("task does not stop", task=task.get_name())
+            log.error("background task did not stop in time", task=task.get_name())

@@ -175,7 +175,7 @@ def check_listen_addr(
         ipaddress.IPv4Address(host)
     except ValueError as exc:
         raise InvalidArgument(
-            f"{refused}: it must be ADDRESS or ADDRESS:PORT; an interface may stand for its address"
+            f"{refused}: it must be ADDRESS or ADDRESS:PORT; ADDRESS may be the name of an interface"
         ) from exc
     if not is_number(port) or len(port) > 5 or not 0 < int(port) < _LAST_PORT:
         raise InvalidArgument(f"{refused}: the port must be from 1 to {_LAST_PORT - 1}")

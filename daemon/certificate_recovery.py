@@ -157,7 +157,7 @@ class CertificateRecovery:
                     log.error("the managers no longer accept this node", reason=str(exc))
                 self.refusal = str(exc)
             except PyswarmError as exc:
-                log.debug("no manager tells whether it accepts this node", reason=str(exc))
+                log.debug("cannot check whether the managers accept this node", reason=str(exc))
                 self.refusal = _expired(self._load(), self._clock.now()) or _stranded(exc)
             else:
                 self.refusal = ""
@@ -167,4 +167,4 @@ class CertificateRecovery:
         ``returned``."""
         identity = await returned(self._load(), managers, self._clock.now())
         if identity is not None and await self._take(identity):
-            log.info("this node has a new certificate, and returns to the swarm")
+            log.info("recovered this node's certificate; reconnecting to the swarm")

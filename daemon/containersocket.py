@@ -50,5 +50,5 @@ def _ask_keeper(control_path: Path) -> socket.socket | None:
 def _start_keeper(path: Path, control_path: Path) -> socket.socket:
     held = bind_socket(path, group="")
     pid = start_holder(_KEEPER, [held], control_path, str(control_path))
-    log.info("started a process that holds the socket for containers", socket=str(path), pid=pid)
+    log.info("started the process that holds the API socket for containers", socket=str(path), pid=pid)
     return held

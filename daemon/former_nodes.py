@@ -37,5 +37,5 @@ def _load(folders: Folders) -> list[NodeProof]:
     try:
         return read_struct(folders.former_nodes, list[NodeProof], _REMEDY) or []
     except (OSError, PyswarmError) as exc:
-        log.warning("cannot read which nodes this host was", reason=str(exc))
+        log.warning("cannot read the former node IDs of this host", reason=str(exc))
         return []

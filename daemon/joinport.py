@@ -144,7 +144,7 @@ def trusted_roots(reply: RootReply, known: Iterable[x509.Certificate]) -> tuple[
     named, known = roots_in((reply.roots_pem or reply.root_ca_pem).encode()), tuple(known)
     if found := tuple(root for root in named if succeeds(root, known, successors)):
         return found
-    raise PermissionDenied("the manager's root certificate did not take the place of one that this host trusts")
+    raise PermissionDenied("the manager's root certificate is not the successor of one that this host trusts")
 
 
 def cluster_in(reply: RootReply) -> str:

@@ -60,7 +60,7 @@ def leave_warning(node_id: str, reach: Reachability | None, *, counted_out: bool
     if counted_out:
         return ""
     text = (
-        "The other managers could not be told, and still count this one: "
+        "The other managers could not be notified, and still count this one: "
         f"run 'pyswarm node rm --force {node_id}' on one of them once it shows as down."
     )
     return text if reach is not None else f"{text} Whether they are a quorum without it could not be found out."
@@ -124,5 +124,5 @@ async def leave_raft(identity: TLSIdentity, membership: Membership) -> bool:
                     reason = exc.details()
     except TimeoutError:
         reason = "no answer in time"
-    log.warning("left without telling the other managers", reason=reason)
+    log.warning("left the swarm without notifying the other managers", reason=reason)
     return False

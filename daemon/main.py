@@ -68,9 +68,7 @@ async def run(options: Options) -> None:
     failures: list[str] = []
 
     def failed(part: str, error: BaseException) -> None:
-        log.error(
-            "a part of the daemon failed; stopping, so that it can be started again", part=part, exc_info=error
-        )
+        log.error("a daemon component failed; exiting to be restarted", part=part, exc_info=error)
         failures.append(part)
         stop.set()
 
@@ -116,7 +114,7 @@ async def run(options: Options) -> None:
                 print("pyswarmd started. It reports problems here; --log-level info shows more.", file=sys.stderr)
             ready.spawn(tell_when_ready(notify, folders.api_socket), "tell")
             await stop.wait()
-            log.info("daemon stops; containers keep running")
+            log.info("daemon is stopping; containers keep running")
         finally:
             await ready.stop()
             await gateway.stop()

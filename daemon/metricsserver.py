@@ -52,7 +52,7 @@ class MetricsServer:
         except OSError as exc:
             await runner.cleanup()
             log.warning(
-                "there are no metrics of this host: choose another address with --metrics-addr, or with "
+                "cannot serve metrics: choose another address with --metrics-addr, or with "
                 "metrics-addr in the configuration file",
                 addr=addr,
                 reason=exc.strerror or str(exc),

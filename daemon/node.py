@@ -329,8 +329,8 @@ class NodeService:
                     await self._current.advertise(addr)
             except TimeoutError as exc:
                 raise Unavailable(
-                    f"no leader has taken {addr} for this manager's address within {READY_TIMEOUT_S:g} s; it goes "
-                    "on trying. If most managers have other addresses now, there will be no leader: run "
+                    f"no leader has accepted {addr} for this manager's address within {READY_TIMEOUT_S:g} s; it "
+                    "keeps retrying. If most managers have other addresses now, there will be no leader: run "
                     "'pyswarm swarm init --force-new-cluster' on one of them"
                 ) from exc
             return addr
@@ -392,7 +392,7 @@ class NodeService:
             return ""
         warning = leave_warning(membership.node_id, reach, counted_out=await leave_raft(identity, membership))
         if warning:
-            log.warning("left while the other managers needed this one", warning=warning)
+            log.warning("left the swarm although the quorum needed this manager", warning=warning)
         return warning
 
     async def _check_promotion(self) -> None:

@@ -89,6 +89,6 @@ class OwnAddress:
         try:
             here = self._here()
         except OverlayError as exc:
-            log.warning("cannot see this host's addresses", reason=str(exc))
+            log.warning("cannot list this host's addresses", reason=str(exc))
             return self.addr
         return present_addr(self._joined(), self.addr, self._managers(), here, self._source)

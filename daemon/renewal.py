@@ -223,10 +223,10 @@ class CertificateRenewal:
                 differing += 1
                 if not role or 2 * differing <= len(managers):
                     log.warning(
-                        "certificate not taken: it is not valid now, by this host's clock", manager=manager
+                        "certificate rejected: it is not valid according to this host's clock", manager=manager
                     )
                     continue
-                log.warning("this host's clock differs from most managers': set it right", manager=manager)
+                log.warning("this host's clock differs from most managers': correct it", manager=manager)
             if not await self._take(renewed):
                 return False
             log.info("certificate renewed", manager=manager)

@@ -73,7 +73,7 @@ async def replace_expired(folders: Folders, membership: Membership, unlock_keys:
     _, cluster = await asyncio.to_thread(state_of, backup, clock)
     identity = await manager_identity(cluster, membership.node_id, membership.advertise_addr)
     identity.save(folders.certs)
-    log.warning("this manager's certificate had expired; it has made itself a new one")
+    log.warning("this manager's certificate had expired; it issued itself a new one")
 
 
 async def _give_up(current: RunningMembership, membership: Membership, folders: Folders) -> None:
@@ -98,6 +98,6 @@ async def _until_rescued(
             await current.session_ready()
     except TimeoutError as exc:
         raise Unavailable(
-            f"the manager did not become ready within {timeout_s:g} s; it goes on trying, and the "
+            f"the manager did not become ready within {timeout_s:g} s; it keeps retrying, and the "
             "daemon's log says why"
         ) from exc

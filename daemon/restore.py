@@ -145,7 +145,9 @@ class SwarmRestore:
         except BaseException:
             shutil.rmtree(self._folders.manager, ignore_errors=True)
             raise
-        log.warning("started the swarm again from a backup, with this manager alone", node=membership.node_id)
+        log.warning(
+            "restored the swarm from a backup, with this node as its only manager", node=membership.node_id
+        )
         return membership.node_id
 
 
@@ -156,8 +158,8 @@ def state_of(backup: Backup, clock: Clock) -> tuple[View, Cluster]:
         store.restore(backup.state, backup.head.index)
     except NewerRelease as exc:
         raise InvalidArgument(
-            f"the backup was made by release {backup.head.release} of pyswarm, and holds things that this release "
-            "does not know: install that one"
+            f"the backup was made by release {backup.head.release} of pyswarm, and contains data that this "
+            "release does not know: install that one"
         ) from exc
     if store.view.cluster is None:
         raise InvalidArgument("the backup holds no swarm")
@@ -259,8 +261,8 @@ def refuse_data(folders: Folders) -> None:
     """Raises FailedPrecondition if somebody put a manager's data here, as this host is in no swarm."""
     if is_set_up(folders.raft, Disk()):
         raise FailedPrecondition(
-            f"{folders.manager} holds a manager's data, and this host is in no swarm. To go on with that swarm "
-            "run 'pyswarm swarm init --force-new-cluster'; else move the folder away"
+            f"{folders.manager} holds a manager's data, and this host is in no swarm. To recover that swarm "
+            "run 'pyswarm swarm init --force-new-cluster'; else move the directory away"
         )
 
 

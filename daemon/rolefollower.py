@@ -146,7 +146,7 @@ class RoleFollower:
                 if not self._current.runs:
                     await self._current.run()
             except (OSError, PyswarmError) as exc:
-                log.warning("the role does not change yet", role=role, reason=str(exc))
+                log.warning("cannot change the node's role yet", role=role, reason=str(exc))
                 self._current.set_role_error(f"cannot become a {role} yet: {exc}")
                 return False
             return self._is(role)

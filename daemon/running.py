@@ -186,10 +186,10 @@ class RunningMembership:
         )
         present = membership.at(self._address.addr)
         if moved := self._moved():
-            log.error("other nodes do not reach this manager", reason=moved)
+            log.error("other nodes cannot reach this manager", reason=moved)
         if self.is_locked or self.error:
             reason = self.error or "it is locked; 'pyswarm swarm unlock' starts it"
-            log.warning("the manager does not start, and this host goes on as a worker", reason=reason)
+            log.warning("the manager failed to start; continuing as a worker", reason=reason)
             present = msgspec.structs.replace(present, role="worker")
         elif membership.role == "manager":
             self._manager = Child(
@@ -356,7 +356,7 @@ class RunningMembership:
 
     async def _address_changed(self, addr: str) -> None:
         if moved := self._moved():
-            log.error("other nodes do not reach this manager", reason=moved)
+            log.error("other nodes cannot reach this manager", reason=moved)
         if self._member is not None:
             self._tell_role_error()
             await self._member.move(addr)
@@ -370,7 +370,7 @@ class RunningMembership:
             save_membership(self._folders, self._membership)
         except OSError as exc:
             # The list is still in memory, and a full disk is no reason to give up the session that brought it.
-            log.warning("the list of managers is not saved", reason=exc.strerror)
+            log.warning("cannot save the list of managers", reason=exc.strerror)
 
     def _renewed(self, identity: TLSIdentity) -> None:
         self._newest, before = identity, self._newest

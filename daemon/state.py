@@ -128,7 +128,7 @@ class Folders:
 
 def load_membership(folders: Folders) -> Membership | None:
     """Returns the membership on disk, or None. Raises FailedPrecondition when the file is damaged."""
-    remedy = f"restore it from a backup, or remove the folder {folders.data} and join the swarm again"
+    remedy = f"restore it from a backup, or remove the directory {folders.data} and join the swarm again"
     return read_struct(folders.membership, Membership, remedy)
 
 

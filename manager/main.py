@@ -106,7 +106,7 @@ async def run(args: argparse.Namespace) -> None:
     try:
         data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     except OSError as exc:
-        raise FailedPrecondition(f"cannot create the folder {data_dir}: {exc.strerror}") from exc
+        raise FailedPrecondition(f"cannot create the directory {data_dir}: {exc.strerror}") from exc
     lock = await take_lock(data_dir / "lock", "manager")
     collectors = new_collectors("manager")
     metrics = await serve_child_metrics(collectors, args.metrics_socket)

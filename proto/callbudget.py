@@ -120,7 +120,7 @@ class CallBudgetInterceptor(_Interceptor):
         self._held.inc()
         if now_s - budget.told_at_s > TELL_AGAIN_S:
             budget.told_at_s = now_s
-            log.warning("a node asks for more than its share; its calls wait", node=node_id)
+            log.warning("a node exceeded its rate limit; throttling its calls", node=node_id)
         await self._clock.sleep(MAX_WAIT_S if wait_s is None else wait_s)
         if wait_s is None:
             raise Unavailable(

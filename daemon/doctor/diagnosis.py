@@ -255,10 +255,10 @@ def _disks(facts: Facts) -> Iterator[Problem]:
         if disk.free_bytes < MIN_FREE_BYTES or disk.free_files < MIN_FREE_FILES:
             left = f"{disk.free_bytes // 1024**2} MB" if disk.free_bytes < MIN_FREE_BYTES else "no more files"
             yield _broken(
-                f"the disk with {disk.path} has room for {left}: make space, as with 'docker system prune'"
+                f"the disk with {disk.path} has room for {left}: free up space, as with 'docker system prune'"
             )
         elif disk.free_bytes < min(LOW_FREE_BYTES, disk.size_bytes // 10):
-            yield _warning(f"the disk with {disk.path} has {disk.free_bytes // 1024**2} MB left: make space")
+            yield _warning(f"the disk with {disk.path} has {disk.free_bytes // 1024**2} MB left: free up space")
 
 
 _CHECKS = (

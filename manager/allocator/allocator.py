@@ -88,7 +88,7 @@ class Allocator(StoreLoop):
         except (NotLeader, OutcomeUnknown, Unavailable):
             raise
         except PyswarmError as exc:
-            log.warning("a network cannot be given a subnet", network=network.spec.name, reason=str(exc))
+            log.warning("cannot allocate a subnet for a network", network=network.spec.name, reason=str(exc))
 
 
 def _carry_out(tx: Transaction, allocation: Allocation) -> bool:

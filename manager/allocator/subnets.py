@@ -30,7 +30,7 @@ SHORTEST_PREFIX: Final = 8
 
 #: Ranges that a network cannot use, and why.
 _NOT_FOR_HOSTS: Final = (
-    (IPv4Network("0.0.0.0/8"), "addresses that stand for none"),
+    (IPv4Network("0.0.0.0/8"), "unspecified addresses"),
     (IPv4Network("127.0.0.0/8"), "each host's addresses for itself"),
     (IPv4Network("169.254.0.0/16"), "link-local addresses, on which containers find names"),
     (IPv4Network("224.0.0.0/4"), "multicast addresses"),

@@ -85,7 +85,7 @@ async def sign_externally(
                 return certificate_from(await _ask(session, context, ca.url, wanted), wanted)
             except (aiohttp.ClientError, OSError, TimeoutError, ValueError) as exc:
                 reason = one_line(str(exc), 200) or type(exc).__name__
-                log.warning("an external CA does not sign", url=ca.url, reason=reason)
+                log.warning("an external CA failed to sign a certificate", url=ca.url, reason=reason)
                 failure = Unavailable(f"the external CA at {ca.url} does not sign the certificate: {reason}")
     raise failure
 
@@ -139,10 +139,10 @@ def certificate_from(text: bytes, wanted: CertificateSubject) -> bytes:
     if key_id(certificate) != wanted.key:
         raise ValueError("its certificate is for another key")
     if set(certificate.subject) != set(wanted.subject):
-        raise ValueError("its certificate has another subject than was asked for")
+        raise ValueError("its certificate does not have the requested subject")
     names = extension_of(certificate, x509.SubjectAlternativeName)
     if names is None or set(names) != set(wanted.names):
-        raise ValueError("its certificate has other names than were asked for")
+        raise ValueError("its certificate does not have the requested names")
     if missing := ", ".join(f'"{usage}"' for usage in _missing_usages(certificate)):
         raise ValueError(f"nodes cannot use its certificate: add {missing} to the usages of its signing profile")
     return pem

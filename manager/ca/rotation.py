@@ -63,7 +63,7 @@ def begin(cluster: Cluster, nodes: Iterable[Node], new_cert: bytes, new_key: byt
     nodes = tuple(nodes)
     if (rotation := cluster.root_rotation) is not None:
         names = ", ".join(node.description.hostname or node.id for node in unfinished(cluster, nodes, now))
-        undo_hint = "; 'swarm ca --rotate --ca-cert FILE' with the present one undoes that"
+        undo_hint = "; 'swarm ca --rotate --ca-cert FILE' with the current certificate undoes that"
         raise FailedPrecondition(
             "the swarm's root certificate is being replaced already"
             + (f"; it waits for {names}" if names else "")

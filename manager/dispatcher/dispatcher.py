@@ -322,7 +322,9 @@ class Dispatcher:
         if isinstance(refusal, PermissionDenied):
             raise refusal
         if refusal is not None:
-            log.warning("a node that leaves reports what cannot be stored", node=node_id, reason=str(refusal))
+            log.warning(
+                "cannot store the final status report of a leaving node", node=node_id, reason=str(refusal)
+            )
         # This comes first, because a node that has a session or is waited for would be made ready or silent again.
         self._end(node_id, SessionInvalid(f"node {node_id} has left the swarm"))
         self._liveness.forget(node_id)
@@ -367,7 +369,7 @@ class Dispatcher:
             self._count()
 
     def _fell_silent(self, node_id: str) -> None:
-        self._end(node_id, SessionInvalid(f"node {node_id} was silent for too long"))
+        self._end(node_id, SessionInvalid(f"node {node_id} missed its heartbeats"))
 
     def _removed(self, node_id: str) -> None:
         self._liveness.forget(node_id)

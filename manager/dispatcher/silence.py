@@ -65,12 +65,12 @@ class SilenceWatch:
             late_s = now_s - last_s - tick_s
             last_s = now_s
             if late_s > LATE_TICK_S:
-                log.warning("this manager stood still; nodes get that much more time", late_s=round(late_s, 3))
+                log.warning("manager was paused; extending heartbeat deadlines", late_s=round(late_s, 3))
                 self._liveness.postpone(late_s)
             try:
                 await self._settle_states()
             except PyswarmError as exc:
-                log.warning("node states not stored, trying again", reason=str(exc))
+                log.warning("cannot store node states; retrying", reason=str(exc))
 
     async def _settle_states(self) -> None:
         """Stores the states that follow from what was heard.

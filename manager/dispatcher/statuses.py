@@ -133,7 +133,7 @@ class StatusWriter:
             # Tasks with large specs: each change carries the whole task, and a record has a size limit.
             if len(items) == 1:
                 refused[items[0][0]] = exc
-                log.warning("a status cannot be stored", task=items[0][0], reason=str(exc))
+                log.warning("cannot store a task status", task=items[0][0], reason=str(exc))
                 return
             middle = len(items) // 2
             await self._write(items[:middle], refused)

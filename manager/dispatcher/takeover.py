@@ -61,6 +61,6 @@ class TakeoverWatch:
             answers = await asyncio.gather(*(self._probe(addr) for addr in addrs.values()))
             for node_id, answered in zip(addrs, answers, strict=True):
                 if not answered and self._liveness.give_up(node_id, self._clock.monotonic()):
-                    log.warning("a manager's host does not answer; its daemon is not waited for", node=node_id)
+                    log.warning("a manager's host is unreachable; not waiting for its heartbeat", node=node_id)
                     self._check()
             await self._clock.sleep(self._period_s())

@@ -155,7 +155,7 @@ class EngineLinks:
             raise InvalidArgument("the stream names no connection")
         connection = self._connections.get(first.connection_id)
         if connection is None or connection.node_id != node_id or connection.taken.is_set():
-            raise SessionInvalid("nobody is waiting for this connection")
+            raise SessionInvalid("no request is pending for this connection")
         if first.failure:
             connection.failure = one_line(first.failure, _MAX_ERROR_CHARS)
         else:

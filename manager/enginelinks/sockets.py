@@ -53,7 +53,7 @@ class EngineSockets:
             try:
                 sock, _ = await asyncio.get_running_loop().sock_accept(listener)
             except OSError as exc:
-                log.warning("cannot take a connection to an engine", node=node_id, reason=exc.strerror)
+                log.warning("cannot accept a connection for a remote engine", node=node_id, reason=exc.strerror)
                 await asyncio.sleep(_NO_ROOM_S)
                 continue
             self._connections.spawn(self._serve(node_id, sock), "connection")

@@ -156,7 +156,7 @@ class _Watcher:
             self._wakeup.clear()
             await self._wakeup.wait()
         if not self._waiting:
-            raise Unavailable("too far behind the events; ask again for those since the last one")
+            raise Unavailable("the client fell too far behind; request the events since the last one received")
         events, self._waiting = self._waiting, []
         return events
 

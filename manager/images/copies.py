@@ -29,7 +29,7 @@ MOST_ASKED = 50
 REBUILDS_FORMAT = 3
 _STAYS = "the service keeps the build of {name} that it has, as {why}; 'pyswarm service update --force' {remedy}"
 _STAYS_ON_WORKERS = (
-    "only workers have the image {}, and other nodes do not get it, as a manager is away or of the first release; "
+    "only workers have the image {}, and other nodes do not get it, as a manager is down or of the first release; "
     "run 'pyswarm service update --force' for this service when that has changed"
 )
 #: For how long a user waits for nodes that do not answer.

@@ -59,9 +59,9 @@ class LeaderComponents:
                 await self._prepare()
                 break
             except (PyswarmError, OSError) as exc:
-                log.warning("cannot begin to lead yet", reason=str(exc))
+                log.warning("cannot start the leader's components yet", reason=str(exc))
             except Exception:
-                log.exception("cannot begin to lead yet")
+                log.exception("cannot start the leader's components yet")
             await asyncio.sleep(RESTART_DELAY_S)
         for name, component in self._components:
             owner.spawn(self._keep_running(name, component), name)
@@ -74,7 +74,7 @@ class LeaderComponents:
             except asyncio.CancelledError:
                 raise
             except PyswarmError as exc:
-                log.warning("component failed; starting it again", part=name, reason=str(exc))
+                log.warning("component failed; restarting it", part=name, reason=str(exc))
             except Exception:
-                log.exception("component failed; starting it again", part=name)
+                log.exception("component failed; restarting it", part=name)
             await asyncio.sleep(RESTART_DELAY_S)

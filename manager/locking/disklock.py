@@ -76,7 +76,7 @@ class DiskLock:
     async def _apply(self, cluster: Cluster) -> None:
         key = cluster.unlock_key
         if key != self._keys.unlock_key:
-            log.info("the unlock key of this manager changes", locks=bool(key))
+            log.info("changing the unlock key of this manager", locks=bool(key))
         await self._raft.protect(key, cluster.version.index)
         if key != self._moved_for:
             if key:

@@ -161,7 +161,7 @@ class LogBroker:
         feed = subscription.target.feeds.get(node_id) if subscription is not None else None
         if feed is None:
             # The subscription may just have been closed. The answer does not reveal which subscriptions exist.
-            raise SessionInvalid("nobody is waiting for these logs")
+            raise SessionInvalid("no request is pending for these logs")
         stream = feed.open()
         try:
             async for message in messages:

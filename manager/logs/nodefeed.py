@@ -148,7 +148,7 @@ class NodeFeed:
     def open(self) -> int:
         """Begins a stream of the node; returns its number."""
         if self.state is not State.WAITING:
-            raise SessionInvalid("nobody is waiting for these logs")
+            raise SessionInvalid("no request is pending for these logs")
         self._stream += 1
         self.state = State.OPEN
         self._changed()
@@ -181,7 +181,7 @@ class NodeFeed:
             named: Sequence[pb.LogChunk | pb.LogPosition | pb.LogEnd] = part
             for item in named:
                 if item.task_id not in self.tasks:
-                    raise PermissionDenied("the log of another task than those asked for")
+                    raise PermissionDenied("the log of a task that was not requested")
         if sum(len(chunk.frames) for chunk in message.chunks) > MAX_MESSAGE_BYTES:
             raise InvalidArgument(f"at most {MAX_MESSAGE_BYTES} bytes of logs fit into one message")
         for position in message.positions:

@@ -74,7 +74,7 @@ class LogsServicer(logs_pb2_grpc.LogsServicer):
                 await asyncio.wait([reading], timeout=WATCH_LEADER_S)
                 present = self._raft.leader
                 if not reading.done() and present is not None and present.node_id != leader.node_id:
-                    raise Unavailable("another manager leads now")
+                    raise Unavailable("another manager is the leader now")
             return reading.result()
         finally:
             reading.cancel()

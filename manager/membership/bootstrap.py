@@ -42,7 +42,7 @@ def load_bootstrap(path: Path, keys: Keyring) -> BootstrapFile | None:
     except FileNotFoundError:
         return None
     except (WrongKeyError, msgspec.DecodeError) as exc:
-        raise FailedPrecondition(f"{path} is damaged; leave the swarm and initialise it again") from exc
+        raise FailedPrecondition(f"{path} is corrupt; leave the swarm and initialise it again") from exc
 
 
 async def store_bootstrap(store: Store, path: Path, keys: Keyring) -> None:

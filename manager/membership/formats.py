@@ -134,5 +134,5 @@ def _refusal(old: list[str], silent: list[str]) -> str:
         text += f": upgrade {', '.join(old)}"
     if silent:
         what = "does not answer" if len(silent) == 1 else "do not answer"
-        text += f"{';' if old else ', and'} {', '.join(silent)} {what}, so nobody knows which one runs there"
+        text += f"{';' if old else ', and'} {', '.join(silent)} {what}, so it is unknown which one runs there"
     return text

@@ -75,7 +75,7 @@ class ManagerGroup:
         """Why there is no leader, with the names of the managers that cannot be reached, and the errors of those
         that refuse this one."""
         if self._raft.trouble:
-            return f"{self._raft.trouble} (another manager may lead meanwhile: ask there)"
+            return f"{self._raft.trouble} (another manager may be the leader by now: try there)"
         members = self._raft.members
         missing = [m for m in members if not self.is_reachable(m.node_id)]
         text = f"no leader: {len(members) - len(missing)} of {len(members)} managers reachable"

@@ -60,7 +60,7 @@ class JoinListener:
             try:
                 connection, peer = await loop.sock_accept(listener)
             except OSError as exc:
-                log.warning("cannot take a connection of a host that joins", reason=exc.strerror)
+                log.warning("cannot accept a connection from a joining host", reason=exc.strerror)
                 await self._clock.sleep(_NO_ROOM_S)
                 continue
             host = str(peer[0])

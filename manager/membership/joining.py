@@ -211,7 +211,7 @@ class JoinServer:
         node, is_locked = returning_node(self._store.view, certificate, timestamp(self._clock.now()))
         csr_pem = wanted.csr_pem.encode()
         renewed = await recertify(cluster, self._identity, node=node, is_locked=is_locked, csr_pem=csr_pem)
-        log.info("a node that was away has a new certificate", node=node.id, hostname=node.description.hostname)
+        log.info("issued a new certificate to a returning node", node=node.id, hostname=node.description.hostname)
         return _reply(ReturnReply(renewed.decode(), all_roots(cluster).decode()))
 
     def _managers(self) -> tuple[ManagerAddress, ...]:
@@ -237,7 +237,7 @@ class JoinServer:
 
         def add(tx: Transaction) -> None:
             if tx.view.cluster is not None and node.id in tx.view.cluster.removed_nodes:
-                raise PermissionDenied("the node of this request was removed from the swarm; join anew")
+                raise PermissionDenied("the node of this request was removed from the swarm; join again")
             # The node exists already if its host did not get the first answer and asks again.
             if tx.view.nodes.get(node.id) is None:
                 require_unpublished(tx.view, wanted.port)
@@ -290,7 +290,7 @@ def role_of_token(cluster: Cluster, token: str) -> NodeRole:
         return NodeRole.WORKER
     raise PermissionDenied(
         "a valid join token is necessary to join this cluster: this one is not valid, or was replaced; "
-        "print the present one with 'pyswarm swarm join-token worker' on a manager"
+        "print the current one with 'pyswarm swarm join-token worker' on a manager"
     )
 
 

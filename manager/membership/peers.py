@@ -186,7 +186,7 @@ class PeerNetwork:
         error = error_from_rpc(exc, peer.addr)
         if str(error) != peer.refusal:
             peer.refusal = str(error)
-            log.warning("another manager refuses this one", manager=peer.addr, reason=str(error))
+            log.warning("another manager rejected this one", manager=peer.addr, reason=str(error))
         if isinstance(error, LeftBehind):
             self.on_left_behind(error)
 
@@ -228,7 +228,7 @@ def check_generation(given: str, ours: RaftGeneration) -> None:
         return
     if theirs.number < ours.number:
         raise LeftBehind(
-            "this manager was left behind: the swarm was made anew without it (swarm init --force-new-cluster on "
+            "this manager was left behind: the swarm was recreated without it (swarm init --force-new-cluster on "
             "another manager). To take part again, run 'pyswarm swarm leave --force' on this node, then join again"
         )
     raise FailedPrecondition(

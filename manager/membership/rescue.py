@@ -43,7 +43,7 @@ class RescueOrder(msgspec.Struct, frozen=True):
 
 def load_order(path: Path) -> RescueOrder | None:
     """The order, None if there is none. Raises FailedPrecondition when it is damaged."""
-    return read_struct(path, RescueOrder, "remove it and give the order again")
+    return read_struct(path, RescueOrder, "remove it and run the command again")
 
 
 def grace_left_s(restored: Path, now_s: float) -> float:

@@ -65,8 +65,8 @@ class RaftServicer(raft_pb2_grpc.RaftServicer):
         if not request.confirm and not request.has_data and any(m.node_id == node_id for m in members):
             # It could vote twice in a term, and would count for entries that it no longer has.
             raise FailedPrecondition(
-                "this node counts as a manager, but its data folder is empty: it has forgotten what it voted for "
-                f"and stored. On another manager run 'pyswarm node demote {node.description.hostname}' and then "
+                "this node counts as a manager, but its data directory is empty: it has lost its Raft log "
+                f"and votes. On another manager run 'pyswarm node demote {node.description.hostname}' and then "
                 f"'pyswarm node promote {node.description.hostname}'"
             )
         with self._formats.joining(node_id, request.reads or 1):

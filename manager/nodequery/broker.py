@@ -208,7 +208,7 @@ class QueryBroker:
         self._streams.require_leading()
         pending = self._waiting.get(node_id, {}).get(answer.id)
         if pending is None or pending.over.is_set():
-            raise SessionInvalid("nobody is waiting for this answer")
+            raise SessionInvalid("no query is pending for this response")
         if answer.error_code or answer.error:
             text = one_line(answer.error, _MAX_ERROR_CHARS)
             pending.end(error_from_code(answer.error_code, text))

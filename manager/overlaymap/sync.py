@@ -131,7 +131,7 @@ class OverlaySync:
             if self._failing_since_s is None:
                 self._failing_since_s = now_s
             if not self._warned and now_s - self._failing_since_s > WARN_AFTER_S:
-                log.warning("cannot write to etcd; hosts keep the map they have", reason=str(exc))
+                log.warning("cannot write to etcd; hosts keep their current network state", reason=str(exc))
                 self._warned = True
             return False
         if self._warned:

@@ -204,7 +204,7 @@ class Applier:
             try:
                 callback(leads, term)
             except Exception:
-                log.exception("a listener of leadership failed", leads=leads, term=term)
+                log.exception("a leadership callback failed", leads=leads, term=term)
 
     # -- snapshots -------------------------------------------------------------------------------------------
 

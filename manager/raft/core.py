@@ -241,7 +241,7 @@ class RaftCore:
             except InvalidArgument as exc:
                 log.warning("message dropped", sender=sender, reason=str(exc))
             except StorageFullError:
-                log.warning("no space for a snapshot; it is asked for again", sender=sender)
+                log.warning("no space for a snapshot; requesting it again", sender=sender)
         # Hints come after the messages received before them: a last message is no sign that its sender lives.
         while self._hints and not self._messages:
             self._hints.popleft()()

@@ -14,8 +14,8 @@ from pyswarm.manager.raft.types import RaftStorageError, StorageFullError
 _FULL = (errno.ENOSPC, errno.EDQUOT)
 #: The remedy for a data folder that cannot be trusted.
 REJOIN_HINT = (
-    "on another manager run 'pyswarm node demote' and then 'pyswarm node promote' for this node, and it starts "
-    "anew from what the others have"
+    "on another manager run 'pyswarm node demote' and then 'pyswarm node promote' for this node, and it "
+    "resynchronizes from the other managers"
 )
 REMEDY = f"nothing was changed; {REJOIN_HINT}"
 
@@ -139,10 +139,10 @@ def unseal(magic: bytes, data: bytes, path: Path) -> bytes:
     start = len(magic) + 4
     check_format(magic, data, path)
     if data[: len(magic)] != magic:
-        raise RaftStorageError(f"{path} is damaged or of another format version (offset 0): {REMEDY}")
+        raise RaftStorageError(f"{path} is corrupt or of another format version (offset 0): {REMEDY}")
     body = data[start:]
     if zlib.crc32(body) != int.from_bytes(data[len(magic) : start], "little"):
-        raise RaftStorageError(f"{path} is damaged (offset {start}): {REMEDY}")
+        raise RaftStorageError(f"{path} is corrupt (offset {start}): {REMEDY}")
     return body
 
 

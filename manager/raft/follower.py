@@ -107,7 +107,7 @@ class Follower:
             return
         loaded = self._snapshots.finish(incoming)
         if loaded is None:
-            log.warning("a snapshot arrived damaged and is asked for again", leader=sender, index=m.index)
+            log.warning("received a corrupt snapshot; requesting it again", leader=sender, index=m.index)
             self._send(sender, SnapshotAck(m.term, m.index, 0, False))
             return
         snapshot, _ = loaded

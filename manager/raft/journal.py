@@ -385,7 +385,7 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
         try:
             self._reset_to(index)
         except StorageFullError as exc:
-            log.warning("no space to make the journal shorter; the next snapshot does it", reason=str(exc))
+            log.warning("no space to compact the journal; retrying at the next snapshot", reason=str(exc))
 
     def _drop_segments(self, index: int | None) -> None:
         """Removes the segments that have only entries up to ``index``, or, for None, all but the last one."""

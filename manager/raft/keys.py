@@ -89,7 +89,7 @@ class Keyring:
                 self._as_of = read.as_of
                 return
         if read.unlock_key:
-            raise RaftStorageError(f"{self._path} is damaged: {REMEDY}")
+            raise RaftStorageError(f"{self._path} is corrupt: {REMEDY}")
         raise SwarmLocked
 
     def opens(self, key: bytes) -> bool:

@@ -77,7 +77,7 @@ class MembershipChanges:
     def begin(self, change: MemberChange) -> None:
         """Starts a change, unless one is under way."""
         if self._change is not None:
-            self._fail(change, Unavailable("another change of the managers is under way; try again"))
+            self._fail(change, Unavailable("another change of the managers is in progress; try again"))
             return
         self._change = change
 
@@ -159,7 +159,7 @@ class MembershipChanges:
     def _append(self, change: MemberChange, members: tuple[Member, ...]) -> None:
         engine = self._engine
         index, term = engine.append(encode_members(members))
-        log.info("managers change", index=index, members=[m.node_id for m in members])
+        log.info("changing raft membership", index=index, members=[m.node_id for m in members])
         engine.adopt_membership()
         self._await_entry(index, term, change)
         self._change = None

@@ -109,7 +109,9 @@ class RaftNode:
         self.generation = storage.generation
         try:
             if storage.journal.cut_bytes:
-                log.warning("cut an unfinished write at the end of the journal", bytes=storage.journal.cut_bytes)
+                log.warning(
+                    "truncated an incomplete write at the end of the journal", bytes=storage.journal.cut_bytes
+                )
             start = SnapshotInfo(GENESIS_INDEX, GENESIS_TERM, storage.journal.config_at(GENESIS_INDEX))
             if storage.restored is not None:
                 start, data = storage.restored
@@ -191,7 +193,7 @@ class RaftNode:
                 self._metrics.storage_full.set(1)
                 no_space = (
                     f"no space left on this manager for the raft log in {self._config.data_dir}: "
-                    "make space, then it goes on by itself"
+                    "free up space, and it resumes automatically"
                 )
                 if self.trouble != no_space:
                     log.error("no space for the raft log; waiting", folder=self._config.data_dir, reason=str(exc))
@@ -219,7 +221,9 @@ class RaftNode:
         """
         before, last = self._steps_seen
         if core.steps == before and self.is_leader and len(self.members) > 1:
-            log.error("the disk hangs; giving up the leadership until it answers", folder=self._config.data_dir)
+            log.error(
+                "the disk is not responding; stepping down as leader until it does", folder=self._config.data_dir
+            )
             self._lead_nobody(
                 core, f"the disk of this manager hangs, with the raft log in {self._config.data_dir}"
             )
@@ -331,7 +335,7 @@ class RaftNode:
             async with asyncio.timeout(timeout_s):
                 await self._changing.acquire()
         except TimeoutError as exc:
-            raise Unavailable("another change of the managers is under way; try again") from exc
+            raise Unavailable("another change of the managers is in progress; try again") from exc
         try:
             # Raft keeps the deadline itself and says what was in the way; the longer limit is for when it cannot.
             wait_s = deadline - self._monotonic() + 0.5

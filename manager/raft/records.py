@@ -87,7 +87,7 @@ def _purpose(number: int) -> str:
 def decode_segment_header(data: bytes, number: int, path: Path) -> SegmentHeader:
     """Reads the first bytes of segment ``number``. Raises RaftStorageError for any other file."""
     if len(data) < _PLAIN_SEGMENT.size:
-        raise RaftStorageError(f"journal segment {path} is damaged (offset {len(data)}): {REMEDY}")
+        raise RaftStorageError(f"journal segment {path} is corrupt (offset {len(data)}): {REMEDY}")
     magic, version, found, _ = _PLAIN_SEGMENT.unpack_from(data)
     if magic == SEGMENT_MAGIC and version > FORMAT_VERSION:
         raise RaftStorageError(
@@ -97,7 +97,7 @@ def decode_segment_header(data: bytes, number: int, path: Path) -> SegmentHeader
     size = _PLAIN_SEGMENT.size if version == 1 else _SEGMENT.size
     crc = int.from_bytes(data[size - 4 : size], "little")
     if magic != SEGMENT_MAGIC or found != number or len(data) < size or zlib.crc32(data[: size - 4]) != crc:
-        raise RaftStorageError(f"journal segment {path} is damaged (offset 0): {REMEDY}")
+        raise RaftStorageError(f"journal segment {path} is corrupt (offset 0): {REMEDY}")
     if version == 1:
         return SegmentHeader(number, b"", b"", size)
     _, _, _, key_id, salt, _ = _SEGMENT.unpack_from(data)
@@ -162,7 +162,7 @@ class SegmentScan:
             if found is None:
                 if not self._is_last or self._proves_damage(self.end):
                     raise RaftStorageError(
-                        f"journal segment {self._path} is damaged at offset {self.end}, before entries that "
+                        f"journal segment {self._path} is corrupt at offset {self.end}, before entries that "
                         f"were already acknowledged: {REMEDY}"
                     )
                 return

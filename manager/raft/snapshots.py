@@ -46,14 +46,14 @@ def encode_snapshot(snapshot: SnapshotInfo, data: bytes) -> bytes:
 def decode_snapshot(content: bytes, path: Path) -> tuple[SnapshotInfo, bytes]:
     """Checks and reads a whole snapshot; raises RaftStorageError with the place of the damage."""
     if len(content) < _HEAD.size or content[:8] != _MAGIC:
-        raise RaftStorageError(f"snapshot {path} is damaged or of another format (offset 0): {REMEDY}")
+        raise RaftStorageError(f"snapshot {path} is corrupt or of another format (offset 0): {REMEDY}")
     _, length, crc, data_length, data_crc = _HEAD.unpack_from(content)
     start = _HEAD.size + length
     if zlib.crc32(content[_HEAD.size : start]) != crc:
-        raise RaftStorageError(f"snapshot {path} is damaged (offset {_HEAD.size}): {REMEDY}")
+        raise RaftStorageError(f"snapshot {path} is corrupt (offset {_HEAD.size}): {REMEDY}")
     data = content[start:]
     if len(data) != data_length or zlib.crc32(data) != data_crc:
-        raise RaftStorageError(f"snapshot {path} is damaged (offset {start}): {REMEDY}")
+        raise RaftStorageError(f"snapshot {path} is corrupt (offset {start}): {REMEDY}")
     return msgspec.msgpack.decode(content[_HEAD.size : start], type=SnapshotInfo), data
 
 
@@ -144,11 +144,11 @@ class SnapshotStore:
         if stored[:8] == _MAGIC:
             return stored
         if stored[:8] != encryptedfile.MAGIC:
-            raise RaftStorageError(f"snapshot {path} is damaged or of another format (offset 0): {REMEDY}")
+            raise RaftStorageError(f"snapshot {path} is corrupt or of another format (offset 0): {REMEDY}")
         try:
             return encryptedfile.decrypt_all(stored, self._keys, _purpose(index, term))
         except WrongKeyError as exc:
-            raise RaftStorageError(f"snapshot {path} is damaged (offset {len(_MAGIC)}): {REMEDY}") from exc
+            raise RaftStorageError(f"snapshot {path} is corrupt (offset {len(_MAGIC)}): {REMEDY}") from exc
 
     def _write(self, path: Path, index: int, term: int, content: bytes) -> None:
         if self._keys.newest_id:

@@ -70,7 +70,7 @@ def open_storage(
         disk.make_folder(folder)
         lock = disk.lock(folder / "lock")
     except OSError as exc:
-        raise RaftStorageError(f"cannot use the data folder {folder}: {exc.strerror}") from exc
+        raise RaftStorageError(f"cannot use the data directory {folder}: {exc.strerror}") from exc
     try:
         keys = keys or Keyring(folder, disk)
         keys.load()
@@ -135,7 +135,7 @@ def _clear_unfinished(folder: Path, disk: Disk) -> None:
     snapshots = [path for path in disk.files(folder) if path.suffix == ".snap"]
     if snapshots or any(disk.size(path) > SEGMENT_HEADER_BYTES for _, path in files):
         raise RaftStorageError(
-            f"{folder}/meta is missing beside raft data: put it back from a backup, or empty the folder"
+            f"{folder}/meta is missing beside raft data: restore it from a backup, or empty the directory"
         )
     for _, path in files:
         disk.unlink(path)

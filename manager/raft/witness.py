@@ -176,7 +176,7 @@ class Witness:
         try:
             self.save(float("inf"))
         except RaftStorageError as exc:
-            log.warning("what is known of the other managers was not written", reason=str(exc))
+            log.warning("cannot save the last-seen state of the other managers", reason=str(exc))
 
 
 class VotingEligibility:
@@ -230,8 +230,8 @@ class VotingEligibility:
         what = _forgotten(reply, term, journal)
         if what:
             problem = (
-                f"the raft data in {self._folder} was put back to an earlier state: {what} (known by {sender}). "
-                f"It may not vote on what it forgot: {REJOIN_HINT}"
+                f"the raft data in {self._folder} was rolled back to an earlier state: {what} "
+                f"(known by {sender}). It must not vote with an incomplete log: {REJOIN_HINT}"
             )
             # Stored, because at the next start perhaps only members answer that do not know this.
             with contextlib.suppress(StorageFullError):

@@ -177,7 +177,7 @@ class Store:
         """Logs a change that can never be stored, once, as its planner will want it again."""
         if (error.about, reason) not in self._left_out:
             self._left_out.add((error.about, reason))
-            log.error("a change is left out", about=error.about, reason=reason, error=str(error))
+            log.error("skipping a change", about=error.about, reason=reason, error=str(error))
 
     def watch(self, max_pending: int = MAX_PENDING_EVENTS) -> Watch:
         """Subscribes to every change from now on. Without an ``await`` between, ``view`` and ``watch`` fit
@@ -194,7 +194,7 @@ class Store:
             try:
                 await work(watch)
             except ResyncRequired:
-                log.warning("fell behind the changes; starting over from the present state")
+                log.warning("watch fell behind; resynchronizing from the current state")
             finally:
                 watch.close()
 

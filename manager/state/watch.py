@@ -42,7 +42,7 @@ class Watch:
     async def __anext__(self) -> tuple[Event, ...]:
         while True:
             if self._gap:
-                raise ResyncRequired("changes were missed; starting over from the present state")
+                raise ResyncRequired("changes were missed; resynchronizing from the current state")
             if self._batches:
                 return self._pop()
             if self._closed:

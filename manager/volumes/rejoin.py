@@ -95,7 +95,7 @@ class RejoinWatcher(StoreLoop):
             if isinstance(exc, PyswarmError) and exc.retryable:
                 self._retry()
                 return False
-            log.warning("a host does not get its volumes back", node=node.id, reason=str(exc))
+            log.warning("cannot return volume claims to a rejoined host", node=node.id, reason=str(exc))
         else:
             log.info("a host has joined again", node=node.id, former=proof.node_id, volumes=moved)
         return True

@@ -118,7 +118,7 @@ async def test_an_external_ca_that_leaves_out_managers_addresses_is_refused(
     async with running_cfssl(OURS, OUR_KEY, tmp_path, clients=cluster.pki.root_pem) as ca:
         ca.distort = leave_out
         spec = ClusterSpec(ca=CASettings(external_cas=(ExternalCA(url=ca.url, ca_cert=OURS.decode()),)))
-        with pytest.raises(InvalidArgument, match="its certificate has other names than were asked for"):
+        with pytest.raises(InvalidArgument, match="its certificate does not have the requested names"):
             await cluster.client().update_cluster(spec=spec, ca_cert=OURS)
 
 

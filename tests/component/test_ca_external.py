@@ -85,7 +85,7 @@ def replace_key(request: dict[str, Any]) -> None:
 
 @pytest.mark.parametrize(
     ("distort", "reason"),
-    [(rename, "another subject"), (add_name, "other names"), (replace_key, "for another key")],
+    [(rename, "the requested subject"), (add_name, "the requested names"), (replace_key, "for another key")],
 )
 async def test_a_certificate_that_says_something_else_is_refused(swarm: Swarm, distort: Any, reason: str) -> None:
     swarm.ca.distort = distort

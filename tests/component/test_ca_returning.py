@@ -150,7 +150,7 @@ async def test_the_token_of_a_later_root_leads_a_node_back_to_its_swarm(swarm: S
 
 async def test_a_node_trusts_only_a_root_that_took_the_place_of_its_own(swarm: Swarm) -> None:
     stranger = Pki(swarm.first.cluster_id).identity("worker", "n1")
-    with pytest.raises(PermissionDenied, match="did not take the place of one that this host trusts"):
+    with pytest.raises(PermissionDenied, match="is not the successor of one that this host trusts"):
         await swarm.returned(stranger)
     successors = [roots_in(pem)[0] for pem in swarm.cluster.successors]
     assert not succeeds(roots_in(swarm.second.root_pem)[0], roots_in(stranger.ca_pem), successors)

@@ -26,7 +26,7 @@ ONLY_WAY = (
 )
 SUPPRESS = " Use `--force` to suppress this message."
 UNTOLD = (
-    "The other managers could not be told, and still count this one: "
+    "The other managers could not be notified, and still count this one: "
     "run 'pyswarm node rm --force n1' on one of them once it shows as down."
 )
 

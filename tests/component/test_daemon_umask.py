@@ -14,5 +14,5 @@ def test_others_can_reach_the_api_whatever_the_umask_of_the_shell(tmp_path: Path
     done = subprocess.run(
         [sys.executable, "-c", _START, *options], capture_output=True, text=True, umask=0o077, check=False
     )
-    assert (done.returncode, "cannot use the folder" in done.stderr) == (1, True), done.stderr
+    assert (done.returncode, "cannot use the directory" in done.stderr) == (1, True), done.stderr
     assert run.stat().st_mode & 0o777 == 0o755

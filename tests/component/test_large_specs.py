@@ -112,6 +112,6 @@ async def test_what_can_never_be_stored_holds_up_no_other_service(
         assert len(swarm.running(running)) == 2
         assert [t.status.err for t in swarm.tasks(claims)] == [TOO_LARGE]
     assert swarm.tasks(huge) == []
-    said = [line for line in capsys.readouterr().out.splitlines() if "a change is left out" in line]
+    said = [line for line in capsys.readouterr().out.splitlines() if "skipping a change" in line]
     assert len(said) == 2
     assert "huge" in said[0] + said[1]

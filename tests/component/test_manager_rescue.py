@@ -76,7 +76,7 @@ def path(tmp_path: Path) -> Path:
 def test_an_order_is_read_and_a_damaged_one_is_refused_with_advice(path: Path) -> None:
     assert load_order(path) == ORDER
     path.write_bytes(path.read_bytes()[:-3])
-    with pytest.raises(FailedPrecondition, match=r"is damaged: .*; remove it and give the order again$"):
+    with pytest.raises(FailedPrecondition, match=r"is corrupt: .*; remove it and run the command again$"):
         load_order(path)
     path.unlink()
     assert load_order(path) is None

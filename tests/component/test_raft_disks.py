@@ -34,7 +34,7 @@ async def test_a_damaged_journal_stops_the_start(tmp_path: Path) -> None:
     data[80] ^= 1
     path.write_bytes(data)
     for _ in range(2):
-        with pytest.raises(RaftStorageError, match="damaged"):
+        with pytest.raises(RaftStorageError, match="corrupt"):
             await cluster.start("a")
 
 

@@ -1,4 +1,4 @@
-"""A manager whose disk was put back to an earlier state: it stops, and nothing that was acknowledged is lost."""
+"""A manager whose disk was rolled back: it stops, and nothing that was acknowledged is lost."""
 
 import asyncio
 import shutil
@@ -42,7 +42,7 @@ async def test_a_manager_whose_disk_was_put_back_stops_if_the_leader_remembers_m
     await cluster.start("b")
     await eventually(lambda: "b" in cluster.failures, what="b has noticed")
     assert isinstance(cluster.failures["b"], RaftStorageError)
-    assert "was put back to an earlier state: it ends at entry" in str(cluster.failures["b"])
+    assert "was rolled back to an earlier state: it ends at entry" in str(cluster.failures["b"])
     assert leader.is_leader
     await cluster.write(b"goes on")
     await cluster.stop("b")
@@ -94,5 +94,5 @@ async def test_a_manager_that_noticed_its_old_disk_refuses_to_start_even_alone(c
     await cluster.start("b")
     await eventually(lambda: "b" in cluster.failures, what="b has noticed")
     await cluster.close()
-    with pytest.raises(RaftStorageError, match="was put back to an earlier state"):
+    with pytest.raises(RaftStorageError, match="was rolled back to an earlier state"):
         await cluster.start("b")

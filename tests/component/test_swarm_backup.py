@@ -132,7 +132,7 @@ async def test_a_backup_with_a_passphrase_opens_with_nothing_else(rig: Rig, tmp_
     await rig.node.leave(force=True)
     for argv, said in (
         (["restore", str(path)], "is encrypted: it needs its passphrase of 20"),
-        (["restore", "--passphrase-file", str(wrong), str(path)], "that is not its passphrase, or it is damaged"),
+        (["restore", "--passphrase-file", str(wrong), str(path)], "that is not its passphrase, or it is corrupt"),
     ):
         code, _, error = await pyswarm(rig, *argv)
         assert (code, said in error, len(error.splitlines())) == (1, True, 1), error

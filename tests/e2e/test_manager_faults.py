@@ -116,8 +116,8 @@ def test_a_full_disk_refuses_writes_in_time_and_goes_on_when_there_is_space(thre
 @pytest.mark.parametrize(
     ("spoil", "said"),
     [
-        (damage_journal, ("journal-0000000001.log is damaged at offset ", REMEDY)),
-        (read_only, ("cannot use the folder", "Read-only file system")),
+        (damage_journal, ("journal-0000000001.log is corrupt at offset ", REMEDY)),
+        (read_only, ("cannot use the directory", "Read-only file system")),
     ],
 )
 def test_a_manager_with_damaged_data_stops_with_an_error_and_the_others_go_on(
@@ -156,7 +156,7 @@ def empty(folder: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("spoil", "said"), [(damage_journal, "is damaged at offset "), (empty, "its data folder is empty")]
+    ("spoil", "said"), [(damage_journal, "is corrupt at offset "), (empty, "its data directory is empty")]
 )
 def test_a_manager_with_damaged_data_is_repaired_by_the_remedy_in_its_error(
     three: Cluster, spoil: Callable[[Path], None], said: str

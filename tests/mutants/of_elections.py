@@ -105,7 +105,7 @@ MUTANTS: tuple[Mutant, ...] = (
     ),
     safeguard(
         "put-back-disk-accepted",
-        "a disk that was put back to an earlier state stops the node",
+        "a disk that was rolled back to an earlier state stops the node",
         "manager/raft/witness.py",
         "        if what:\n",
         "        if False:\n",

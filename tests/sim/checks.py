@@ -19,14 +19,14 @@ ALARMS = (
     "the state machine failed on an entry; it counts as applied",
     "a change was refused",
     "background task failed",
-    "task does not stop",
+    "background task did not stop in time",
     "applying failed while stopping",
-    "a listener of leadership failed",
+    "a leadership callback failed",
 )
 #: Messages of the product that the summary counts.
 COUNTED = {
     "installed a snapshot": "snapshots installed",
-    "cut an unfinished write at the end of the journal": "torn tails cut",
+    "truncated an incomplete write at the end of the journal": "torn tails cut",
     "no space for the raft log; waiting": "waits for space",
 }
 #: Longer than a leader needs to notice that a majority does not follow it, even if its disk hangs.

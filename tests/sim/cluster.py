@@ -111,7 +111,7 @@ class WallClock:
 
 def is_refusal(exc: Exception, machine: "Machine") -> bool:
     """Whether this error means that a member stopped because its disk was put back or emptied."""
-    wanted = "holds no raft data" if machine.emptied else "was put back to an earlier state"
+    wanted = "holds no raft data" if machine.emptied else "was rolled back to an earlier state"
     return isinstance(exc, RaftStorageError) and wanted in str(exc)
 
 

@@ -120,7 +120,7 @@ def test_any_damage_to_an_encrypted_backup_is_named(options: str, monkeypatch: p
         for at in range(len(whole))
         for bits in (0x01, 0x20, 0x80)
     ]
-    causes = ("damaged", "not a backup", "is cut off", "is empty", "a newer release", "needs its passphrase of")
+    causes = ("corrupt", "not a backup", "is cut off", "is empty", "a newer release", "needs its passphrase of")
     for content in (*flipped, *(whole[:end] for end in range(len(whole))), whole + b"\n"):
         said = refusal(f"swarm restore {options} -", content)
         assert any(cause in said for cause in causes), said

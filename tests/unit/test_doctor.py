@@ -58,7 +58,7 @@ BROKEN = {
         without(listeners=(Listener("udp", "0.0.0.0", 53, "named", 7),)),
         "named (pid 7) listens on port 53",
     ),
-    "membership": (without(membership_error="node.msgpack is damaged"), "node.msgpack is damaged"),
+    "membership": (without(membership_error="node.msgpack is corrupt"), "node.msgpack is corrupt"),
     "daemon ended": (member(daemon_runs=False), "its daemon does not run: start it"),
     "daemon hangs": (member(daemon_answers=False), "pyswarmd runs, but does not answer"),
     "what the daemon knows": (member(node_error="no manager accepts this node's session"), "no manager accepts"),

@@ -132,7 +132,7 @@ def test_damage_in_an_older_segment_is_refused_even_at_its_end(tmp_path: Path) -
     storage.close()
     first = segments(tmp_path)[0]
     first.write_bytes(first.read_bytes()[:-1])
-    with pytest.raises(RaftStorageError, match="damaged at offset"):
+    with pytest.raises(RaftStorageError, match="corrupt at offset"):
         opened(tmp_path, segment_bytes=400)
 
 
@@ -174,7 +174,7 @@ def test_a_damaged_small_file_is_refused(tmp_path: Path, name: str) -> None:
     whole = path.read_bytes()
     for damaged in (whole[:-1], whole[:5], b"", whole[:-1] + bytes([whole[-1] ^ 1])):
         path.write_bytes(damaged)
-        with pytest.raises(RaftStorageError, match=rf"{path} is damaged .*: .*'pyswarm node promote'"):
+        with pytest.raises(RaftStorageError, match=rf"{path} is corrupt .*: .*'pyswarm node promote'"):
             opened(tmp_path)
     path.unlink()
     with pytest.raises(RaftStorageError, match=name):
@@ -425,7 +425,7 @@ def test_an_interrupted_setup_can_be_repeated(tmp_path: Path) -> None:
 def test_the_error_names_an_unwritable_folder(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     config = RaftConfig(str(tmp_path / "file" / "raft"), "me", "me:2377")
-    with pytest.raises(RaftStorageError, match="cannot use the data folder"):
+    with pytest.raises(RaftStorageError, match="cannot use the data directory"):
         open_storage(config, ME, Disk())
 
 

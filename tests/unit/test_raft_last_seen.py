@@ -1,4 +1,4 @@
-"""A disk that was put back to an earlier state, and what members remember of each other."""
+"""A disk that was rolled back to an earlier state, and what members remember of each other."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -106,7 +106,7 @@ def test_a_node_whose_disk_was_put_back_to_an_earlier_state_stops(
     b = bench("me", "a", "b")
     b.receive("a", append(1, 1, 0, entries(1, 3)))
     engine, sent = restarted(b)
-    with pytest.raises(RaftStorageError, match=f"put back to an earlier state: {what}.*known by b"):
+    with pytest.raises(RaftStorageError, match=f"rolled back to an earlier state: {what}.*known by b"):
         confirm(engine, sent, "b", b.now, term, index)
 
 

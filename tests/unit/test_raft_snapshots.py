@@ -71,7 +71,7 @@ def test_a_snapshot_with_any_damage_is_refused(tmp_path: Path) -> None:
             store_in(tmp_path).load()
     for size in range(len(whole)):
         path.write_bytes(whole[:size])
-        with pytest.raises(RaftStorageError, match=rf"{path} is damaged .*: .*'pyswarm node promote'"):
+        with pytest.raises(RaftStorageError, match=rf"{path} is corrupt .*: .*'pyswarm node promote'"):
             store_in(tmp_path).load()
 
 
