@@ -1,4 +1,4 @@
-"""How long to wait before the next try of something that keeps failing."""
+"""Exponential backoff between the retries of a failing operation."""
 
 
 class Backoff:

@@ -1,4 +1,4 @@
-"""A process that the daemon has started. It has a pid file while it runs, and ends when it has to."""
+"""A child process of the daemon, with a pid file and a graceful stop."""
 
 import asyncio
 import contextlib

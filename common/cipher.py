@@ -1,4 +1,4 @@
-"""Encrypts what lies on a disk: with AES-256-GCM, so that without the key it can neither be read nor be changed.
+"""Encrypts data at rest with AES-256-GCM, so that it cannot be read or modified without the key.
 
 Each file has a key of its own, derived from a data key and the file's random salt. So a part of one file does not
 open in another, and nonces have to differ only within a file. Each part is bound to its ``associated_data``, so

@@ -1,4 +1,4 @@
-"""The key of a node, and the request to have it certified."""
+"""A node's private key and its certificate signing request."""
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes

@@ -1,6 +1,6 @@
-"""How a node says that it cannot record its tasks.
+"""How a node reports that it cannot write its task state to disk.
 
-The text takes the place of an engine error in the node's description, which managers of all releases act on. Its
+The text replaces an engine error in the node's description, which managers of all releases act on. Its
 beginning tells the two apart.
 """
 

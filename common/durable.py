@@ -1,4 +1,4 @@
-"""Writes small files so that they are complete after any crash."""
+"""Writes small files atomically and durably."""
 
 import os
 import shutil

@@ -1,4 +1,4 @@
-"""A backup that only a passphrase opens. Pure but for random numbers.
+"""A backup encrypted with a passphrase. Pure but for random numbers.
 
     file = magic, length, head, encrypted backup
 

@@ -1,4 +1,4 @@
-"""Which containers get the swarm's socket in place of Docker's. Pure.
+"""Which containers get the swarm's API socket instead of Docker's. Pure.
 
 With Docker, one daemon is both engine and swarm, so public stack files of Traefik, Portainer and the like mount
 its socket to manage the swarm. Here the engine does not know the swarm, so a service that mounts the engine's

@@ -1,4 +1,4 @@
-"""How the leader's writes to etcd are numbered."""
+"""Fencing tokens, which order the leader's writes to etcd."""
 
 Fence = tuple[int, int]
 """(term, index) of the leader when it wrote. It never goes back, even if etcd is founded again.

@@ -1,5 +1,5 @@
-"""A lock for folders that one process may use at a time. It is waited for, as its last holder may be about to
-end."""
+"""An exclusive lock for directories that one process may use at a time. It is waited for, as its last holder may
+be about to end."""
 
 import asyncio
 import fcntl

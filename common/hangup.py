@@ -1,4 +1,4 @@
-"""Notices that the other end of a connection has closed its socket, rather than only finished sending."""
+"""Detects that the peer of a connection has closed its socket, as opposed to a half-close."""
 
 import asyncio
 import select

@@ -1,4 +1,4 @@
-"""Sockets that outlive the daemon: a small process holds them, and sends them to whoever connects to its door."""
+"""Sockets that outlive the daemon: a small process holds them and passes them on over a control socket."""
 
 import socket
 import subprocess

@@ -1,4 +1,4 @@
-"""Tells whether two images are the same to a container, whatever their engines call them. Pure.
+"""Compares images by content, regardless of the IDs that their engines give them. Pure.
 
 An image's id does not tell that: importing the same files on two hosts gives two ids, and engines with
 containerd's image store have others again. What counts are the layers, by the digests of their uncompressed

@@ -1,7 +1,7 @@
 """Merges several logs into one by the times of their lines.
 
 A line can be given out only when every log that has not ended has shown its next line. So ``owing`` names the logs
-that have to go on, and the caller may ``end`` one that takes too long.
+that have to continue, and the caller may ``end`` one that takes too long.
 """
 
 import heapq

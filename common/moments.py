@@ -1,4 +1,4 @@
-"""Points in time as people write them, for ``--since`` and ``--until``."""
+"""Parses the timestamps and durations of ``--since`` and ``--until``."""
 
 import re
 from datetime import datetime

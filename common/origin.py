@@ -1,4 +1,4 @@
-"""Who asked for something, and from where: found by the gateway, and sent along with each call to the managers.
+"""The caller and source address of a request. The gateway sends them with each call to the managers.
 
 It is believed only from managers, as only they may make these calls (``proto.roles``).
 """

@@ -1,4 +1,4 @@
-"""How long a loop waits before it handles the next changes. The caller gives the time."""
+"""How long a control loop waits before it handles the next batch of changes. The caller passes the time."""
 
 
 class Pace:

@@ -1,4 +1,4 @@
-"""How a child process and the daemon that started it learn that the other cannot go on."""
+"""A pipe by which the daemon and a child process detect that the other has failed or exited."""
 
 import asyncio
 import os

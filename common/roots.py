@@ -1,4 +1,4 @@
-"""Root certificates: the ones that a node trusts, and how it finds their successor. Pure.
+"""The root certificates that a node trusts, and how it verifies their successor. Pure.
 
 What a node trusts is one PEM text. There are two roots in it while the swarm's root is being replaced, and the
 node's own certificate should come from the first.

@@ -1,4 +1,4 @@
-"""Makes texts of other people safe to store and to show on a terminal."""
+"""Sanitizes untrusted text for storage and for terminals."""
 
 import re
 

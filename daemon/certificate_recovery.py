@@ -1,7 +1,7 @@
-"""Gets a node back in whose certificate the managers no longer accept.
+"""Gets a new certificate for a node whose certificate the managers no longer accept.
 
-That happens to a node that was away while the swarm's root was replaced, or until its certificate expired. It gets
-a new certificate by its old key, on the port where hosts join. ``manager/ca/returning.py`` says when.
+That happens to a node that was offline while the swarm's root was replaced, or until its certificate expired. It
+gets a new certificate by its old key, on the port where hosts join. ``manager/ca/returning.py`` says when.
 """
 
 import base64

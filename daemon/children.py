@@ -1,4 +1,4 @@
-"""Runs child processes: starts them again when they end, and ends them with the daemon.
+"""Supervises child processes: restarts them when they exit, and stops them with the daemon.
 
 A child inherits one end of a socket pair, whose other end only the daemon holds. However the daemon ends, the
 child reads the end of the stream and exits. In the other direction, a child that is being replaced reports that

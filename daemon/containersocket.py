@@ -1,4 +1,4 @@
-"""The socket on which containers reach the swarm's API in place of Docker's.
+"""The socket on which containers reach the swarm's API instead of Docker's.
 
 A container keeps the very socket that it was given, whatever has that name later. So a small process holds this
 one, which outlives the daemon and the gateway that answers on it. A caller waits while nobody answers.

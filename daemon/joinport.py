@@ -1,4 +1,4 @@
-"""The port on which managers answer hosts that have no certificate, or only an old one: HTTPS with JSON.
+"""The client of the managers' join port, for hosts without a valid certificate: HTTPS with JSON.
 
 The managers have to prove who they are; the host does so in what it sends.
 """

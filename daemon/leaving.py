@@ -1,4 +1,4 @@
-"""What happens to the other managers when this one leaves, and how it tells them."""
+"""How this manager's leaving affects the quorum, and how it notifies the other managers."""
 
 import asyncio
 from typing import NamedTuple

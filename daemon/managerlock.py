@@ -1,4 +1,4 @@
-"""Opens the data of this host's manager, if the swarm locks its managers."""
+"""Unlocks the data of this host's manager when autolock is enabled."""
 
 from pyswarm.common.errors import SwarmLocked, WrongUnlockKey
 from pyswarm.common.unlockkey import parse_unlock_key

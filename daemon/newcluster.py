@@ -1,4 +1,4 @@
-"""Makes a new cluster: its ids, its CA, its tokens and its first node."""
+"""Creates a new cluster: its IDs, its CA, its tokens and its first node."""
 
 import msgspec
 

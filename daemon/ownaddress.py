@@ -1,9 +1,9 @@
-"""Finds the address at which other hosts reach this one now, which may not be the one it joined with.
+"""Tracks this host's current address, which may differ from the one it joined with.
 
 A host keeps the address it joined with for as long as it has it. Once that is gone, for example because DHCP gave
 it another, the host uses the address from which it reaches the managers. The same goes for an address that the
-user gave when joining: the host's tasks go on, and when the given address is back, as after an interface that came
-up late, it is used again. So nothing of this is stored, and one rule does for all hosts.
+user gave when joining: the host's tasks keep running, and when the given address is back, as after an interface
+that came up late, it is used again. So nothing of this is stored, and one rule does for all hosts.
 """
 
 import socket

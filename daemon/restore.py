@@ -1,4 +1,4 @@
-"""Starts a swarm again from a backup, or from the folder of a manager that is gone: finds out which node this host
+"""Restores a swarm from a backup, or from the data directory of a lost manager: finds out which node this host
 was, and writes its manager's data."""
 
 import asyncio

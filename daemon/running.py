@@ -1,4 +1,4 @@
-"""The membership in force on this node, and what runs because of it: agent, data plane, manager and renewal."""
+"""This node's active membership, and what runs because of it: agent, data plane, manager and renewal."""
 
 import asyncio
 from collections.abc import Callable, Sequence

@@ -1,4 +1,4 @@
-"""Gets an answer from the leader, through whichever manager can be reached."""
+"""Calls the leader through any manager that is reachable."""
 
 from collections.abc import Awaitable, Callable, Iterable
 from typing import TypeVar

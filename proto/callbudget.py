@@ -1,4 +1,4 @@
-"""Keeps one node from taking up a manager's time, whatever its agent does.
+"""Rate-limits the calls of each node, so that no agent can overload a manager.
 
 Each call that a worker may make has an estimated cost. A node may save up a second's worth and, in the long run,
 use a tenth of a processor. Calls beyond that wait for their turn, so that only the node itself is slowed down. One

@@ -1,4 +1,4 @@
-"""Puts a check in front of a gRPC method of any kind."""
+"""Runs a check before a gRPC method of any kind."""
 
 import inspect
 from collections.abc import AsyncIterator, Awaitable, Callable

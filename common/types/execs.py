@@ -1,4 +1,4 @@
-"""What is asked of a node about processes that users started in its containers. Not stored."""
+"""Requests to a node about exec processes in its containers. Not stored."""
 
 from pyswarm.common.types.base import Object
 

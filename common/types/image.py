@@ -1,4 +1,4 @@
-"""Images, as managers and nodes tell each other of them."""
+"""Image metadata that managers and nodes exchange."""
 
 from pyswarm.common.types.base import Object
 

@@ -1,4 +1,4 @@
-"""Tells from the facts of a host what is wrong with it, and what to do. Pure."""
+"""Diagnoses a host's problems from its facts, and suggests remedies. Pure."""
 
 from collections.abc import Iterator
 

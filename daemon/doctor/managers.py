@@ -1,4 +1,4 @@
-"""Checks from here whether other managers answer, how far their clocks are off, and how large packets may be."""
+"""Checks the other managers from this host: reachability, clock skew and path MTU."""
 
 import asyncio
 import os

@@ -1,4 +1,4 @@
-"""Runs a host's real Docker Engine: containerd and dockerd, with all their files in the host's folder.
+"""Runs a host's real Docker Engine: containerd and dockerd, with all their files in the host's directory.
 
 containerd is started here and not by dockerd. dockerd would use the machine's own containerd if one runs.
 Otherwise its child would die with it, whereas on a real host containers and containerd outlive a killed dockerd.

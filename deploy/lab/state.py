@@ -1,4 +1,4 @@
-"""The lab's folder: makes, marks and locks it, and knows the number of hosts."""
+"""The lab's directory: creates, marks and locks it, and records the number of hosts."""
 
 import fcntl
 import json

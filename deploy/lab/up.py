@@ -1,4 +1,4 @@
-"""Brings a lab up: makes or starts whatever of it is missing."""
+"""Brings a lab up: creates or starts whatever is missing."""
 
 import shutil
 import sys

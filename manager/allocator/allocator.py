@@ -1,4 +1,4 @@
-"""The loop that gives tasks their addresses."""
+"""The loop that allocates addresses to tasks."""
 
 from collections.abc import Sequence
 

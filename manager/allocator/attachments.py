@@ -1,4 +1,4 @@
-"""Attaches containers that users start themselves to networks of the cluster. Pure.
+"""Attaches standalone containers to networks of the cluster. Pure.
 
 Unlike a service's task, such a container gets its address in the transaction that stores it, because a user waits
 for it. Each search for a free address begins at another place, so that an address is seldom used again at once.

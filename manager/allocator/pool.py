@@ -1,4 +1,4 @@
-"""Finds free addresses of one network without looking at all of them."""
+"""Finds free addresses of one network without scanning all of them."""
 
 from collections import deque
 from ipaddress import IPv4Address, IPv4Network

@@ -1,4 +1,4 @@
-"""Has certificates signed by a CA outside the swarm, in the protocol of cfssl, as Docker does.
+"""Requests certificates from an external CA, with the cfssl protocol, as Docker does.
 
 A request is JSON: ``certificate_request`` (PEM), ``hosts`` and ``subject``. The manager shows its own certificate,
 so that the CA can tell who asks. An answer is checked like any other text from outside: the CA may have another

@@ -1,4 +1,4 @@
-"""Checks a root certificate that an operator brings. Pure."""
+"""Validates a root certificate that an operator supplies. Pure."""
 
 from datetime import datetime, timedelta
 

@@ -1,7 +1,7 @@
 """Which members get a new certificate although managers no longer accept their old one. Pure.
 
-A node was away while the root was replaced, or until its certificate expired. It proves by its key that it is the
-node that the store knows.
+A node was offline while the root was replaced, or until its certificate expired. It proves by its key that it is
+the node that the store knows.
 
 | | |
 |---|---|

@@ -1,10 +1,10 @@
-"""Replaces the swarm's root certificate while everything goes on. Pure.
+"""Rotates the swarm's root certificate without downtime. Pure.
 
     trust .... every node trusts the old root and the new one
     renew .... every node gets a certificate of the new one
     retire ... every node trusts only the new one, which is the swarm's from here on
 
-A stage is over when every node that is there has reported it. A node that is away is not waited for. It comes back
+A stage is over when every node that is there has reported it. A node that is down is not waited for. It comes back
 by ``manager.ca.returning``.
 
 Managers follow one after the other, the leader last, as their processes and their etcd read the roots that they

@@ -1,4 +1,4 @@
-"""Decides when to act on things that arrive one by one: at once when it was quiet, else together."""
+"""Batches events: handles the first one after an idle period at once, and later ones together."""
 
 import asyncio
 

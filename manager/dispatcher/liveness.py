@@ -1,4 +1,4 @@
-"""Decides from heartbeats which nodes are there, and which state follows for each. The caller gives the time.
+"""Derives the state of each node from its heartbeats. The caller passes the time.
 
 A node is given up when it was silent for ``GRACE`` heartbeat periods. If its agent closed the connection, as an
 operating system does for a process that was killed, the node gets longer: a host that is lost closes nothing. The

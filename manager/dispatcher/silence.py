@@ -1,4 +1,4 @@
-"""Stores which nodes report and which are silent."""
+"""Marks nodes as down when they miss their heartbeats, and as ready when they return."""
 
 import asyncio
 from collections.abc import Callable, Mapping

@@ -1,4 +1,4 @@
-"""Status reports of agents on their way into the store: coalesced per task, written in batches.
+"""Writes the status reports of agents to the store: coalesced per task, in batches.
 
 A report is answered once it is committed, so an agent that was answered need not repeat it to the next leader.
 """

@@ -1,4 +1,4 @@
-"""Decides how long a new leader waits for nodes that it has not heard yet.
+"""Decides how long a new leader waits for the first heartbeat of each node.
 
 Their daemons may be restarting, as the earlier leader's own often is, so they get time. If a manager's host does
 not even refuse a connection, the host is lost, and the leader need not wait that long.

@@ -1,12 +1,12 @@
-"""Delays the order to stop a task until no host sends clients to it any more.
+"""Delays stopping a task until every host has removed it from load balancing and DNS.
 
 Clients find a running task on every host by name, by its service's virtual IP and through published ports. So its
 agent is told to stop it only after the leader has written to etcd that it is not ready (``synced``), and every
 host that is not lost has reported that it has applied this (``applied``), or after ``TIMEOUT_S``. Until then
 the agent is shown a task that keeps running. Hosts without a session count too: after an election, and on a busy
-machine, agents open theirs anew.
+machine, agents reopen theirs.
 
-A host that comes back sends clients to tasks that were replaced meanwhile, until its daemon has read the present
+A host that comes back sends clients to tasks that were replaced meanwhile, until its daemon has read the current
 state. Its report is waited for until ``RECONNECT_TIMEOUT_S``.
 
 An unhealthy task is withdrawn in the same way, though the store wants it to run. Its agent reports that it is

@@ -1,4 +1,4 @@
-"""Leads from this manager's host to the engines of other nodes, for users who enter containers there."""
+"""Tunnels from this manager to the Docker API of other nodes, for exec, cp and stats."""
 
 from pyswarm.manager.enginelinks.links import EngineLinks
 from pyswarm.manager.enginelinks.servicer import EngineLinksServicer

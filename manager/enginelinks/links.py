@@ -1,7 +1,7 @@
 """The nodes that listen to this manager, and the connections to their engines.
 
 Each manager has links of its own, whoever leads. The leader is only asked to have a node listen here; so what runs
-on a link goes on when the leader is lost.
+on a link continues when the leader is lost.
 """
 
 import asyncio

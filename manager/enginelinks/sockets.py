@@ -1,4 +1,4 @@
-"""Unix sockets on this manager's host, each of which leads to the engine of another node.
+"""Unix sockets on this manager's host, each a tunnel to the engine of another node.
 
 Whoever connects speaks Docker's API with that engine, as with the one of this host. If there is no connection, the
 answer is an error of that API.

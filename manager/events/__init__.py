@@ -1,4 +1,4 @@
-"""Tells clients what happens to the cluster's objects, as each manager sees it in its own store."""
+"""Streams events about the cluster's objects to clients, from each manager's own store."""
 
 from pyswarm.manager.events.feed import EventFeed
 from pyswarm.manager.events.servicer import EventsServicer

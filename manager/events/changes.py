@@ -1,4 +1,4 @@
-"""Makes events, in Docker's words, from changes of the store. Pure.
+"""Converts changes of the store to Docker's events. Pure.
 
 Most changes of the store make no event. A service counts as updated when its spec or the state of its update
 changes, a node when its spec, its state or its role among the managers does.

@@ -1,4 +1,4 @@
-"""Which versions of a secret or config are kept: the newest ones, and all that a service still needs."""
+"""Retention of secret and config versions: the newest ones, and all that a service still needs."""
 
 from msgspec.structs import replace
 

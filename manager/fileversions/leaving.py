@@ -1,4 +1,4 @@
-"""Versions of secrets and configs from which services went back.
+"""Versions of secrets and configs that services rolled back from.
 
 Each version remembers these services, so that they do not follow to it again by themselves.
 """

@@ -1,4 +1,4 @@
-"""Brings images that no registry gives to the nodes that need them."""
+"""Distributes images that are in no registry to the nodes that need them."""
 
 from pyswarm.manager.images.copies import ImageCopies
 from pyswarm.manager.images.layer_cache import LayerCache, LayerCacheLimits

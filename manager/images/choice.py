@@ -1,4 +1,4 @@
-"""Decides which image counts when nodes have different ones of the same name. Pure."""
+"""Chooses an image when nodes have different ones of the same name. Pure."""
 
 from collections.abc import Collection, Iterable, Sequence
 

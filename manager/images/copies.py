@@ -1,4 +1,4 @@
-"""Asks nodes which of them have an image, and settles which content the image of a service has."""
+"""Queries nodes for an image, and pins a service's image to one content."""
 
 import asyncio
 import math

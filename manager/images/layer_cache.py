@@ -1,4 +1,4 @@
-"""The layers that this manager passes on, in files.
+"""The on-disk cache of the image layers that this manager relays.
 
 They are copies of what nodes have. So nothing is lost when they go: after a while without use, when others need
 the room, and when the manager starts again.

@@ -1,4 +1,4 @@
-"""The Images service: decides which images a node may have, and how many take some at the same time."""
+"""The Images service: authorizes the downloads of nodes, and limits how many run at once."""
 
 import asyncio
 from collections import Counter

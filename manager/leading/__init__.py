@@ -1,1 +1,1 @@
-"""Who leads, as the manager's services need to know it, and the components that run on the leader alone."""
+"""Leadership as the manager's services see it, and the components that run only on the leader."""

@@ -1,5 +1,5 @@
-"""Runs the components that only the leader has: starts them in order when this manager begins to lead, and stops
-them when it no longer does."""
+"""Runs the components that only the leader has: starts them in order when this manager becomes the leader, and
+stops them when it no longer does."""
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence

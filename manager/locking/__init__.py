@@ -1,2 +1,2 @@
-"""Locks a manager's disk or opens it, as the swarm's settings say: ``disklock`` its log, ``hostidentity`` its
+"""Autolock of a manager's data: ``disklock`` its log, ``hostidentity`` its
 certificate."""

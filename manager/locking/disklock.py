@@ -1,6 +1,6 @@
-"""Locks this manager's disk, or opens it, as the swarm's settings say.
+"""Locks or unlocks this manager's data to match the swarm's autolock setting.
 
-Every manager does this for itself when the settings or the unlock key change. One that was away does it when it
+Every manager does this for itself when the settings or the unlock key change. One that was offline does it when it
 has caught up; until then the key that it had unlocks it.
 
 A disk that the first release has written stays as it is while the swarm stores nothing that this release cannot

@@ -1,12 +1,10 @@
-"""Where a manager's certificate lies if the swarm locks its managers.
+"""Where a manager's certificate is stored when autolock is enabled.
 
 Whoever has the certificate's key is a manager. So it may not lie on the disk as it does otherwise, in
 ``certs/node.crt``, where all programs of this host look for it. That file is then a link:
 
-| ``certs/node.crt`` leads to | while |
-|---|---|
-| ``RUN/certs/node.crt``, in memory | the manager is unlocked |
-| ``certs/worker.crt``, a worker's certificate (``tls.locked_name``) | it is locked: its host goes on as a worker |
+| ``certs/node.crt`` leads to | while | |---|---| | ``RUN/certs/node.crt``, in memory | the manager is unlocked | |
+``certs/worker.crt``, a worker's certificate (``tls.locked_name``) | it is locked: its host continues as a worker |
 
 ``manager/identity`` has the manager's certificate, encrypted like the log.
 """

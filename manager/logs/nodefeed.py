@@ -1,6 +1,6 @@
-"""One node's part of a subscription: which logs it was asked for, what it has sent, and how far it got.
+"""One node's part of a log subscription: the requested logs, the lines received, and its position.
 
-A node's stream may break and be opened again. The positions that are kept here say where it has to go on.
+A node's stream may break and be opened again. The positions that are kept here say where it has to resume.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""Words the warning at the end of an incomplete log. Pure."""
+"""Formats the warning at the end of an incomplete log. Pure."""
 
 from collections.abc import Iterable, Mapping
 

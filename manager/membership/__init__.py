@@ -1,1 +1,1 @@
-"""Which nodes are managers: how nodes join, how managers reach one another, and how a swarm begins anew."""
+"""Cluster membership: how nodes join, how managers reach one another, and recovery from quorum loss."""

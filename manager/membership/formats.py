@@ -1,7 +1,7 @@
 """Decides which formats may be stored while managers of two releases work side by side.
 
 A new format is stored only after every manager has said that it can read it. Once it is in the log, nobody is
-asked again: a manager that was away either can read it or stops before it, and an earlier release can no longer
+asked again: a manager that was offline either can read it or stops before it, and an earlier release can no longer
 join. Both decisions are made on the leader's event loop, so that a manager cannot join between them.
 """
 

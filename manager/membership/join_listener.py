@@ -1,4 +1,4 @@
-"""Takes connections of hosts that join. Anybody on the network can open one, so this limits what they cost the
+"""Accepts connections from joining hosts. Anybody on the network can open one, so this limits what they cost the
 manager: how many are open, for how long, and how many new ones come in a second."""
 
 import asyncio

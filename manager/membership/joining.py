@@ -1,5 +1,5 @@
 """The listener for hosts that join. It hands out the root certificate, gives a host with a join token its first
-certificate, and one that was away for long a new one."""
+certificate, and one that was offline for long a new one."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence

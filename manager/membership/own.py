@@ -1,4 +1,4 @@
-"""Makes this manager a member of the Raft group, and has the others know its address."""
+"""Adds this manager to the Raft group, and announces its address to the other members."""
 
 from collections.abc import Iterable, Sequence
 from pathlib import Path

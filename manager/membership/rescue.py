@@ -2,7 +2,7 @@
 
 Before that, ``manager.raft.rescue`` has made this node the only member of the Raft log. Services, tasks, networks,
 secrets, tokens and the CA stay as they are. The other managers become workers in the store, so that their
-certificates are no longer accepted as those of managers. etcd is set up anew, as its quorum was that of the
+certificates are no longer accepted as those of managers. etcd is bootstrapped again, as its quorum was that of the
 managers.
 """
 

@@ -1,4 +1,4 @@
-"""Finds out whether a process listens at an address, and whether its host is up."""
+"""A TCP probe: whether a process listens at an address, and whether its host is up."""
 
 import asyncio
 from enum import Enum, auto

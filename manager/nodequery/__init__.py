@@ -1,4 +1,4 @@
-"""Lets the leader ask nodes about what only they can see."""
+"""Lets the leader query nodes for their local state."""
 
 from pyswarm.manager.nodequery.broker import Answers, QueryBroker
 from pyswarm.manager.nodequery.servicer import NodeQueriesServicer

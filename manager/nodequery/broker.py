@@ -1,6 +1,6 @@
-"""Passes questions to nodes, and their answers back.
+"""Sends queries to nodes, and returns their responses.
 
-All connections go from nodes to managers, so a node listens on a stream and answers each question by a call of its
+All connections go from nodes to managers, so a node listens on a stream and answers each query by a call of its
 own. Nothing is stored: when leadership ends, all that wait for an answer get an error, and ask the next leader.
 """
 

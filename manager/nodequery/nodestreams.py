@@ -1,4 +1,4 @@
-"""Streams on which nodes listen to the leader's requests, for logs and for questions to nodes."""
+"""Streams on which nodes receive the leader's requests, for logs and for node queries."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Iterable, Iterator

@@ -1,4 +1,4 @@
-"""Makes and retires tasks so that each service has what its spec asks for."""
+"""Creates and shuts down tasks so that each service matches its spec."""
 
 from pyswarm.manager.orchestrator.follower import VersionFollower
 from pyswarm.manager.orchestrator.loop import Orchestrator

@@ -1,4 +1,4 @@
-"""Decides whether a task is as its service's present spec wants it. Pure."""
+"""Decides whether a task matches the current spec of its service. Pure."""
 
 from msgspec.structs import replace
 

@@ -1,4 +1,4 @@
-"""The loop that keeps every service's tasks as its spec wants them.
+"""The loop that reconciles the tasks of every service with its spec.
 
 A service that is as it should be is calm. From then on only the slots in which something happens are planned, so
 that one failed task out of ten thousand costs as little as one out of ten.

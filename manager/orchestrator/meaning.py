@@ -1,4 +1,4 @@
-"""Compares task specs by what they mean to a container. Pure.
+"""Compares task specs by their effect on the container. Pure.
 
 Some programs write the defaults into the specs that they send. That must not replace any task.
 """

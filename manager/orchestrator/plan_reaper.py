@@ -2,8 +2,8 @@
 
 A record is deleted only when its task has ended, or was never placed. A task on a node that is down may still run,
 so its record keeps its address reserved. After a day the task is given up. Exceptions are a container that a user
-attached to a network, a task that goes on while only its engine is away, and a task whose data the slot's next
-task waits for.
+attached to a network, a task that keeps running while only its engine is unreachable, and a task whose data the
+slot's next task waits for.
 """
 
 from collections.abc import Mapping, Sequence

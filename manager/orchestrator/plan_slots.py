@@ -1,4 +1,4 @@
-"""Plans one slot of a service: which of its tasks go on, which end, and whether a new one is due."""
+"""Plans one slot of a service: which of its tasks keep running, which stop, and whether a new one is due."""
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from datetime import datetime

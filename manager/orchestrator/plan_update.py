@@ -2,7 +2,7 @@
 complete.
 
 Everything about an update is in the store: its status is on the service, and its tasks have the version of the
-spec they were made for. So a new leader goes on where the old one stopped, whatever its clock says.
+spec they were made for. So a new leader resumes where the old one stopped, whatever its clock says.
 """
 
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,4 +1,4 @@
-"""Remembers when services have to be planned again, even if nothing changes until then."""
+"""Timers for services that must be planned again even if nothing changes."""
 
 import heapq
 import itertools

@@ -1,4 +1,4 @@
-"""Decides whether a service's present spec is on trial. Pure.
+"""Decides whether a service's current spec is still monitored for failures. Pure.
 
 A spec is on trial from the update that introduces it until its tasks are known to run, which is when the update is
 complete. An update that finds no task to replace has no status, for example at 0 replicas. Then the trial ends

@@ -1,4 +1,4 @@
-"""Keeps etcd running and its content up to date, on the leader, and tells each node about its etcd."""
+"""Manages etcd and its content on the leader, and sends each node its etcd configuration."""
 
 import asyncio
 import zlib

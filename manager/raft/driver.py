@@ -1,7 +1,7 @@
 """Runs the work of a Raft node: on the caller's loop, or as a simulation wishes.
 
-The work is an iterator that says before each of its parts what comes next. The driver decides when to go on, and a
-simulation may never do so, as in a power cut.
+The work is an iterator that says before each of its parts what comes next. The driver decides when to continue,
+and a simulation may never do so, as in a power cut.
 """
 
 import asyncio

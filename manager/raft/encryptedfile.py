@@ -1,4 +1,4 @@
-"""Snapshots as they lie on the disk: encrypted in parts, so that any piece can be read without the rest.
+"""The on-disk format of snapshots: encrypted in chunks, so that any chunk can be read on its own.
 
     file = magic, id of the data key, salt, part*
 

@@ -1,4 +1,4 @@
-"""Which Raft group a data folder belongs to: the swarm's first, or one that ``--force-new-cluster`` made of it.
+"""Which Raft group a data directory belongs to: the swarm's first, or one that ``--force-new-cluster`` made of it.
 
 A rescue makes one manager the only member, on the word of a person. The other managers have not agreed to it, and
 their logs and votes do not include it. If they exchanged messages with the new group, two histories of one log

@@ -1,4 +1,4 @@
-"""The keys with which a manager encrypts what it writes, in the file ``keys`` of its data folder.
+"""The keys with which a manager encrypts what it writes, in the file ``keys`` of its data directory.
 
 Journal and snapshots are encrypted with a *data key*. The file with the data keys is itself encrypted, with the
 *unlock key*. Unless the swarm locks its managers, the unlock key stands in the same file, so that a manager starts

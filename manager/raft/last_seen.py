@@ -1,4 +1,4 @@
-"""Exchanges with the other members which term and entry each of them was last seen with.
+"""Exchanges the last-seen term and index with the other members, to detect a rolled-back disk.
 
 ``witness`` explains why, and stores this. This module decides what to note, tell and ask, and when.
 """

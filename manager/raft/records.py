@@ -7,7 +7,7 @@
 A block holds what one write made durable, or a part of it. ``crc32`` covers everything after itself. ``durable``
 is how much of this segment was known to be on disk when the block was written. That tells a torn tail from damage:
 one write may reach the disk in any order, so an unreadable block followed by readable ones is still an unfinished
-write, *unless* a later block says that the place was durable before it. The first is cut, the second stops the
+write, *unless* a later block says that the offset was durable before it. The first is cut, the second stops the
 node.
 
 In format 1, that of the first release, blocks are single records that are not encrypted. It is written as long as

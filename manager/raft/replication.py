@@ -1,4 +1,4 @@
-"""The leader's side of replication: what each member has, what is on its way, what to send next.
+"""The leader's side of replication: what each member has, what is in flight, what to send next.
 
 Every message carries a sequence number and every answer repeats it. So a rejection belonging to messages sent
 before the last correction is known to be stale (several batches in flight are all rejected, and the last such

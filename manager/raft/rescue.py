@@ -1,8 +1,8 @@
 """``--force-new-cluster`` on disk: this node becomes the only member of a new generation of its Raft group.
 
-The moment of the rescue is the replacement of the meta file, in one step: before it the folder is the old group's,
-after it the new one's, whatever else was written. The membership entry which the meta file announces is appended
-after that, by this start of the node or, had it been interrupted, by the next.
+The moment of the rescue is the replacement of the meta file, in one step: before it the directory is the old
+group's, after it the new one's, whatever else was written. The membership entry which the meta file announces is
+appended after that, by this start of the node or, had it been interrupted, by the next.
 
 All entries of the local log are kept and count as committed, also those of which this node never heard whether a
 majority had them: an acknowledged change that this node has must not be lost, and nobody else is left to ask.

@@ -1,14 +1,14 @@
-"""What the members remember of each other, so that a disk that was put back to an earlier state is noticed.
+"""Records each member's last-seen state, to detect a disk that was rolled back.
 
 Raft rests on every voter remembering its votes and the entries it acknowledged. A disk restored from an old backup
 has forgotten some of both, and nothing on it says so. The others can: each notes how far every other member has
 been seen (``Witness``). A member that starts asks them, and neither votes nor campaigns before they have answered
-(``VotingEligibility``). If one of them knows of more than the disk holds, or of another entry in its place, the
+(``VotingEligibility``). If one of them knows of more than the disk holds, or of another entry at that index, the
 member stops.
 
-A member counts by the data folder it runs on: one that joins anew with an empty folder has nothing to remember.
-What is known of a folder stays true for ever, and is kept also when the member is removed, since a removal that is
-not committed may be undone. How much is kept is limited, because the leader sends all of it every second.
+A member counts by the data directory it runs on: one that rejoins with an empty directory has nothing to remember.
+What is known of a directory stays true for ever, and is kept also when the member is removed, since a removal that
+is not committed may be undone. How much is kept is limited, because the leader sends all of it every second.
 """
 
 import contextlib

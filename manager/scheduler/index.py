@@ -1,4 +1,4 @@
-"""Keeps the nodes that are fit for given wants, best first, from one decision to the next.
+"""Caches the eligible nodes for a task's requirements, best first, between scheduling decisions.
 
 Looking at every node for every task costs tasks times nodes. A ``NodeOrder`` looks at every node once. Tasks that
 are added afterwards can only raise a node's rank or make it too full, and that is checked when the node comes

@@ -1,4 +1,4 @@
-"""Decides which node each waiting task gets.
+"""Assigns a node to each pending task.
 
 Tasks of one spec are placed one after the other, each on the node that ranks first for it. The ranking looks at
 the spread over labels, if the service asks for one, then at the fewest tasks of the service, then at the fewest

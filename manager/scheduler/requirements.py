@@ -1,4 +1,4 @@
-"""Reduces a task to what filters look at. Pure.
+"""Reduces a task to the requirements that the filters check. Pure.
 
 Tasks that ask for the same have equal ``TaskRequirements``, so what was found out about the nodes for one of
 them holds for all.

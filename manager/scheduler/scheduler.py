@@ -1,4 +1,4 @@
-"""The loop that gives tasks their nodes."""
+"""The loop that assigns tasks to nodes."""
 
 from collections.abc import Iterator, Sequence
 

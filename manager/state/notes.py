@@ -1,4 +1,4 @@
-"""The stored entries of the audit trail. Refusals have a limit of their own, so they never push out a change."""
+"""The stored entries of the audit trail. Denied requests have their own limit, so they never evict a change."""
 
 import heapq
 from collections import deque

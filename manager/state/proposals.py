@@ -1,4 +1,4 @@
-"""Puts many small transactions into few log entries: while one proposal is on its way, the next one fills."""
+"""Batches small transactions into log entries: while one proposal is in flight, the next one fills."""
 
 import asyncio
 from collections import deque

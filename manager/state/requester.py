@@ -1,4 +1,4 @@
-"""For whom a change is made: set around whatever makes it, and found by the store."""
+"""The requester of a change, in a context variable that the store reads for authorization and audit."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager

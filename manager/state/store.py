@@ -1,7 +1,7 @@
 """The store: the cluster's objects, replicated by Raft, read in memory, changed by optimistic transactions.
 
 It belongs to one asyncio loop, on which Raft also calls ``apply`` and ``restore``. Reads cost nothing and see what
-this manager applied. A change is built on the present state, proposed with the versions it read, and checked again
+this manager applied. A change is built on the current state, proposed with the versions it read, and checked again
 where it counts, at apply; when someone else was faster, it is built once more on what they left.
 """
 

@@ -1,4 +1,4 @@
-"""Objects by id, with indexes, so that no lookup has to look at all objects.
+"""Objects by ID, with indexes, so that no lookup scans all objects.
 
 ``Live...`` tables hold the applied state; those in ``staged`` show it as a transaction would leave it. Both look
 objects up by the same indexes.

@@ -2,7 +2,7 @@
 or the service is gone.
 
 A claim outlives its task, so that a service finds its data again after it was scaled down, or after its node was
-away or removed. When the service is removed, its claims stay without the service's id. They hold no task, but a
+down or removed. When the service is removed, its claims stay without the service's id. They hold no task, but a
 later service of the same name prefers these nodes.
 """
 

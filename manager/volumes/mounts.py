@@ -1,7 +1,7 @@
 """Decides which of a task's volumes keep data on its host. Pure.
 
-A named volume of the driver ``local`` is a folder of one host. Data on a file server is reached from every host,
-and data in memory is gone with the container, so tasks follow neither.
+A named volume of the driver ``local`` is a directory of one host. Data on a file server is reached from every
+host, and data in memory is gone with the container, so tasks follow neither.
 """
 
 import hashlib

@@ -1,4 +1,4 @@
-"""Gives a host that has joined again the volume claims of the node that it was.
+"""Transfers the volume claims of a host's former node to the node that it rejoined as.
 
 The host shows a proof (``common.nodeproof``). It gets claims and nothing else: its id, role, labels and
 certificate are those of a new node. A claim that has moved to another node since stays there.

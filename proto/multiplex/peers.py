@@ -1,4 +1,4 @@
-"""Limits what all streams of one node together may use of a server: calls under way, and memory for answers.
+"""Limits what all streams of one node may use of a server: concurrent calls, and memory for responses.
 
 The size of an answer is known only once it exists, which is too late to refuse the call. So a call is charged at
 its start with the size of its method's largest recent answers, and later with that of its own answer, until the

@@ -1,4 +1,4 @@
-"""How long a test waits, which is longer while the machine is busy with other things."""
+"""Timeouts for tests, which stretch while the machine is under load."""
 
 import os
 import time

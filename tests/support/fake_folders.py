@@ -1,4 +1,4 @@
-"""Stands for the agent's file systems in memory, so that tests can look into them."""
+"""A fake of the agent's in-memory file systems that tests can inspect."""
 
 from collections.abc import Sequence
 from pathlib import Path

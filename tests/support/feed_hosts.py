@@ -1,4 +1,4 @@
-"""What the hosts of component tests share whose agents listen to the leader, for logs or for questions."""
+"""What the hosts of component tests share whose agents listen to the leader, for logs or for queries."""
 
 import asyncio
 

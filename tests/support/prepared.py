@@ -1,8 +1,8 @@
 """Runs the ``pyswarm`` command without its start.
 
 A start takes ten times longer than most commands, and the tests run hundreds of them. So one process per worker
-has everything imported, and each command runs in a fork of it, with its own arguments, environment, folder, output
-and exit code. The start itself is covered by tests that run the program.
+has everything imported, and each command runs in a fork of it, with its own arguments, environment, directory,
+output and exit code. The start itself is covered by tests that run the program.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""Reads all that a folder shows to anybody, and a manager's folder to somebody who has its keys."""
+"""Reads all that a directory shows to anybody, and a manager's directory to somebody who has its keys."""
 
 from contextlib import suppress
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Real managers and agents over loopback that answer questions about the volumes of fake engines."""
+"""Real managers and agents over loopback that answer queries about the volumes of fake engines."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
