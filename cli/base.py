@@ -185,7 +185,7 @@ def flag_names(param: click.Parameter) -> str:
     return ", ".join(sorted(param.opts, key=len))
 
 
-class Parsed(click.ParamType[Any]):
+class ParsedType(click.ParamType[Any]):
     """An option's value that ``parse`` converts; its ValueError becomes an error message like Docker's."""
 
     def __init__(self, name: str, parse: Callable[[str], Any]) -> None:
@@ -202,7 +202,7 @@ class Parsed(click.ParamType[Any]):
             raise UsageError(f'invalid argument "{value}" for "{names}" flag: {exc}') from None
 
 
-class Refused(click.Option):
+class UnsupportedOption(click.Option):
     """An option that Docker has and this version does not have yet."""
 
     def __init__(self, names: Iterable[str], switch: bool = False) -> None:
@@ -233,7 +233,7 @@ def refused(*options: str) -> Callable[[click.Command], click.Command]:
         for text in options:
             *short, long = text.rstrip("!").split("/")
             names = [f"--{long}", *(f"-{letter}" for letter in short)]
-            target.params.append(Refused(names, switch=text.endswith("!")))
+            target.params.append(UnsupportedOption(names, switch=text.endswith("!")))
         return target
 
     return add

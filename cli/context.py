@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from pyswarm.cli.base import Parsed, command
+from pyswarm.cli.base import ParsedType, command
 from pyswarm.cli.context_store import (
     Context,
     all_contexts,
@@ -67,7 +67,7 @@ def _parse_endpoint(text: str) -> Endpoint:
     "--docker",
     "endpoint",
     required=True,
-    type=Parsed("endpoint", _parse_endpoint),
+    type=ParsedType("endpoint", _parse_endpoint),
     metavar="host=URL[,ca=FILE,cert=FILE,key=FILE]",
     help="A manager's address, and TLS files to copy",
 )

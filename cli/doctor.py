@@ -8,7 +8,7 @@ import click
 
 from pyswarm.cli.base import command
 from pyswarm.cli.endpoint import DEFAULT_HOST, chosen_endpoint, default_endpoint
-from pyswarm.cli.errors import CliError, Reported
+from pyswarm.cli.errors import CliError, ReportedError
 
 
 @command("doctor", "pyswarm doctor\npyswarm doctor 192.0.2.1:2377    # before joining the swarm of this manager")
@@ -29,7 +29,7 @@ def doctor(managers: tuple[str, ...], config: str) -> None:
         check=False,
     )
     if done.returncode:
-        raise Reported
+        raise ReportedError
 
 
 def _run_dir() -> str:

@@ -46,13 +46,13 @@ class NotPyswarm(CliError):
     """Something other than pyswarm answers on the socket, mostly a plain Docker Engine."""
 
 
-class Reported(CliError):
+class ReportedError(CliError):
     """Every error was printed already; only the exit code is left."""
 
     prefix = ""
 
 
-class Ended(Reported):
+class RemoteExit(ReportedError):
     """A command that ran elsewhere has ended with this exit code, which becomes our own."""
 
     def __init__(self, exit_code: int) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from pyswarm.cli.base import Parsed, command, pass_client
+from pyswarm.cli.base import ParsedType, command, pass_client
 from pyswarm.cli.client import Client
 from pyswarm.cli.output import emit, emit_lines, parse_filters, template_of
 
@@ -34,8 +34,8 @@ def _moment(text: str) -> str:
 @click.option("-f", "--filter", "filters", multiple=True, help='Filter output ("type=node", "service=web")')
 @click.option("--format", "form", help="'json' or a Go template")
 @click.option("--audit", is_flag=True, help="Show the audit trail of changes and rejected requests, and exit")
-@click.option("--since", type=Parsed("time", _moment), help=f"Show all events created since {_MOMENT}")
-@click.option("--until", type=Parsed("time", _moment), help=f"Stream events until {_MOMENT}")
+@click.option("--since", type=ParsedType("time", _moment), help=f"Show all events created since {_MOMENT}")
+@click.option("--until", type=ParsedType("time", _moment), help=f"Stream events until {_MOMENT}")
 @pass_client
 def events(
     client: Client, filters: tuple[str, ...], form: str | None, audit: bool, since: str | None, until: str | None

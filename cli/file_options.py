@@ -4,7 +4,7 @@ import csv
 import re
 from typing import Any
 
-from pyswarm.cli.base import Parsed
+from pyswarm.cli.base import ParsedType
 from pyswarm.cli.client import Client
 from pyswarm.cli.errors import CliError
 
@@ -60,8 +60,8 @@ def _reference(kind: str, text: str) -> Reference:
     return {"File": {**file, "Name": file["Name"] or source}, name_field: source}
 
 
-SECRET = Parsed("secret", lambda text: _reference("secret", text))
-CONFIG = Parsed("config", lambda text: _reference("config", text))
+SECRET = ParsedType("secret", lambda text: _reference("secret", text))
+CONFIG = ParsedType("config", lambda text: _reference("config", text))
 
 
 def resolved(client: Client, kind: str, given: tuple[Reference, ...]) -> list[Reference]:

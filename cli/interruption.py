@@ -13,19 +13,19 @@ class Changes:
 
     def __init__(self) -> None:
         self._made = 0
-        self._is_on_its_way = False
+        self._is_in_flight = False
 
     def began(self) -> None:
         """Notes that a change is being sent."""
-        self._is_on_its_way = True
+        self._is_in_flight = True
 
     def ended(self) -> None:
         """Notes that the change was answered."""
-        self._made, self._is_on_its_way = self._made + 1, False
+        self._made, self._is_in_flight = self._made + 1, False
 
     def left_behind(self, argv: list[str]) -> str:
         """The message about changes after an interruption; empty for commands that only read."""
-        if self._is_on_its_way:
+        if self._is_in_flight:
             return (
                 "Interrupted: a change was under way, and may or may not have been made; check before repeating it"
             )

@@ -5,7 +5,7 @@ from typing import Any, NamedTuple
 
 import click
 
-from pyswarm.cli.base import Parsed, together
+from pyswarm.cli.base import ParsedType, together
 from pyswarm.cli.errors import CliError
 from pyswarm.cli.mounts import MOUNT, changed_mounts
 from pyswarm.cli.option_values import (
@@ -40,11 +40,11 @@ class ListOption(NamedTuple):
     what: str
     path: tuple[str, ...]
     merge: Merge
-    type: Parsed | None = None
+    type: ParsedType | None = None
     removed: str = ""
     #: Converts the values given to ``create``.
     made: Callable[[tuple[Any, ...]], Any] = list
-    removed_type: Parsed | None = None
+    removed_type: ParsedType | None = None
 
     @property
     def key(self) -> str:
@@ -113,7 +113,7 @@ def _sysctls(present: Any, add: tuple[tuple[str, str], ...], remove: tuple[str, 
     return {**{key: value for key, value in (present or {}).items() if key not in gone}, **dict(add)}
 
 
-def _rate_option(name: str, unit: str, type: Parsed) -> ListOption:
+def _rate_option(name: str, unit: str, type: ParsedType) -> ListOption:
     words = [part.capitalize() for part in name.split("-")]
     if name.endswith("iops"):
         words[-1] = "Iops"
@@ -176,7 +176,7 @@ OPTIONS: tuple[ListOption, ...] = (
 )  # fmt: skip
 
 
-def _declared(options: Iterable[tuple[str, str, Parsed | None, str]]) -> Callable[[Function], Function]:
+def _declared(options: Iterable[tuple[str, str, ParsedType | None, str]]) -> Callable[[Function], Function]:
     return together(
         *(
             click.option(f"--{name}", multiple=True, metavar=metavar, type=kind, help=text)

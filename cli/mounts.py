@@ -5,7 +5,7 @@ import os
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from pyswarm.cli.base import Parsed
+from pyswarm.cli.base import ParsedType
 from pyswarm.cli.errors import CliError
 from pyswarm.cli.units import parse_size
 
@@ -37,7 +37,7 @@ def parse_mount(text: str) -> Mount:
     return mount
 
 
-MOUNT = Parsed("mount", parse_mount)
+MOUNT = ParsedType("mount", parse_mount)
 
 
 def _set(mount: Mount, field: str) -> None:

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 #: The objects' kinds as they appear in the help.
 _KIND = re.compile(r"\b(SERVICE|NODE|NETWORK|SECRET|CONFIG|STACK|USER)\b")
 #: Where the names are, if not at ``/services`` and so on.
-_PLACES = {"stack": "/services", "user": "/pyswarm/users"}
+_API_PATHS = {"stack": "/services", "user": "/pyswarm/users"}
 #: Short, as somebody waits for the completion.
 _LIMIT_S = 2.0
 
@@ -38,7 +38,7 @@ class Name(click.types.StringParamType):
 
         try:
             with closing(Host(chosen_endpoint(ctx.find_root().params))) as host:
-                listed = Client(host, _LIMIT_S).get(_PLACES.get(self._kind, f"/{self._kind}s"))
+                listed = Client(host, _LIMIT_S).get(_API_PATHS.get(self._kind, f"/{self._kind}s"))
         except CliError:
             return []
         names = {self._of(each) for each in listed} - {""}

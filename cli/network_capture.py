@@ -20,7 +20,7 @@ from urllib.parse import quote
 
 import click
 
-from pyswarm.cli.base import Parsed, command, pass_client
+from pyswarm.cli.base import ParsedType, command, pass_client
 from pyswarm.cli.client import Client
 from pyswarm.cli.errors import CliError
 from pyswarm.cli.output import emit
@@ -61,8 +61,8 @@ def _seconds(text: str) -> float:
     "names of tasks and hosts. Needs root. Stop it with Ctrl-C.",
 )
 @click.argument("network", metavar="NETWORK")
-@click.option("-c", "--count", type=Parsed("number", _count), help="Exit after this many packets")
-@click.option("--timeout", "timeout_s", type=Parsed("seconds", _seconds), help="Exit after this many seconds")
+@click.option("-c", "--count", type=ParsedType("number", _count), help="Exit after this many packets")
+@click.option("--timeout", "timeout_s", type=ParsedType("seconds", _seconds), help="Exit after this many seconds")
 @click.option(
     "-w", "--write", "path", metavar="FILE", help="Write the packets to a pcap file instead of showing them"
 )

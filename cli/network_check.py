@@ -39,8 +39,8 @@ def _nodes(found: Any) -> list[Any]:
     return sorted(found["Nodes"], key=lambda node: natural(node["Hostname"]))
 
 
-def _ways(node: Any) -> dict[str, Any]:
-    return {way["NodeID"]: way for way in node["Reached"]}
+def _probes(node: Any) -> dict[str, Any]:
+    return {probe["NodeID"]: probe for probe in node["Reached"]}
 
 
 def matrix(found: Any) -> list[list[str]]:
@@ -48,18 +48,18 @@ def matrix(found: Any) -> list[list[str]]:
     nodes = _nodes(found)
     rows = [["FROM \\ TO", *(node["Hostname"] for node in nodes)]]
     for node in nodes:
-        ways = _ways(node)
+        probes = _probes(node)
         cells = []
         for other in nodes:
-            way = ways.get(other["NodeID"])
+            probe = probes.get(other["NodeID"])
             if other is node:
                 cells.append("-")
             elif node["Error"]:
                 cells.append("?")
-            elif way is None:
+            elif probe is None:
                 cells.append("unknown")
             else:
-                cells.append(f"{way['RttMs']:.2f} ms" if way["Ok"] else way["Error"])
+                cells.append(f"{probe['RttMs']:.2f} ms" if probe["Ok"] else probe["Error"])
         rows.append([node["Hostname"], *cells])
     return rows
 
@@ -70,9 +70,9 @@ def _summaries(found: Any) -> list[list[str]]:
     names = {node["NodeID"]: node["Hostname"] for node in nodes}
     rows = [["FROM", "REACHES", "SLOWEST", "NOT"]]
     for node in nodes:
-        good = [way for way in node["Reached"] if way["Ok"]]
+        good = [probe for probe in node["Reached"] if probe["Ok"]]
         bad = [f"{names.get(w['NodeID'], w['NodeID'])} ({w['Error']})" for w in node["Reached"] if not w["Ok"]]
-        slowest = max(good, key=lambda way: way["RttMs"], default=None)
+        slowest = max(good, key=lambda probe: probe["RttMs"], default=None)
         rows.append(
             [
                 node["Hostname"],
@@ -126,10 +126,10 @@ def troubles(found: Any) -> list[str]:
     names = {node["NodeID"]: node["Hostname"] for node in nodes}
     silent = [node["Hostname"] for node in nodes if node["Error"]]
     lost = [
-        f"{node['Hostname']} to {names.get(way['NodeID'], way['NodeID'])}"
+        f"{node['Hostname']} to {names.get(probe['NodeID'], probe['NodeID'])}"
         for node in nodes
-        for way in node["Reached"]
-        if not way["Ok"]
+        for probe in node["Reached"]
+        if not probe["Ok"]
     ]
     unrepaired = [
         (node["Hostname"], finding) for node in nodes for finding in node["Findings"] if not finding["Repaired"]
@@ -156,8 +156,8 @@ def _is_path(finding: Any) -> bool:
 def verdict(found: Any) -> str:
     """A line that summarises what was checked."""
     nodes = _nodes(found)
-    ways = [way for node in nodes for way in node["Reached"]]
-    good = sum(1 for way in ways if way["Ok"])
+    probes = [probe for node in nodes for probe in node["Reached"]]
+    good = sum(1 for probe in probes if probe["Ok"])
     compared = sum(node["Compared"] for node in nodes)
     asked = sum(node.get("Asked", 0) for node in nodes)  # missing from managers of the first release
     repaired = sum(1 for node in nodes for finding in node["Findings"] if finding["Repaired"])

@@ -5,7 +5,7 @@ import os
 import re
 from typing import Any
 
-from pyswarm.cli.base import Parsed
+from pyswarm.cli.base import ParsedType
 from pyswarm.cli.units import parse_duration, parse_int, parse_size, parse_uint
 from pyswarm.common.text import is_number
 
@@ -201,20 +201,20 @@ def _security_option(text: str) -> str:
     return text
 
 
-LABEL = Parsed("label", parse_label)
-ADDRESS = Parsed("ip", parse_address)
-SEARCH_DOMAIN = Parsed("domain", parse_search_domain)
-HOST = Parsed("host", parse_host)
-ULIMIT = Parsed("ulimit", parse_ulimit)
-SYSCTL = Parsed("sysctl", parse_sysctl)
-LOG_OPTION = Parsed("option", parse_log_option)
-GENERIC_RESOURCE = Parsed("resource", parse_generic_resource)
-PREFERENCE = Parsed("pref", parse_preference)
-DEVICE = Parsed("device", parse_device)
-BYTE_RATE = Parsed("rate", parse_byte_rate)
-OPERATION_RATE = Parsed("rate", parse_operation_rate)
-DEPENDENCY = Parsed("dependency", parse_dependency)
-SWAP = Parsed("bytes", parse_swap)
-POSITIVE_DURATION = Parsed("duration", parse_positive_duration)
-SWAPPINESS = Parsed("int", _between(-1, 100, "memory swappiness"))
-SECURITY_OPTION = Parsed("option", _security_option)
+LABEL = ParsedType("label", parse_label)
+ADDRESS = ParsedType("ip", parse_address)
+SEARCH_DOMAIN = ParsedType("domain", parse_search_domain)
+HOST = ParsedType("host", parse_host)
+ULIMIT = ParsedType("ulimit", parse_ulimit)
+SYSCTL = ParsedType("sysctl", parse_sysctl)
+LOG_OPTION = ParsedType("option", parse_log_option)
+GENERIC_RESOURCE = ParsedType("resource", parse_generic_resource)
+PREFERENCE = ParsedType("pref", parse_preference)
+DEVICE = ParsedType("device", parse_device)
+BYTE_RATE = ParsedType("rate", parse_byte_rate)
+OPERATION_RATE = ParsedType("rate", parse_operation_rate)
+DEPENDENCY = ParsedType("dependency", parse_dependency)
+SWAP = ParsedType("bytes", parse_swap)
+POSITIVE_DURATION = ParsedType("duration", parse_positive_duration)
+SWAPPINESS = ParsedType("int", _between(-1, 100, "memory swappiness"))
+SECURITY_OPTION = ParsedType("option", _security_option)

@@ -8,7 +8,7 @@ from pyswarm.cli.errors import CliError, DaemonError, NoDaemon
 
 T = TypeVar("T")
 #: An election takes seconds, and a restart of the daemon hardly more.
-PATIENCE_S = 30.0
+RETRY_TIMEOUT_S = 30.0
 _POLL_S = 0.5
 
 
@@ -23,7 +23,7 @@ def asked_again(ask: Callable[[], T], tell: Callable[[str], None]) -> T:
             if not (isinstance(exc, NoDaemon) or (isinstance(exc, DaemonError) and exc.status == 503)):
                 raise
             if not until_s:
-                until_s = time.monotonic() + PATIENCE_S
+                until_s = time.monotonic() + RETRY_TIMEOUT_S
                 tell("no answer, trying again")
             elif time.monotonic() > until_s:
                 raise

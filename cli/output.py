@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
-from pyswarm.cli.errors import CliError, DaemonError, NotPyswarm, Reported, UsageError
+from pyswarm.cli.errors import CliError, DaemonError, NotPyswarm, ReportedError, UsageError
 from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:
@@ -113,7 +113,7 @@ def fail_with(errors: Sequence[str]) -> None:
     for error in errors:
         print(escaped(error, keep="\t"), file=sys.stderr)
     if errors:
-        raise Reported
+        raise ReportedError
 
 
 def parse_filters(given: Sequence[str]) -> dict[str, list[str]]:

@@ -5,7 +5,7 @@ from typing import Any
 
 import click
 
-from pyswarm.cli.base import Parsed, together
+from pyswarm.cli.base import ParsedType, together
 from pyswarm.cli.errors import UsageError
 
 Policy = dict[str, Any]
@@ -29,15 +29,15 @@ def _permission_on(text: str) -> tuple[str, str]:
 
 _OPTIONS = (
     click.option(
-        "--allow", multiple=True, type=Parsed("permission", _permission), metavar="NAME",
+        "--allow", multiple=True, type=ParsedType("permission", _permission), metavar="NAME",
         help="Allow services to use a host feature (privileged, device, ...)",
     ),
     click.option(
-        "--allow-on", multiple=True, type=Parsed("permission", _permission_on), metavar="NAME:CONSTRAINT",
+        "--allow-on", multiple=True, type=ParsedType("permission", _permission_on), metavar="NAME:CONSTRAINT",
         help="Allow a host feature only on nodes that match the constraint",
     ),
     click.option(
-        "--disallow", multiple=True, type=Parsed("permission", _permission), metavar="NAME",
+        "--disallow", multiple=True, type=ParsedType("permission", _permission), metavar="NAME",
         help="Forbid services to use a host feature",
     ),
 )  # fmt: skip

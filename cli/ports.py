@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from pyswarm.cli.base import Parsed, flag_names
+from pyswarm.cli.base import ParsedType, flag_names
 from pyswarm.cli.errors import UsageError
 from pyswarm.common.text import is_number
 
@@ -32,7 +32,7 @@ def _ports_up_to(max_ports: int) -> Callable[[click.Context, click.Parameter, Se
         found: list[list[Port]] = []
         count = 0
         for text in texts:
-            found.append(Parsed("port", parse_publish).convert(text, param, ctx))
+            found.append(ParsedType("port", parse_publish).convert(text, param, ctx))
             count += len(found[-1])
             if count > max_ports:
                 cause = f"at most {max_ports} ports are allowed"

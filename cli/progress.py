@@ -12,7 +12,7 @@ from typing import Any
 from pyswarm.cli.client import Client
 from pyswarm.cli.errors import CliError, DaemonError
 from pyswarm.cli.outages import asked_again
-from pyswarm.cli.progress_tasks import ProgressView, Seen, view_of
+from pyswarm.cli.progress_tasks import ProgressView, ServiceSnapshot, view_of
 from pyswarm.cli.update_outcome import UpdateOutcome
 from pyswarm.common.text import escaped
 
@@ -96,15 +96,15 @@ def _watch(client: Client, service_id: str, display: Display, outcome: UpdateOut
     done = False
     while True:
         service, tasks, nodes = asked_again(
-            lambda: _look(client, service_id), lambda text: display.set("manager", text)
+            lambda: _poll(client, service_id), lambda text: display.set("manager", text)
         )
         view = view or view_of(service)
-        if outcome.look(service, done, display):
+        if outcome.observe(service, done, display):
             outcome.tell(False, display)
             return
         monitor_s = ((service["Spec"].get("UpdateConfig") or {}).get("Monitor") or 0) / 10**9 or _MONITOR_S
         now = time.monotonic()
-        seen = Seen(service, tasks, nodes, outcome.is_going_back)
+        seen = ServiceSnapshot(service, tasks, nodes, outcome.is_going_back)
         if view.show(seen, display):
             if done and now - since >= monitor_s:
                 outcome.tell(True, display)
@@ -127,7 +127,7 @@ def _watch(client: Client, service_id: str, display: Display, outcome: UpdateOut
         time.sleep(_POLL_S)
 
 
-def _look(client: Client, service_id: str) -> tuple[Any, list[Any], list[Any]]:
+def _poll(client: Client, service_id: str) -> tuple[Any, list[Any], list[Any]]:
     """The service, the tasks of its current spec, and all nodes."""
     try:
         service = client.one("services", service_id)

@@ -28,7 +28,7 @@ class Lines(Protocol):
         """Shows ``key: text`` in place of the line that ``key`` had before."""
 
 
-class Seen:
+class ServiceSnapshot:
     """The state of the cluster at one moment: the service, its tasks of the current spec, and all nodes."""
 
     def __init__(self, service: Any, tasks: list[Any], nodes: Iterable[Any], rolling_back: bool = False) -> None:
@@ -58,10 +58,10 @@ def _iteration(version: Any) -> int:
 class ProgressView(Protocol):
     """Shows the tasks of a service of one mode."""
 
-    def show(self, seen: Seen, lines: Lines) -> bool:
+    def show(self, seen: ServiceSnapshot, lines: Lines) -> bool:
         """Shows the progress; returns True when all wanted tasks run or are complete."""
 
-    def failure(self, seen: Seen) -> str:
+    def failure(self, seen: ServiceSnapshot) -> str:
         """Why the tasks will never all run or be complete; empty while they still may."""
 
 
@@ -79,7 +79,7 @@ class ReplicatedProgress:
     def __init__(self) -> None:
         self._slots: dict[int, int] = {}
 
-    def show(self, seen: Seen, lines: Lines) -> bool:
+    def show(self, seen: ServiceSnapshot, lines: Lines) -> bool:
         """See ProgressView."""
         wanted = int(seen.service["Spec"]["Mode"]["Replicated"].get("Replicas", 1))
         current = _newest([t for t in seen.tasks if _may_count(t, seen)], _slot)
@@ -98,7 +98,7 @@ class ReplicatedProgress:
                     _show_task(f"{number}/{wanted}", current[slot], errors.get(slot, ""), lines)
         return running == wanted
 
-    def failure(self, seen: Seen) -> str:
+    def failure(self, seen: ServiceSnapshot) -> str:
         """See ProgressView."""
         return _given_up(_newest(seen.tasks, _slot), seen, _slot)
 
@@ -106,7 +106,7 @@ class ReplicatedProgress:
 class GlobalProgress:
     """A line for each node, by its name."""
 
-    def show(self, seen: Seen, lines: Lines) -> bool:
+    def show(self, seen: ServiceSnapshot, lines: Lines) -> bool:
         """See ProgressView. Only the tasks show which nodes are to have one."""
         current = _newest(seen.tasks, _node)
         if not current:
@@ -124,7 +124,7 @@ class GlobalProgress:
                     _show_task(_name(seen, node), current[node], errors.get(node, ""), lines)
         return running == len(current)
 
-    def failure(self, seen: Seen) -> str:
+    def failure(self, seen: ServiceSnapshot) -> str:
         """See ProgressView."""
         return _given_up(_newest(seen.tasks, _node), seen, _node)
 
@@ -132,7 +132,7 @@ class GlobalProgress:
 class ReplicatedJobProgress:
     """How many tasks are complete, how many are active, and a line for each."""
 
-    def show(self, seen: Seen, lines: Lines) -> bool:
+    def show(self, seen: ServiceSnapshot, lines: Lines) -> bool:
         """See ProgressView."""
         spec = seen.service["Spec"]
         at_once, total = concurrent_of(spec), completions_of(spec)
@@ -152,7 +152,7 @@ class ReplicatedJobProgress:
                     _show_task(f"{slot + 1}/{total}", task, "", lines, ends=True)
         return done == total
 
-    def failure(self, seen: Seen) -> str:
+    def failure(self, seen: ServiceSnapshot) -> str:
         """See ProgressView."""
         return _failed_job(_furthest_behind(seen.of_this_run, _slot))
 
@@ -163,7 +163,7 @@ class GlobalJobProgress:
     def __init__(self) -> None:
         self._nodes: set[str] = set()
 
-    def show(self, seen: Seen, lines: Lines) -> bool:
+    def show(self, seen: ServiceSnapshot, lines: Lines) -> bool:
         """See ProgressView."""
         current = _furthest_behind(seen.of_this_run, _node)
         if not self._nodes:
@@ -180,7 +180,7 @@ class GlobalJobProgress:
                 _show_task(_name(seen, node), counted[node], "", lines, ends=True)
         return done == total
 
-    def failure(self, seen: Seen) -> str:
+    def failure(self, seen: ServiceSnapshot) -> str:
         """See ProgressView."""
         current = _furthest_behind(seen.of_this_run, _node)
         return _failed_job({node: task for node, task in current.items() if node in self._nodes})
@@ -199,11 +199,11 @@ def _node(task: Any) -> Any:
     return task.get("NodeID", "")
 
 
-def _name(seen: Seen, node: str) -> str:
+def _name(seen: ServiceSnapshot, node: str) -> str:
     return seen.names.get(node, node[:12])
 
 
-def _may_count(task: Any, seen: Seen) -> bool:
+def _may_count(task: Any, seen: ServiceSnapshot) -> bool:
     return not task.get("NodeID") or task["NodeID"] in seen.active
 
 
@@ -215,7 +215,7 @@ def _is_complete(task: Any) -> bool:
     return bool(task["Status"]["State"] == "complete")
 
 
-def _overall(seen: Seen, running: int, wanted: int) -> str:
+def _overall(seen: ServiceSnapshot, running: int, wanted: int) -> str:
     text = f"{running} out of {wanted} tasks"
     return f"rolling back update: {text}" if seen.rolling_back else text
 
@@ -226,13 +226,13 @@ def _reason_to_stay_ended(task: Any) -> str:
     return reason.removeprefix(NOT_RESTARTED) if reason.startswith(NOT_RESTARTED) else ""
 
 
-def _ended_well(task: Any, seen: Seen) -> bool:
+def _ended_well(task: Any, seen: ServiceSnapshot) -> bool:
     """Whether a task succeeded and, as the service's restart condition says, need not run any more."""
     policy = seen.service["Spec"].get("TaskTemplate", {}).get("RestartPolicy") or {}
     return _is_complete(task) and bool(_reason_to_stay_ended(task)) and policy.get("Condition", "any") != "any"
 
 
-def _given_up(current: dict[Any, Any], seen: Seen, key: Any) -> str:
+def _given_up(current: dict[Any, Any], seen: ServiceSnapshot, key: Any) -> str:
     """Why a service that is no job will never run as a whole: some of its tasks ended and are not restarted, and
     no other is on its way. Empty during an update, whose status says how it ends."""
     if (seen.service.get("UpdateStatus") or {}).get("State") in ("updating", "rollback_started"):

@@ -95,11 +95,11 @@ def _into(client: Client, source: str, ref: str, target: str, *, keep_owner: boo
         if source == "-":
             if not is_folder(target):
                 raise CliError(f"an archive needs a folder to be unpacked in: {target}")
-            place = files.Target(target, "")
+            destination = files.Target(target, "")
         else:
             _, content_only = files.split_name(source)
-            place = files.target_of(target, is_folder, os.path.isdir(source), content_only)
-        directory = files.resolved(own, task, place.folder)
+            destination = files.target_of(target, is_folder, os.path.isdir(source), content_only)
+        directory = files.resolved(own, task, destination.folder)
 
         def check(name: str) -> None:
             mounts.check_write(posixpath.join(directory, name))
@@ -108,9 +108,9 @@ def _into(client: Client, source: str, ref: str, target: str, *, keep_owner: boo
             if source == "-":
                 files.relay(partial(os.read, 0), send, check)
             else:
-                files.pack(source, place, send, keep_owner=keep_owner, check=check)
+                files.pack(source, destination, send, keep_owner=keep_owner, check=check)
 
-        query = {"path": place.folder, "noOverwriteDirNonDir": "true"}
+        query = {"path": destination.folder, "noOverwriteDirNonDir": "true"}
         own.upload(f"/containers/{quote(task.container)}/archive", query, write)
 
     _, errors = ask_each(client, tasks, copy)

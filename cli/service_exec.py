@@ -8,7 +8,7 @@ import click
 from pyswarm.cli.attached import attach
 from pyswarm.cli.base import command, pass_client
 from pyswarm.cli.client import Client
-from pyswarm.cli.errors import CliError, DaemonError, Ended
+from pyswarm.cli.errors import CliError, DaemonError, RemoteExit
 from pyswarm.cli.key_values import environment, environment_files
 from pyswarm.cli.running_tasks import RunningTask, running_tasks
 
@@ -70,7 +70,7 @@ def run(
     try:
         attach(client, exec_id, with_input=interactive, with_tty=tty)
     except KeyboardInterrupt:
-        raise Ended(130) from None
+        raise RemoteExit(130) from None
     _end(client, exec_id, may_detach=interactive and tty)
 
 
@@ -91,7 +91,7 @@ def _end(client: Client, exec_id: str, *, may_detach: bool) -> None:
     if ended["Running"]:
         print("read escape sequence", file=sys.stderr)
     elif ended["ExitCode"]:
-        raise Ended(int(ended["ExitCode"]))
+        raise RemoteExit(int(ended["ExitCode"]))
 
 
 def _created(client: Client, tasks: list[RunningTask], wanted: dict[str, Any]) -> str:

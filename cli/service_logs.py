@@ -10,7 +10,7 @@ from urllib.parse import quote, unquote_plus
 
 import click
 
-from pyswarm.cli.base import Parsed, command, pass_client
+from pyswarm.cli.base import ParsedType, command, pass_client
 from pyswarm.cli.client import Client
 from pyswarm.cli.errors import CliError, DaemonError
 from pyswarm.cli.localhttp import Reply
@@ -38,7 +38,7 @@ _NOTICE = "warning: "
 @click.option("--raw", is_flag=True, help="Do not neatly format logs")
 @click.option(
     "--since",
-    type=Parsed("time", lambda text: parse_moment(text, time.time())),
+    type=ParsedType("time", lambda text: parse_moment(text, time.time())),
     help="Show logs since a time (2013-01-02T13:23:37Z) or relative to now (42m)",
 )
 @click.option(

@@ -6,18 +6,18 @@ from typing import Any
 
 import click
 
-from pyswarm.cli.base import Parsed, together
+from pyswarm.cli.base import ParsedType, together
 from pyswarm.cli.option_values import LOG_OPTION, POSITIVE_DURATION, SWAP, SWAPPINESS
 from pyswarm.cli.units import parse_bit_rate, parse_cpus, parse_int, parse_ratio, parse_size, parse_uint
 from pyswarm.common.plain_options import PLAIN_OPTIONS, PlainOption
 
-_SIZE = Parsed("bytes", parse_size)
-_CPUS = Parsed("decimal", parse_cpus)
-_BIT_RATE = Parsed("rate", parse_bit_rate)
-_UINT = Parsed("uint", parse_uint)
-_INT = Parsed("int", parse_int)
-_RATIO = Parsed("float", parse_ratio)
-SHELL_WORDS = Parsed("command", shlex.split)
+_SIZE = ParsedType("bytes", parse_size)
+_CPUS = ParsedType("decimal", parse_cpus)
+_BIT_RATE = ParsedType("rate", parse_bit_rate)
+_UINT = ParsedType("uint", parse_uint)
+_INT = ParsedType("int", parse_int)
+_RATIO = ParsedType("float", parse_ratio)
+SHELL_WORDS = ParsedType("command", shlex.split)
 
 #: Docker's options that are refused by name.
 REFUSED = ("credential-spec",)
@@ -61,7 +61,7 @@ def _plain_option(option: PlainOption) -> Declare:
     if option.kind == "text":
         choices = click.Choice(["", *option.choices]) if option.choices else None
         return _option(flag, type=choices, metavar=option.metavar, help=option.help)
-    return _option(flag, type=Parsed(option.kind, parse), metavar=option.metavar, help=option.help)
+    return _option(flag, type=ParsedType(option.kind, parse), metavar=option.metavar, help=option.help)
 
 
 _SHARED = (

@@ -50,18 +50,18 @@ def _remove(client: Client, stack: str, found: dict[str, list[Any]]) -> list[str
     if networks and not failed:
         # A network can be removed once no task has an address in it. The manager waits for that too, but not as
         # long as a service's grace period may be.
-        _wait_for_tasks(client, stack, _patience_s(found["services"]))
+        _wait_for_tasks(client, stack, _stop_timeout_s(found["services"]))
     return failed + remove(client, "network", networks)
 
 
-def _patience_s(services: list[Any]) -> float:
+def _stop_timeout_s(services: list[Any]) -> float:
     graces = [s["Spec"]["TaskTemplate"]["ContainerSpec"].get("StopGracePeriod") for s in services]
     longest = max((_DEFAULT_GRACE_NS if grace is None else grace for grace in graces), default=0)
     return longest / _SECOND_NS + _REPORT_S
 
 
-def _wait_for_tasks(client: Client, stack: str, patience_s: float | None) -> None:
-    """Waits until the stack's tasks have ended, except on hosts that are not ready; at most ``patience_s``
+def _wait_for_tasks(client: Client, stack: str, timeout_s: float | None) -> None:
+    """Waits until the stack's tasks have ended, except on hosts that are not ready; at most ``timeout_s``
     seconds."""
 
     def have_ended() -> bool:
@@ -72,7 +72,7 @@ def _wait_for_tasks(client: Client, stack: str, patience_s: float | None) -> Non
     def tell(text: str) -> None:
         click.echo(f"manager: {text}", err=True)
 
-    until = None if patience_s is None else time.monotonic() + patience_s
+    until = None if timeout_s is None else time.monotonic() + timeout_s
     while until is None or time.monotonic() < until:
         if asked_again(have_ended, tell):
             return

@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from pyswarm.cli.base import Parsed, command, pass_client, together
+from pyswarm.cli.base import ParsedType, command, pass_client, together
 from pyswarm.cli.client import Client
 from pyswarm.cli.endpoint import DEFAULT_SOCKET
 from pyswarm.cli.errors import CliError, UsageError
@@ -18,9 +18,9 @@ from pyswarm.cli.swarm_lock import print_unlock_command
 from pyswarm.cli.units import parse_duration, parse_int, parse_uint
 from pyswarm.common.text import escaped
 
-_DURATION = Parsed("duration", parse_duration)
-_UINT = Parsed("uint", parse_uint)
-_INT = Parsed("int", parse_int)
+_DURATION = ParsedType("duration", parse_duration)
+_UINT = ParsedType("uint", parse_uint)
+_INT = ParsedType("int", parse_int)
 _AVAILABILITY = click.Choice(["active", "pause", "drain"])
 _LEAVING = "Leaving: the tasks on this host are stopped first, which takes about 10 s if they ignore SIGTERM."
 
@@ -225,13 +225,13 @@ def advertise(client: Client, addr: str) -> None:
 def leave(client: Client, force: bool) -> None:
     """Leave the swarm."""
     # Without --force, a manager may take 4 s to find out that it must not leave.
-    patience = threading.Timer(1.0 if force else 5.0, click.echo, (_LEAVING,), {"err": True})
-    patience.daemon = True
-    patience.start()
+    notice_timer = threading.Timer(1.0 if force else 5.0, click.echo, (_LEAVING,), {"err": True})
+    notice_timer.daemon = True
+    notice_timer.start()
     try:
         answer = client.post("/swarm/leave", **({"force": "1"} if force else {})) or {}
     finally:
-        patience.cancel()
+        notice_timer.cancel()
     for warning in answer.get("Warnings") or ():
         click.echo(escaped(f"WARNING: {warning}"), err=True)
     emit("Node left the swarm.")

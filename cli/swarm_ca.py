@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from pyswarm.cli.base import Parsed, command, pass_client
+from pyswarm.cli.base import ParsedType, command, pass_client
 from pyswarm.cli.client import Client
 from pyswarm.cli.errors import CliError, DaemonError, UsageError
 from pyswarm.cli.input_files import MAX_CREDENTIAL_BYTES, read_file, with_line_feeds
@@ -17,7 +17,7 @@ from pyswarm.cli.units import parse_duration
 _POLL_S = 0.2
 _UNAVAILABLE = 503
 #: How long no manager may answer.
-_PATIENCE_S = 60.0
+_UNAVAILABLE_TIMEOUT_S = 60.0
 
 
 def _pem(path: str) -> str:
@@ -62,7 +62,7 @@ def parse_external_ca(text: str) -> dict[str, Any]:
     return {**ca, "Options": options} if options else ca
 
 
-EXTERNAL_CA = Parsed("external-ca", parse_external_ca)
+EXTERNAL_CA = ParsedType("external-ca", parse_external_ca)
 external_ca_option = click.option(
     "--external-ca",
     type=EXTERNAL_CA,
@@ -80,7 +80,7 @@ external_ca_option = click.option(
 @click.option("--ca-cert", metavar="FILE", help="Path to the new root CA certificate")
 @click.option("--ca-key", metavar="FILE", help="Path to the new root CA key")
 @click.option(
-    "--cert-expiry", type=Parsed("duration", parse_duration), help="Validity period of node certificates"
+    "--cert-expiry", type=ParsedType("duration", parse_duration), help="Validity period of node certificates"
 )
 @click.option("-d", "--detach", is_flag=True, help="Do not wait for the rotation to converge")
 @external_ca_option
@@ -148,7 +148,7 @@ def _wait_rotated(client: Client, display: Display) -> bool:
                 nodes = client.listed("nodes")
             except DaemonError as exc:
                 # The managers start anew, one after the other.
-                if exc.status != _UNAVAILABLE or time.monotonic() - answered_s > _PATIENCE_S:
+                if exc.status != _UNAVAILABLE or time.monotonic() - answered_s > _UNAVAILABLE_TIMEOUT_S:
                     raise
             else:
                 answered_s = time.monotonic()

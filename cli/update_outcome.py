@@ -29,7 +29,7 @@ class UpdateOutcome:
         self._failing = ""
         self._has_waited = False
 
-    def look(self, service: Any, converged: bool, lines: Lines) -> bool:
+    def observe(self, service: Any, converged: bool, lines: Lines) -> bool:
         """Reads the status. Returns whether a rolling update is over; raises CliError for a paused one."""
         status = service.get("UpdateStatus") or {}
         state, message = status.get("State", ""), status.get("Message", "")

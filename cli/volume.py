@@ -93,12 +93,12 @@ def ls(client: Client, filters: tuple[str, ...], form: str | None, quiet: bool) 
 @pass_client
 def inspect(client: Client, refs: tuple[str, ...], form: str | None) -> None:
     """Print the volumes with the given names."""
-    places: list[tuple[str, Any]] = []
+    matches: list[tuple[str, Any]] = []
     for ref in refs:
         node, name = _node_and_name(ref)
         found = _found(client, node=node, name=name) if name else []
-        places += [(ref, volume) for volume in found] or [(ref, None)]
-    volumes = {f"{number} {ref}": (ref, volume) for number, (ref, volume) in enumerate(places)}
+        matches += [(ref, volume) for volume in found] or [(ref, None)]
+    volumes = {f"{number} {ref}": (ref, volume) for number, (ref, volume) in enumerate(matches)}
 
     def get(key: str) -> Any:
         ref, volume = volumes[key]

@@ -25,7 +25,7 @@ from pyswarm.daemon.configfile import ConfigFile, read_config
 from pyswarm.daemon.hostsettings import Defaults, HostSettings
 from pyswarm.daemon.initoptions import check_pools
 from pyswarm.daemon.metricsserver import METRICS_PORT, read_token
-from pyswarm.gateway.tlsdoor import TLSFiles, server_context
+from pyswarm.gateway.tls_listener import TLSFiles, server_context
 from pyswarm.manager.allocator.subnets import MAX_MTU, MIN_MTU
 
 CONFIG_FILE = Path("/etc/pyswarm/pyswarmd.toml")

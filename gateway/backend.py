@@ -19,7 +19,7 @@ from pyswarm.gateway.cluster import ClusterAccess
 from pyswarm.gateway.engine import EngineProxy
 from pyswarm.gateway.revocation import Revocations
 from pyswarm.gateway.rights import require_engine_rights
-from pyswarm.gateway.versions import UNKNOWN, Api, Spoken
+from pyswarm.gateway.versions import UNKNOWN, Api, ApiVersions
 from pyswarm.proto.control.client import ControlClient
 
 T = TypeVar("T")
@@ -82,7 +82,7 @@ class Backend:
         finally:
             self._access.forget()
 
-    async def spoken(self, *, current: bool = False) -> Spoken:
+    async def spoken(self, *, current: bool = False) -> ApiVersions:
         """The versions of Docker's API that this host's engine supports (see ``EngineProxy.spoken``)."""
         if not self._engine_url:
             try:

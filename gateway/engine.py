@@ -14,7 +14,7 @@ from yarl import URL
 from pyswarm.common.clock import Clock, SystemClock
 from pyswarm.common.errors import PyswarmError, Unavailable
 from pyswarm.gateway import tunnel, versions
-from pyswarm.gateway.versions import COMMON_API, Api, Spoken
+from pyswarm.gateway.versions import COMMON_API, Api, ApiVersions
 
 #: Headers that belong to one connection and are not passed on (RFC 9110, 7.6.1).
 _HOP_BY_HOP = frozenset(
@@ -31,7 +31,7 @@ _MAX_ERROR_CHARS = 1000
 #: An engine may be upgraded at any time. Clients that ask for its version get the new one after at most this time.
 _VERSIONS_KNOWN_FOR_S = 10.0
 #: How long to wait for an engine that hangs: when its versions were known before, and when they were not.
-_VERSIONS_PATIENCE_S, _FIRST_VERSIONS_PATIENCE_S = 0.5, 2.0
+_VERSIONS_TIMEOUT_S, _FIRST_VERSIONS_TIMEOUT_S = 0.5, 2.0
 
 
 class NotAnswered(PyswarmError):
@@ -49,7 +49,7 @@ class EngineProxy:
     def __init__(self, clock: Clock | None = None) -> None:
         self._clock = clock or SystemClock()
         self._sessions: dict[str, aiohttp.ClientSession] = {}
-        self._spoken: dict[str, Spoken] = {}
+        self._spoken: dict[str, ApiVersions] = {}
         self._asked_until_s: dict[str, float] = {}
         self._asking = asyncio.Lock()
 
@@ -67,7 +67,7 @@ class EngineProxy:
             )
         return session
 
-    async def spoken(self, engine: str, *, current: bool = False) -> Spoken:
+    async def spoken(self, engine: str, *, current: bool = False) -> ApiVersions:
         """The API versions that the engine supports, as last reported. With ``current``, the engine is asked again
         from time to time."""
         if self._is_to_be_asked(engine, current):
@@ -82,15 +82,15 @@ class EngineProxy:
 
     async def _ask_versions(self, engine: str) -> None:
         is_known, wait_s = engine in self._spoken, _VERSIONS_KNOWN_FOR_S
-        timeout = aiohttp.ClientTimeout(total=_VERSIONS_PATIENCE_S if is_known else _FIRST_VERSIONS_PATIENCE_S)
+        timeout = aiohttp.ClientTimeout(total=_VERSIONS_TIMEOUT_S if is_known else _FIRST_VERSIONS_TIMEOUT_S)
         try:
             async with self._session(engine).get("http://engine/version", timeout=timeout) as reply:
                 said = msgspec.json.decode(await reply.read())
             oldest = versions.parse(said.get("MinAPIVersion") or versions.shown(versions.OLDEST_API))
-            self._spoken[engine] = Spoken(oldest, versions.parse(said["ApiVersion"]))
+            self._spoken[engine] = ApiVersions(oldest, versions.parse(said["ApiVersion"]))
         except TimeoutError:
             # Not every client has to wait for a hanging engine; one that is only starting will answer soon.
-            wait_s = _VERSIONS_KNOWN_FOR_S if is_known else _FIRST_VERSIONS_PATIENCE_S
+            wait_s = _VERSIONS_KNOWN_FOR_S if is_known else _FIRST_VERSIONS_TIMEOUT_S
         except (aiohttp.ClientError, OSError, msgspec.DecodeError, AttributeError, KeyError, ValueError):
             wait_s = 0.0  # a refusal is quick, so the next client can ask again
         self._asked_until_s[engine] = self._clock.monotonic() + wait_s
@@ -163,12 +163,12 @@ class EngineProxy:
         limit: AbstractAsyncContextManager[None] | None = None,
         *,
         path: str = "",
-        look_further: bool = False,
+        try_other_nodes: bool = False,
         rewrite: Callable[[bytes], Awaitable[bytes]] | None = None,
     ) -> web.StreamResponse:
         """Passes the request on (with ``body`` if it was read already) and streams the answer back. The API
         version is only changed when the engine does not support it. When ``limit`` raises TimeoutError, the answer
-        ends there. ``path`` replaces the request's own. With ``look_further``, the answer that there is no such
+        ends there. ``path`` replaces the request's own. With ``try_other_nodes``, the answer that there is no such
         object is raised as NotAnswered, so that the caller can look for it elsewhere. ``rewrite`` changes the
         whole body of a successful answer."""
         asked, rest = versions.split(request.raw_path)
@@ -179,7 +179,7 @@ class EngineProxy:
                 answer = await tunnel.forward(request, engine.removeprefix("unix://"), path)
             except (OSError, TimeoutError) as exc:
                 raise _no_answer(engine, exc) from exc
-            if look_further and answer.status == 404 and isinstance(answer, web.Response):
+            if try_other_nodes and answer.status == 404 and isinstance(answer, web.Response):
                 raise _refusal(404, answer.body if isinstance(answer.body, bytes) else b"")
             return answer
         headers = CIMultiDict((k, v) for k, v in request.headers.items() if k.lower() not in _HOP_BY_HOP)
@@ -197,7 +197,7 @@ class EngineProxy:
             raise _no_answer(engine, exc) from exc
         self._heard(engine, reply)
         async with reply:
-            if look_further and reply.status == 404:
+            if try_other_nodes and reply.status == 404:
                 raise _refusal(404, await reply.read())
             if rewrite is not None and reply.status == 200:
                 return await _rewritten(engine, reply, rewrite)

@@ -28,8 +28,8 @@ log = get_logger("gateway")
 RETRY_S = 1.0
 #: A client that watches does not wait longer for a manager, as events can still follow later. One that only asks
 #: for past events waits longer.
-OPEN_PATIENCE_S = 1.0
-HISTORY_PATIENCE_S = 10.0
+OPEN_TIMEOUT_S = 1.0
+HISTORY_TIMEOUT_S = 10.0
 MAX_WAITING = 256
 
 
@@ -83,7 +83,7 @@ class EventStream:
         and includes them. Without ``more_comes`` they would be lost, so this raises Unavailable."""
         refusal = "no answer"
         try:
-            async with asyncio.timeout(OPEN_PATIENCE_S if more_comes else HISTORY_PATIENCE_S):
+            async with asyncio.timeout(OPEN_TIMEOUT_S if more_comes else HISTORY_TIMEOUT_S):
                 while True:
                     try:
                         self._opened = (await self._control()).watch_events(since_ns)
@@ -125,7 +125,7 @@ class EventStream:
         if not self._wanted.wants_engine:
             return found
         try:
-            async with asyncio.timeout(HISTORY_PATIENCE_S):
+            async with asyncio.timeout(HISTORY_TIMEOUT_S):
                 async with aclosing(self._of_engine(since=_seconds(since_ns), until=_seconds(until_ns))) as lines:
                     async for event, line in lines:
                         found.append((event.time_ns, line))

@@ -18,9 +18,9 @@ from pyswarm.proto.v1 import logs_pb2 as pb
 log = get_logger("gateway")
 
 #: For the first answer, before anything was sent to the client.
-FIRST_PATIENCE_S = 5.0
+OPEN_TIMEOUT_S = 5.0
 #: For managers that are elected, restarted or cut off while a client follows.
-PATIENCE_S = 120.0
+RECONNECT_TIMEOUT_S = 120.0
 RETRY_S = 0.2
 #: How much of unfinished lines is kept for one client. A longer line is sent in pieces.
 MAX_UNFINISHED_BYTES = 8 * 1024 * 1024
@@ -93,8 +93,8 @@ class LogStream:
             except PyswarmError as exc:
                 if isinstance(exc, LimitReached) and not self._request.began_ns:
                     raise
-                patience_s = PATIENCE_S if self._request.began_ns else FIRST_PATIENCE_S
-                if not exc.retryable or self._clock.monotonic() - heard_s > patience_s:
+                timeout_s = RECONNECT_TIMEOUT_S if self._request.began_ns else OPEN_TIMEOUT_S
+                if not exc.retryable or self._clock.monotonic() - heard_s > timeout_s:
                     raise
                 if not broken:
                     log.info("logs are asked for again", reason=str(exc))

@@ -24,7 +24,7 @@ from pyswarm.gateway.connector import ManagerConnector
 from pyswarm.gateway.engine import EngineProxy
 from pyswarm.gateway.node_client import NodeClient
 from pyswarm.gateway.swarmusers import SwarmUsers
-from pyswarm.gateway.tlsdoor import OwnAuthority, TLSDoor, TLSFiles
+from pyswarm.gateway.tls_listener import OwnAuthority, TLSFiles, TLSListener
 from pyswarm.proto.control.client import ControlClient
 
 log = get_logger("gateway")
@@ -59,19 +59,19 @@ async def serve(
     await web.SockSite(runner, listener).start()
     if containers_fd is not None:
         await web.SockSite(runner, socket.socket(fileno=containers_fd)).start()
-    door = None
+    tls_listener = None
     if tcp:
         host, port, *files = tcp
-        welcome = OwnAuthority(TLSFiles(*files)) if files else SwarmUsers(backend)
+        client_auth = OwnAuthority(TLSFiles(*files)) if files else SwarmUsers(backend)
         backend.users_port = 0 if files else int(port)
         api = runner.server
         assert api is not None  # noqa: S101 - it is there after setup()
-        door = TLSDoor(host, int(port), welcome, partial(backend.callers.let_in, api))
-        await door.start()
+        tls_listener = TLSListener(host, int(port), client_auth, partial(backend.callers.let_in, api))
+        await tls_listener.start()
     log.info("serving the Docker API", socket=str(socket_path))
     await stop.wait()
-    if door is not None:
-        await door.stop()
+    if tls_listener is not None:
+        await tls_listener.stop()
     # The gateway of a restarted daemon may have taken the name already.
     if socket_path.exists() and os.stat(socket_path).st_ino == mine:
         socket_path.unlink()

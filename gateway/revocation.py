@@ -34,7 +34,7 @@ def lost_rights(before: User, now: User) -> bool:
     return lower_role or fewer_stacks or not set(before.allowed) <= set(now.allowed)
 
 
-class _Open(NamedTuple):
+class _OpenRequest(NamedTuple):
     """A request under way: the rights with which it began, and its connection."""
 
     user: User
@@ -49,7 +49,7 @@ class Revocations:
         self._tasks = tasks
         self._clock = clock
         #: By certificate. One task checks each, and removes it when no request is left.
-        self._open: dict[str, dict[object, _Open]] = {}
+        self._open: dict[str, dict[object, _OpenRequest]] = {}
 
     @contextmanager
     def watching(self, user: User, transport: asyncio.Transport) -> Iterator[None]:
@@ -60,13 +60,13 @@ class Revocations:
             # The task inherits this request's origin, and so asks as this user.
             self._tasks.spawn(self._watch(user.certificate, requests), "revocation")
         key = object()
-        requests[key] = _Open(user, transport)
+        requests[key] = _OpenRequest(user, transport)
         try:
             yield
         finally:
             del requests[key]
 
-    async def _watch(self, certificate: str, requests: dict[object, _Open]) -> None:
+    async def _watch(self, certificate: str, requests: dict[object, _OpenRequest]) -> None:
         checked_at_s = self._clock.monotonic()
         try:
             while requests:
@@ -90,7 +90,7 @@ class Revocations:
             del self._open[certificate]
 
 
-def _abort(requests: list[_Open]) -> None:
+def _abort(requests: list[_OpenRequest]) -> None:
     if requests:
         log.info("ending the open requests of a user", user=requests[0].user.name, count=len(requests))
     for request in requests:

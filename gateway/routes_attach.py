@@ -78,11 +78,11 @@ def _options(
     )
 
 
-def _settled(settings: dict[str, Any], place: ContainerAttachment, mac: object = None) -> dict[str, Any]:
+def _settled(settings: dict[str, Any], attachment: ContainerAttachment, mac: object = None) -> dict[str, Any]:
     """``settings`` with the cluster's address, and with its MAC address unless the user wants another, in
     ``settings`` or as ``mac``."""
-    mac = settings.get("MacAddress") or mac or place.mac
-    return {**settings, "IPAMConfig": {"IPv4Address": place.addr}, "MacAddress": mac}
+    mac = settings.get("MacAddress") or mac or attachment.mac
+    return {**settings, "IPAMConfig": {"IPv4Address": attachment.addr}, "MacAddress": mac}
 
 
 async def create_container(request: web.Request) -> web.StreamResponse:
@@ -111,26 +111,26 @@ async def create_container(request: web.Request) -> web.StreamResponse:
     # The first network is that of the mode; in older versions a client may name it only as an endpoint.
     first = mode if mode in clusters or len(endpoints) > 1 else next(iter(clusters))
     settings = {name: _object(endpoints, name, "endpoint config") for name in endpoints}
-    making = _Making(backend, f"?{request.rel_url.raw_query_string}", request[ASKED])
+    creation = _ContainerCreation(backend, f"?{request.rel_url.raw_query_string}", request[ASKED])
     if first in clusters:
         options = _options(clusters[first], settings.get(first, {}), request.query.get("name", ""), raw, host)
         try:
-            place = await backend.node.attach(options)
+            attachment = await backend.node.attach(options)
         except NotFound:
             return await backend.forward(request, body)
-        own = _settled(settings.get(first, {}), place, raw.get("MacAddress"))
-        host = {**host, "NetworkMode": place.network, "Dns": list(place.nameservers)}
-        new = {**raw, "HostConfig": host, "NetworkingConfig": {"EndpointsConfig": {place.network: own}}}
+        own = _settled(settings.get(first, {}), attachment, raw.get("MacAddress"))
+        host = {**host, "NetworkMode": attachment.network, "Dns": list(attachment.nameservers)}
+        new = {**raw, "HostConfig": host, "NetworkingConfig": {"EndpointsConfig": {attachment.network: own}}}
     else:
-        place = None
+        attachment = None
         own_endpoints = {first: settings[first]} if first in settings else {}
         new = {**raw, "NetworkingConfig": {"EndpointsConfig": own_endpoints}}
     others = {name: settings[name] for name in settings if name != first}
-    created = await backend.to_the_end(making.run(new, place, others, clusters), "create-attached")
+    created = await backend.to_the_end(creation.run(new, attachment, others, clusters), "create-attached")
     return json_response(created, 201)
 
 
-class _Making:
+class _ContainerCreation:
     """Creates a container on its first network and connects it to the others, or leaves nothing behind."""
 
     def __init__(self, backend: Backend, query: str, asked: Api) -> None:
@@ -141,7 +141,7 @@ class _Making:
     async def run(
         self,
         body: dict[str, Any],
-        place: ContainerAttachment | None,
+        attachment: ContainerAttachment | None,
         others: dict[str, Any],
         clusters: dict[str, str],
     ) -> Any:
@@ -159,12 +159,12 @@ class _Making:
                 api=max(self._asked, _CREATE_API),
             )
             made = str(created["Id"])
-            if place is not None and place.egress:
-                await ask(engine, "POST", f"/networks/{place.egress}/connect", {"Container": made})
+            if attachment is not None and attachment.egress:
+                await ask(engine, "POST", f"/networks/{attachment.egress}/connect", {"Container": made})
             for name, settings in others.items():
                 wanted = {"Container": made, "EndpointConfig": settings}
                 if name in clusters:
-                    on_it = await _place(self._backend, clusters[name], wanted)
+                    on_it = await _attach(self._backend, clusters[name], wanted)
                     await _connect(self._backend, on_it, wanted, self._asked)
                 else:
                     path = f"/networks/{quote(name, safe='')}/connect"
@@ -172,8 +172,8 @@ class _Making:
         except BaseException:
             if made:
                 await ask(engine, "DELETE", f"/containers/{made}?force=1&v=1")
-            if place is not None:
-                await self._backend.node.detach(place.place_id)
+            if attachment is not None:
+                await self._backend.node.detach(attachment.place_id)
             raise
         return created
 
@@ -190,14 +190,14 @@ async def connect(request: web.Request) -> web.StreamResponse:
     if not isinstance(raw, dict) or not isinstance(container, str) or not container:
         raise InvalidArgument("invalid request: Container is missing")
     try:
-        place = await _place(backend, known, raw)
+        attachment = await _attach(backend, known, raw)
     except NotFound:
         return await backend.forward(request, body)
-    await backend.to_the_end(_connect(backend, place, raw, request[ASKED]), "connect-attached")
+    await backend.to_the_end(_connect(backend, attachment, raw, request[ASKED]), "connect-attached")
     return web.Response(status=200)
 
 
-async def _place(backend: Backend, network: str, body: dict[str, Any]) -> ContainerAttachment:
+async def _attach(backend: Backend, network: str, body: dict[str, Any]) -> ContainerAttachment:
     """Reserves a place on a cluster network for the container that the request names."""
     settings = _object(body, "EndpointConfig", "endpoint config")
     engine = (await backend.node.info()).engine
@@ -207,14 +207,14 @@ async def _place(backend: Backend, network: str, body: dict[str, Any]) -> Contai
     return await backend.node.attach(options)
 
 
-async def _connect(backend: Backend, place: ContainerAttachment, body: dict[str, Any], asked: Api) -> None:
-    new = {**body, "EndpointConfig": _settled(_object(body, "EndpointConfig", "endpoint config"), place)}
+async def _connect(backend: Backend, attachment: ContainerAttachment, body: dict[str, Any], asked: Api) -> None:
+    new = {**body, "EndpointConfig": _settled(_object(body, "EndpointConfig", "endpoint config"), attachment)}
     engine = (await backend.node.info()).engine
     try:
-        path = f"/networks/{place.network}/connect"
+        path = f"/networks/{attachment.network}/connect"
         await backend.engine.ask_json(engine, "POST", path, new, api=max(asked, _CONNECT_API))
     except BaseException:
-        await backend.node.detach(place.place_id)
+        await backend.node.detach(attachment.place_id)
         raise
 
 

@@ -12,7 +12,7 @@ from pyswarm.gateway.backend import BACKEND, Backend, Route, flag, json_response
 from pyswarm.gateway.routes_swarm import settled
 
 #: An election may be under way.
-PATIENCE_S = 5.0
+RETRY_TIMEOUT_S = 5.0
 RETRY_S = 0.2
 
 
@@ -31,7 +31,7 @@ async def backup(request: web.Request) -> web.StreamResponse:
 
 
 async def _pieces(backend: Backend) -> AsyncGenerator[bytes, None]:
-    give_up_s = backend.clock.monotonic() + PATIENCE_S
+    give_up_s = backend.clock.monotonic() + RETRY_TIMEOUT_S
     begun = False
     while True:
         try:

@@ -53,15 +53,15 @@ async def enter(request: web.Request) -> web.StreamResponse:
             await backend.engine.get_json(info.engine, f"/containers/{quote(ref, safe='')}/json")
             return await backend.engine.forward(request, info.engine)
         return await backend.engine.forward(
-            request, info.engine, look_further=info.is_manager, rewrite=rewrite(info.engine)
+            request, info.engine, try_other_nodes=info.is_manager, rewrite=rewrite(info.engine)
         )
     except NotAnswered as exc:
-        place = await locate(backend, info, ref) if exc.http_status == 404 else None
-        if place is None:
+        location = await locate(backend, info, ref) if exc.http_status == 404 else None
+        if location is None:
             raise
     action = request.raw_path.partition("/containers/")[2].partition("/")[2]
-    path = f"/containers/{place.container}/{action}"
-    return await backend.engine.forward(request, place.engine, path=path, rewrite=rewrite(place.engine))
+    path = f"/containers/{location.container}/{action}"
+    return await backend.engine.forward(request, location.engine, path=path, rewrite=rewrite(location.engine))
 
 
 async def create_exec(request: web.Request) -> web.StreamResponse:
@@ -70,22 +70,22 @@ async def create_exec(request: web.Request) -> web.StreamResponse:
     body = await request.read()
     info = await backend.node.info()
     try:
-        return await backend.engine.forward(request, info.engine, body, look_further=info.is_manager)
+        return await backend.engine.forward(request, info.engine, body, try_other_nodes=info.is_manager)
     except NotAnswered:
-        place = await locate(backend, info, ref)
-        if place is None:
+        location = await locate(backend, info, ref)
+        if location is None:
             raise
-    path = f"/containers/{place.container}/exec"
+    path = f"/containers/{location.container}/exec"
     try:
         created = await backend.engine.ask_json(
-            place.engine, "POST", path, decode_json(body), api=request[ASKED], timeout_s=EXEC_CREATE_TIMEOUT_S
+            location.engine, "POST", path, decode_json(body), api=request[ASKED], timeout_s=EXEC_CREATE_TIMEOUT_S
         )
     except Unavailable as exc:
         raise Unavailable(f"the engine that has container {ref} does not answer") from exc
     execs = backend.execs_elsewhere
     while len(execs) >= _MAX_EXECS:
         del execs[next(iter(execs))]
-    execs[str(created["Id"])] = place.task.node_id
+    execs[str(created["Id"])] = location.task.node_id
     return json_response(created, 201)
 
 

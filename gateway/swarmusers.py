@@ -28,12 +28,12 @@ class SwarmUsers:
     async def context(self, addr: str) -> ssl.SSLContext:
         """The certificate is valid for this host's name and for the address to which the client has connected."""
         now_s = self._backend.clock.monotonic()
-        place = (await self._present_ca(), addr)
-        context, until_s = self._contexts.get(place, (None, 0.0))
+        cache_key = (await self._present_ca(), addr)
+        context, until_s = self._contexts.get(cache_key, (None, 0.0))
         if context is None or now_s >= until_s:
             context = await self._new_context(addr)
             fresh = {key: kept for key, kept in self._contexts.items() if kept[1] > now_s}
-            self._contexts = {**fresh, place: (context, now_s + _RENEWED_AFTER_S)}
+            self._contexts = {**fresh, cache_key: (context, now_s + _RENEWED_AFTER_S)}
         return context
 
     async def _present_ca(self) -> bytes:

@@ -35,7 +35,7 @@ def is_stream(request: web.Request) -> bool:
     return _STREAMS.match(request.path) is not None
 
 
-class Hijacked(web.StreamResponse):
+class HijackedResponse(web.StreamResponse):
     """Stands for an answer that was sent without the HTTP server."""
 
     def __init__(self) -> None:
@@ -235,7 +235,7 @@ async def forward(request: web.Request, socket_path: str, path: str) -> web.Stre
         if not _is_hijacked(head):
             return _as_response(request, await engine.everything())
         await _tunnel(request, engine, closed)
-        return Hijacked()
+        return HijackedResponse()
     finally:
         transport.close()
         loop.call_later(_LINGER_S, transport.abort)
@@ -270,7 +270,7 @@ def _is_hijacked(head: bytes) -> bool:
     return number == ["101"] or (number == ["200"] and any(kind in headers.lower() for kind in _RAW_TYPES))
 
 
-class _Said:
+class _BufferedSocket:
     """Lets ``http.client`` parse an answer from memory."""
 
     def __init__(self, data: bytes) -> None:
@@ -284,7 +284,7 @@ class _Said:
 def _as_response(request: web.Request, said: bytes) -> web.Response:
     """Converts an answer without hijacking, which is mostly an error."""
     try:
-        answer = http.client.HTTPResponse(_Said(said), method=request.method)  # type: ignore[arg-type]
+        answer = http.client.HTTPResponse(_BufferedSocket(said), method=request.method)  # type: ignore[arg-type]
         answer.begin()
         body = answer.read()
     except http.client.HTTPException as exc:

@@ -21,7 +21,7 @@ COMMON_API: Api = (1, 41)
 _VERSIONED = re.compile(r"^/v([0-9]{1,9})\.([0-9]{1,9})(?=/)")
 
 
-class Spoken(NamedTuple):
+class ApiVersions(NamedTuple):
     """The versions that an engine supports."""
 
     oldest: Api
@@ -38,7 +38,7 @@ class Spoken(NamedTuple):
 
 
 #: Assumed of an engine that has not answered yet.
-UNKNOWN = Spoken(COMMON_API, COMMON_API)
+UNKNOWN = ApiVersions(COMMON_API, COMMON_API)
 
 
 def parse(text: str) -> Api:

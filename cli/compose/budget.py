@@ -11,7 +11,7 @@ from typing import Any
 from pyswarm.cli.compose import ports, words
 from pyswarm.cli.compose.matching import matching
 from pyswarm.cli.compose.merge import Config
-from pyswarm.cli.compose.value import ComposeError, Value, member, place
+from pyswarm.cli.compose.value import ComposeError, Value, member, position_of
 
 MAX_VALUES = 200_000
 MAX_CHARS = 16_000_000
@@ -54,7 +54,7 @@ class Budget:
         """Counts what services get from the top level: all settings of a volume, and the names of the rest."""
         for name, service in config["services"].items():
             for kind in ("volumes", "networks", "secrets", "configs"):
-                where, path = place(files, "services", name, kind), member(member("services", name), kind)
+                where, path = position_of(files, "services", name, kind), member(member("services", name), kind)
                 for used in service.get(kind) or ():
                     definition = config.get(kind, {}).get(used if kind == "networks" else used.get("source"), {})
                     self._spend_on(definition if kind == "volumes" else definition.get("name"), where, path)

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from pyswarm.cli.compose.value import ComposeError, Value, place
+from pyswarm.cli.compose.value import ComposeError, Value, position_of
 
 
 def check_ports(config: dict[str, Any], files: list[Value]) -> None:
@@ -16,4 +16,4 @@ def check_ports(config: dict[str, Any], files: list[Value]) -> None:
             key = str(port["published"]), port.get("protocol", "tcp")
             if (owner := owners.setdefault(key, name)) != name:
                 text = f"port {'/'.join(key)} is published by the service {owner} as well"
-                raise ComposeError(place(files, "services", name, "ports"), f"services.{name}.ports", text)
+                raise ComposeError(position_of(files, "services", name, "ports"), f"services.{name}.ports", text)

@@ -6,7 +6,7 @@ from pyswarm.cli import capabilities
 from pyswarm.cli.compose.merge import Config
 from pyswarm.cli.compose.mounts import mounts
 from pyswarm.cli.compose.names import labelled, scoped
-from pyswarm.cli.compose.value import Misfit
+from pyswarm.cli.compose.value import InvalidValue
 from pyswarm.cli.option_values import parse_address, parse_search_domain
 
 Spec = dict[str, Any]
@@ -24,7 +24,7 @@ _HEALTH = {
 
 
 def container(stack: str, key: str, service: Config, config: Config) -> Spec:
-    """The container spec of the service called ``key``; raises Misfit."""
+    """The container spec of the service called ``key``; raises InvalidValue."""
     found: Spec = {"Image": service["image"], "Labels": labelled(stack, service.get("labels"))}
     found.update({field: service[given] for given, field in _SAME.items() if given in service})
     environment = service.get("environment", {})
@@ -79,7 +79,7 @@ def _dns(key: str, service: Config) -> Spec:
             try:
                 found[field] = [read(text) for text in service[given]]
             except ValueError as exc:
-                raise Misfit(str(exc), "services", key, given) from exc
+                raise InvalidValue(str(exc), "services", key, given) from exc
     return found
 
 
@@ -87,7 +87,7 @@ def _healthcheck(key: str, check: Config) -> Spec:
     if check.get("disable"):
         if check.get("test"):
             text = "test and disable can't be set at the same time"
-            raise Misfit(text, "services", key, "healthcheck", "disable")
+            raise InvalidValue(text, "services", key, "healthcheck", "disable")
         return {"Test": ["NONE"]}
     return {field: check[given] for given, field in _HEALTH.items() if given in check}
 

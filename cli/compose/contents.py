@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from pyswarm.cli.compose.convert import FileObject, Stack
-from pyswarm.cli.compose.value import ComposeError, Value, place
+from pyswarm.cli.compose.value import ComposeError, Value, position_of
 from pyswarm.cli.input_files import MIB, TooLarge, read_file
 from pyswarm.common.files import FileKind, max_bytes, wrong_size
 
@@ -17,7 +17,7 @@ def read_contents(stack: Stack, files: list[Value]) -> Iterator[tuple[FileKind, 
     total_bytes = 0
     for kind, of_kind in objects.items():
         for one in of_kind:
-            where, path = place(files, f"{kind}s", one.key, "file"), f"{kind}s.{one.key}.file"
+            where, path = position_of(files, f"{kind}s", one.key, "file"), f"{kind}s.{one.key}.file"
             try:
                 data = read_file(one.path, max_bytes(kind))
             except TooLarge as exc:

@@ -11,7 +11,7 @@ from pyswarm.cli.compose.host import apply_plain_options, dependencies, engine_n
 from pyswarm.cli.compose.merge import Config
 from pyswarm.cli.compose.names import labelled, scoped
 from pyswarm.cli.compose.references import DEFAULT_NETWORK
-from pyswarm.cli.compose.value import ComposeError, Misfit, Value, place
+from pyswarm.cli.compose.value import ComposeError, InvalidValue, Value, position_of
 from pyswarm.cli.errors import CliError
 from pyswarm.cli.service_mode import MODES
 from pyswarm.cli.stack_objects import check_filled
@@ -58,8 +58,8 @@ def convert(name: str, config: Config, files: list[Value]) -> Stack:
     used = sorted({network for service in config["services"].values() for network in _networks_of(service)})
     try:
         services = [_service(name, key, service, config) for key, service in config["services"].items()]
-    except Misfit as exc:
-        raise ComposeError(place(files, *exc.keys), ".".join(exc.keys), str(exc)) from exc
+    except InvalidValue as exc:
+        raise ComposeError(position_of(files, *exc.keys), ".".join(exc.keys), str(exc)) from exc
     return Stack(
         name=name,
         networks=[_network(name, key, networks.get(key, {})) for key in used if not _external(networks.get(key))],
@@ -137,7 +137,7 @@ def _file_spec(stack: str, key: str, obj: Config) -> Spec:
 def _service(stack: str, key: str, service: Config, config: Config) -> Spec:
     name = f"{stack}_{key}"
     if len(name) > MAX_SERVICE_NAME_CHARS or not _SERVICE_NAME.fullmatch(name):
-        raise Misfit(
+        raise InvalidValue(
             f'the service cannot be called "{name}": letters, digits, - and _ are allowed, and at most '
             f"{MAX_SERVICE_NAME_CHARS} characters",
             "services",
@@ -145,9 +145,9 @@ def _service(stack: str, key: str, service: Config, config: Config) -> Spec:
         )
     image = service.get("image", "")
     if not image:
-        raise Misfit(f"invalid image reference for service {key}: no image specified", "services", key)
+        raise InvalidValue(f"invalid image reference for service {key}: no image specified", "services", key)
     if not is_image_reference(image):
-        raise Misfit(f'invalid image reference: "{image[:200]}"', "services", key, "image")
+        raise InvalidValue(f'invalid image reference: "{image[:200]}"', "services", key, "image")
     deploy = service.get("deploy", {})
     template: Spec = {
         "ContainerSpec": container(stack, key, service, config),
@@ -187,7 +187,7 @@ def _mode(key: str, deploy: Config) -> Spec:
     mode, replicas = deploy.get("mode", "replicated"), deploy.get("replicas")
     if mode in ("global", "global-job") and replicas is not None:
         text = "replicas can only be used with replicated or replicated-job mode"
-        raise Misfit(text, "services", key, "deploy", "replicas")
+        raise InvalidValue(text, "services", key, "deploy", "replicas")
     content: Spec = {}
     if mode == "replicated":
         content = {"Replicas": 1 if replicas is None else replicas}
@@ -272,7 +272,7 @@ def _restart_policy(key: str, service: Config) -> Spec | None:
     # This key is meant for single engines; docker uses it where deploy has no policy.
     match = _RESTART.fullmatch(restart)
     if match is None or (match[2] and match[1] != "on-failure"):
-        raise Misfit(
+        raise InvalidValue(
             f'invalid restart policy "{restart}": it must be no, always, unless-stopped or on-failure[:TIMES]',
             "services",
             key,

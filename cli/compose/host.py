@@ -4,7 +4,7 @@ from collections.abc import Callable, Collection
 from typing import Any, NamedTuple
 
 from pyswarm.cli.compose.merge import Config
-from pyswarm.cli.compose.value import ComposeError, Misfit, Value, place
+from pyswarm.cli.compose.value import ComposeError, InvalidValue, Value, position_of
 from pyswarm.cli.option_values import parse_device
 from pyswarm.cli.units import parse_size
 from pyswarm.common.plain_options import PLAIN_OPTIONS
@@ -28,19 +28,19 @@ _OPTIONS: dict[str, tuple[str, Callable[[Any], Any]]] = {
 
 
 def host_options(key: str, service: Config) -> Spec:
-    """The host options of the service called ``key``; raises Misfit."""
+    """The host options of the service called ``key``; raises InvalidValue."""
     found: Spec = {}
     for given, (field, read) in _OPTIONS.items():
         if given in service:
             try:
                 found[field] = read(service[given])
             except ValueError as exc:
-                raise Misfit(str(exc), "services", key, given) from exc
+                raise InvalidValue(str(exc), "services", key, given) from exc
     return {name: value for name, value in found.items() if value}
 
 
 def apply_plain_options(template: Spec, key: str, service: Config) -> None:
-    """Puts the plain options of the service called ``key`` into its task template, in place; raises Misfit."""
+    """Puts the plain options of the service called ``key`` into its task template, in place; raises InvalidValue."""
     for given, option in PLAIN_KEYS.items():
         if given not in service:
             continue
@@ -48,7 +48,7 @@ def apply_plain_options(template: Spec, key: str, service: Config) -> None:
             value = parse_size(service[given]) if option.kind == "bytes" else service[given]
             option.check(value)
         except ValueError as exc:
-            raise Misfit(str(exc), "services", key, given) from exc
+            raise InvalidValue(str(exc), "services", key, given) from exc
         if value:
             part, field = option.api_path
             template.setdefault(part, {})[field] = value
@@ -61,9 +61,11 @@ def engine_network(key: str, service: Config) -> str:
         return ""
     where = ("services", key, "network_mode")
     if mode not in MODES:
-        raise Misfit(f'invalid network mode "{mode}": it must be {", ".join(MODES[:-1])} or {MODES[-1]}', *where)
+        raise InvalidValue(
+            f'invalid network mode "{mode}": it must be {", ".join(MODES[:-1])} or {MODES[-1]}', *where
+        )
     if service.get("networks"):
-        raise Misfit("network_mode and networks cannot be combined", *where)
+        raise InvalidValue("network_mode and networks cannot be combined", *where)
     return mode
 
 
@@ -95,7 +97,7 @@ def check_policy(found: Collection[Need], files: list[Value], allowed: Collectio
     for need in found:
         if need.permission not in allowed:
             raise ComposeError(
-                place(files, "services", need.service, need.key),
+                position_of(files, "services", need.service, need.key),
                 f"services.{need.service}.{need.key}",
                 f"not allowed by this swarm's policy; 'pyswarm swarm update --allow {need.permission}' allows it",
             )

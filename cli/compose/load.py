@@ -12,7 +12,7 @@ from pyswarm.cli.compose.foreign import check_foreign
 from pyswarm.cli.compose.interpolation import Interpolation
 from pyswarm.cli.compose.merge import Config, merged
 from pyswarm.cli.compose.shapes import FormatVersion
-from pyswarm.cli.compose.value import ComposeError, Value, member, place
+from pyswarm.cli.compose.value import ComposeError, Value, member, position_of
 from pyswarm.cli.errors import CliError, UsageError
 from pyswarm.cli.input_files import MIB, read_input
 from pyswarm.cli.key_values import read_environment_file, variables_in
@@ -21,7 +21,7 @@ from pyswarm.common.text import is_number
 MAX_FILE_BYTES = 4 * MIB
 
 
-class Loaded(NamedTuple):
+class LoadedConfig(NamedTuple):
     """``config`` combines all files; ``files`` are the values of each file, with their lines."""
 
     config: Config
@@ -29,7 +29,7 @@ class Loaded(NamedTuple):
     warnings: list[str]
 
 
-def load(names: tuple[str, ...], environment: Mapping[str, str], *, interpolate: bool = True) -> Loaded:
+def load(names: tuple[str, ...], environment: Mapping[str, str], *, interpolate: bool = True) -> LoadedConfig:
     """Reads and merges the files; relative paths in them start at the first file's folder. Raises CliError."""
     paths = [part for name in names for part in name.split(",") if part]
     if not paths:
@@ -53,7 +53,7 @@ def load(names: tuple[str, ...], environment: Mapping[str, str], *, interpolate:
         config = {**config, "version": str(version), "services": config.get("services", {})}
         _Objects(file, version, folder, warnings).complete(config)
         for name, service in config["services"].items():
-            spend = partial(budget.spend, place([file], "services", name), member("services", name))
+            spend = partial(budget.spend, position_of([file], "services", name), member("services", name))
             _resolve_environment(service, folder, environment, spend)
             _resolve_paths(service, folder, environment)
         files.append(file)
@@ -64,7 +64,7 @@ def load(names: tuple[str, ...], environment: Mapping[str, str], *, interpolate:
     ]
     config = merged(configs)
     budget.spend_on_references(config, files)
-    return Loaded(config, files, warnings)
+    return LoadedConfig(config, files, warnings)
 
 
 def _content(path: str) -> bytes:

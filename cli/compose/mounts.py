@@ -5,7 +5,7 @@ from typing import Any
 
 from pyswarm.cli.compose.merge import Config
 from pyswarm.cli.compose.names import labelled, scoped
-from pyswarm.cli.compose.value import Misfit
+from pyswarm.cli.compose.value import InvalidValue
 from pyswarm.cli.units import parse_size
 
 Spec = dict[str, Any]
@@ -15,18 +15,18 @@ _MODE = re.compile(r"[0-7]{1,4}")
 
 
 def mounts(stack: str, key: str, service: Config, volumes: dict[str, Config]) -> list[Spec]:
-    """The mounts for ``volumes`` and ``tmpfs`` of the service called ``key``; raises Misfit."""
+    """The mounts for ``volumes`` and ``tmpfs`` of the service called ``key``; raises InvalidValue."""
     found = []
     for number, volume in enumerate(service.get("volumes", [])):
         try:
             found.append(_mount(stack, volume, volumes))
         except ValueError as exc:
-            raise Misfit(str(exc), "services", key, "volumes", str(number)) from exc
+            raise InvalidValue(str(exc), "services", key, "volumes", str(number)) from exc
     for text in service.get("tmpfs", []):
         try:
             found.append(_tmpfs(text))
         except ValueError as exc:
-            raise Misfit(str(exc), "services", key, "tmpfs") from exc
+            raise InvalidValue(str(exc), "services", key, "tmpfs") from exc
     return found
 
 

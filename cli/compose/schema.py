@@ -11,13 +11,13 @@ from pyswarm.cli.compose.shapes import (
     INTEGER,
     NUMBER,
     STRING,
+    ConvertedShape,
     Either,
     Field,
     Fields,
     FormatVersion,
     Items,
     MappingOf,
-    Meaning,
     Scalar,
     Shape,
 )
@@ -47,8 +47,8 @@ NEWEST = FormatVersion(3, 13)
 _EXTRA_AT_TOP, _EXTRA_WITHIN = 4, 7
 
 _FILE_REFERENCE = Either(
-    Meaning(STRING, lambda source: {"source": source}),
-    Meaning(
+    ConvertedShape(STRING, lambda source: {"source": source}),
+    ConvertedShape(
         Fields(
             {"source": STRING, "target": STRING, "uid": STRING, "gid": STRING, "mode": Field(INTEGER, keep=True)}
         ),
@@ -57,7 +57,7 @@ _FILE_REFERENCE = Either(
 )
 
 _BUILD = Either(
-    Meaning(STRING, lambda context: {"context": context}),
+    ConvertedShape(STRING, lambda context: {"context": context}),
     Fields(
         {
             "context": STRING, "dockerfile": STRING, "args": ENVIRONMENT, "labels": Field(LABELS, since=3),
@@ -88,7 +88,7 @@ def _update_config(order_since: int) -> Shape:
             "delay": DURATION,
             "failure_action": one_of("pause", "continue", "rollback"),
             "monitor": DURATION,
-            "max_failure_ratio": Meaning(NUMBER, ratio),
+            "max_failure_ratio": ConvertedShape(NUMBER, ratio),
             "order": Field(one_of("start-first", "stop-first"), since=order_since),
         }
     )
@@ -145,8 +145,8 @@ def _named_none(names: list[str]) -> dict[str, None]:
 
 
 _NETWORKS_OF_SERVICE = Either(
-    Meaning(STRINGS, _named_none),
-    Meaning(
+    ConvertedShape(STRINGS, _named_none),
+    ConvertedShape(
         MappingOf(
             Either(
                 Fields(
@@ -166,8 +166,8 @@ _NETWORKS_OF_SERVICE = Either(
 )
 
 _PORT = Either(
-    Meaning(Scalar("number", "string"), ports.from_short),
-    Meaning(
+    ConvertedShape(Scalar("number", "string"), ports.from_short),
+    ConvertedShape(
         Fields(
             {
                 "mode": Field(one_of("ingress", "host"), since=2),
@@ -181,12 +181,12 @@ _PORT = Either(
 )
 
 _ULIMIT = Either(
-    Meaning(INTEGER, lambda both: {"single": both} if both else {}),
+    ConvertedShape(INTEGER, lambda both: {"single": both} if both else {}),
     Fields({"soft": INTEGER, "hard": INTEGER}),
 )
 
 _VOLUME_OF_SERVICE = Either(
-    Meaning(STRING, volumes.from_short),
+    ConvertedShape(STRING, volumes.from_short),
     Fields(
         {
             "type": Field(STRING, since=2),
@@ -206,8 +206,11 @@ _VOLUME_OF_SERVICE = Either(
 _DEPENDS_ON = Either(STRINGS, MappingOf(Fields({"condition": one_of(*CONDITIONS)}), named=True))
 
 _PLAIN_SHAPES: dict[str, Shape] = {
-    "switch": BOOLEAN, "int": INTEGER, "bytes": Meaning(Scalar("number", "string"), as_text), "text": STRING,
-}  # fmt: skip
+    "switch": BOOLEAN,
+    "int": INTEGER,
+    "bytes": ConvertedShape(Scalar("number", "string"), as_text),
+    "text": STRING,
+}
 
 
 def _with_plain_options(fields: dict[str, Field | Shape]) -> dict[str, Field | Shape]:
@@ -244,7 +247,7 @@ _SERVICE_KEYS: dict[str, Field | Shape] = {
     "entrypoint": COMMAND,
     "environment": ENVIRONMENT,
     "env_file": STRING_LIST,
-    "expose": Items(Meaning(Scalar("string", "number"), as_text), unique=True),
+    "expose": Items(ConvertedShape(Scalar("string", "number"), as_text), unique=True),
     "external_links": STRINGS,
     "extra_hosts": HOSTS,
     "hostname": STRING,
@@ -258,7 +261,7 @@ _SERVICE_KEYS: dict[str, Field | Shape] = {
         Fields(
             {
                 "driver": STRING,
-                "options": Meaning(
+                "options": ConvertedShape(
                     MappingOf(Scalar("string", "number", "empty")),
                     lambda given: {k: "" if given[k] is None else as_text(given[k]) for k in sorted(given)},
                 ),
@@ -280,7 +283,7 @@ _SERVICE_KEYS: dict[str, Field | Shape] = {
     "sysctls": LABELS,
     "tmpfs": STRING_LIST,
     "tty": BOOLEAN,
-    "ulimits": Meaning(MappingOf(_ULIMIT), lambda given: dict(sorted(given.items()))),
+    "ulimits": ConvertedShape(MappingOf(_ULIMIT), lambda given: dict(sorted(given.items()))),
     "user": STRING,
     "userns_mode": STRING,
     "volumes": Items(_VOLUME_OF_SERVICE),
@@ -289,8 +292,8 @@ _SERVICE_KEYS: dict[str, Field | Shape] = {
 SERVICE = Fields(_with_plain_options(_SERVICE_KEYS), extra=_EXTRA_WITHIN)
 
 _EXTERNAL = Either(
-    Meaning(BOOLEAN, lambda external: {"external": external}),
-    Meaning(Fields({"name": STRING}), lambda named: {"external": True, **named}),
+    ConvertedShape(BOOLEAN, lambda external: {"external": external}),
+    ConvertedShape(Fields({"name": STRING}), lambda named: {"external": True, **named}),
 )
 
 _NETWORK = Fields(

@@ -233,7 +233,7 @@ class Either:
         raise _wrong(value, path, self.kinds)
 
 
-class Meaning:
+class ConvertedShape:
     """A shape whose result is passed to ``convert``, which may refuse it with a ValueError."""
 
     def __init__(self, shape: Shape, convert: Callable[[Any], Any]) -> None:

@@ -5,7 +5,7 @@ from typing import Any
 
 from pyswarm.cli.compose import words
 from pyswarm.cli.compose.scalars import as_text
-from pyswarm.cli.compose.shapes import STRING, Either, Items, MappingOf, Meaning, Scalar, Shape
+from pyswarm.cli.compose.shapes import STRING, ConvertedShape, Either, Items, MappingOf, Scalar, Shape
 from pyswarm.cli.units import parse_cpus, parse_duration, parse_size
 
 NOTHING = Scalar("empty")
@@ -14,7 +14,7 @@ STRINGS = Items(STRING, unique=True)
 
 def or_nothing(shape: Shape) -> Shape:
     """The shape, or an empty value, which means an empty mapping."""
-    return Either(shape, Meaning(NOTHING, lambda _nothing: {}))
+    return Either(shape, ConvertedShape(NOTHING, lambda _nothing: {}))
 
 
 def pairs(separator: str, without: str | None) -> Shape:
@@ -30,7 +30,8 @@ def pairs(separator: str, without: str | None) -> Shape:
         return {key: found[key] for key in sorted(found)}
 
     return Either(
-        Meaning(MappingOf(Scalar("string", "number", "empty")), from_mapping), Meaning(STRINGS, from_list)
+        ConvertedShape(MappingOf(Scalar("string", "number", "empty")), from_mapping),
+        ConvertedShape(STRINGS, from_list),
     )
 
 
@@ -55,7 +56,7 @@ def _host(name: str, ip: str) -> str:
 
 def one_or_more(single: Callable[[str], Any]) -> Shape:
     """A list of texts, or a single text that ``single`` converts to one."""
-    return Either(Meaning(STRING, single), Items(STRING))
+    return Either(ConvertedShape(STRING, single), Items(STRING))
 
 
 def _checked(check: Callable[[str], Any]) -> Callable[[str], str]:
@@ -107,13 +108,13 @@ def ratio(value: float) -> float:
 LABELS = pairs("=", "")
 ENVIRONMENT = pairs("=", None)
 HOSTS = Either(
-    Meaning(MappingOf(Scalar("string", "number", "empty")), _hosts_from_mapping),
-    Meaning(STRINGS, _hosts_from_list),
+    ConvertedShape(MappingOf(Scalar("string", "number", "empty")), _hosts_from_mapping),
+    ConvertedShape(STRINGS, _hosts_from_list),
 )
-OPTIONS = Meaning(
+OPTIONS = ConvertedShape(
     MappingOf(Scalar("string", "number")), lambda given: {key: as_text(given[key]) for key in sorted(given)}
 )
-STRING_LIST = Either(Meaning(STRING, lambda text: [text]), STRINGS)
+STRING_LIST = Either(ConvertedShape(STRING, lambda text: [text]), STRINGS)
 COMMAND = one_or_more(words.split)
 DURATION = Scalar("string", convert=lambda text: not_negative(parse_duration(text)))
 SIZE = Scalar("string", convert=parse_size)

@@ -38,7 +38,7 @@ class ComposeError(CliError):
         super().__init__(f"{where.file}:{where.line}: " + (f"{key}: {message}" if key else message))
 
 
-class Misfit(Exception):
+class InvalidValue(Exception):
     """The configuration has a wrong value under ``keys``. The caller finds its position."""
 
     def __init__(self, message: str, *keys: str) -> None:
@@ -51,7 +51,7 @@ def member(path: str, key: str | int) -> str:
     return (f"{path}.{key}" if path else str(key))[: 2 * MAX_EXCERPT_CHARS]
 
 
-def place(files: list[Value], *keys: str) -> Value:
+def position_of(files: list[Value], *keys: str) -> Value:
     """The value under ``keys`` in the last file that has it, or else under as many of the ``keys`` as exist."""
     for count in range(len(keys), 0, -1):
         for file in reversed(files):

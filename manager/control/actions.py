@@ -27,13 +27,13 @@ from pyswarm.manager.ca.changes import CAChanges
 from pyswarm.manager.control import validate
 from pyswarm.manager.control.check_thread import run_check
 from pyswarm.manager.control.node_actions import cluster_of, require_version
-from pyswarm.manager.control.service_actions import REMOVED_PATIENCE_S
+from pyswarm.manager.control.service_actions import REMOVED_TIMEOUT_S
 from pyswarm.manager.control.size_checks import check_log_driver, check_policy_size
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.state import Store, Transaction, View
 
 #: How long the removal of a network waits for tasks that are stopping; Docker's grace period is half of it.
-STOPPING_PATIENCE_S = 20.0
+STOPPING_TIMEOUT_S = 20.0
 STOPPING_POLL_S = 0.25
 #: How many services or containers an error names.
 _NAMED = 5
@@ -79,8 +79,8 @@ class Actions:
     async def remove_network(self, ref: str, timeout_s: float) -> None:
         """Removes a network that no service uses. Waits for tasks that are stopping and still have addresses in
         it, as scripts remove a service and its network one right after the other."""
-        deadline_s = self._clock.monotonic() + min(STOPPING_PATIENCE_S, timeout_s - COMMIT_RESERVE_S)
-        own_s = self._clock.monotonic() + REMOVED_PATIENCE_S
+        deadline_s = self._clock.monotonic() + min(STOPPING_TIMEOUT_S, timeout_s - COMMIT_RESERVE_S)
+        own_s = self._clock.monotonic() + REMOVED_TIMEOUT_S
         await self._raft.read_barrier()
 
         def build(tx: Transaction) -> None:

@@ -51,7 +51,7 @@ from pyswarm.manager.volumes import release_service
 #: Most credentials for a registry have a few hundred bytes, but some contain long tokens.
 MAX_AUTH_CHARS = 64 * 1024
 #: How long a new service waits for names of containers, which users may just have removed.
-REMOVED_PATIENCE_S = 1.5
+REMOVED_TIMEOUT_S = 1.5
 REMOVED_POLL_S = 0.25
 
 
@@ -154,7 +154,7 @@ class ServiceActions:
     async def _store_service(self, build: Callable[[Transaction], Service], reason: str) -> StoredService:
         """Stores a service, and waits if a container still has one of its names. A script may just have removed
         the container to replace it by the service."""
-        until_s = self._clock.monotonic() + REMOVED_PATIENCE_S
+        until_s = self._clock.monotonic() + REMOVED_TIMEOUT_S
         while True:
             try:
                 built = await self._store.update(build, reason=reason)

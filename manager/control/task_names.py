@@ -13,7 +13,7 @@ def find_task(view: View, ref: str) -> Task:
     # The name of a container ends with the id of its task.
     if (task := view.tasks.get(ref.rpartition(".")[2])) is not None and ref in (task.id, task.container_name):
         return task
-    name, dot, place = ref.partition(".")
+    name, dot, slot_or_node = ref.partition(".")
     # Neither ids nor names of services have dots; names of nodes may.
     service = view.services.by_name(name) if dot else None
     if service is None:
@@ -23,7 +23,7 @@ def find_task(view: View, ref: str) -> Task:
             if (task := _by_container(view, ref)) is None:
                 raise
             return task
-    return max(tasks_in(view, service, place), key=lambda task: (task.created_at, task.id))
+    return max(tasks_in(view, service, slot_or_node), key=lambda task: (task.created_at, task.id))
 
 
 def _by_container(view: View, ref: str) -> Task | None:

@@ -71,8 +71,8 @@ class VolumeCopies:
         self, nodes: Mapping[str, Node], timeout_s: float = float("inf")
     ) -> tuple[dict[str, set[str]], Answers]:
         """The names of the volumes on each node that answers."""
-        questions = dict.fromkeys(nodes, msgspec.msgpack.encode(VolumeQuery()))
-        answers = await self._queries.ask_all("volume.list", questions, at_most_s=timeout_s)
+        requests = dict.fromkeys(nodes, msgspec.msgpack.encode(VolumeQuery()))
+        answers = await self._queries.ask_all("volume.list", requests, at_most_s=timeout_s)
         bodies = answers.bodies.items()
         return {node_id: {v.name for v in decoded(body, node_id, answers)} for node_id, body in bodies}, answers
 

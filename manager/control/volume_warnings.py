@@ -46,10 +46,10 @@ class VolumeWarnings:
         nodes = [node for node_id in self._queries.listening() if (node := view.nodes.get(node_id)) is not None]
         nodes.sort(key=lambda node: (node.manager_status is None, node.id not in used))
         query = msgspec.msgpack.encode(ImageQuery(name=service.spec.image))
-        questions = {node.id: query for node in nodes[:MAX_ASKED]}
+        requests = {node.id: query for node in nodes[:MAX_ASKED]}
         try:
-            answers = await self._queries.ask_all("image.volumes", questions, at_most_s=ANSWER_TIMEOUT_S)
-            bodies = (answers.bodies[node_id] for node_id in questions if node_id in answers.bodies)
+            answers = await self._queries.ask_all("image.volumes", requests, at_most_s=ANSWER_TIMEOUT_S)
+            bodies = (answers.bodies[node_id] for node_id in requests if node_id in answers.bodies)
             declared = (msgspec.msgpack.decode(body, type=list[str] | None) for body in bodies)
             return next((paths for paths in declared if paths is not None), [])
         except (PyswarmError, *UNREADABLE_DATA):

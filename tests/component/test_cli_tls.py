@@ -18,7 +18,7 @@ from support.user_api import UserApi, serving_users
 
 from pyswarm.cli.endpoint import TlsFiles
 from pyswarm.cli.remote.tcp import TcpTransport
-from pyswarm.gateway.tlsdoor import OwnAuthority, TLSDoor, TLSFiles
+from pyswarm.gateway.tls_listener import OwnAuthority, TLSFiles, TLSListener
 
 
 @pytest.fixture
@@ -158,7 +158,7 @@ async def test_a_stream_is_sent_while_it_is_received_and_its_output_outlasts_its
         return await asyncio.open_unix_connection(tmp_path / "echo")
 
     port = free_port("127.0.0.1")
-    server = TLSDoor("127.0.0.1", port, OwnAuthority(TLSFiles(*files)), connect)
+    server = TLSListener("127.0.0.1", port, OwnAuthority(TLSFiles(*files)), connect)
     await server.start()
     try:
         async with await asyncio.start_unix_server(echo, tmp_path / "echo"):

@@ -257,7 +257,7 @@ async def test_a_request_for_past_events_gets_all_of_them_or_an_error(
     events.rig.control.events_error = None
     status, found = await asking
     assert (status, actions(found)) == (200, ["service create web"])
-    monkeypatch.setattr("pyswarm.gateway.events.HISTORY_PATIENCE_S", 0.1)
+    monkeypatch.setattr("pyswarm.gateway.events.HISTORY_TIMEOUT_S", 0.1)
     events.rig.control.events_error = Unavailable("restarting")
     assert await events.get(**span) == (503, "cannot read the cluster's events: restarting")
 

@@ -14,7 +14,7 @@ from support.managers import eventually
 from support.user_api import serving_users
 
 from pyswarm.common.quotas import CONNECTIONS, EVENT_WATCHERS, REQUESTS
-from pyswarm.gateway import app, tlsdoor
+from pyswarm.gateway import app, tls_listener
 from pyswarm.gateway.header_limit import MAX_HEADER_BYTES
 
 TOO_LARGE = "the request's header is too large: at most 1048576 bytes are allowed, with the path"
@@ -104,7 +104,7 @@ async def test_a_watcher_beyond_the_limit_is_refused(rig: Rig) -> None:
 
 
 async def test_a_user_gets_a_share_of_the_connections(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tlsdoor, "CONNECTIONS", CONNECTIONS._replace(per_user=1))
+    monkeypatch.setattr(tls_listener, "CONNECTIONS", CONNECTIONS._replace(per_user=1))
     async with serving_users(tmp_path) as api:
         vic, ann = await api.new_user("vic", "viewer"), await api.new_user("ann", "admin")
         with api.client(vic) as first, api.client(vic) as second, api.client(ann) as other:

@@ -15,7 +15,7 @@ from support.virtual_clock import VirtualClock
 from pyswarm.common.errors import NotFound, NotLeader, PermissionDenied, Unavailable
 from pyswarm.common.logframes import PART_BYTES, STDERR, STDOUT, SYSTEM, Cursor, StreamMark, frame
 from pyswarm.common.types import ContainerSpec, ReplicatedMode, Service, ServiceMode, ServiceSpec, TaskSpec
-from pyswarm.gateway.logs import FIRST_PATIENCE_S, MAX_UNFINISHED_BYTES, PATIENCE_S, LogStream
+from pyswarm.gateway.logs import MAX_UNFINISHED_BYTES, OPEN_TIMEOUT_S, RECONNECT_TIMEOUT_S, LogStream
 from pyswarm.proto.logs import cursor_of, position_of
 from pyswarm.proto.v1 import logs_pb2 as pb
 
@@ -177,8 +177,8 @@ async def test_a_broken_log_stream_goes_on_after_the_last_line(logs: Logs) -> No
     assert [r.began_ns for r in logs.requests] == [0, 0, *[BEGAN.began_ns] * 3]
 
 
-@pytest.mark.parametrize(("began", "patience_s"), [(False, FIRST_PATIENCE_S), (True, PATIENCE_S)])
-async def test_logs_are_asked_for_again_only_for_a_limited_time(began: bool, patience_s: float) -> None:
+@pytest.mark.parametrize(("began", "timeout_s"), [(False, OPEN_TIMEOUT_S), (True, RECONNECT_TIMEOUT_S)])
+async def test_logs_are_asked_for_again_only_for_a_limited_time(began: bool, timeout_s: float) -> None:
     clock = VirtualClock()
 
     async def control() -> Any:
@@ -187,7 +187,7 @@ async def test_logs_are_asked_for_again_only_for_a_limited_time(began: bool, pat
     request = pb.ReadLogsRequest(began_ns=BEGAN.began_ns if began else 0)
     data = LogStream(request, control, timestamps=False, tty=True, clock=clock).data()
     first = asyncio.ensure_future(anext(data))
-    await clock.advance(patience_s - 1.0)
+    await clock.advance(timeout_s - 1.0)
     assert not first.done()
     await clock.advance(2.0)
     assert first.done()

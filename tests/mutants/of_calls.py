@@ -2,7 +2,7 @@
 
 from safeguard import Mutant, safeguard
 
-_FORWARDING, _DOOR = "component/test_control_forwarding.py", "component/test_gateway_tlsdoor.py"
+_FORWARDING, _LISTENER = "component/test_control_forwarding.py", "component/test_gateway_tls_listener.py"
 _TUNNEL, _AUDIT = "component/test_gateway_tunnel.py", "component/test_audit.py"
 
 MUTANTS: tuple[Mutant, ...] = (
@@ -69,42 +69,42 @@ MUTANTS: tuple[Mutant, ...] = (
         "logs-asked-for-without-end",
         "whoever reads logs learns that no manager answers",
         "gateway/logs.py",
-        "if not exc.retryable or self._clock.monotonic() - heard_s > patience_s:",
+        "if not exc.retryable or self._clock.monotonic() - heard_s > timeout_s:",
         "if not exc.retryable:",
         "component/test_gateway_logs.py::test_logs_are_asked_for_again_only_for_a_limited_time",
     ),
     safeguard(
         "silent-strangers-kept",
         "who says nothing over TCP is let go",
-        "gateway/tlsdoor.py",
+        "gateway/tls_listener.py",
         "asyncio.timeout(HANDSHAKE_LIMIT_S)",
         "asyncio.timeout(None)",
-        f"{_DOOR}::test_a_client_that_says_nothing_is_let_go",
+        f"{_LISTENER}::test_a_client_that_says_nothing_is_let_go",
     ),
     # -- limits of memory and places
     safeguard(
         "any-number-of-connections",
         "strangers do not use up the gateway's open files",
-        "gateway/tlsdoor.py",
+        "gateway/tls_listener.py",
         "if self._open >= MAX_CONNECTIONS:",
         "if False:",
-        f"{_DOOR}::test_connections_beyond_the_limit_are_closed_until_others_end",
+        f"{_LISTENER}::test_connections_beyond_the_limit_are_closed_until_others_end",
     ),
     safeguard(
         "answers-kept-for-slow-clients",
         "a client over TCP that reads slowly does not fill the gateway's memory",
-        "gateway/tlsdoor.py",
+        "gateway/tls_listener.py",
         "            await self._writer.drain()\n",
         "",
-        f"{_DOOR}::test_neither_a_slow_client_nor_a_slow_api_fills_the_gateways_memory",
+        f"{_LISTENER}::test_neither_a_slow_client_nor_a_slow_api_fills_the_gateways_memory",
     ),
     safeguard(
         "requests-kept-for-a-slow-api",
         "a client over TCP that sends faster than the API takes it does not fill the gateway's memory",
-        "gateway/tlsdoor.py",
+        "gateway/tls_listener.py",
         "        await inner.drain()\n",
         "",
-        f"{_DOOR}::test_neither_a_slow_client_nor_a_slow_api_fills_the_gateways_memory",
+        f"{_LISTENER}::test_neither_a_slow_client_nor_a_slow_api_fills_the_gateways_memory",
     ),
     safeguard(
         "events-kept-for-slow-clients",

@@ -10,7 +10,7 @@ from docker import APIClient
 from docker.tls import TLSConfig
 
 from pyswarm.gateway.swarmusers import SwarmUsers
-from pyswarm.gateway.tlsdoor import TLSDoor
+from pyswarm.gateway.tls_listener import TLSListener
 from support.etcd_lab import free_port
 from support.gateway_fakes import Rig, run, running_gateway
 from support.managers import TestCluster, running_cluster
@@ -56,7 +56,7 @@ async def serving_users(folder: Path) -> AsyncIterator[UserApi]:
         rig.node.control = cluster.client()
         port = free_port("127.0.0.1")
         connect = partial(rig.backend.callers.let_in, rig.server)
-        door = TLSDoor("127.0.0.1", port, SwarmUsers(rig.backend), connect)
+        door = TLSListener("127.0.0.1", port, SwarmUsers(rig.backend), connect)
         rig.backend.users_port = port
         await door.start()
         try:

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from pyswarm.cli import key_values, network_options, output, progress
-from pyswarm.cli.errors import CliError, Reported, UsageError
+from pyswarm.cli.errors import CliError, ReportedError, UsageError
 
 
 def test_columns_are_padded_as_docker_pads_them(capsys: pytest.CaptureFixture[str]) -> None:
@@ -70,7 +70,7 @@ def test_control_characters_in_texts_of_other_hosts_are_escaped(capsys: pytest.C
     assert capsys.readouterr().out == written + "\n"
     output.inspect(["x"], lambda _ref: {"Hostname": evil}, None, "node")
     assert json.loads(capsys.readouterr().out) == [{"Hostname": evil}]
-    with pytest.raises(Reported):
+    with pytest.raises(ReportedError):
         output.fail_with(["\x1b[2J"])
     assert capsys.readouterr().err == "\\u001b[2J\n"
     display = progress.Display(quiet=False)

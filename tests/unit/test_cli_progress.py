@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from pyswarm.cli import progress
-from pyswarm.cli.errors import CliError, DaemonError, NoDaemon, Reported
-from pyswarm.cli.progress_tasks import Seen, view_of
+from pyswarm.cli.errors import CliError, DaemonError, NoDaemon, ReportedError
+from pyswarm.cli.progress_tasks import ServiceSnapshot, view_of
 from pyswarm.cli.service import scale
 
 
@@ -51,7 +51,7 @@ def shown(
     """Whether everything was done at the end, and the lines of all steps."""
     view, display, done = view_of(of), progress.Display(quiet=False), False
     for tasks in looks:
-        done = view.show(Seen(of, tasks, READY, rolling_back), display)
+        done = view.show(ServiceSnapshot(of, tasks, READY, rolling_back), display)
     return done, capsys.readouterr().out.splitlines()
 
 
@@ -164,10 +164,10 @@ def test_a_job_counts_as_failed_once_no_task_is_left_that_could_complete() -> No
     of = job({"ReplicatedJob": {"MaxConcurrent": 2, "TotalCompletions": 2}})
     failed = job_task(0, "failed", err="task: non-zero exit (1)")
     view = view_of(of)
-    assert view.failure(Seen(of, [failed, job_task(1, "running")], READY)) == ""
-    assert view.failure(Seen(of, [failed, job_task(0, "ready"), job_task(1, "complete")], READY)) == ""
+    assert view.failure(ServiceSnapshot(of, [failed, job_task(1, "running")], READY)) == ""
+    assert view.failure(ServiceSnapshot(of, [failed, job_task(0, "ready"), job_task(1, "complete")], READY)) == ""
     text = "job failed: 1 task did not complete: task: non-zero exit (1)"
-    assert view.failure(Seen(of, [failed, job_task(1, "complete")], READY)) == text
+    assert view.failure(ServiceSnapshot(of, [failed, job_task(1, "complete")], READY)) == text
 
 
 class Daemon:
@@ -349,7 +349,7 @@ def test_scaling_reports_each_service_that_fails(
             return []
 
     monkeypatch.setattr("pyswarm.cli.client.Client", Daemon)
-    with pytest.raises(Reported):
+    with pytest.raises(ReportedError):
         scale.main(["bad=2", "missing=2", "worse=2"], standalone_mode=False)
     assert capsys.readouterr().err.splitlines() == [
         "missing: service missing not found",
@@ -408,7 +408,7 @@ def test_a_service_whose_task_is_not_restarted_is_an_error(quick: None, mode: di
 def test_a_service_has_not_failed_while_one_of_its_tasks_may_still_run() -> None:
     def failure(*tasks: dict[str, Any], of: dict[str, Any] | None = None) -> str:
         of = of or replicated(2)
-        return view_of(of).failure(Seen(of, list(tasks), READY))
+        return view_of(of).failure(ServiceSnapshot(of, list(tasks), READY))
 
     assert failure(GIVEN_UP, GIVEN_UP | {"Slot": 2}).startswith("service failed: web.1 and 1 more: ")
     assert failure(GIVEN_UP, task(2, "starting")) == ""
@@ -421,7 +421,7 @@ def test_a_task_that_succeeded_and_need_not_run_again_counts_as_done(capsys: pyt
     once = ended(1, "complete", "not restarted: the restart condition is none")
     of = replicated(1)
     assert shown(capsys, of, [once])[0] is False
-    assert "the restart condition is none" in view_of(of).failure(Seen(of, [once], READY))
+    assert "the restart condition is none" in view_of(of).failure(ServiceSnapshot(of, [once], READY))
     of["Spec"]["TaskTemplate"] = {"RestartPolicy": {"Condition": "none"}}
     assert shown(capsys, of, [once]) == (True, ["overall progress: 1 out of 1 tasks"])
-    assert view_of(of).failure(Seen(of, [once], READY)) == ""
+    assert view_of(of).failure(ServiceSnapshot(of, [once], READY)) == ""

@@ -9,7 +9,7 @@ import yaml
 from pyswarm.cli.compose import references, support
 from pyswarm.cli.compose.clashes import check_ports
 from pyswarm.cli.compose.dump import dump
-from pyswarm.cli.compose.load import Loaded, load
+from pyswarm.cli.compose.load import LoadedConfig, load
 from pyswarm.cli.errors import CliError
 
 
@@ -19,7 +19,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def read(text: str, environment: dict[str, str] | None = None, *, interpolate: bool = True) -> Loaded:
+def read(text: str, environment: dict[str, str] | None = None, *, interpolate: bool = True) -> LoadedConfig:
     Path("s.yml").write_text(text)
     return load(("s.yml",), environment or {}, interpolate=interpolate)
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pyswarm.gateway.versions import NEWEST_API, Spoken, parse, refusal, shown, split
+from pyswarm.gateway.versions import NEWEST_API, ApiVersions, parse, refusal, shown, split
 
 
 @pytest.mark.parametrize(
@@ -39,7 +39,7 @@ def test_an_engine_is_asked_in_an_api_version_that_it_supports(
     of_1_24: tuple[int, int],
     of_1_48: tuple[int, int],
 ) -> None:
-    spoken = Spoken(oldest, newest)
+    spoken = ApiVersions(oldest, newest)
     assert (spoken.offered, spoken.nearest((1, 24)), spoken.nearest((1, 48))) == (offered, of_1_24, of_1_48)
 
 

@@ -43,7 +43,7 @@ _KEEPALIVE = (
 Connect = Callable[[Origin], Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWriter]]]
 
 
-class Welcome(Protocol):
+class ClientAuth(Protocol):
     """Decides with which certificates clients are let in."""
 
     async def context(self, addr: str) -> ssl.SSLContext:
@@ -110,14 +110,14 @@ class OwnAuthority:
         return Origin(f"certificate {name}", source)
 
 
-class TLSDoor:
+class TLSListener:
     """Listens on ``host:port`` on behalf of the API, to which ``connect`` opens a connection for a client."""
 
-    def __init__(self, host: str, port: int, welcome: Welcome, connect: Connect) -> None:
+    def __init__(self, host: str, port: int, client_auth: ClientAuth, connect: Connect) -> None:
         self._host, self._port = host, port
-        self._welcome = welcome
+        self._client_auth = client_auth
         self._connect = connect
-        self._tasks = TaskGroupOwner("tls-door")
+        self._tasks = TaskGroupOwner("tls-listener")
         self._server: asyncio.Server | None = None
         self._open = 0
         self._connections = Quota(CONNECTIONS)
@@ -167,10 +167,10 @@ class TLSDoor:
         try:
             async with asyncio.timeout(HANDSHAKE_LIMIT_S):
                 here, *_ = writer.get_extra_info("sockname")
-                client = _Secured(reader, writer, await self._welcome.context(here))
+                client = _TLSConnection(reader, writer, await self._client_auth.context(here))
                 await client.greet()
             source, *_ = writer.get_extra_info("peername")
-            origin = self._welcome.origin(client.certificate, client.name, source)
+            origin = self._client_auth.origin(client.certificate, client.name, source)
             try:
                 with self._connections.slot(origin):
                     await _relay(client, *await self._connect(origin))
@@ -182,7 +182,7 @@ class TLSDoor:
             writer.close()
 
 
-class _Secured:
+class _TLSConnection:
     """TLS over a plain connection whose two directions can end separately."""
 
     def __init__(
@@ -255,7 +255,9 @@ class _Secured:
             await self._writer.drain()
 
 
-async def _relay(client: _Secured, inner_reader: asyncio.StreamReader, inner_writer: asyncio.StreamWriter) -> None:
+async def _relay(
+    client: _TLSConnection, inner_reader: asyncio.StreamReader, inner_writer: asyncio.StreamWriter
+) -> None:
     asking = asyncio.ensure_future(_ask(client, inner_writer))
     telling = asyncio.ensure_future(_tell(inner_reader, client))
     try:
@@ -271,7 +273,7 @@ async def _relay(client: _Secured, inner_reader: asyncio.StreamReader, inner_wri
         inner_writer.close()
 
 
-async def _refuse(client: _Secured, message: str) -> None:
+async def _refuse(client: _TLSConnection, message: str) -> None:
     """Answers the first request with an error. Clients drop an answer that comes before their request."""
     async with asyncio.timeout(_LINGER_S):
         await client.read()
@@ -280,7 +282,7 @@ async def _refuse(client: _Secured, message: str) -> None:
         await client.gone()
 
 
-async def _ask(client: _Secured, inner: asyncio.StreamWriter) -> None:
+async def _ask(client: _TLSConnection, inner: asyncio.StreamWriter) -> None:
     """Passes on the client's requests; ends when the client is gone."""
     while data := await client.read():
         inner.write(data)
@@ -289,7 +291,7 @@ async def _ask(client: _Secured, inner: asyncio.StreamWriter) -> None:
     await client.gone()
 
 
-async def _tell(inner: asyncio.StreamReader, client: _Secured) -> None:
+async def _tell(inner: asyncio.StreamReader, client: _TLSConnection) -> None:
     while data := await inner.read(_PIECE_BYTES):
         await client.write(data)
     await client.end()

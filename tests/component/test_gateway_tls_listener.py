@@ -16,8 +16,8 @@ from support.pki import Pki
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.origin import Origin
 from pyswarm.common.tls import TLSIdentity, manager_name
-from pyswarm.gateway import tlsdoor
-from pyswarm.gateway.tlsdoor import Connect, OwnAuthority, TLSDoor, TLSFiles, server_context
+from pyswarm.gateway import tls_listener
+from pyswarm.gateway.tls_listener import Connect, OwnAuthority, TLSFiles, TLSListener, server_context
 
 LIMIT_S = 10.0
 OURS = Pki()
@@ -110,12 +110,12 @@ async def listening(folder: Path, connect: Connect, api: Api) -> AsyncIterator[D
     """A listener that connects its clients with ``connect``."""
     port = free_port("127.0.0.1")
     files = saved(OURS.identity("manager"), folder / "server")
-    tls_door = TLSDoor("127.0.0.1", port, OwnAuthority(files), connect)
-    await tls_door.start()
+    listener = TLSListener("127.0.0.1", port, OwnAuthority(files), connect)
+    await listener.start()
     try:
         yield Door(port, api)
     finally:
-        await tls_door.stop()
+        await listener.stop()
 
 
 @pytest.fixture
@@ -184,7 +184,7 @@ async def test_neither_a_slow_client_nor_a_slow_api_fills_the_gateways_memory(tm
 
 
 async def test_a_client_that_says_nothing_is_let_go(door: Door, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tlsdoor, "HANDSHAKE_LIMIT_S", 0.1)
+    monkeypatch.setattr(tls_listener, "HANDSHAKE_LIMIT_S", 0.1)
     async with asyncio.timeout(LIMIT_S):
         reader, writer = await asyncio.open_connection("127.0.0.1", door.port)
         with closing(writer):
@@ -194,7 +194,7 @@ async def test_a_client_that_says_nothing_is_let_go(door: Door, monkeypatch: pyt
 async def test_connections_beyond_the_limit_are_closed_until_others_end(
     door: Door, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(tlsdoor, "MAX_CONNECTIONS", 1)
+    monkeypatch.setattr(tls_listener, "MAX_CONNECTIONS", 1)
     identity = OURS.identity("worker")
 
     async def is_served() -> bool:
