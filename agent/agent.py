@@ -27,16 +27,16 @@ from pyswarm.agent.session import LeaderSession
 from pyswarm.agent.taskdb import TaskDB, TaskJournal
 from pyswarm.agent.tmpfs import TmpfsFolders
 from pyswarm.agent.worker import Worker
-from pyswarm.common.clock import Clock
-from pyswarm.common.credentials import credentials_in, with_credentials
 from pyswarm.common.errors import PyswarmError, Unavailable
 from pyswarm.common.formats import NEWEST_FORMAT
-from pyswarm.common.log import get_logger
-from pyswarm.common.nodecontrol import AttachOptions, ContainerAttachment
-from pyswarm.common.nodeformats import with_format
-from pyswarm.common.nodeproof import NodeProof
-from pyswarm.common.tasks import TaskGroupOwner, until_first_ends
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.node_control import AttachOptions, ContainerAttachment
+from pyswarm.common.node_formats import with_format
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, until_first_ends
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.credentials import credentials_in, with_credentials
+from pyswarm.common.security.node_proof import NodeProof
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import NodeDescription, Platform, TaskStatus
 from pyswarm.overlay.api import name_servers
 from pyswarm.proto.v1 import dispatcher_pb2

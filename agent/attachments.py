@@ -15,8 +15,8 @@ from pyswarm.agent.networks import UnknownNetwork
 from pyswarm.agent.task_driver import TaskDriver
 from pyswarm.agent.taskdb import DropTask, TaskRecord
 from pyswarm.common.errors import PyswarmError, Unavailable
-from pyswarm.common.log import get_logger
-from pyswarm.common.tasks import wait_at_most
+from pyswarm.common.runtime.asyncio_tasks import wait_at_most
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import TaskState
 
 log = get_logger("agent")

@@ -10,7 +10,7 @@ from functools import partial
 import msgspec
 
 from pyswarm.agent.engine import EngineError
-from pyswarm.common.enginesocket import leads_to_swarm
+from pyswarm.common.docker.engine_socket import leads_to_swarm
 from pyswarm.common.types import Task
 from pyswarm.common.types.container import BindOptions, Mount
 

@@ -12,7 +12,7 @@ from pyswarm.agent.networks import JoinedNetworks
 from pyswarm.agent.secrets_configs import TaskFiles
 from pyswarm.agent.task_images import TaskImages
 from pyswarm.agent.taskdb import TaskJournal
-from pyswarm.common.clock import Clock
+from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import NodeDescription
 
 

@@ -7,10 +7,10 @@ import msgspec
 
 from pyswarm.agent.engine import RELOADED, Engine, EngineError, EngineEvent, EngineUnavailable
 from pyswarm.agent.metrics import AgentMetrics
-from pyswarm.common.backoff import Backoff
-from pyswarm.common.clock import Clock
-from pyswarm.common.log import get_logger
-from pyswarm.common.tasks import until_first_ends, wait_at_most
+from pyswarm.common.runtime.asyncio_tasks import until_first_ends, wait_at_most
+from pyswarm.common.runtime.backoff import Backoff
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import NodeDescription
 
 log = get_logger("agent")

@@ -13,9 +13,9 @@ import grpc.aio
 
 from pyswarm.agent.engine import Engine
 from pyswarm.common.errors import PyswarmError, Unavailable
-from pyswarm.common.log import get_logger
-from pyswarm.common.tasks import TaskGroupOwner, until_first_ends
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, until_first_ends
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.proto.enginedata import receive_into, send_from
 from pyswarm.proto.errors import error_from_rpc
 from pyswarm.proto.v1 import enginelink_pb2 as pb

@@ -2,8 +2,8 @@
 
 import msgspec
 
-from pyswarm.common.hostname import require_short
-from pyswarm.common.templates import TemplateValues, expand, template_values
+from pyswarm.common.docker.hostname import require_short
+from pyswarm.common.docker.templates import TemplateValues, expand, template_values
 from pyswarm.common.types import ContainerSpec, NodeDescription, Task
 from pyswarm.common.types.container import Mount, VolumeOptions
 

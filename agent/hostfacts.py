@@ -7,10 +7,10 @@ from typing import Generic, TypeVar
 import msgspec
 
 from pyswarm.agent.listening import ListeningPorts
-from pyswarm.common.clock import Clock
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.log import get_logger
-from pyswarm.common.tasks import until_first_ends
+from pyswarm.common.runtime.asyncio_tasks import until_first_ends
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import HostRoute, NodeDescription
 from pyswarm.common.types.node import MAX_ROUTES
 from pyswarm.overlay.api import host_routes, overlay_mtu

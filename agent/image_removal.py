@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from pyswarm.agent.engine import ImageStore
 from pyswarm.agent.engine.localimages import ancestors_of
+from pyswarm.common.docker.image import with_tag
 from pyswarm.common.errors import NodeRemoved, PyswarmError, Unavailable
-from pyswarm.common.image import with_tag
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import ImageFilter, ImageInfo, ImagesPruned
 from pyswarm.common.types.image import RemovalCheck
 from pyswarm.proto.errors import error_from_rpc

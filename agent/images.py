@@ -23,14 +23,14 @@ from pyswarm.agent.engine import ImageStore, LocalImage, NoSuchImage
 from pyswarm.agent.engine.archives import ImageLayer, loadable
 from pyswarm.agent.image_removal import ImageRemoval
 from pyswarm.agent.received_images import ReceivedImages
-from pyswarm.common.architecture import architecture
-from pyswarm.common.clock import Clock
+from pyswarm.common.docker.architecture import architecture
+from pyswarm.common.docker.image import name_in_store, with_tag
+from pyswarm.common.docker.image_content import content_configured
 from pyswarm.common.errors import FailedPrecondition, NotFound, PyswarmError, Unavailable
-from pyswarm.common.image import name_in_store, with_tag
-from pyswarm.common.imagecontent import content_configured
-from pyswarm.common.log import get_logger
-from pyswarm.common.tasks import TaskGroupOwner
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import ImageArrival, ImageOrder, ImageQuery, Task
 from pyswarm.common.types.image import COMING, FAILED, THERE
 from pyswarm.proto.errors import error_from_rpc

@@ -4,9 +4,9 @@ from collections.abc import Awaitable, Callable
 
 import grpc.aio
 
-from pyswarm.common.clock import Clock
-from pyswarm.common.log import get_logger
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.proto.errors import error_from_rpc
 
 log = get_logger("agent")

@@ -7,7 +7,7 @@ from typing import Any
 from pyswarm.agent.reports import Report, fitting, updates
 from pyswarm.agent.session import connected
 from pyswarm.common.errors import PermissionDenied, PyswarmError, Unavailable
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import TaskStatus
 from pyswarm.proto.askleader import ask_leader
 from pyswarm.proto.v1 import dispatcher_pb2 as pb

@@ -9,7 +9,7 @@ from typing import Protocol
 from pyswarm.agent.engine import ContainerInfo, EngineUnavailable
 from pyswarm.agent.secrets_configs import remove_leftover_files
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.api import remove_leftover_devices
 
 log = get_logger("agent")

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 
-from pyswarm.common.clock import Clock
+from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types.node import MAX_LISTENING
 from pyswarm.overlay.api import RESOLVER_ADDR, OverlayError, tcp_listeners
 

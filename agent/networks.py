@@ -7,11 +7,11 @@ from collections.abc import Callable, Iterable, Sequence
 from pyswarm.agent.dataplane import DataPlane, local
 from pyswarm.agent.engine import Attachment, ContainerInfo, Engine, EngineError, EngineUnavailable
 from pyswarm.agent.overlay_clients import ClientInfo, OverlayClients
-from pyswarm.common.backoff import Backoff
-from pyswarm.common.clock import Clock
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.log import get_logger
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.backoff import Backoff
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import HostRoute, Network, Task, TaskNetwork
 from pyswarm.overlay.api import BandwidthLimits, LocalNetwork
 

@@ -2,10 +2,10 @@
 
 from collections.abc import Mapping
 
+from pyswarm.common.docker.secrets_configs import FileKey, file_uses
+from pyswarm.common.docker.templates import template_values
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.files import FileKey, file_uses
 from pyswarm.common.gotemplate import TemplateError, execute, parse_once
-from pyswarm.common.templates import template_values
 from pyswarm.common.types import ConfigSpec, NodeDescription, SecretSpec, Task
 
 #: Templates can make the content longer than what was stored; the result is kept in memory.

@@ -14,17 +14,17 @@ from pyswarm.agent.enginelink import ManagerLinks
 from pyswarm.agent.execsignals import send_signal
 from pyswarm.agent.images import SwarmImages
 from pyswarm.agent.leaderstreams import keep_listening
-from pyswarm.common.clock import Clock
 from pyswarm.common.decoding import UNREADABLE_DATA
+from pyswarm.common.docker.image import with_tag
+from pyswarm.common.docker.image_content import declared_volumes
+from pyswarm.common.docker.labels import has_label
 from pyswarm.common.errors import InvalidArgument, PyswarmError, Unavailable
 from pyswarm.common.ids import new_id
-from pyswarm.common.image import with_tag
-from pyswarm.common.imagecontent import declared_volumes
-from pyswarm.common.labels import has_label
-from pyswarm.common.log import get_logger
-from pyswarm.common.nodeproof import NodeProof
-from pyswarm.common.tasks import TaskGroupOwner
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.node_proof import NodeProof
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import (
     ExecSignal,
     ImageCopy,

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import msgspec
 
-from pyswarm.common.durable import read_struct, write_durably
+from pyswarm.common.docker.image_content import ImageContent, content_described
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.imagecontent import ImageContent, content_described
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.system.durable import read_struct, write_durably
 
 log = get_logger("images")
 

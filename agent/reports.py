@@ -5,8 +5,8 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from pyswarm.common.clock import Clock
-from pyswarm.common.tasks import wait_at_most
+from pyswarm.common.runtime.asyncio_tasks import wait_at_most
+from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import TaskState, TaskStatus
 from pyswarm.proto.v1 import dispatcher_pb2 as pb
 

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from pyswarm.common.files import SECRETS_FOLDER, FileKey, file_uses
+from pyswarm.common.docker.secrets_configs import SECRETS_FOLDER, FileKey, file_uses
 from pyswarm.common.types import ContainerSpec
 
 _SECRETS = "secrets"

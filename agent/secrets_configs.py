@@ -15,9 +15,9 @@ from pyswarm.agent.engine import EngineError, FileMount
 from pyswarm.agent.payloads import payload
 from pyswarm.agent.secret_paths import placement
 from pyswarm.agent.tmpfs import FileInMemory, TmpfsFolders
-from pyswarm.common.files import FileKey, FileKind, file_keys, key_of
-from pyswarm.common.log import get_logger
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.docker.secrets_configs import FileKey, FileKind, file_keys, key_of
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Config, ConfigSpec, NodeDescription, Secret, SecretSpec, Task
 
 log = get_logger("agent")

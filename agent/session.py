@@ -17,8 +17,6 @@ from pyswarm.agent.images import manager_order
 from pyswarm.agent.metrics import AgentMetrics
 from pyswarm.agent.reports import REFUSED_AGAIN_S, Report, StatusReports, updates
 from pyswarm.agent.worker import Assignment, Removal
-from pyswarm.common.backoff import Backoff
-from pyswarm.common.clock import Clock
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import (
     FailedPrecondition,
@@ -30,10 +28,12 @@ from pyswarm.common.errors import (
     PyswarmError,
     Unavailable,
 )
-from pyswarm.common.log import get_logger
-from pyswarm.common.nodecontrol import AttachOptions
-from pyswarm.common.tasks import until_first_ends, wait_at_most
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.node_control import AttachOptions
+from pyswarm.common.runtime.asyncio_tasks import until_first_ends, wait_at_most
+from pyswarm.common.runtime.backoff import Backoff
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import Config, Network, NodeDescription, Secret, Task
 from pyswarm.proto.errors import SessionInvalid, error_from_rpc
 from pyswarm.proto.v1 import dispatcher_pb2 as pb

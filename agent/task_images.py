@@ -10,9 +10,9 @@ from collections.abc import Callable
 
 from pyswarm.agent.engine import Engine, EngineError, LocalImage, NoSuchImage
 from pyswarm.agent.images import MOST_REMEMBERED, OtherArchitecture, SwarmImages
+from pyswarm.common.docker.image import with_tag
 from pyswarm.common.errors import NotFound, PyswarmError
-from pyswarm.common.image import with_tag
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Task
 from pyswarm.common.types.task import MADE_BY_UPDATE
 

@@ -20,9 +20,9 @@ from pyswarm.agent.expand import expanded
 from pyswarm.agent.task_driver import TaskDriver
 from pyswarm.agent.taskdb import DropTask, TaskRecord
 from pyswarm.agent.transitions import UNHEALTHY, Situation, StepKind, TaskStep
-from pyswarm.common.backoff import Backoff
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.backoff import Backoff
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.text import escaped
 from pyswarm.common.types import Task, TaskState, TaskStatus
 

@@ -15,11 +15,11 @@ from pathlib import Path
 
 import msgspec
 
-from pyswarm.common.clock import Clock
 from pyswarm.common.disk_error import disk_error
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.log import get_logger
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Network, RegistryAuth, Task, TaskStatus
 
 log = get_logger("agent")

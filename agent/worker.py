@@ -20,11 +20,11 @@ from pyswarm.agent.task_images import TaskImages
 from pyswarm.agent.task_manager import TaskManager
 from pyswarm.agent.taskdb import Contents, DropNetwork, PutNetwork, PutTask, TaskJournal, TaskRecord
 from pyswarm.agent.transitions import may_be_outdated, stopped
-from pyswarm.common.clock import Clock
+from pyswarm.common.docker.secrets_configs import key_of
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.files import key_of
-from pyswarm.common.log import get_logger
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Config, Network, NodeDescription, Secret, Task, TaskStatus, timestamp
 
 log = get_logger("agent")

@@ -6,8 +6,7 @@ from typing import Any
 
 import click
 
-from pyswarm.cli.base import ParsedType, command
-from pyswarm.cli.context_store import (
+from pyswarm.cli.api.context_store import (
     Context,
     all_contexts,
     create_context,
@@ -15,7 +14,7 @@ from pyswarm.cli.context_store import (
     load_context,
     remove_context,
 )
-from pyswarm.cli.endpoint import (
+from pyswarm.cli.api.endpoint import (
     DEFAULT_CONTEXT,
     Endpoint,
     TlsFiles,
@@ -24,10 +23,11 @@ from pyswarm.cli.endpoint import (
     used_context,
     used_context_path,
 )
-from pyswarm.cli.errors import CliError
-from pyswarm.cli.host import Host
-from pyswarm.cli.output import Row, each, emit, inspect, list_rows, warn
-from pyswarm.common.durable import write_durably
+from pyswarm.cli.api.host import Host
+from pyswarm.cli.shared.base import ParsedType, command
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.output import Row, each, emit, inspect, list_rows, warn
+from pyswarm.common.system.durable import write_durably
 
 _COLUMNS = {
     "Name": "NAME",

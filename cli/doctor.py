@@ -6,9 +6,9 @@ from pathlib import Path
 
 import click
 
-from pyswarm.cli.base import command
-from pyswarm.cli.endpoint import DEFAULT_HOST, chosen_endpoint, default_endpoint
-from pyswarm.cli.errors import CliError, ReportedError
+from pyswarm.cli.api.endpoint import DEFAULT_HOST, chosen_endpoint, default_endpoint
+from pyswarm.cli.shared.base import command
+from pyswarm.cli.shared.errors import CliError, ReportedError
 
 
 @command("doctor", "pyswarm doctor\npyswarm doctor 192.0.2.1:2377    # before joining the swarm of this manager")

@@ -9,9 +9,9 @@ from typing import Any
 
 import click
 
-from pyswarm.cli.base import ParsedType, command, pass_client
-from pyswarm.cli.client import Client
-from pyswarm.cli.output import emit, emit_lines, parse_filters, template_of
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.shared.base import ParsedType, command, pass_client
+from pyswarm.cli.shared.output import emit, emit_lines, parse_filters, template_of
 
 _FIELDS = {
     "scope": "Scope", "time": "Time", "timeNano": "TimeNano", "status": "Status", "id": "ID", "from": "From",

@@ -2,8 +2,8 @@
 
 import click
 
-from pyswarm.cli.base import command
-from pyswarm.cli.errors import UsageError
+from pyswarm.cli.shared.base import command
+from pyswarm.cli.shared.errors import UsageError
 
 
 @command("help", "pyswarm help service create")

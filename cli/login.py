@@ -6,13 +6,13 @@ from urllib.parse import quote
 
 import click
 
-from pyswarm.cli.base import command, pass_client
-from pyswarm.cli.client import Client
-from pyswarm.cli.errors import CliError, UsageError
-from pyswarm.cli.input_files import MAX_CREDENTIAL_BYTES, read_input
-from pyswarm.cli.output import emit, list_rows
-from pyswarm.cli.units import ago
-from pyswarm.common.image import HUB
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.shared.base import command, pass_client
+from pyswarm.cli.shared.errors import CliError, UsageError
+from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_input
+from pyswarm.cli.shared.output import emit, list_rows
+from pyswarm.cli.shared.units import ago
+from pyswarm.common.docker.image import HUB
 
 _COLUMNS = {"Registry": "REGISTRY", "Username": "USERNAME", "UpdatedAt": "LAST LOGIN"}
 

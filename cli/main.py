@@ -5,9 +5,9 @@ from io import RawIOBase, TextIOWrapper
 
 import click
 
-from pyswarm.cli.base import Entry, LazyGroup
-from pyswarm.cli.errors import CliError
-from pyswarm.cli.interruption import CHANGES
+from pyswarm.cli.shared.base import Entry, LazyGroup
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.interruption import CHANGES
 from pyswarm.common.text import escaped
 from pyswarm.common.version import VERSION
 
@@ -20,83 +20,87 @@ def _group(name: str, text: str, example: str, entries: dict[str, Entry]) -> Laz
 
 
 _SWARM = {
-    "advertise": Entry("swarm", "advertise", "Change this manager's advertised address"),
-    "backup": Entry("swarm_backup", "backup", "Back up the swarm to a file"),
-    "ca": Entry("swarm_ca", "ca", "Display and rotate the root CA"),
-    "init": Entry("swarm", "init", "Initialize a swarm"),
-    "join": Entry("swarm", "join", "Join a swarm as a node and/or manager"),
-    "join-token": Entry("swarm", "join_token", "Manage join tokens"),
-    "leave": Entry("swarm", "leave", "Leave the swarm"),
-    "restore": Entry("swarm_backup", "restore", "Restore a swarm from a backup"),
-    "unlock": Entry("swarm_lock", "unlock", "Unlock this host's manager"),
-    "unlock-key": Entry("swarm_lock", "unlock_key", "Manage the unlock key"),
-    "update": Entry("swarm", "update", "Update the swarm"),
+    "advertise": Entry("swarm.commands", "advertise", "Change this manager's advertised address"),
+    "backup": Entry("swarm.backup", "backup", "Back up the swarm to a file"),
+    "ca": Entry("swarm.ca", "ca", "Display and rotate the root CA"),
+    "init": Entry("swarm.commands", "init", "Initialize a swarm"),
+    "join": Entry("swarm.commands", "join", "Join a swarm as a node and/or manager"),
+    "join-token": Entry("swarm.commands", "join_token", "Manage join tokens"),
+    "leave": Entry("swarm.commands", "leave", "Leave the swarm"),
+    "restore": Entry("swarm.backup", "restore", "Restore a swarm from a backup"),
+    "unlock": Entry("swarm.lock", "unlock", "Unlock this host's manager"),
+    "unlock-key": Entry("swarm.lock", "unlock_key", "Manage the unlock key"),
+    "update": Entry("swarm.commands", "update", "Update the swarm"),
 }
 _NODE = {
-    "demote": Entry("node_update", "demote", "Demote one or more nodes from manager in the swarm"),
-    "inspect": Entry("node", "inspect", "Display detailed information on one or more nodes"),
-    "ls": Entry("node", "ls", "List nodes in the swarm", "list"),
-    "promote": Entry("node_update", "promote", "Promote one or more nodes to manager in the swarm"),
-    "ps": Entry("node", "ps", "List tasks running on one or more nodes"),
-    "readmit": Entry("node_update", "readmit", "Readmit a node whose certificate has expired"),
-    "rm": Entry("node", "rm", "Remove one or more nodes from the swarm", "remove"),
-    "update": Entry("node_update", "update", "Update a node"),
+    "demote": Entry("node.update", "demote", "Demote one or more nodes from manager in the swarm"),
+    "inspect": Entry("node.commands", "inspect", "Display detailed information on one or more nodes"),
+    "ls": Entry("node.commands", "ls", "List nodes in the swarm", "list"),
+    "promote": Entry("node.update", "promote", "Promote one or more nodes to manager in the swarm"),
+    "ps": Entry("node.commands", "ps", "List tasks running on one or more nodes"),
+    "readmit": Entry("node.update", "readmit", "Readmit a node whose certificate has expired"),
+    "rm": Entry("node.commands", "rm", "Remove one or more nodes from the swarm", "remove"),
+    "update": Entry("node.update", "update", "Update a node"),
 }
 _SERVICE = {
-    "cp": Entry("service_cp", "cp", "Copy files between tasks and this host"),
-    "create": Entry("service_create", "create", "Create a new service"),
-    "exec": Entry("service_exec", "run", "Execute a command in a running task"),
-    "inspect": Entry("service", "inspect", "Display detailed information on one or more services"),
-    "logs": Entry("service_logs", "logs", "Fetch the logs of a service or task"),
-    "ls": Entry("service", "ls", "List services", "list"),
-    "ps": Entry("service", "ps", "List the tasks of one or more services"),
-    "rm": Entry("service", "rm", "Remove one or more services", "remove"),
-    "rollback": Entry("service_update", "rollback", "Revert changes to a service's configuration"),
-    "scale": Entry("service", "scale", "Scale one or multiple replicated services"),
-    "stats": Entry("service_stats", "stats", "Display resource usage of tasks on all nodes"),
-    "top": Entry("service_top", "top", "Display the running processes of tasks"),
-    "update": Entry("service_update", "update", "Update a service"),
-    "why": Entry("service_why", "why", "Show why tasks of a service do not run"),
+    "cp": Entry("service.cp", "cp", "Copy files between tasks and this host"),
+    "create": Entry("service.create", "create", "Create a new service"),
+    "exec": Entry("service.exec", "run", "Execute a command in a running task"),
+    "inspect": Entry("service.commands", "inspect", "Display detailed information on one or more services"),
+    "logs": Entry("service.logs", "logs", "Fetch the logs of a service or task"),
+    "ls": Entry("service.commands", "ls", "List services", "list"),
+    "ps": Entry("service.commands", "ps", "List the tasks of one or more services"),
+    "rm": Entry("service.commands", "rm", "Remove one or more services", "remove"),
+    "rollback": Entry("service.update", "rollback", "Revert changes to a service's configuration"),
+    "scale": Entry("service.commands", "scale", "Scale one or multiple replicated services"),
+    "stats": Entry("service.stats", "stats", "Display resource usage of tasks on all nodes"),
+    "top": Entry("service.top", "top", "Display the running processes of tasks"),
+    "update": Entry("service.update", "update", "Update a service"),
+    "why": Entry("service.why", "why", "Show why tasks of a service do not run"),
 }
 _TASK = {
     "inspect": Entry("task", "inspect", "Display detailed information on one or more tasks"),
 }
 _NETWORK = {
-    "capture": Entry("network_capture", "capture", "Capture a network's packets on this host"),
-    "check": Entry("network_check", "check", "Check, repair and probe networks on all hosts"),
-    "connect": Entry("network_connect", "connect", "Connect a container to a network"),
-    "create": Entry("network", "create", "Create a network"),
-    "disconnect": Entry("network_connect", "disconnect", "Disconnect a container from a network"),
-    "inspect": Entry("network", "inspect", "Display detailed information on one or more networks"),
-    "ls": Entry("network", "ls", "List networks", "list"),
-    "prune": Entry("network", "prune", "Remove all unused networks"),
-    "rm": Entry("network", "rm", "Remove one or more networks", "remove"),
+    "capture": Entry("network.capture", "capture", "Capture a network's packets on this host"),
+    "check": Entry("network.check", "check", "Check, repair and probe networks on all hosts"),
+    "connect": Entry("network.connect", "connect", "Connect a container to a network"),
+    "create": Entry("network.commands", "create", "Create a network"),
+    "disconnect": Entry("network.connect", "disconnect", "Disconnect a container from a network"),
+    "inspect": Entry("network.commands", "inspect", "Display detailed information on one or more networks"),
+    "ls": Entry("network.commands", "ls", "List networks", "list"),
+    "prune": Entry("network.commands", "prune", "Remove all unused networks"),
+    "rm": Entry("network.commands", "rm", "Remove one or more networks", "remove"),
 }
 _SECRET = {
-    "create": Entry("files", "secret_create", "Create a secret from a file or STDIN as content"),
-    "inspect": Entry("files", "secret_inspect", "Display detailed information on one or more secrets"),
-    "ls": Entry("files", "secret_ls", "List secrets", "list"),
-    "rm": Entry("files", "secret_rm", "Remove one or more secrets", "remove"),
-    "update": Entry("file_update", "secret_update", "Create a new version of a secret"),
+    "create": Entry("secret_config.commands", "secret_create", "Create a secret from a file or STDIN as content"),
+    "inspect": Entry(
+        "secret_config.commands", "secret_inspect", "Display detailed information on one or more secrets"
+    ),
+    "ls": Entry("secret_config.commands", "secret_ls", "List secrets", "list"),
+    "rm": Entry("secret_config.commands", "secret_rm", "Remove one or more secrets", "remove"),
+    "update": Entry("secret_config.update", "secret_update", "Create a new version of a secret"),
 }
 _CONFIG = {
-    "create": Entry("files", "config_create", "Create a config from a file or STDIN"),
-    "inspect": Entry("files", "config_inspect", "Display detailed information on one or more configs"),
-    "ls": Entry("files", "config_ls", "List configs", "list"),
-    "rm": Entry("files", "config_rm", "Remove one or more configs", "remove"),
-    "update": Entry("file_update", "config_update", "Create a new version of a config"),
+    "create": Entry("secret_config.commands", "config_create", "Create a config from a file or STDIN"),
+    "inspect": Entry(
+        "secret_config.commands", "config_inspect", "Display detailed information on one or more configs"
+    ),
+    "ls": Entry("secret_config.commands", "config_ls", "List configs", "list"),
+    "rm": Entry("secret_config.commands", "config_rm", "Remove one or more configs", "remove"),
+    "update": Entry("secret_config.update", "config_update", "Create a new version of a config"),
 }
 _VOLUME = {
-    "adopt": Entry("volume", "adopt", "Make a slot use another node's copy of its volume"),
-    "inspect": Entry("volume", "inspect", "Display detailed information on one or more volumes"),
-    "ls": Entry("volume", "ls", "List volumes of all nodes", "list"),
-    "prune": Entry("volume", "prune", "Remove unused volumes"),
-    "rm": Entry("volume", "rm", "Remove one or more volumes", "remove"),
+    "adopt": Entry("volume.commands", "adopt", "Make a slot use another node's copy of its volume"),
+    "inspect": Entry("volume.commands", "inspect", "Display detailed information on one or more volumes"),
+    "ls": Entry("volume.commands", "ls", "List volumes of all nodes", "list"),
+    "prune": Entry("volume.commands", "prune", "Remove unused volumes"),
+    "rm": Entry("volume.commands", "rm", "Remove one or more volumes", "remove"),
 }
 _IMAGE = {
-    "ls": Entry("swarm_images", "ls", "List images of all nodes", "list"),
-    "prune": Entry("swarm_images", "prune", "Remove unused images on all nodes"),
-    "push": Entry("swarm_images", "push", "Send an image to all nodes"),
+    "ls": Entry("image", "ls", "List images of all nodes", "list"),
+    "prune": Entry("image", "prune", "Remove unused images on all nodes"),
+    "push": Entry("image", "push", "Send an image to all nodes"),
 }
 _CONTEXT = {
     "create": Entry("context", "create", "Create a context"),
@@ -107,12 +111,14 @@ _CONTEXT = {
     "use": Entry("context", "use", "Set the current context of pyswarm"),
 }
 _STACK = {
-    "config": Entry("stack", "config", "Outputs the final config file, after doing merges and interpolations"),
-    "deploy": Entry("stack_deploy", "deploy", "Deploy a new stack or update an existing stack", "up"),
-    "ls": Entry("stack", "ls", "List stacks", "list"),
-    "ps": Entry("stack", "ps", "List the tasks in the stack"),
-    "rm": Entry("stack_rm", "rm", "Remove one or more stacks", "remove down"),
-    "services": Entry("stack", "services", "List the services in the stack"),
+    "config": Entry(
+        "stack.commands", "config", "Outputs the final config file, after doing merges and interpolations"
+    ),
+    "deploy": Entry("stack.deploy", "deploy", "Deploy a new stack or update an existing stack", "up"),
+    "ls": Entry("stack.commands", "ls", "List stacks", "list"),
+    "ps": Entry("stack.commands", "ps", "List the tasks in the stack"),
+    "rm": Entry("stack.rm", "rm", "Remove one or more stacks", "remove down"),
+    "services": Entry("stack.commands", "services", "List the services in the stack"),
 }
 _USER = {
     "ca": Entry("user", "ca", "Display or rotate the users' CA"),

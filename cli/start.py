@@ -8,7 +8,7 @@ import sys
 from types import FrameType
 from typing import NoReturn
 
-from pyswarm.cli.interruption import CHANGES
+from pyswarm.cli.shared.interruption import CHANGES
 
 #: How many objects are created before Python looks for garbage. Only long commands, such as following logs, have
 #: any.

@@ -5,13 +5,13 @@ from typing import Any
 
 import click
 
-from pyswarm.cli.base import command, pass_client
-from pyswarm.cli.client import API_VERSION, Client
-from pyswarm.cli.errors import CliError
-from pyswarm.cli.output import emit, template_of
-from pyswarm.cli.policy import policy_lines
-from pyswarm.cli.units import go_duration, human_bytes
-from pyswarm.common.engine_settings import engine_settings
+from pyswarm.cli.api.client import API_VERSION, Client
+from pyswarm.cli.shared.base import command, pass_client
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.output import emit, template_of
+from pyswarm.cli.shared.units import go_duration, human_bytes
+from pyswarm.cli.swarm.policy import policy_lines
+from pyswarm.common.docker.engine_settings import engine_settings
 from pyswarm.common.text import escaped
 from pyswarm.common.version import VERSION
 

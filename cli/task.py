@@ -5,12 +5,12 @@ from typing import Any
 
 import click
 
-from pyswarm.cli.base import command, pass_client
-from pyswarm.cli.client import Client
-from pyswarm.cli.output import emit_lines
-from pyswarm.cli.output import inspect as print_inspected
-from pyswarm.cli.task_table import extras_of, history_lines, slot_of
-from pyswarm.cli.units import ago
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.service.task_table import extras_of, history_lines, slot_of
+from pyswarm.cli.shared.base import command, pass_client
+from pyswarm.cli.shared.output import emit_lines
+from pyswarm.cli.shared.output import inspect as print_inspected
+from pyswarm.cli.shared.units import ago
 
 
 @command("inspect", "pyswarm task inspect web.3\npyswarm task inspect --pretty k5z1ol9zmwmd")

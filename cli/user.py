@@ -8,12 +8,12 @@ from urllib.parse import quote
 
 import click
 
-from pyswarm.cli.base import command, may_be_stale, pass_client
-from pyswarm.cli.client import Client
-from pyswarm.cli.errors import CliError
-from pyswarm.cli.output import Row, each, emit, list_rows
-from pyswarm.cli.units import ago, parse_time
-from pyswarm.common.durable import write_durably
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.shared.base import command, may_be_stale, pass_client
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.output import Row, each, emit, list_rows
+from pyswarm.cli.shared.units import ago, parse_time
+from pyswarm.common.system.durable import write_durably
 
 _COLUMNS = {
     "Name": "NAME",

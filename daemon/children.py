@@ -12,11 +12,11 @@ import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from pyswarm.common.backoff import Backoff
-from pyswarm.common.childprocess import ChildProcess
-from pyswarm.common.log import get_logger
-from pyswarm.common.parentpipe import EXIT_FATAL, REPLACE_SIGNAL
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.backoff import Backoff
+from pyswarm.common.runtime.child_process import ChildProcess
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.parent_pipe import EXIT_FATAL, REPLACE_SIGNAL
 
 log = get_logger("children")
 

@@ -10,9 +10,9 @@ from pyswarm.agent.engine import DockerEngine, EngineUnavailable
 from pyswarm.agent.leftovers import remove_leftovers
 from pyswarm.agent.secrets_configs import remove_leftover_files
 from pyswarm.common.errors import FailedPrecondition, Unavailable
-from pyswarm.common.filelock import take_lock
+from pyswarm.common.system.file_lock import take_lock
 from pyswarm.daemon.containersocket import end_keeper
-from pyswarm.daemon.state import Folders, load_membership
+from pyswarm.daemon.membership.state import Folders, load_membership
 from pyswarm.overlay.api import give_back_host, remove_leftover_bridges
 
 _LOCK_LIMIT_S = 1.0

@@ -10,9 +10,9 @@ import signal
 import socket
 from pathlib import Path
 
-from pyswarm.common.heldsockets import received_from, start_holder
-from pyswarm.common.listener import DOCKER_GROUP, admit_group, bind_socket
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.system.held_sockets import received_from, start_holder
+from pyswarm.common.system.listener import DOCKER_GROUP, admit_group, bind_socket
 
 log = get_logger("daemon")
 

@@ -3,8 +3,8 @@
 import msgspec
 
 from pyswarm.agent.engine_monitor import ENGINE_TIMEOUT_S
-from pyswarm.common.nodecontrol import InitOptions, JoinOptions
-from pyswarm.daemon.newcluster import DOCKERS_SUBNET_SIZE
+from pyswarm.common.node_control import InitOptions, JoinOptions
+from pyswarm.daemon.membership.new_cluster import DOCKERS_SUBNET_SIZE
 
 _ANYWHERE = InitOptions().listen_addr
 

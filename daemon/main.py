@@ -8,26 +8,26 @@ from collections.abc import Sequence
 
 import uvloop
 
-from pyswarm.common.childprocess import write_pid_file
-from pyswarm.common.clock import SystemClock
-from pyswarm.common.coredumps import forbid_core_dumps
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.filelock import take_lock
-from pyswarm.common.log import configure_logging, get_logger
-from pyswarm.common.metrics import new_collectors
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.child_process import write_pid_file
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.runtime.core_dumps import forbid_core_dumps
+from pyswarm.common.runtime.log import configure_logging, get_logger
+from pyswarm.common.runtime.metrics import new_collectors
+from pyswarm.common.system.file_lock import take_lock
 from pyswarm.common.version import VERSION
 from pyswarm.daemon.addresses import endpoint_of
 from pyswarm.daemon.children import Child
 from pyswarm.daemon.cleaning import clean
 from pyswarm.daemon.containersocket import containers_socket
 from pyswarm.daemon.controlserver import serve_node_control
+from pyswarm.daemon.membership.init_join_leave import NodeService
+from pyswarm.daemon.membership.preflight import check_root
+from pyswarm.daemon.membership.state import Folders
 from pyswarm.daemon.metricsserver import MetricsServer
-from pyswarm.daemon.node import NodeService
 from pyswarm.daemon.options import Options, parse_args
-from pyswarm.daemon.preflight import check_root
 from pyswarm.daemon.readiness import notify_socket, tell_when_ready
-from pyswarm.daemon.state import Folders
 
 log = get_logger("daemon")
 

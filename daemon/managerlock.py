@@ -1,8 +1,8 @@
 """Unlocks the data of this host's manager when autolock is enabled."""
 
 from pyswarm.common.errors import SwarmLocked, WrongUnlockKey
-from pyswarm.common.unlockkey import parse_unlock_key
-from pyswarm.daemon.state import Folders
+from pyswarm.common.security.unlock_key import parse_unlock_key
+from pyswarm.daemon.membership.state import Folders
 from pyswarm.manager.locking.hostidentity import HostIdentity
 from pyswarm.manager.raft import Keyring, RaftStorageError, UnlockKeys
 from pyswarm.manager.raft.disk import Disk

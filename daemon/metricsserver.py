@@ -10,7 +10,7 @@ from aiohttp import web
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.daemon.addresses import endpoint_of
 
 log = get_logger("metrics")

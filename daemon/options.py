@@ -17,15 +17,15 @@ import msgspec
 
 from pyswarm.agent.engine_monitor import ENGINE_TIMEOUT_S
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.listener import DOCKER_GROUP
+from pyswarm.common.system.listener import DOCKER_GROUP
 from pyswarm.common.text import excerpt, is_number
 from pyswarm.common.version import VERSION
 from pyswarm.daemon.addresses import endpoint_of
 from pyswarm.daemon.configfile import ConfigFile, read_config
 from pyswarm.daemon.hostsettings import Defaults, HostSettings
-from pyswarm.daemon.initoptions import check_pools
+from pyswarm.daemon.membership.init_options import check_pools
 from pyswarm.daemon.metricsserver import METRICS_PORT, read_token
-from pyswarm.gateway.tls_listener import TLSFiles, server_context
+from pyswarm.gateway.auth.tls_listener import TLSFiles, server_context
 from pyswarm.manager.allocator.subnets import MAX_MTU, MIN_MTU
 
 CONFIG_FILE = Path("/etc/pyswarm/pyswarmd.toml")

@@ -9,8 +9,8 @@ that came up late, it is used again. So nothing of this is stored, and one rule 
 import socket
 from collections.abc import Awaitable, Callable, Collection, Sequence
 
-from pyswarm.common.clock import Clock
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.api import OverlayError, own_addrs
 
 log = get_logger("node")

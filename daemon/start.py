@@ -1,6 +1,6 @@
 """The entry point of ``pyswarmd``."""
 
-from pyswarm.common.starting import importing
+from pyswarm.common.runtime.starting import importing
 
 
 def main() -> None:

@@ -5,37 +5,37 @@ from collections.abc import Awaitable, Callable
 from aiohttp import web
 
 from pyswarm.common.errors import Leaderless, PermissionDenied, PyswarmError
-from pyswarm.common.log import get_logger
-from pyswarm.common.origin import ORIGIN
-from pyswarm.common.quotas import EVENT_WATCHERS, REQUESTS, Quota
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.quotas import EVENT_WATCHERS, REQUESTS, Quota
+from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.version import VERSION
-from pyswarm.gateway import (
-    routes_attach,
-    routes_audit,
-    routes_backup,
-    routes_containers,
-    routes_events,
-    routes_files,
-    routes_images,
-    routes_logs,
-    routes_networks,
-    routes_nodes,
-    routes_prune,
-    routes_pyswarm,
-    routes_registries,
-    routes_services,
-    routes_stacks,
-    routes_swarm,
-    routes_system,
-    routes_users,
-    routes_volumes,
-    user_containers,
-    versions,
-)
+from pyswarm.gateway import versions
+from pyswarm.gateway.auth import user_containers
+from pyswarm.gateway.auth.refusals import audit_refusal
+from pyswarm.gateway.auth.rights import USER, RoleRefused, require_role
 from pyswarm.gateway.backend import ASKED, BACKEND, OFFERED, Backend, error_response
 from pyswarm.gateway.header_limit import HeaderLimitRunner
-from pyswarm.gateway.refusals import audit_refusal
-from pyswarm.gateway.rights import USER, RoleRefused, require_role
+from pyswarm.gateway.routes import (
+    audit,
+    backup,
+    containers,
+    events,
+    extensions,
+    images,
+    logs,
+    network_connect,
+    network_prune,
+    networks,
+    nodes,
+    registries,
+    secrets_configs,
+    services,
+    stacks,
+    swarm,
+    system,
+    users,
+    volumes,
+)
 
 log = get_logger("gateway")
 
@@ -57,25 +57,25 @@ _HEADERS = {
 
 #: All endpoints that are served here.
 ROUTES = (
-    routes_system,
-    routes_swarm,
-    routes_backup,
-    routes_nodes,
-    routes_services,
-    routes_logs,
-    routes_events,
-    routes_networks,
-    routes_attach,
-    routes_containers,
-    routes_prune,
-    routes_files,
-    routes_pyswarm,
-    routes_stacks,
-    routes_volumes,
-    routes_images,
-    routes_audit,
-    routes_users,
-    routes_registries,
+    system,
+    swarm,
+    backup,
+    nodes,
+    services,
+    logs,
+    events,
+    networks,
+    network_connect,
+    containers,
+    network_prune,
+    secrets_configs,
+    extensions,
+    stacks,
+    volumes,
+    images,
+    audit,
+    users,
+    registries,
 )
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
@@ -86,7 +86,7 @@ def make_app(backend: Backend) -> web.Application:
     app = web.Application(middlewares=[_errors], client_max_size=_MAX_BODY_BYTES)
     app[BACKEND] = backend
     app[user_containers.EXECS] = {}
-    app[routes_events.WATCHERS] = Quota(EVENT_WATCHERS)
+    app[events.WATCHERS] = Quota(EVENT_WATCHERS)
     app.on_response_prepare.append(_headers)
     app.on_shutdown.append(_stop)
     app.router.add_route("*", "/{tail:.*}", _Router().answer)

@@ -8,17 +8,17 @@ from typing import Any, Literal, NamedTuple, TypeVar
 import msgspec
 from aiohttp import web
 
-from pyswarm.common.clock import Clock, SystemClock
 from pyswarm.common.errors import ERROR_HEADER, InvalidArgument, PyswarmError
-from pyswarm.common.nodecontrol import NodeControl, NodeInfo
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.node_control import NodeControl, NodeInfo
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import Clock, SystemClock
 from pyswarm.common.text import is_number
 from pyswarm.common.types import User
-from pyswarm.gateway.callers import Callers
+from pyswarm.gateway.auth.callers import Callers
+from pyswarm.gateway.auth.revocation import Revocations
+from pyswarm.gateway.auth.rights import require_engine_rights
 from pyswarm.gateway.cluster import ClusterAccess
 from pyswarm.gateway.engine import EngineProxy
-from pyswarm.gateway.revocation import Revocations
-from pyswarm.gateway.rights import require_engine_rights
 from pyswarm.gateway.versions import UNKNOWN, Api, ApiVersions
 from pyswarm.proto.control.client import ControlClient
 

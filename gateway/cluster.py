@@ -2,9 +2,9 @@
 
 from collections.abc import Awaitable, Callable
 
-from pyswarm.common.clock import Clock, SystemClock
 from pyswarm.common.errors import ONLY_A_WORKER, NotAManager, SwarmLocked, Unavailable
-from pyswarm.common.nodecontrol import NodeControl, NodeInfo
+from pyswarm.common.node_control import NodeControl, NodeInfo
+from pyswarm.common.runtime.clock import Clock, SystemClock
 from pyswarm.proto.control.client import ControlClient
 
 #: Docker's message, whose first sentence clients recognise. The commands are pyswarm's, as ``docker`` may be

@@ -3,11 +3,11 @@
 import os
 from collections.abc import Callable
 
-from pyswarm.common.clock import Clock, SystemClock
 from pyswarm.common.errors import Unavailable
-from pyswarm.common.nodecontrol import NodeInfo
-from pyswarm.common.tasks import TaskGroupOwner
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.node_control import NodeInfo
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import Clock, SystemClock
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.proto.control.client import ControlClient
 
 #: Longer than any call to a manager takes.

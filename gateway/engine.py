@@ -11,9 +11,10 @@ from aiohttp import web
 from multidict import CIMultiDict
 from yarl import URL
 
-from pyswarm.common.clock import Clock, SystemClock
 from pyswarm.common.errors import PyswarmError, Unavailable
-from pyswarm.gateway import tunnel, versions
+from pyswarm.common.runtime.clock import Clock, SystemClock
+from pyswarm.gateway import versions
+from pyswarm.gateway.streams import exec_attach
 from pyswarm.gateway.versions import COMMON_API, Api, ApiVersions
 
 #: Headers that belong to one connection and are not passed on (RFC 9110, 7.6.1).
@@ -174,9 +175,9 @@ class EngineProxy:
         asked, rest = versions.split(request.raw_path)
         rest = path or rest
         path = await self._prefix(engine, asked or versions.NEWEST_API) + rest
-        if tunnel.is_stream(request):
+        if exec_attach.is_stream(request):
             try:
-                answer = await tunnel.forward(request, engine.removeprefix("unix://"), path)
+                answer = await exec_attach.forward(request, engine.removeprefix("unix://"), path)
             except (OSError, TimeoutError) as exc:
                 raise _no_answer(engine, exc) from exc
             if try_other_nodes and answer.status == 404 and isinstance(answer, web.Response):

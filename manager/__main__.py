@@ -1,6 +1,6 @@
 """``python -m pyswarm.manager``."""
 
-from pyswarm.common.starting import importing
+from pyswarm.common.runtime.starting import importing
 
 if __name__ == "__main__":
     with importing():

@@ -11,15 +11,15 @@ from pathlib import Path
 
 import uvloop
 
-from pyswarm.common.clock import SystemClock
-from pyswarm.common.coredumps import forbid_core_dumps
 from pyswarm.common.errors import FailedPrecondition, OutcomeUnknown, PyswarmError
-from pyswarm.common.filelock import take_lock
-from pyswarm.common.log import configure_logging, get_logger
-from pyswarm.common.metrics import new_collectors, serve_child_metrics
-from pyswarm.common.parentpipe import EXIT_FATAL, REPLACE_SIGNAL, report_released, watch_parent
-from pyswarm.common.tasks import until_first_ends
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.runtime.asyncio_tasks import until_first_ends
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.runtime.core_dumps import forbid_core_dumps
+from pyswarm.common.runtime.log import configure_logging, get_logger
+from pyswarm.common.runtime.metrics import new_collectors, serve_child_metrics
+from pyswarm.common.runtime.parent_pipe import EXIT_FATAL, REPLACE_SIGNAL, report_released, watch_parent
+from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.common.system.file_lock import take_lock
 from pyswarm.manager.manager import Manager, ManagerConfig
 from pyswarm.manager.raft import UnlockKeys
 

@@ -10,15 +10,15 @@ from pathlib import Path
 import grpc.aio
 from prometheus_client import CollectorRegistry
 
-from pyswarm.common.clock import Clock
 from pyswarm.common.errors import FailedPrecondition, Unavailable
-from pyswarm.common.log import get_logger
-from pyswarm.common.tasks import TaskGroupOwner
-from pyswarm.common.tls import SERVER_OPTIONS, TLSIdentity
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.tls import SERVER_OPTIONS, TLSIdentity
 from pyswarm.manager.allocator import Allocator
 from pyswarm.manager.ca.replacement import RootReplacement
 from pyswarm.manager.ca.service import CAServicer
-from pyswarm.manager.control.backups import BackupsServicer
+from pyswarm.manager.control.actions.backups import BackupsServicer
 from pyswarm.manager.control.servicer import ControlServicer
 from pyswarm.manager.dispatcher import Dispatcher, DispatcherServicer
 from pyswarm.manager.dispatcher.withdrawals import Withdrawals

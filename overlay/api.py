@@ -9,8 +9,8 @@ from pathlib import Path
 
 from prometheus_client import CollectorRegistry
 
-from pyswarm.common.clock import Clock
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Finding, NetworkMap, NodeReport
 from pyswarm.overlay.applied import AppliedState
 from pyswarm.overlay.bridge import bridge_network_options, engine_range

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from pyswarm.common.clock import Clock
+from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Finding
 from pyswarm.overlay.metrics import OverlayMetrics
 

@@ -14,10 +14,10 @@ import grpc.aio
 from google.protobuf.message import Message
 from prometheus_client import CollectorRegistry, Counter
 
-from pyswarm.common.clock import Clock
 from pyswarm.common.errors import PyswarmError, Unavailable
-from pyswarm.common.log import get_logger
-from pyswarm.common.tls import peer_identity
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.tls import peer_identity
 from pyswarm.proto.errors import abort_with
 from pyswarm.proto.intercept import behind
 from pyswarm.proto.roles import ROLES

@@ -23,7 +23,7 @@ from pyswarm.common.errors import (
     UpdateOutOfSequence,
     error_from_code,
 )
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.log import get_logger
 
 log = get_logger("rpc")
 

@@ -1,6 +1,6 @@
 """Converts positions in logs to messages and back."""
 
-from pyswarm.common.logframes import Cursor, StreamMark
+from pyswarm.common.docker.log_frames import Cursor, StreamMark
 from pyswarm.proto.v1 import logs_pb2 as pb
 
 

@@ -8,7 +8,7 @@ import grpc
 import grpc.aio
 
 from pyswarm.common.errors import NodeRemoved, PermissionDenied, PyswarmError, Unavailable
-from pyswarm.common.tls import PeerIdentity, peer_identity
+from pyswarm.common.security.tls import PeerIdentity, peer_identity
 from pyswarm.proto.control.calls import CALLS
 from pyswarm.proto.errors import abort_with
 from pyswarm.proto.intercept import Check, behind

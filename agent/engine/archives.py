@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import IO, Any, NamedTuple
 
 from pyswarm.agent.engine.errors import EngineError
-from pyswarm.common.imagecontent import content_configured
+from pyswarm.common.docker.image_content import content_configured
 
 #: A file in an archive that is larger than this is a layer. Configurations have some ten kilobytes.
 MAX_CONFIGURATION_BYTES = 4 * 1024 * 1024

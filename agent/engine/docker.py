@@ -51,8 +51,8 @@ from pyswarm.agent.engine.logs import EngineLogs
 from pyswarm.agent.engine.pulls import PULL_TIMEOUTS, PullTimeouts
 from pyswarm.agent.engine.versions import check_engine
 from pyswarm.agent.engine.volumes import EngineVolumes
+from pyswarm.common.docker.image import with_tag
 from pyswarm.common.errors import NotFound, Unavailable
-from pyswarm.common.image import with_tag
 from pyswarm.common.types import NodeDescription, RegistryAuth, Task, VolumeInfo
 from pyswarm.overlay.api import EngineView, LocalNetwork
 

@@ -15,7 +15,7 @@ from pyswarm.agent.engine.errors import EngineUnavailable, NoSuchImage, PullQueu
 from pyswarm.agent.engine.imagestore import Otherwise
 from pyswarm.agent.engine.pulls import Pull, Pulls, PullTimeouts, parsed
 from pyswarm.agent.engine.versions import manifests_wait
-from pyswarm.common.image import with_tag
+from pyswarm.common.docker.image import with_tag
 from pyswarm.common.types import RegistryAuth
 
 _PULL_TIMEOUT_S = 24 * 3600.0

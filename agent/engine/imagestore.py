@@ -8,7 +8,7 @@ import msgspec
 
 from pyswarm.agent.engine.archives import SavedLayer
 from pyswarm.agent.engine.errors import NoSuchImage
-from pyswarm.common.imagecontent import ImageContent
+from pyswarm.common.docker.image_content import ImageContent
 from pyswarm.common.types import ImageFilter, ImageInfo, ImagesPruned
 
 #: Brings an image from elsewhere, after no registry gave it for this reason. Returns the engine's id for it if it

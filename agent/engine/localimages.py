@@ -35,12 +35,12 @@ from pyswarm.agent.engine.errors import EngineError, EngineUnavailable
 from pyswarm.agent.engine.imagestore import LocalImage
 from pyswarm.agent.engine.pulls import parsed
 from pyswarm.agent.engine.volumes import SIZES_TIMEOUT_S
+from pyswarm.common.docker.image import is_image_reference
+from pyswarm.common.docker.image_content import ImageContent, content_shown
+from pyswarm.common.docker.labels import has_label
 from pyswarm.common.errors import InvalidArgument, PyswarmError
-from pyswarm.common.image import is_image_reference
-from pyswarm.common.imagecontent import ImageContent, content_shown
-from pyswarm.common.labels import has_label
-from pyswarm.common.log import get_logger
 from pyswarm.common.moments import parse_moment
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import ImageFilter, ImageInfo, ImagesPruned
 

@@ -14,7 +14,7 @@ import aiohttp
 from pyswarm.agent.engine.api import LogQuery
 from pyswarm.agent.engine.client import CONNECT_TIMEOUT_S, EngineClient, EngineRefusal, cannot_connect, error_text
 from pyswarm.agent.engine.errors import EngineError, EngineUnavailable, LogsUnreadable, NoSuchContainer
-from pyswarm.common.logframes import (
+from pyswarm.common.docker.log_frames import (
     HEADER_BYTES,
     MAX_TEXT_BYTES,
     PART_BYTES,

@@ -10,8 +10,8 @@ from aiodocker.networks import DockerNetwork
 from pyswarm.agent.engine.client import EngineClient, EngineRefusal
 from pyswarm.agent.engine.endpoints import EGRESS
 from pyswarm.agent.engine.errors import NameConflict, NetworkBusy
-from pyswarm.common.labels import EGRESS_LABEL, NETWORK_LABEL
-from pyswarm.common.log import get_logger
+from pyswarm.common.docker.labels import EGRESS_LABEL, NETWORK_LABEL
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.api import EGRESS_DEVICE, LocalNetwork, bridge_network_options
 
 log = get_logger("engine")

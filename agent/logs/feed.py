@@ -9,11 +9,11 @@ from pyswarm.agent.engine import Engine, EngineEvent
 from pyswarm.agent.leaderstreams import keep_listening
 from pyswarm.agent.logs.notifier import LogNotifier
 from pyswarm.agent.logs.subscription import Subscription
-from pyswarm.common.clock import Clock
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.log import get_logger
-from pyswarm.common.tasks import TaskGroupOwner, wait_at_most
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.proto.errors import error_from_rpc
 from pyswarm.proto.v1 import logs_pb2 as pb
 from pyswarm.proto.v1 import logs_pb2_grpc

@@ -9,9 +9,9 @@ from contextlib import aclosing
 
 from pyswarm.agent.engine import Engine, EngineUnavailable, LogQuery, NoSuchContainer
 from pyswarm.agent.logs.notifier import LogNotifier
-from pyswarm.common.clock import Clock
-from pyswarm.common.logframes import Cursor, Resumption, epoch_text, lines, time_text
-from pyswarm.common.tasks import wait_at_most
+from pyswarm.common.docker.log_frames import Cursor, Resumption, epoch_text, lines, time_text
+from pyswarm.common.runtime.asyncio_tasks import wait_at_most
+from pyswarm.common.runtime.clock import Clock
 from pyswarm.proto.v1 import logs_pb2 as pb
 
 #: How often an engine that does not answer is asked again, even without an event.

@@ -12,11 +12,11 @@ from typing import Any
 from pyswarm.agent.engine import Engine
 from pyswarm.agent.logs.notifier import LogNotifier
 from pyswarm.agent.logs.reader import TaskLog
-from pyswarm.common.clock import Clock
+from pyswarm.common.docker.log_frames import Cursor, lines
+from pyswarm.common.docker.log_merge import Chunk, Merge, joined
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.logframes import Cursor, lines
-from pyswarm.common.logmerge import Chunk, Merge, joined
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import Clock
 from pyswarm.proto.logs import cursor_of, position_of
 from pyswarm.proto.v1 import logs_pb2 as pb
 

@@ -19,9 +19,9 @@ from support.overlay_child import no_engine
 from support.overlay_net import NETWORK
 
 from netbench.generated import generated
-from pyswarm.common.clock import SystemClock
 from pyswarm.common.fence import Fence
-from pyswarm.common.log import configure_logging
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.runtime.log import configure_logging
 from pyswarm.overlay.api import LocalNetwork, Overlay
 from pyswarm.overlay.etcd.model import OverlayState, Synced
 

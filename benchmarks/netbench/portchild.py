@@ -12,7 +12,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tests"))
 
 from netbench.generated import behind_one_port
-from pyswarm.common.log import configure_logging
+from pyswarm.common.runtime.log import configure_logging
 from pyswarm.overlay.etcd.model import OverlayState
 from pyswarm.overlay.mesh.reconcile import MeshReconciler
 

@@ -4,8 +4,8 @@ import asyncio
 import time
 from collections.abc import Sequence
 
-from pyswarm.common.clock import SystemClock
 from pyswarm.common.ids import new_id
+from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import (
     ContainerSpec,
     Driver,

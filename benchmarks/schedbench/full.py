@@ -17,9 +17,9 @@ from msgspec.structs import replace
 from storebench.figures import log, rss_mib
 from storebench.member import be_like_a_manager
 
-from pyswarm.common.clock import SystemClock
 from pyswarm.common.ids import new_id
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import (
     Cluster,
     ContainerSpec,

@@ -15,10 +15,10 @@ from storebench.figures import log, rss_mib
 from storebench.member import be_like_a_manager
 from support.fake_etcd import FakeEtcd
 
-from pyswarm.common.clock import SystemClock
 from pyswarm.common.ids import new_id
-from pyswarm.common.log import configure_logging
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.runtime.log import configure_logging
 from pyswarm.common.types import (
     Cluster,
     ContainerSpec,

@@ -8,7 +8,7 @@ from typing import Any
 from storebench.figures import rss_mib
 from storebench.member import be_like_a_manager
 
-from pyswarm.common.clock import SystemClock
+from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Task
 from pyswarm.manager.scheduler import Scheduler
 from schedbench.cluster import Memory, Stopwatch, fill, make_nodes, make_tasks

@@ -26,16 +26,16 @@ from pyswarm.agent.queries import QueryFeed
 from pyswarm.agent.reports import Report, StatusReports
 from pyswarm.agent.session import LeaderSession
 from pyswarm.agent.worker import Assignment
-from pyswarm.common.clock import SystemClock
-from pyswarm.common.credentials import credentials_in, with_credentials
-from pyswarm.common.csr import new_key_and_request
-from pyswarm.common.joining import CERTIFICATE_PATH, CertificateReply, CertificateRequest
-from pyswarm.common.log import configure_logging
-from pyswarm.common.tasks import TaskGroupOwner, until_first_ends
-from pyswarm.common.tls import TLSIdentity, manager_name
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, until_first_ends
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.runtime.log import configure_logging
+from pyswarm.common.security.credentials import credentials_in, with_credentials
+from pyswarm.common.security.csr import new_key_and_request
+from pyswarm.common.security.joining import CERTIFICATE_PATH, CertificateReply, CertificateRequest
+from pyswarm.common.security.tls import TLSIdentity, manager_name
 from pyswarm.common.types import NodeDescription
-from pyswarm.daemon.renewal import CertificateRenewal
-from pyswarm.daemon.state import Folders
+from pyswarm.daemon.certificates.renewal import CertificateRenewal
+from pyswarm.daemon.membership.state import Folders
 from pyswarm.proto.v1 import dispatcher_pb2
 
 AT_ONCE = 8

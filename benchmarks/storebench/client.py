@@ -13,7 +13,7 @@ import grpc.aio
 import msgspec
 from aetcd.rpc import kv_pb2, rpc_pb2, rpc_pb2_grpc  # noqa: F401 - kv_pb2 must be loaded before rpc_pb2's messages
 
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import ConfigSpec
 from pyswarm.proto.multiplex.caller import Multiplexer, ServiceCalls
 from pyswarm.proto.v1 import control_pb2

@@ -8,7 +8,7 @@ from typing import Any
 
 from support.pki import Pki
 
-from pyswarm.common.tls import manager_name
+from pyswarm.common.security.tls import manager_name
 from pyswarm.overlay.etcd.server import EtcdServerConfig, EtcdTLSFiles, etcd_argv
 from storebench.child import BenchProcess
 

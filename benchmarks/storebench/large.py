@@ -11,8 +11,8 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from pyswarm.common.clock import SystemClock
 from pyswarm.common.ids import new_id
+from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import (
     ContainerSpec,
     Node,

@@ -16,10 +16,10 @@ from typing import Any
 import grpc
 import grpc.aio
 
-from pyswarm.common.clock import SystemClock
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
-from pyswarm.common.tls import SERVER_OPTIONS, TLSIdentity
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.security.tls import SERVER_OPTIONS, TLSIdentity
 from pyswarm.common.types import Config, ConfigSpec
 from pyswarm.manager.main import SWITCH_INTERVAL_S
 from pyswarm.manager.membership.peers import PeerNetwork, PeerReceiver

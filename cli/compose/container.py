@@ -2,12 +2,12 @@
 
 from typing import Any
 
-from pyswarm.cli import capabilities
 from pyswarm.cli.compose.merge import Config
 from pyswarm.cli.compose.mounts import mounts
 from pyswarm.cli.compose.names import labelled, scoped
 from pyswarm.cli.compose.value import InvalidValue
-from pyswarm.cli.option_values import parse_address, parse_search_domain
+from pyswarm.cli.service.options import capabilities
+from pyswarm.cli.service.options.values import parse_address, parse_search_domain
 
 Spec = dict[str, Any]
 

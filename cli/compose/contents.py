@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 from pyswarm.cli.compose.convert import FileObject, Stack
 from pyswarm.cli.compose.value import ComposeError, Value, position_of
-from pyswarm.cli.input_files import MIB, TooLarge, read_file
-from pyswarm.common.files import FileKind, max_bytes, wrong_size
+from pyswarm.cli.shared.input_files import MIB, TooLarge, read_file
+from pyswarm.common.docker.secrets_configs import FileKind, max_bytes, wrong_size
 
 #: All are in memory at once, and thousands may name the same file.
 MAX_CONTENTS_BYTES = 128 * MIB

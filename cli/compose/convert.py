@@ -12,11 +12,11 @@ from pyswarm.cli.compose.merge import Config
 from pyswarm.cli.compose.names import labelled, scoped
 from pyswarm.cli.compose.references import DEFAULT_NETWORK
 from pyswarm.cli.compose.value import ComposeError, InvalidValue, Value, position_of
-from pyswarm.cli.errors import CliError
-from pyswarm.cli.service_mode import MODES
-from pyswarm.cli.stack_objects import check_filled
-from pyswarm.cli.units import parse_cpus
-from pyswarm.common.image import is_image_reference
+from pyswarm.cli.service.options.mode import MODES
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.units import parse_cpus
+from pyswarm.cli.stack.objects import check_filled
+from pyswarm.common.docker.image import is_image_reference
 
 IMAGE_LABEL = "com.docker.stack.image"
 MAX_SERVICE_NAME_CHARS = 63

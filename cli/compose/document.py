@@ -18,7 +18,7 @@ from yaml.scanner import Scanner
 from pyswarm.cli.compose.budget import Budget
 from pyswarm.cli.compose.scalars import resolve
 from pyswarm.cli.compose.value import ComposeError, Value, member
-from pyswarm.cli.errors import CliError
+from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.text_files import text_of
 
 MAX_DEPTH = 100

@@ -7,7 +7,7 @@ import yaml
 from pyswarm.cli.compose import schema
 from pyswarm.cli.compose.merge import Config
 from pyswarm.cli.compose.scalars import resolve
-from pyswarm.cli.units import go_duration
+from pyswarm.cli.shared.units import go_duration
 
 #: Keys whose numbers are nanoseconds or bytes, and are printed as text.
 _DURATIONS = frozenset(

@@ -5,8 +5,8 @@ from typing import Any, NamedTuple
 
 from pyswarm.cli.compose.merge import Config
 from pyswarm.cli.compose.value import ComposeError, InvalidValue, Value, position_of
-from pyswarm.cli.option_values import parse_device
-from pyswarm.cli.units import parse_size
+from pyswarm.cli.service.options.values import parse_device
+from pyswarm.cli.shared.units import parse_size
 from pyswarm.common.plain_options import PLAIN_OPTIONS
 
 Spec = dict[str, Any]
@@ -40,7 +40,7 @@ def host_options(key: str, service: Config) -> Spec:
 
 
 def apply_plain_options(template: Spec, key: str, service: Config) -> None:
-    """Puts the plain options of the service called ``key`` into its task template, in place; raises InvalidValue."""
+    """Writes the plain options of the service called ``key`` into its task template; raises InvalidValue."""
     for given, option in PLAIN_KEYS.items():
         if given not in service:
             continue

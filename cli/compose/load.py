@@ -13,9 +13,9 @@ from pyswarm.cli.compose.interpolation import Interpolation
 from pyswarm.cli.compose.merge import Config, merged
 from pyswarm.cli.compose.shapes import FormatVersion
 from pyswarm.cli.compose.value import ComposeError, Value, member, position_of
-from pyswarm.cli.errors import CliError, UsageError
-from pyswarm.cli.input_files import MIB, read_input
-from pyswarm.cli.key_values import read_environment_file, variables_in
+from pyswarm.cli.shared.errors import CliError, UsageError
+from pyswarm.cli.shared.input_files import MIB, read_input
+from pyswarm.cli.shared.key_values import read_environment_file, variables_in
 from pyswarm.common.text import is_number
 
 MAX_FILE_BYTES = 4 * MIB

@@ -6,7 +6,7 @@ from typing import Any
 from pyswarm.cli.compose.merge import Config
 from pyswarm.cli.compose.names import labelled, scoped
 from pyswarm.cli.compose.value import InvalidValue
-from pyswarm.cli.units import parse_size
+from pyswarm.cli.shared.units import parse_size
 
 Spec = dict[str, Any]
 

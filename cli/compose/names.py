@@ -1,7 +1,7 @@
 """The names of a stack's objects in the cluster, and the label that they have. Pure."""
 
 from pyswarm.cli.compose.merge import Config
-from pyswarm.common.labels import STACK_LABEL
+from pyswarm.common.docker.labels import STACK_LABEL
 
 
 def scoped(stack: str, name: str, obj: Config | None = None) -> str:

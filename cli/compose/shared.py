@@ -6,7 +6,7 @@ from typing import Any
 from pyswarm.cli.compose import words
 from pyswarm.cli.compose.scalars import as_text
 from pyswarm.cli.compose.shapes import STRING, ConvertedShape, Either, Items, MappingOf, Scalar, Shape
-from pyswarm.cli.units import parse_cpus, parse_duration, parse_size
+from pyswarm.cli.shared.units import parse_cpus, parse_duration, parse_size
 
 NOTHING = Scalar("empty")
 STRINGS = Items(STRING, unique=True)

@@ -2,7 +2,7 @@
 
 from typing import Any, NamedTuple
 
-from pyswarm.cli.errors import CliError
+from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.text import MAX_EXCERPT_CHARS
 
 

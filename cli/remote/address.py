@@ -4,7 +4,7 @@ import re
 from typing import NamedTuple
 from urllib.parse import unquote, urlsplit
 
-from pyswarm.cli.errors import CliError
+from pyswarm.cli.shared.errors import CliError
 
 #: ssh puts these names into the shell commands of its configuration, such as ProxyCommand.
 _NAME = re.compile(r"(?!-)[\w.:@%+-]+")

@@ -17,8 +17,8 @@ from contextlib import suppress
 from io import BufferedReader, RawIOBase
 from typing import Any, Literal
 
-from pyswarm.cli.endpoint import DEFAULT_SOCKET
-from pyswarm.cli.localhttp import ConnectionFailed, Stream
+from pyswarm.cli.api.endpoint import DEFAULT_SOCKET
+from pyswarm.cli.api.http import ConnectionFailed, Stream
 from pyswarm.cli.remote.address import parse_address
 
 #: Turns off what a user's configuration has for interactive logins, as scp does.

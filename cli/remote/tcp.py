@@ -8,11 +8,11 @@ from io import BufferedReader, RawIOBase
 from pathlib import Path
 from typing import Any, Literal
 
-from pyswarm.cli.endpoint import TlsFiles
-from pyswarm.cli.errors import CliError
-from pyswarm.cli.input_files import MAX_CREDENTIAL_BYTES, read_file
-from pyswarm.cli.localhttp import ConnectionFailed, HungUp, Stream
+from pyswarm.cli.api.endpoint import TlsFiles
+from pyswarm.cli.api.http import ConnectionFailed, HungUp, Stream
 from pyswarm.cli.remote.address import parse_address
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_file
 
 _PLAIN_PORT, _TLS_PORT = 2375, 2376
 _CONNECT_TIMEOUT_S = 30.0

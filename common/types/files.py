@@ -32,7 +32,7 @@ class LeftBy(Object, frozen=True):
 class Secret(Object, frozen=True):
     """A secret as stored. Its content must be removed before clients see it.
 
-    Each later version of the content is an object of its own (``common.fileversions``).
+    Each later version of the content is an object of its own (``common.docker.secret_versions``).
     """
 
     id: str

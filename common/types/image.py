@@ -13,8 +13,8 @@ class ImageQuery(Object, frozen=True):
 
 
 class ImageCopy(Object, frozen=True):
-    """A node's image of some name, by the ``key`` of its content (``common.imagecontent``). Without a key there is
-    no image."""
+    """A node's image of some name, by the ``key`` of its content (``common.docker.image_content``). Without a key
+    there is no image."""
 
     node_id: str = ""
     hostname: str = ""

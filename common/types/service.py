@@ -235,7 +235,8 @@ class ServiceExtras(Object, frozen=True):
     #: ``follow``: a slot's tasks stay on the node with its named volumes. ``free``: they may run on any node.
     volume_placement: str = "follow"
     #: Filled in by managers, and not shown: the content that the image's name meant when the service got this
-    #: spec, by its key (``common.imagecontent``). Empty if a registry's digest says that, or no node had it.
+    #: spec, by its key (``common.docker.image_content``). Empty if a registry's digest says that, or no node
+    #: had it.
     image_key: Annotated[str, Since(2)] = ""
     #: Likewise: the key has changed while the task template stayed, so tasks without a key have an older build.
     image_rebuilt: Annotated[bool, Since(3)] = False

@@ -5,12 +5,12 @@ import asyncio
 import sys
 
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.log import configure_logging
+from pyswarm.common.runtime.log import configure_logging
 from pyswarm.common.text import escaped
 from pyswarm.daemon.doctor.diagnosis import diagnose
 from pyswarm.daemon.doctor.facts import Facts
 from pyswarm.daemon.doctor.gather import facts_of_host
-from pyswarm.daemon.preflight import check_root
+from pyswarm.daemon.membership.preflight import check_root
 
 
 def main() -> int:

@@ -16,18 +16,18 @@ from cryptography import x509
 from pyswarm.agent.engine import DockerEngine, EngineError
 from pyswarm.agent.engine.endpoints import EGRESS
 from pyswarm.agent.hostfacts import routes_now
-from pyswarm.common.engine_settings import engine_settings
+from pyswarm.common.docker.engine_settings import engine_settings
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PyswarmError
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import ENGINE_NETWORKS
-from pyswarm.daemon import preflight
 from pyswarm.daemon.addresses import choose_advertise_addr, host_addresses, port_of
 from pyswarm.daemon.doctor.facts import DiskSpace, EngineFacts, Facts
 from pyswarm.daemon.doctor.managers import check_manager
 from pyswarm.daemon.doctor.programs import firewalls, listeners_in, missing_features, output_of
-from pyswarm.daemon.initoptions import check_pools
+from pyswarm.daemon.membership import preflight
+from pyswarm.daemon.membership.init_options import check_pools
+from pyswarm.daemon.membership.state import Folders, Membership, load_membership
 from pyswarm.daemon.options import Options, options_of
-from pyswarm.daemon.state import Folders, Membership, load_membership
 from pyswarm.overlay.api import VXLAN_OVERHEAD_BYTES, OverlayError, RunningContainer, failed_lookups, overlay_mtu
 
 INFO_LIMIT_S = 10.0

@@ -10,9 +10,9 @@ from email.utils import parsedate_to_datetime
 
 import aiohttp
 
-from pyswarm.common.joining import ROOT_PATH
+from pyswarm.common.security.joining import ROOT_PATH
 from pyswarm.daemon.doctor.facts import ManagerFacts
-from pyswarm.daemon.joinport import join_endpoint
+from pyswarm.daemon.membership.join_port import join_endpoint
 from pyswarm.overlay.linux.ping import echo_request, read_reply
 
 LIMIT_S = 5.0

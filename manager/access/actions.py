@@ -9,9 +9,9 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding
 from msgspec.structs import replace
 
-from pyswarm.common.clock import Clock
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound, Unavailable
-from pyswarm.common.origin import ORIGIN
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import PERMISSIONS, Access, Cluster, User, UserCertificate, timestamp
 from pyswarm.common.types.user import ROLES

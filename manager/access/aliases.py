@@ -7,8 +7,8 @@ service's full name must reach that service alone.
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import AlreadyExists
-from pyswarm.common.labels import STACK_LABEL
 from pyswarm.common.types import ServiceSpec, User
 from pyswarm.manager.access.patterns import pattern_of
 from pyswarm.manager.access.visibility import has_limited_operator

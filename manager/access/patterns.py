@@ -4,9 +4,9 @@ import re
 from itertools import islice
 from typing import Literal, NamedTuple
 
+from pyswarm.common.docker.templates import TemplateValues, filled, has_template
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.ids import ID_LENGTH
-from pyswarm.common.templates import TemplateValues, filled, has_template
 from pyswarm.common.types import ServiceSpec
 
 #: The fields whose values the spec determines.

@@ -2,13 +2,13 @@
 
 from collections.abc import Iterator
 
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.secret_versions import file_of
+from pyswarm.common.docker.secrets_configs import file_uses, key_of
+from pyswarm.common.docker.volume_drivers import lies_elsewhere
 from pyswarm.common.errors import NotFound, PermissionDenied
-from pyswarm.common.files import file_uses, key_of
-from pyswarm.common.fileversions import file_of
-from pyswarm.common.labels import STACK_LABEL
 from pyswarm.common.policy import WORDS, permissions_of
 from pyswarm.common.types import Config, Network, Secret, Service, ServiceSpec, TaskSpec, User
-from pyswarm.common.volumedrivers import lies_elsewhere
 from pyswarm.manager.access.patterns import reads_labels
 from pyswarm.manager.access.visibility import sees, stack_of, stacks_in_words, view_for
 from pyswarm.manager.access.volumes import require_own_volumes

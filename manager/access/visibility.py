@@ -7,11 +7,11 @@ as names, ports and addresses that are taken.
 from collections.abc import Callable, Iterable
 from typing import Any, TypeVar
 
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.secret_versions import file_of
+from pyswarm.common.docker.secrets_configs import file_keys, key_of
 from pyswarm.common.errors import PermissionDenied, Unavailable
-from pyswarm.common.files import file_keys, key_of
-from pyswarm.common.fileversions import file_of
-from pyswarm.common.labels import STACK_LABEL
-from pyswarm.common.origin import ORIGIN, Origin
+from pyswarm.common.security.origin import ORIGIN, Origin
 from pyswarm.common.types import ClusterEvent, Config, Network, Secret, Service, ServiceSpec, Task, User, Volume
 from pyswarm.manager.state import Stored, View
 from pyswarm.manager.state.references import file_versions

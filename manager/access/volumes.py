@@ -7,8 +7,8 @@
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
+from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import AlreadyExists, PermissionDenied
-from pyswarm.common.labels import STACK_LABEL
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Mount, ServiceSpec, User, VolumeInfo
 from pyswarm.manager.access.patterns import Pattern, pattern_of

@@ -4,9 +4,9 @@ from collections.abc import Sequence
 
 import msgspec
 
-from pyswarm.common.clock import Clock
 from pyswarm.common.errors import NotLeader, OutcomeUnknown, PyswarmError, Unavailable
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Network, Service, Task, TaskState, TaskStatus
 from pyswarm.manager.allocator.addresses import AddressPlanner, Allocation, needs_allocation
 from pyswarm.manager.allocator.subnets import allocate_network

@@ -5,10 +5,10 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from pyswarm.common.clock import Clock
 from pyswarm.common.errors import OutcomeUnknown, PermissionDenied, PyswarmError
-from pyswarm.common.origin import ORIGIN, Origin
-from pyswarm.common.tls import peer_identity
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.security.origin import ORIGIN, Origin
+from pyswarm.common.security.tls import peer_identity
 from pyswarm.common.types import ClusterEvent
 from pyswarm.manager.access import require_caller, require_role
 from pyswarm.manager.audit.request import AuditedRequest, attributed, hostname_of

@@ -6,7 +6,7 @@ from typing import Any
 import msgspec
 
 from pyswarm.common.formats import spec_part
-from pyswarm.common.origin import Origin
+from pyswarm.common.security.origin import Origin
 from pyswarm.common.text import one_line
 from pyswarm.common.types import ClusterEvent
 from pyswarm.manager.access import check_change, require_caller

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.serialization import (
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
-from pyswarm.common.tls import MANAGER_OU, WORKER_OU, manager_name, node_name
+from pyswarm.common.security.tls import MANAGER_OU, WORKER_OU, manager_name, node_name
 
 _BACKDATE = timedelta(hours=1)
 _ROOT_LIFE = timedelta(days=20 * 365)
@@ -69,8 +69,8 @@ def create_root(cluster_id: str, now: datetime | None = None, serial: str = "") 
 
 
 def succession(old_cert_pem: bytes, old_key_pem: bytes, new_cert_pem: bytes) -> bytes:
-    """A certificate of the new root's key and name that the old root signs. ``common.roots`` says what it is
-    for."""
+    """A certificate of the new root's key and name that the old root signs. ``common.security.roots`` says what
+    it is for."""
     old, new = (x509.load_pem_x509_certificate(pem) for pem in (old_cert_pem, new_cert_pem))
     builder = (
         x509.CertificateBuilder()

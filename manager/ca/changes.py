@@ -5,12 +5,12 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
-from pyswarm.common.clock import Clock
-from pyswarm.common.csr import new_key_and_request
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, Unavailable
 from pyswarm.common.ids import new_id
-from pyswarm.common.roots import key_id, roots_in
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.security.csr import new_key_and_request
+from pyswarm.common.security.roots import key_id, roots_in
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import Cluster, ClusterSpec, ExternalCA, timestamp
 from pyswarm.manager.ca.authority import create_root
 from pyswarm.manager.ca.given import checked_key, checked_root

@@ -15,10 +15,10 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import Unavailable
-from pyswarm.common.log import get_logger
-from pyswarm.common.roots import certificates_in, extension_of, is_issued_by, key_id
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.roots import certificates_in, extension_of, is_issued_by, key_id
+from pyswarm.common.security.tls import TLSIdentity, client_context, show_certificate
 from pyswarm.common.text import one_line
-from pyswarm.common.tls import TLSIdentity, client_context, show_certificate
 from pyswarm.common.types import ExternalCA
 
 log = get_logger("ca")

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.roots import certificates_in, extension_of, id_of_key, is_issued_by, key_id
+from pyswarm.common.security.roots import certificates_in, extension_of, id_of_key, is_issued_by, key_id
 
 MIN_LIFE = timedelta(days=365)
 _CURVES = ("secp256r1", "secp384r1", "secp521r1")

@@ -2,9 +2,9 @@
 
 from collections.abc import Callable
 
-from pyswarm.common.clock import Clock
-from pyswarm.common.jointoken import new_join_token
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.join_token import new_join_token
 from pyswarm.common.types import Cluster, JoinTokens
 from pyswarm.manager.ca.rotation import next_step
 from pyswarm.manager.state import Store, Transaction

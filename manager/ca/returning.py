@@ -26,11 +26,11 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from pyswarm.common.credentials import credentials_of, is_locked, unlocked_credentials_of
 from pyswarm.common.errors import FailedPrecondition, NodeRemoved, PermissionDenied
-from pyswarm.common.joining import ReturnRequest, to_prove
-from pyswarm.common.roots import certificates_in, issuer_among, key_id, roots_in
-from pyswarm.common.tls import identity_of
+from pyswarm.common.security.credentials import credentials_of, is_locked, unlocked_credentials_of
+from pyswarm.common.security.joining import ReturnRequest, to_prove
+from pyswarm.common.security.roots import certificates_in, issuer_among, key_id, roots_in
+from pyswarm.common.security.tls import identity_of
 from pyswarm.common.types import Cluster, Node
 from pyswarm.manager.state import View
 

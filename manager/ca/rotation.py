@@ -16,9 +16,9 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from pyswarm.common.credentials import credentials_of, is_locked
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.roots import root_ids
+from pyswarm.common.security.credentials import credentials_of, is_locked
+from pyswarm.common.security.roots import root_ids
 from pyswarm.common.types import Cluster, JoinTokens, Node, NodeRole, NodeState, RootRotation, RotationStage
 from pyswarm.manager.ca.authority import succession
 

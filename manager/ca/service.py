@@ -3,7 +3,7 @@
 from typing import Any
 
 from pyswarm.common.errors import PermissionDenied, Unavailable
-from pyswarm.common.tls import PeerIdentity, TLSIdentity, peer_identity
+from pyswarm.common.security.tls import PeerIdentity, TLSIdentity, peer_identity
 from pyswarm.manager.ca.rotation import roots_for
 from pyswarm.manager.ca.signing import recertify
 from pyswarm.manager.state import Store

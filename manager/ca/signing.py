@@ -2,8 +2,8 @@
 
 import asyncio
 
-from pyswarm.common.roots import id_of_key, key_id, roots_in
-from pyswarm.common.tls import TLSIdentity, locked_name
+from pyswarm.common.security.roots import id_of_key, key_id, roots_in
+from pyswarm.common.security.tls import TLSIdentity, locked_name
 from pyswarm.common.types import Cluster, ExternalCA, Node, NodeRole
 from pyswarm.manager.ca.authority import node_names, node_subject, requested_key, sign_node_certificate
 from pyswarm.manager.ca.external import CertificateSubject, sign_externally

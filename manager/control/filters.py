@@ -5,8 +5,8 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, TypeVar
 
+from pyswarm.common.docker.secrets_configs import FileKind
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.files import FileKind
 from pyswarm.common.ids import ID_LENGTH
 from pyswarm.common.types import Config, Network, Node, Secret, Service, Task, TaskState, Volume
 from pyswarm.manager.fileversions.present import listed

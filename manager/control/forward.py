@@ -12,11 +12,11 @@ from typing import Any
 import grpc
 import grpc.aio
 
-from pyswarm.common.clock import Clock
 from pyswarm.common.errors import FailedPrecondition, Leaderless, NotLeader, OutcomeUnknown, PyswarmError
 from pyswarm.common.formats import is_marked
-from pyswarm.common.origin import origin_metadata
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.security.origin import origin_metadata
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.manager.leading.leadership import LeaderRef, RaftLeadership, not_leader
 from pyswarm.proto.control.calls import Call, Effect, Reply, Request
 from pyswarm.proto.control.streams import control_calls

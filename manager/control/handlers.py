@@ -5,12 +5,12 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from pyswarm.common.clock import Clock
 from pyswarm.common.decoding import UNREADABLE_DATA
+from pyswarm.common.docker.secrets_configs import FileKind
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.files import FileKind
 from pyswarm.common.formats import decode_spec
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import (
     ClusterEvent,
     ClusterSpec,
@@ -29,23 +29,23 @@ from pyswarm.common.types import (
 from pyswarm.manager.access import UserActions, callers_view
 from pyswarm.manager.audit import Auditor, AuditTrail
 from pyswarm.manager.ca.changes import CAChanges
-from pyswarm.manager.control.actions import COMMIT_RESERVE_S, Actions
-from pyswarm.manager.control.engine_reach import EngineReach
-from pyswarm.manager.control.file_actions import FileActions
+from pyswarm.manager.control.actions.engine_reach import EngineReach
+from pyswarm.manager.control.actions.images import ImageActions
+from pyswarm.manager.control.actions.network_check import NetworkCheckActions
+from pyswarm.manager.control.actions.networks_cluster import COMMIT_RESERVE_S, Actions
+from pyswarm.manager.control.actions.nodes import Managers, NodeActions
+from pyswarm.manager.control.actions.secrets_configs import FileActions
+from pyswarm.manager.control.actions.services import ServiceActions, StoredService
+from pyswarm.manager.control.actions.stack_check import StackCheck
+from pyswarm.manager.control.actions.volumes.copies import VolumeCopies
+from pyswarm.manager.control.actions.volumes.listing_removal import VolumeActions
+from pyswarm.manager.control.actions.volumes.mounted import MountedVolumes
+from pyswarm.manager.control.actions.volumes.warnings import VolumeWarnings
+from pyswarm.manager.control.actions.why import WhyActions
 from pyswarm.manager.control.filters import decode_filters
 from pyswarm.manager.control.forward import UNREADABLE, LeaderCalls
-from pyswarm.manager.control.image_actions import ImageActions
-from pyswarm.manager.control.mounted_volumes import MountedVolumes
-from pyswarm.manager.control.network_check import NetworkCheckActions
-from pyswarm.manager.control.node_actions import Managers, NodeActions
 from pyswarm.manager.control.reads import Reads
 from pyswarm.manager.control.replies import encoded
-from pyswarm.manager.control.service_actions import ServiceActions, StoredService
-from pyswarm.manager.control.stack_check import StackCheck
-from pyswarm.manager.control.volume_actions import VolumeActions
-from pyswarm.manager.control.volume_copies import VolumeCopies
-from pyswarm.manager.control.volume_warnings import VolumeWarnings
-from pyswarm.manager.control.why_actions import WhyActions
 from pyswarm.manager.enginelinks import EngineSockets
 from pyswarm.manager.images import ImageCopies
 from pyswarm.manager.leading.leadership import RaftLeadership

@@ -8,12 +8,12 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import cast
 
 from pyswarm.common.errors import InvalidArgument, Unavailable
-from pyswarm.common.origin import ORIGIN
+from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import Node, Object, RegistryAuth, Service
 from pyswarm.manager.access import UserActions, callers_view, may_use_logins, require_caller
 from pyswarm.manager.audit import AuditTrail
 from pyswarm.manager.control import filters
-from pyswarm.manager.control.node_actions import NodeActions, cluster_of
+from pyswarm.manager.control.actions.nodes import NodeActions, cluster_of
 from pyswarm.manager.control.replies import encoded, page
 from pyswarm.manager.control.statuses import status_of
 from pyswarm.manager.control.task_names import find_task

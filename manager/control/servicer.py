@@ -8,13 +8,13 @@ import grpc
 import grpc.aio
 from prometheus_client import CollectorRegistry, Counter, Histogram
 
-from pyswarm.common.clock import Clock
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.origin import ORIGIN, origin_in
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.security.origin import ORIGIN, origin_in
+from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.manager.control.actions.nodes import Managers
 from pyswarm.manager.control.forward import NO_LEADER, LeaderCalls, forwarded_by
 from pyswarm.manager.control.handlers import HANDLERS, Context, Handler, Handlers
-from pyswarm.manager.control.node_actions import Managers
 from pyswarm.manager.enginelinks import EngineSockets
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.nodequery import QueryBroker

@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
-from pyswarm.common.files import FileKey, file_keys
-from pyswarm.common.nodeformats import read_by
+from pyswarm.common.docker.secrets_configs import FileKey, file_keys
+from pyswarm.common.node_formats import read_by
 from pyswarm.common.types import Config, Network, Secret, Task, TaskState
 from pyswarm.manager.registries import awaits_image, with_login
 from pyswarm.manager.state import View

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from pyswarm.common.clock import Clock
+from pyswarm.common.runtime.clock import Clock
 
 QUIET_DELAY_S = 0.01
 BATCH_S = 0.1

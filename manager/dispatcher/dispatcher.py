@@ -14,12 +14,12 @@ import msgspec
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from pyswarm.common.clock import Clock
 from pyswarm.common.errors import NodeRemoved, PermissionDenied, PyswarmError
 from pyswarm.common.ids import new_id
-from pyswarm.common.log import get_logger
-from pyswarm.common.origin import Origin
-from pyswarm.common.tls import PeerIdentity
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.origin import Origin
+from pyswarm.common.security.tls import PeerIdentity
 from pyswarm.common.types import (
     SECOND_NS,
     ClusterSpec,

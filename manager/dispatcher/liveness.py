@@ -11,8 +11,8 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from pyswarm.common.credentials import as_reported
-from pyswarm.common.nodeformats import PLUGIN_TYPE
+from pyswarm.common.node_formats import PLUGIN_TYPE
+from pyswarm.common.security.credentials import as_reported
 from pyswarm.common.types import Node, NodeDescription, NodeState, NodeStatus
 
 GRACE = 3

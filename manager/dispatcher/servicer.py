@@ -6,7 +6,7 @@ from typing import Any
 from urllib.parse import unquote
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.tls import peer_identity
+from pyswarm.common.security.tls import peer_identity
 from pyswarm.manager.dispatcher.dispatcher import Dispatcher
 from pyswarm.manager.dispatcher.wire import attachment_wish
 from pyswarm.proto.errors import errors_to_caller

@@ -2,9 +2,9 @@
 
 import asyncio
 
-from pyswarm.common.clock import Clock
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
+from pyswarm.common.runtime.clock import Clock
 from pyswarm.manager.dispatcher.assignments import AssignmentSet
 from pyswarm.manager.dispatcher.batching import BatchTrigger
 

@@ -6,10 +6,10 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from pyswarm.common.clock import Clock
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.log import get_logger
-from pyswarm.common.tasks import wait_at_most
+from pyswarm.common.runtime.asyncio_tasks import wait_at_most
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Node, NodeState, NodeStatus, timestamp
 from pyswarm.manager.dispatcher.liveness import ADMISSION_GRACE_S, Liveness, status_due
 from pyswarm.manager.dispatcher.session import AgentSession

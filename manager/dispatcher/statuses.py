@@ -10,9 +10,9 @@ from datetime import datetime
 import msgspec
 from msgspec.structs import replace
 
-from pyswarm.common.clock import Clock
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PyswarmError
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Task, TaskState, TaskStatus
 from pyswarm.manager.dispatcher.batching import BatchTrigger
 from pyswarm.manager.dispatcher.macs import networks_with

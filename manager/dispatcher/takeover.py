@@ -7,8 +7,8 @@ not even refuse a connection, the host is lost, and the leader need not wait tha
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from pyswarm.common.clock import Clock
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.manager.dispatcher.liveness import Liveness
 from pyswarm.manager.membership.tcp_probe import TcpProbeResult, tcp_probe
 from pyswarm.manager.state import Store

@@ -23,8 +23,8 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
-from pyswarm.common.clock import Clock
 from pyswarm.common.fence import Fence
+from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Task, TaskState
 
 #: A host whose etcd or data plane is not in order must not keep tasks from stopping for ever; one that is only

@@ -11,11 +11,11 @@ from collections.abc import AsyncGenerator
 from contextlib import suppress
 from typing import Any
 
-from pyswarm.common.clock import Clock
 from pyswarm.common.errors import InvalidArgument, PermissionDenied, Unavailable
-from pyswarm.common.hangup import Hangup
 from pyswarm.common.ids import new_id
-from pyswarm.common.tasks import until_first_ends, wait_at_most
+from pyswarm.common.runtime.asyncio_tasks import until_first_ends, wait_at_most
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.system.hangup import Hangup
 from pyswarm.common.text import one_line
 from pyswarm.manager.state import Store
 from pyswarm.proto.enginedata import next_of, receive_into, send_from, write_to

@@ -11,9 +11,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from pyswarm.common.errors import PyswarmError, Unavailable
-from pyswarm.common.listener import bind_socket
-from pyswarm.common.log import get_logger
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.system.listener import bind_socket
 from pyswarm.manager.enginelinks.links import EngineLinks
 
 log = get_logger("engine-links")

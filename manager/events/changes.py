@@ -9,7 +9,7 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from pyswarm.common.fileversions import file_of, split_name
+from pyswarm.common.docker.secret_versions import file_of, split_name
 from pyswarm.common.types import ClusterEvent, Config, Network, Node, Secret, Service
 from pyswarm.manager.state.entry import Stored, kind_of
 

@@ -11,10 +11,10 @@ from itertools import chain
 
 from prometheus_client import CollectorRegistry, Gauge
 
-from pyswarm.common.clock import Clock
 from pyswarm.common.errors import Unavailable
-from pyswarm.common.origin import Origin
-from pyswarm.common.quotas import EVENT_WATCHERS
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.quotas import EVENT_WATCHERS
+from pyswarm.common.security.origin import Origin
 from pyswarm.common.types import ClusterEvent
 from pyswarm.manager.access import require_caller, sees_event
 from pyswarm.manager.events.changes import Told, described, leader_changed

@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from pyswarm.common.origin import origin_in
+from pyswarm.common.security.origin import origin_in
 from pyswarm.manager.events.feed import EventFeed
 from pyswarm.proto.errors import errors_to_caller
 from pyswarm.proto.v1 import events_pb2 as pb

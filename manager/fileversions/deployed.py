@@ -7,8 +7,8 @@ it stays with a newer one. The digest never leaves the managers, as it would all
 
 import hmac
 
-from pyswarm.common.files import FileKind
-from pyswarm.common.labels import STACK_LABEL
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.secrets_configs import FileKind
 from pyswarm.common.types import Config, ConfigSpec, Secret, SecretSpec
 from pyswarm.manager.fileversions.following import followed
 from pyswarm.manager.state import View

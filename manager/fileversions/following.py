@@ -1,7 +1,7 @@
 """Which versions of secrets and configs a service's spec has. Pure.
 
 A reference in a stored spec has the id of a version. Its name tells whether it follows newer ones
-(``common.fileversions``).
+(``common.docker.secret_versions``).
 """
 
 from collections.abc import Mapping
@@ -9,8 +9,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from pyswarm.common.files import FileKey, FileUse, file_uses
-from pyswarm.common.fileversions import file_of, number_of, split_name
+from pyswarm.common.docker.secret_versions import file_of, number_of, split_name
+from pyswarm.common.docker.secrets_configs import FileKey, FileUse, file_uses
 from pyswarm.common.types import ContainerSpec, Service, TaskSpec
 
 #: The id of a version for each secret or config.

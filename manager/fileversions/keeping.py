@@ -2,8 +2,8 @@
 
 from msgspec.structs import replace
 
-from pyswarm.common.files import FileKey, FileKind, file_keys, key_of
-from pyswarm.common.fileversions import file_of
+from pyswarm.common.docker.secret_versions import file_of
+from pyswarm.common.docker.secrets_configs import FileKey, FileKind, file_keys, key_of
 from pyswarm.common.types import Config, ConfigSpec, Secret, SecretSpec, Service
 from pyswarm.manager.orchestrator.plan_rollback import is_active, is_halted
 from pyswarm.manager.state import Transaction, View

@@ -7,8 +7,8 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
-from pyswarm.common.files import FileKey
-from pyswarm.common.fileversions import number_of, split_name, versioned
+from pyswarm.common.docker.secret_versions import number_of, split_name, versioned
+from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.types import Config, LeftBy, Secret, Service, TaskSpec
 from pyswarm.manager.fileversions.following import STAYS, followed
 from pyswarm.manager.state import Transaction

@@ -4,8 +4,8 @@ from collections.abc import Collection, Iterator
 
 from msgspec.structs import replace
 
-from pyswarm.common.files import FileKind, key_of
-from pyswarm.common.fileversions import file_of, split_name, versioned
+from pyswarm.common.docker.secret_versions import file_of, split_name, versioned
+from pyswarm.common.docker.secrets_configs import FileKind, key_of
 from pyswarm.common.types import Config, FileHistory, FileVersion, LeftBy, Secret, ServiceSpec
 from pyswarm.manager.fileversions.following import Versions, followed, with_versions
 from pyswarm.manager.fileversions.leaving import has_left

@@ -10,9 +10,9 @@ import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.decoding import UNREADABLE_DATA
+from pyswarm.common.docker.image import is_image_reference
+from pyswarm.common.docker.image_content import is_key
 from pyswarm.common.errors import NotFound, PyswarmError, Unavailable
-from pyswarm.common.image import is_image_reference
-from pyswarm.common.imagecontent import is_key
 from pyswarm.common.types import ImageCopy, ImageOrder, ImageQuery, Node, Service, ServiceSpec
 from pyswarm.manager.images.choice import difference, in_order, is_decided, is_newer_than_tasks, is_outdated
 from pyswarm.manager.nodequery import QueryBroker

@@ -15,9 +15,9 @@ from typing import IO, Any
 
 import msgspec
 
-from pyswarm.common.clock import Clock
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, Unavailable
 from pyswarm.common.ids import new_id
+from pyswarm.common.runtime.clock import Clock
 
 PIECE_BYTES = 512 * 1024
 

@@ -5,9 +5,9 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
-from pyswarm.common.clock import Clock
+from pyswarm.common.docker.image import with_tag
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.image import with_tag
+from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import ImageInfo, timestamp
 from pyswarm.manager.orchestrator.trial import is_on_trial
 from pyswarm.manager.state import Store, View

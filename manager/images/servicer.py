@@ -6,10 +6,10 @@ from collections.abc import AsyncIterator
 from contextlib import aclosing
 from typing import Any
 
+from pyswarm.common.docker.image import is_image_reference
 from pyswarm.common.errors import InvalidArgument, PermissionDenied, Unavailable
-from pyswarm.common.image import is_image_reference
+from pyswarm.common.security.tls import peer_identity
 from pyswarm.common.text import excerpt
-from pyswarm.common.tls import peer_identity
 from pyswarm.common.types import ImageInfo
 from pyswarm.manager.images.layer_cache import LayerCache
 from pyswarm.manager.images.needs import ImageNeeds

@@ -8,12 +8,12 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from typing import Protocol
 
-from pyswarm.common.clock import Clock
+from pyswarm.common.docker.image_content import ImageContent, configuration_for, content_described
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, PyswarmError, Unavailable
 from pyswarm.common.ids import new_id
-from pyswarm.common.imagecontent import ImageContent, configuration_for, content_described
-from pyswarm.common.log import get_logger
-from pyswarm.common.tasks import TaskGroupOwner, wait_at_most
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.text import one_line
 from pyswarm.common.types import ImageCopy
 from pyswarm.manager.images.layer_cache import CachedImage, LayerCache

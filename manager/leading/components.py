@@ -6,8 +6,8 @@ from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Protocol
 
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.log import get_logger
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.log import get_logger
 
 log = get_logger("leader")
 

@@ -9,11 +9,11 @@ read: until then the manager may go back to it.
 
 import asyncio
 
-from pyswarm.common.clock import Clock
-from pyswarm.common.csr import new_key_and_request
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.log import get_logger
-from pyswarm.common.tls import TLSIdentity, locked_name
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.csr import new_key_and_request
+from pyswarm.common.security.tls import TLSIdentity, locked_name
 from pyswarm.common.types import Cluster
 from pyswarm.manager.ca.rotation import all_roots
 from pyswarm.manager.ca.signing import certify

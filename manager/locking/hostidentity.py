@@ -11,10 +11,10 @@ Whoever has the certificate's key is a manager. So it may not lie on the disk as
 
 from pathlib import Path
 
-from pyswarm.common.cipher import WrongKeyError
-from pyswarm.common.durable import link_durably, remove_durably, write_durably
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
-from pyswarm.common.tls import CERTIFICATE, TLSIdentity
+from pyswarm.common.security.cipher import WrongKeyError
+from pyswarm.common.security.tls import CERTIFICATE, TLSIdentity
+from pyswarm.common.system.durable import link_durably, remove_durably, write_durably
 from pyswarm.manager.raft import Keyring
 
 _PURPOSE = "identity"

@@ -10,10 +10,10 @@ from contextlib import aclosing
 
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from pyswarm.common.clock import Clock
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.origin import ORIGIN
-from pyswarm.common.quotas import LOG_READERS, Quota
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.quotas import LOG_READERS, Quota
+from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import NodeState
 from pyswarm.manager.leading.leadership import RaftLeadership, not_leader
 from pyswarm.manager.logs.nodefeed import NodeFeed

@@ -9,9 +9,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
 
+from pyswarm.common.docker.log_frames import TIME_CHARS, Cursor
+from pyswarm.common.docker.log_merge import Chunk
 from pyswarm.common.errors import InvalidArgument, PermissionDenied
-from pyswarm.common.logframes import TIME_CHARS, Cursor
-from pyswarm.common.logmerge import Chunk
 from pyswarm.common.text import one_line
 from pyswarm.common.types import Task
 from pyswarm.proto.errors import SessionInvalid

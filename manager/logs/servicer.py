@@ -12,8 +12,8 @@ from typing import Any
 import grpc.aio
 
 from pyswarm.common.errors import Unavailable
-from pyswarm.common.origin import ORIGIN, origin_in, origin_metadata
-from pyswarm.common.tls import TLSIdentity, peer_identity
+from pyswarm.common.security.origin import ORIGIN, origin_in, origin_metadata
+from pyswarm.common.security.tls import TLSIdentity, peer_identity
 from pyswarm.manager.control.forward import FORWARDED_KEY, WATCH_LEADER_S, leader_elsewhere, was_forwarded
 from pyswarm.manager.leading.leadership import LeaderRef, RaftLeadership
 from pyswarm.manager.logs.broker import LogBroker

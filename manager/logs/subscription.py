@@ -7,12 +7,12 @@ Later lines are passed on as they come. Nodes that could not be asked are named 
 import asyncio
 from collections.abc import AsyncGenerator, Callable
 
-from pyswarm.common.clock import Clock
+from pyswarm.common.docker.log_merge import Chunk, Merge
 from pyswarm.common.errors import InvalidArgument, PyswarmError
 from pyswarm.common.ids import new_id
-from pyswarm.common.log import get_logger
-from pyswarm.common.logmerge import Chunk, Merge
-from pyswarm.common.tasks import wait_at_most
+from pyswarm.common.runtime.asyncio_tasks import wait_at_most
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.manager.logs.nodefeed import BacklogEnd, NodeFeed, State
 from pyswarm.manager.logs.target import LogTarget
 from pyswarm.manager.state import View

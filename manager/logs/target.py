@@ -3,8 +3,8 @@
 from collections.abc import Callable
 from datetime import timedelta
 
+from pyswarm.common.docker.log_frames import Cursor
 from pyswarm.common.errors import InvalidArgument, NotFound
-from pyswarm.common.logframes import Cursor
 from pyswarm.common.types import EPOCH, Node, NodeState, Task, TaskState
 from pyswarm.manager.logs.nodefeed import NodeFeed, OrderedTask, State
 from pyswarm.manager.logs.notice import incomplete

@@ -4,11 +4,11 @@ from pathlib import Path
 
 import msgspec
 
-from pyswarm.common.cipher import WrongKeyError
-from pyswarm.common.durable import write_durably
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.cipher import WrongKeyError
+from pyswarm.common.system.durable import write_durably
 from pyswarm.common.types import Cluster, Network, Node
 from pyswarm.manager.allocator.ingress import INGRESS
 from pyswarm.manager.allocator.meshindex import free_mesh_index

@@ -10,10 +10,10 @@ from contextlib import asynccontextmanager, contextmanager
 
 from msgspec.structs import replace
 
-from pyswarm.common.clock import Clock
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
 from pyswarm.common.formats import NEWEST_FORMAT
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Cluster
 from pyswarm.manager.leading.leadership import not_leader
 from pyswarm.manager.raft import RaftNode

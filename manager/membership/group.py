@@ -5,9 +5,9 @@ from collections.abc import Callable, Mapping
 
 from msgspec.structs import replace
 
-from pyswarm.common.clock import Clock
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import ManagerStatus, Node, NodeRole
 from pyswarm.manager.control.forward import NO_LEADER
 from pyswarm.manager.raft import RaftNode

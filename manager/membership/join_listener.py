@@ -7,9 +7,9 @@ import ssl
 from collections import Counter
 from collections.abc import Callable
 
-from pyswarm.common.clock import Clock
-from pyswarm.common.log import get_logger
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.proto.callbudget import CallBudget
 
 log = get_logger("joining")

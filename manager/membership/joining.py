@@ -7,7 +7,6 @@ from collections.abc import Awaitable, Callable, Sequence
 import msgspec
 from aiohttp import web
 
-from pyswarm.common.clock import Clock
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import (
     FailedPrecondition,
@@ -18,7 +17,10 @@ from pyswarm.common.errors import (
     Unavailable,
 )
 from pyswarm.common.ids import id_of
-from pyswarm.common.joining import (
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.join_token import same_token
+from pyswarm.common.security.joining import (
     CERTIFICATE_PATH,
     RETURN_PATH,
     ROOT_PATH,
@@ -30,11 +32,9 @@ from pyswarm.common.joining import (
     ReturnRequest,
     RootReply,
 )
-from pyswarm.common.jointoken import same_token
-from pyswarm.common.log import get_logger
-from pyswarm.common.origin import Origin
+from pyswarm.common.security.origin import Origin
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.text import is_hostname, one_line
-from pyswarm.common.tls import TLSIdentity
 from pyswarm.common.types import (
     Cluster,
     ManagerStatus,

@@ -3,11 +3,11 @@
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from pyswarm.common.clock import Clock
-from pyswarm.common.durable import write_durably
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
-from pyswarm.common.log import get_logger
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.common.system.durable import write_durably
 from pyswarm.manager.raft import Keyring, Member, RaftGeneration, RaftNode, parse_raft_generation
 from pyswarm.manager.raft.disk import Disk
 from pyswarm.manager.raft.meta import is_set_up

@@ -14,11 +14,11 @@ import grpc
 import grpc.aio
 
 from pyswarm.common.errors import FailedPrecondition, LeftBehind
-from pyswarm.common.log import get_logger
-from pyswarm.common.loopcalls import LoopCalls
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.loop_calls import LoopCalls
+from pyswarm.common.security.tls import TLSIdentity, peer_identity
 from pyswarm.common.text import is_number
-from pyswarm.common.tls import TLSIdentity, peer_identity
 from pyswarm.manager.membership.tcp_probe import TcpProbeResult, tcp_probe
 from pyswarm.manager.raft import RaftGeneration, parse_raft_generation
 from pyswarm.manager.state.entry import SCHEMA

@@ -11,8 +11,8 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from pyswarm.common.durable import read_struct, remove_durably
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.system.durable import read_struct, remove_durably
 from pyswarm.common.types import ManagerStatus, Node, NodeRole, NodeState
 from pyswarm.common.types.node import RESTORED_MESSAGE
 from pyswarm.manager.allocator.meshindex import free_mesh_index

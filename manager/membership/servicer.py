@@ -7,9 +7,9 @@ import grpc.aio
 import msgspec
 
 from pyswarm.common.errors import FailedPrecondition, PermissionDenied, Unavailable
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.tls import TLSIdentity, peer_identity
 from pyswarm.common.text import is_number
-from pyswarm.common.tls import TLSIdentity, peer_identity
 from pyswarm.common.types import ManagerStatus, NodeRole
 from pyswarm.manager.allocator.ports import require_unpublished
 from pyswarm.manager.leading.leadership import not_leader

@@ -12,12 +12,12 @@ from contextlib import aclosing
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from pyswarm.common.clock import Clock
 from pyswarm.common.errors import PyswarmError, Unavailable, error_from_code
 from pyswarm.common.ids import new_id
-from pyswarm.common.origin import ORIGIN
-from pyswarm.common.quotas import NODE_QUERIES, Quota
-from pyswarm.common.tasks import wait_at_most
+from pyswarm.common.runtime.asyncio_tasks import wait_at_most
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.quotas import NODE_QUERIES, Quota
+from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import one_line
 from pyswarm.common.types import NodeState
 from pyswarm.manager.leading.leadership import RaftLeadership, not_leader

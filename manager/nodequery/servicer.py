@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator
 from contextlib import aclosing
 from typing import Any
 
-from pyswarm.common.tls import peer_identity
+from pyswarm.common.security.tls import peer_identity
 from pyswarm.manager.nodequery.broker import QueryBroker
 from pyswarm.proto.errors import errors_to_caller
 from pyswarm.proto.v1 import nodequery_pb2 as pb

@@ -4,8 +4,8 @@ from typing import Final
 
 import msgspec
 
-from pyswarm.common import stopreasons
-from pyswarm.common.files import FileKey
+from pyswarm.common import stop_reasons
+from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.types import Service, Task, TaskState, UpdateStatus
 from pyswarm.common.types.task import MADE_BY_UPDATE
 
@@ -32,7 +32,7 @@ COMPLETED: Final = "another task of this slot completed"
 SERVICE_REMOVED: Final = "service removed"
 SURPLUS: Final = "another task has this slot"
 ENDED: Final = "ended"
-NOT_RESTARTED: Final = stopreasons.NOT_RESTARTED
+NOT_RESTARTED: Final = stop_reasons.NOT_RESTARTED
 
 
 class CreateTask(msgspec.Struct, frozen=True):

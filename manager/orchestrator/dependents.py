@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Collection, Iterable
 
-from pyswarm.common.files import FileKey
+from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.types import Service
 from pyswarm.manager.fileversions.following import followed, newer_versions
 from pyswarm.manager.orchestrator.plan_dependencies import listens

@@ -7,8 +7,8 @@ deployment to that client until it was silent for a while.
 
 from typing import NamedTuple
 
-from pyswarm.common.clock import Clock
-from pyswarm.common.labels import STACK_LABEL
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Config, Secret, Service, ServiceSpec
 from pyswarm.manager.fileversions.following import followed
 from pyswarm.manager.fileversions.present import newest_of, with_newest

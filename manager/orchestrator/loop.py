@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 
-from pyswarm.common.clock import Clock
+from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Node, NodeState, Service, Task, TaskState, timestamp
 from pyswarm.manager.orchestrator.actions import Plan, RollBack, Step
 from pyswarm.manager.orchestrator.commit import commit_steps, tasks_of

@@ -2,7 +2,7 @@
 
 import heapq
 
-from pyswarm.common.clock import Clock
+from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Cluster, ClusterSpec, Node, Service, Task
 from pyswarm.manager.orchestrator.actions import Step
 from pyswarm.manager.orchestrator.commit import commit_steps, tasks_of

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from datetime import datetime
 from typing import NamedTuple
 
-from pyswarm.common.files import FileKey
-from pyswarm.common.fileversions import number_of
+from pyswarm.common.docker.secret_versions import number_of
+from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.types import Service
 from pyswarm.manager.fileversions.following import followed, newer_versions
 from pyswarm.manager.fileversions.leaving import has_left

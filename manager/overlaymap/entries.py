@@ -4,9 +4,9 @@ from collections.abc import Iterable
 
 import msgspec
 
+from pyswarm.common.docker.hostname import MAX_BYTES
+from pyswarm.common.docker.templates import expand, has_template, template_values
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.hostname import MAX_BYTES
-from pyswarm.common.templates import expand, has_template, template_values
 from pyswarm.common.types import PREFER_LOCAL_LABEL, Network, Node, PortConfig, Service, Task, TaskState
 from pyswarm.common.types.task import SHORT_ID_CHARS
 from pyswarm.overlay.etcd.model import (

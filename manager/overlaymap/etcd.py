@@ -8,14 +8,14 @@ from typing import Protocol
 import msgspec
 from prometheus_client import CollectorRegistry
 
-from pyswarm.common.clock import Clock
-from pyswarm.common.credentials import is_locked
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.fence import Fence
-from pyswarm.common.log import get_logger
-from pyswarm.common.metrics import CurrentMetrics
-from pyswarm.common.tasks import TaskGroupOwner
-from pyswarm.common.tls import TLSIdentity, locked_name
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.metrics import CurrentMetrics
+from pyswarm.common.security.credentials import is_locked
+from pyswarm.common.security.tls import TLSIdentity, locked_name
 from pyswarm.common.types import NodeRole, NodeState
 from pyswarm.manager.overlaymap.sync import OverlaySync, OverlaySyncMetrics
 from pyswarm.manager.raft import RaftNode

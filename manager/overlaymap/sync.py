@@ -6,10 +6,10 @@ from contextlib import suppress
 
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from pyswarm.common.clock import Clock
 from pyswarm.common.fence import Fence
-from pyswarm.common.log import get_logger
-from pyswarm.common.pace import Pace
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.pace import Pace
 from pyswarm.manager.overlaymap.map import OverlayMap, withdraws
 from pyswarm.manager.state import ResyncRequired, Store, Watch
 from pyswarm.manager.state.loop import Slices

@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable
 
 from pyswarm.common.errors import NewerRelease, OutcomeUnknown, PyswarmError
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.manager.raft import effects as fx
 from pyswarm.manager.raft.entries import MEMBERSHIP, NO_OP, REGULAR, SnapshotInfo, decode_members
 from pyswarm.manager.raft.snapshots import SnapshotStore

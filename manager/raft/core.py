@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 from pyswarm.common.errors import InvalidArgument, NotLeader, OutcomeUnknown, Unavailable
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.manager.raft import effects as fx
 from pyswarm.manager.raft.engine import RaftEngine
 from pyswarm.manager.raft.entries import REGULAR, SnapshotInfo

@@ -12,7 +12,7 @@ from typing import Protocol
 
 import msgspec
 
-from pyswarm.common.loopcalls import LoopCalls
+from pyswarm.common.runtime.loop_calls import LoopCalls
 
 
 class Pause(msgspec.Struct, frozen=True):

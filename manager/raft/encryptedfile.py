@@ -8,7 +8,7 @@ end is noticed.
 
 import struct
 
-from pyswarm.common.cipher import OVERHEAD_BYTES, SALT_BYTES, FileCipher, WrongKeyError
+from pyswarm.common.security.cipher import OVERHEAD_BYTES, SALT_BYTES, FileCipher, WrongKeyError
 from pyswarm.manager.raft.keys import KEY_ID_BYTES, Keyring
 
 MAGIC = b"PSWMSNP2"

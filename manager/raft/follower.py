@@ -7,7 +7,7 @@ message, so that only a real conflict truncates, and the acknowledgement is ours
 
 from collections.abc import Callable
 
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.manager.raft.disk import REJOIN_HINT
 from pyswarm.manager.raft.entries import LogEntry, SnapshotInfo
 from pyswarm.manager.raft.messages import Append, AppendAck, Message, SnapshotAck, SnapshotChunk

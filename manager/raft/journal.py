@@ -13,8 +13,8 @@ from typing import Any, overload
 
 import pysyncobj.journal
 
-from pyswarm.common.cipher import FileCipher
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.cipher import FileCipher
 from pyswarm.manager.raft import records
 from pyswarm.manager.raft.disk import REMEDY, Disk, is_full, storage_error
 from pyswarm.manager.raft.entries import MEMBERSHIP, NO_OP, LogEntry, SnapshotInfo, decode_members

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import msgspec
 
-from pyswarm.common.cipher import KEY_BYTES, SALT_BYTES, FileCipher, WrongKeyError
 from pyswarm.common.errors import SwarmLocked
+from pyswarm.common.security.cipher import KEY_BYTES, SALT_BYTES, FileCipher, WrongKeyError
 from pyswarm.manager.raft.disk import REMEDY, Disk, seal, unseal
 from pyswarm.manager.raft.meta import is_set_up
 from pyswarm.manager.raft.types import RaftStorageError

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Any, Protocol
 
 from pyswarm.common.errors import NotLeader, Unavailable
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.manager.raft.engine import RaftEngine
 from pyswarm.manager.raft.entries import encode_members
 from pyswarm.manager.raft.types import Member

@@ -9,8 +9,8 @@ from typing import Any, cast
 from prometheus_client import CollectorRegistry
 
 from pyswarm.common.errors import InvalidArgument, OutcomeUnknown, Unavailable
-from pyswarm.common.log import get_logger
-from pyswarm.common.loopcalls import LoopCalls
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.loop_calls import LoopCalls
 from pyswarm.manager.raft import effects as fx
 from pyswarm.manager.raft.applier import Applier
 from pyswarm.manager.raft.core import RaftCore

@@ -21,7 +21,7 @@ from pathlib import Path
 
 import msgspec
 
-from pyswarm.common.cipher import SALT_BYTES, FileCipher, WrongKeyError
+from pyswarm.common.security.cipher import SALT_BYTES, FileCipher, WrongKeyError
 from pyswarm.manager.raft.disk import REMEDY
 from pyswarm.manager.raft.keys import KEY_ID_BYTES, Keyring
 from pyswarm.manager.raft.types import RaftStorageError

@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any
 
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.manager.raft.journal import GENESIS_INDEX, GENESIS_TERM, RaftJournal
 from pyswarm.manager.raft.messages import Append, AppendAck, Message, SnapshotAck, SnapshotChunk
 from pyswarm.manager.raft.snapshots import SnapshotReader, SnapshotStore

@@ -10,7 +10,7 @@ majority had them: an acknowledged change that this node has must not be lost, a
 
 import msgspec
 
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.manager.raft.disk import Disk
 from pyswarm.manager.raft.entries import encode_members
 from pyswarm.manager.raft.generation import ForcedMembership, RaftGeneration

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 
-from pyswarm.common.cipher import WrongKeyError
+from pyswarm.common.security.cipher import WrongKeyError
 from pyswarm.manager.raft import encryptedfile
 from pyswarm.manager.raft.disk import REMEDY, Disk, check_format, storage_error
 from pyswarm.manager.raft.encryptedfile import PART_BYTES, Encryptor, part_offset

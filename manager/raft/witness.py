@@ -17,7 +17,7 @@ from pathlib import Path
 
 import msgspec
 
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.manager.raft.disk import REJOIN_HINT, Disk, seal, unseal
 from pyswarm.manager.raft.journal import RaftJournal
 from pyswarm.manager.raft.messages import LastSeenReply, LastSeenRequest, MemberMark

@@ -2,8 +2,8 @@
 
 from msgspec.structs import replace
 
-from pyswarm.common.image import registry_of
-from pyswarm.common.registryauth import encoded_auth
+from pyswarm.common.docker.image import registry_of
+from pyswarm.common.security.registry_auth import encoded_auth
 from pyswarm.common.types import Cluster, RegistryAuth, Task, TaskState
 
 #: What a service has whose tasks must not get the swarm's credentials: none, but said so.

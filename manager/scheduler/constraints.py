@@ -11,7 +11,7 @@ from functools import lru_cache
 
 import msgspec
 
-from pyswarm.common.architecture import architecture
+from pyswarm.common.docker.architecture import architecture
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Node, NodeRole

@@ -3,8 +3,8 @@
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping
 
-from pyswarm.common.architecture import architecture
-from pyswarm.common.nodeformats import read_by
+from pyswarm.common.docker.architecture import architecture
+from pyswarm.common.node_formats import read_by
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Platform
 from pyswarm.common.types.cluster import Policy
 from pyswarm.manager.scheduler import constraints

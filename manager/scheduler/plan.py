@@ -13,7 +13,7 @@ from collections.abc import Container, Iterable, Iterator
 
 import msgspec
 
-from pyswarm.common.files import FileKey
+from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.types import Node, Task, TaskSpec, TaskState
 from pyswarm.common.types.cluster import Policy
 from pyswarm.common.types.node import GenericResource

@@ -8,8 +8,8 @@ from collections.abc import Container
 
 import msgspec
 
-from pyswarm.common.files import FileKey
-from pyswarm.common.nodeformats import format_for
+from pyswarm.common.docker.secrets_configs import FileKey
+from pyswarm.common.node_formats import format_for
 from pyswarm.common.policy import permissions_of
 from pyswarm.common.types import Platform, Task
 from pyswarm.common.types.container import Driver, HostOptions, Privileges

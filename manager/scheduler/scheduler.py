@@ -4,9 +4,9 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from pyswarm.common.clock import Clock
-from pyswarm.common.files import FileKey
-from pyswarm.common.nodeformats import templated
+from pyswarm.common.docker.secrets_configs import FileKey
+from pyswarm.common.node_formats import templated
+from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Cluster, Config, Node, Secret, Service, Task, TaskState, Volume
 from pyswarm.common.types.cluster import Policy
 from pyswarm.common.types.task import TaskEvent

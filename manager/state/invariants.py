@@ -5,8 +5,8 @@ from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from ipaddress import IPv4Network, ip_address, ip_interface
 
-from pyswarm.common.files import key_of
-from pyswarm.common.fileversions import file_of, version_id
+from pyswarm.common.docker.secret_versions import file_of, version_id
+from pyswarm.common.docker.secrets_configs import key_of
 from pyswarm.common.types import Config, Network, Node, Secret, Service, Task, TaskState, Volume
 from pyswarm.manager.state.entry import Outcome, Stored, kind_of
 from pyswarm.manager.state.mesh import mesh_index_clash, mesh_problems, port_clash

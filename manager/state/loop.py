@@ -9,10 +9,10 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 
-from pyswarm.common.clock import Clock
 from pyswarm.common.errors import NotLeader, OutcomeUnknown, Unavailable
-from pyswarm.common.log import get_logger
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.manager.state.event import Event
 from pyswarm.manager.state.store import Store
 from pyswarm.manager.state.view import View

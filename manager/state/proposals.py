@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
 from pyswarm.common.errors import OutcomeUnknown, PyswarmError, Unavailable
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.manager.state.entry import Outcome, decode_outcomes, encode_entry
 
 #: An entry takes no more transactions above this size. One larger record still travels alone.

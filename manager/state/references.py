@@ -1,7 +1,7 @@
 """Which services need which secrets and configs. Pure."""
 
-from pyswarm.common.files import FileKey, FileKind, FileUse, file_keys, file_uses, key_of
-from pyswarm.common.fileversions import file_of, split_name
+from pyswarm.common.docker.secret_versions import file_of, split_name
+from pyswarm.common.docker.secrets_configs import FileKey, FileKind, FileUse, file_keys, file_uses, key_of
 from pyswarm.common.types import Config, Secret, Service, ServiceSpec
 from pyswarm.manager.state.view import View
 

@@ -11,11 +11,11 @@ from typing import TypeVar
 
 import msgspec
 
-from pyswarm.common.clock import Clock
 from pyswarm.common.errors import Unavailable, error_from_code
 from pyswarm.common.formats import NEWEST_FORMAT
 from pyswarm.common.ids import new_id
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import timestamp
 from pyswarm.manager.state.entry import TransactionRecord, encode_record
 from pyswarm.manager.state.machine import Machine

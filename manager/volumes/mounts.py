@@ -10,13 +10,13 @@ from functools import lru_cache
 
 from msgspec.structs import replace
 
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.templates import TemplateValues, filled, has_template
+from pyswarm.common.docker.volume_drivers import lies_elsewhere
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.ids import ID_LENGTH, base36
-from pyswarm.common.labels import STACK_LABEL
-from pyswarm.common.templates import TemplateValues, filled, has_template
 from pyswarm.common.types import ServiceExtras, Task, TaskSpec, VolumeClaim, VolumeSpec
 from pyswarm.common.types.container import ContainerSpec, Mount
-from pyswarm.common.volumedrivers import lies_elsewhere
 
 #: A made-up slot, with which a volume's name is filled in to see which fields it uses.
 _SOMEWHERE = TemplateValues(service_id="s", service_name="s", task_slot="1")

@@ -1,6 +1,6 @@
 """Transfers the volume claims of a host's former node to the node that it rejoined as.
 
-The host shows a proof (``common.nodeproof``). It gets claims and nothing else: its id, role, labels and
+The host shows a proof (``common.security.node_proof``). It gets claims and nothing else: its id, role, labels and
 certificate are those of a new node. A claim that has moved to another node since stays there.
 """
 
@@ -9,14 +9,14 @@ from datetime import datetime, timedelta
 
 import msgspec
 
-from pyswarm.common.clock import Clock
-from pyswarm.common.credentials import credentials_of, unlocked_credentials_of
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import NotLeader, PermissionDenied, PyswarmError
-from pyswarm.common.log import get_logger
-from pyswarm.common.nodeproof import MAX_PROOFS, NodeProof, signer_of
-from pyswarm.common.roots import issuer_among, key_id, roots_in
-from pyswarm.common.tls import identity_of
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.credentials import credentials_of, unlocked_credentials_of
+from pyswarm.common.security.node_proof import MAX_PROOFS, NodeProof, signer_of
+from pyswarm.common.security.roots import issuer_among, key_id, roots_in
+from pyswarm.common.security.tls import identity_of
 from pyswarm.common.types import Node, NodeState, VolumeInfo, VolumeQuery
 from pyswarm.manager.ca.rotation import all_roots
 from pyswarm.manager.nodequery import QueryBroker

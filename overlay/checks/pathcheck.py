@@ -4,7 +4,7 @@ import asyncio
 import random
 from collections.abc import Callable, Collection, Iterable
 
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import UnreachableContainer
 from pyswarm.overlay.checks.paths import ContainerPath, paths, sample, unanswered
 from pyswarm.overlay.errors import OverlayError

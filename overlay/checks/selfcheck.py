@@ -13,8 +13,8 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
 import msgspec
 
-from pyswarm.common.clock import Clock
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Finding, NodeReport, ProbeResult, UnreachableContainer
 from pyswarm.overlay.checks.pathcheck import PathCheck
 from pyswarm.overlay.dns.probe import RunningContainer, ask_resolver, failed_lookups

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import msgspec
 
-from pyswarm.common.clock import Clock
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.addresswatcher import AddressWatcher, FindNamespace
 from pyswarm.overlay.dns.handler import OpenQueries, QueryHandler
 from pyswarm.overlay.dns.held_redirects import HeldRedirects

@@ -5,8 +5,8 @@ import socket
 import struct
 from collections import Counter
 
-from pyswarm.common.log import get_logger
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.dns import messages
 from pyswarm.overlay.dns.answers import A, Answer
 from pyswarm.overlay.dns.messages import DnsQuery, DnsRefusal

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from pyswarm.common.heldsockets import start_holder
+from pyswarm.common.system.held_sockets import start_holder
 from pyswarm.overlay.dns import redirect_holder
 from pyswarm.overlay.dns.redirect_holder import END, KEY_BYTES, SOCKETS_PER_KEY
 from pyswarm.overlay.linux.dnsredirect import DnsRedirect, with_high_descriptor

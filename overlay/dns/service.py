@@ -6,9 +6,9 @@ from pathlib import Path
 
 from prometheus_client import CollectorRegistry
 
-from pyswarm.common.clock import Clock
-from pyswarm.common.log import get_logger
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.dns.containers import ContainerListeners
 from pyswarm.overlay.dns.metrics import DnsMetrics
 from pyswarm.overlay.dns.resolver import Resolver

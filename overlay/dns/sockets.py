@@ -9,7 +9,7 @@ import socket
 from pathlib import Path
 from typing import NamedTuple
 
-from pyswarm.common.heldsockets import received_from, start_holder
+from pyswarm.common.system.held_sockets import received_from, start_holder
 
 _HOLDER = Path(__file__).with_name("holder.py")
 _BACKLOG = 128

@@ -14,9 +14,9 @@ from typing import Generic, TypeVar
 
 import msgspec
 
-from pyswarm.common.clock import Clock
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Finding
 from pyswarm.overlay.enginerules import plan, rebuild
 from pyswarm.overlay.enginerules.plan import EngineContainer, EngineHost, Rules

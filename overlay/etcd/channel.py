@@ -7,7 +7,7 @@ import grpc
 import msgspec
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.tls import manager_name
+from pyswarm.common.security.tls import manager_name
 from pyswarm.overlay.etcd.server import CLIENT_PORT
 
 # A watcher that lags may get its whole backlog in one message. gRPC's default limit of 4 MiB would end its watch
@@ -21,7 +21,7 @@ _KEEPALIVE_MS = (6000, 3000)
 
 
 class Identity(Protocol):
-    """A node's identity in the cluster, as ``pyswarm.common.tls.TLSIdentity`` has it."""
+    """A node's identity in the cluster, as ``pyswarm.common.security.tls.TLSIdentity`` has it."""
 
     @property
     def ca_pem(self) -> bytes: ...

@@ -13,7 +13,7 @@ import grpc
 import msgspec
 from aetcd.rpc import kv_pb2, rpc_pb2, rpc_pb2_grpc
 
-from pyswarm.common.clock import Clock, SystemClock
+from pyswarm.common.runtime.clock import Clock, SystemClock
 from pyswarm.overlay.etcd.channel import EtcdTLS, open_channel, parse_endpoint
 from pyswarm.overlay.etcd.errors import EtcdCompacted, EtcdDenied, EtcdUnavailable, translate
 

@@ -6,8 +6,8 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from pyswarm.common.clock import Clock, SystemClock
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.clock import Clock, SystemClock
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.etcd.admin import EtcdAdmin, ListedMember
 from pyswarm.overlay.etcd.channel import EtcdTLS, Identity
 from pyswarm.overlay.etcd.client import EtcdClient

@@ -17,8 +17,8 @@ from typing import Any
 import grpc.aio
 from aetcd.rpc import rpc_pb2
 
-from pyswarm.common.clock import Clock
-from pyswarm.common.tasks import until_first_ends
+from pyswarm.common.runtime.asyncio_tasks import until_first_ends
+from pyswarm.common.runtime.clock import Clock
 from pyswarm.overlay.etcd.client import prefix_end
 from pyswarm.overlay.etcd.errors import EtcdCompacted, EtcdError, EtcdUnavailable, translate
 

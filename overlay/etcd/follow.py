@@ -11,9 +11,9 @@ revision.
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 
-from pyswarm.common.backoff import Backoff
-from pyswarm.common.clock import Clock
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.backoff import Backoff
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.etcd.client import EtcdClient, Listing, WatchBatch
 from pyswarm.overlay.etcd.errors import EtcdCompacted, EtcdError, EtcdUnavailable
 

@@ -5,7 +5,7 @@ import os
 import shutil
 from asyncio.subprocess import DEVNULL, PIPE
 
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.etcd.server import BINARY, Release, release_of
 
 log = get_logger("etcd")

@@ -15,9 +15,9 @@ import grpc.aio
 from aetcd.rpc import rpc_pb2
 from google.protobuf.message import DecodeError
 
-from pyswarm.common.clock import Clock, SystemClock
-from pyswarm.common.tasks import TaskGroupOwner
-from pyswarm.common.tls import peer_identity
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import Clock, SystemClock
+from pyswarm.common.security.tls import peer_identity
 from pyswarm.overlay.etcd.channel import EtcdTLS, Identity, open_channel
 from pyswarm.overlay.etcd.client import prefix_end
 from pyswarm.overlay.etcd.codec import PREFIX, Keys

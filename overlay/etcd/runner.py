@@ -6,12 +6,12 @@ import re
 import shutil
 from pathlib import Path
 
-from pyswarm.common.backoff import Backoff
-from pyswarm.common.childprocess import ChildProcess
-from pyswarm.common.clock import Clock, SystemClock
-from pyswarm.common.log import get_logger
-from pyswarm.common.tasks import TaskGroupOwner, wait_at_most
-from pyswarm.common.tls import manager_name
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
+from pyswarm.common.runtime.backoff import Backoff
+from pyswarm.common.runtime.child_process import ChildProcess
+from pyswarm.common.runtime.clock import Clock, SystemClock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.tls import manager_name
 from pyswarm.overlay.etcd.installed import InstalledEtcd
 from pyswarm.overlay.etcd.plan import EtcdAssignment
 from pyswarm.overlay.etcd.server import EtcdServerConfig, EtcdTLSFiles, etcd_argv

@@ -7,7 +7,7 @@ worker, as etcd would let it compact the history and make leases (``relay``).
 
 from collections.abc import Mapping
 
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.etcd.admin import EtcdAdmin
 from pyswarm.overlay.etcd.codec import PREFIX, Keys
 

@@ -6,9 +6,9 @@ from contextlib import aclosing
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Metric
 
-from pyswarm.common.clock import Clock, SystemClock
-from pyswarm.common.log import get_logger
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import Clock, SystemClock
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.etcd.channel import EtcdTLS, Identity
 from pyswarm.overlay.etcd.client import EtcdClient, Listing
 from pyswarm.overlay.etcd.codec import PREFIX, Keys, Mirror

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import Any
 
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.forwarding.reconcile import NetworkOutcome
 from pyswarm.overlay.types.network import LocalNetwork
 

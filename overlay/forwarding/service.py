@@ -10,11 +10,11 @@ from collections.abc import Callable, Collection, Iterable
 
 import msgspec
 
-from pyswarm.common.backoff import Backoff
-from pyswarm.common.clock import Clock
-from pyswarm.common.log import get_logger
-from pyswarm.common.pace import Pace
-from pyswarm.common.tasks import TaskGroupOwner, wait_at_most
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
+from pyswarm.common.runtime.backoff import Backoff
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.pace import Pace
 from pyswarm.common.types import Finding
 from pyswarm.overlay.applied import AppliedState
 from pyswarm.overlay.desired import DesiredState

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 import msgspec
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from pyswarm.common.log import get_logger
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Finding
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.kernelthread import KernelThread

@@ -20,11 +20,11 @@ from typing import Generic, TypeVar
 import msgspec
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
-from pyswarm.common.backoff import Backoff
-from pyswarm.common.clock import Clock, SystemClock
-from pyswarm.common.log import get_logger
-from pyswarm.common.pace import Pace
-from pyswarm.common.tasks import wait_at_most
+from pyswarm.common.runtime.asyncio_tasks import wait_at_most
+from pyswarm.common.runtime.backoff import Backoff
+from pyswarm.common.runtime.clock import Clock, SystemClock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.pace import Pace
 from pyswarm.common.types import Finding
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState, endpoint_name

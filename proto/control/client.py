@@ -8,11 +8,11 @@ from typing import TypeVar
 
 import msgspec
 
-from pyswarm.common.clock import Clock
-from pyswarm.common.files import FileKind
+from pyswarm.common.docker.secrets_configs import FileKind
 from pyswarm.common.formats import encode_spec
-from pyswarm.common.origin import origin_metadata
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.security.origin import origin_metadata
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import (
     Cluster,
     ClusterEvent,

@@ -5,7 +5,6 @@ from collections.abc import Sequence
 import grpc
 import grpc.aio
 
-from pyswarm.common.clock import Clock, SystemClock
 from pyswarm.common.errors import (
     ONLY_A_WORKER,
     NotAManager,
@@ -14,8 +13,9 @@ from pyswarm.common.errors import (
     PyswarmError,
     Unavailable,
 )
-from pyswarm.common.origin import origin_metadata
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.runtime.clock import Clock, SystemClock
+from pyswarm.common.security.origin import origin_metadata
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.proto.control.calls import Call, Reply, Request
 from pyswarm.proto.control.streams import control_calls
 from pyswarm.proto.errors import answered, error_from_rpc, was_never_sent

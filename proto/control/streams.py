@@ -6,7 +6,7 @@ from typing import Any
 import grpc.aio
 
 from pyswarm.common.errors import Unavailable
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.proto.control.calls import CALLS, SERVICE
 from pyswarm.proto.errors import answered, error_from_rpc
 from pyswarm.proto.multiplex.caller import ServiceCalls

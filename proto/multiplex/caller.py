@@ -10,7 +10,7 @@ from google.protobuf.descriptor import ServiceDescriptor
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.proto.errors import NeverSent, answered, was_never_sent
 from pyswarm.proto.multiplex import ACCEPTED_KEY, MAX_MESSAGE_BYTES, STREAM_METHOD
 from pyswarm.proto.v1 import calls_pb2 as pb

@@ -9,10 +9,10 @@ from typing import Any, NamedTuple, NoReturn
 import grpc
 import grpc.aio
 
-from pyswarm.common import tls
 from pyswarm.common.errors import FailedPrecondition, OutcomeUnknown, PyswarmError, Unavailable
-from pyswarm.common.log import get_logger
-from pyswarm.common.tls import PeerIdentity, peer_identity
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security import tls
+from pyswarm.common.security.tls import PeerIdentity, peer_identity
 from pyswarm.proto.errors import ERROR_KEY, abort_with
 from pyswarm.proto.multiplex import ACCEPTED_KEY, MAX_MESSAGE_BYTES
 from pyswarm.proto.multiplex.peers import MAX_IN_FLIGHT, MAX_STREAMS, Charges, Peer

@@ -11,8 +11,8 @@ from support.fake_engine import FakeEngine
 
 from pyswarm.agent.engine import ExecProcess
 from pyswarm.agent.queries import QueryFeed
-from pyswarm.common.clock import SystemClock
 from pyswarm.common.errors import FailedPrecondition, NotFound
+from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import ExecSignal
 from pyswarm.proto.v1 import nodequery_pb2 as pb
 

@@ -16,7 +16,7 @@ from pyswarm.agent.agent import DATABASE
 from pyswarm.agent.engine import FileMount
 from pyswarm.agent.secrets_configs import TaskFiles
 from pyswarm.agent.worker import Removal
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.types import Config, ConfigSpec, FileTarget, NodeDescription
 from pyswarm.common.types.container import Driver
 

@@ -12,8 +12,8 @@ from support.virtual_clock import VirtualClock
 from pyswarm.agent.engine import LogsUnreadable
 from pyswarm.agent.logs.notifier import LogNotifier
 from pyswarm.agent.logs.reader import NEAR_END_LINES, TaskLog
+from pyswarm.common.docker.log_frames import STDERR, Cursor, lines
 from pyswarm.common.ids import new_id
-from pyswarm.common.logframes import STDERR, Cursor, lines
 from pyswarm.common.types import Task
 from pyswarm.proto.logs import cursor_of, position_of
 from pyswarm.proto.v1 import logs_pb2 as pb

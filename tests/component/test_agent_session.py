@@ -28,8 +28,8 @@ from pyswarm.common.errors import (
     PermissionDenied,
     Unavailable,
 )
-from pyswarm.common.nodecontrol import AttachOptions
-from pyswarm.common.tls import MAX_REQUEST_BYTES
+from pyswarm.common.node_control import AttachOptions
+from pyswarm.common.security.tls import MAX_REQUEST_BYTES
 from pyswarm.common.types import TaskState, TaskStatus
 
 S = TaskState

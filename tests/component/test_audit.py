@@ -13,10 +13,10 @@ from support.managers import TestCluster, eventually, running_cluster
 from support.store import local_store
 from support.virtual_clock import VirtualClock
 
-from pyswarm.common.clock import SystemClock
 from pyswarm.common.errors import AlreadyExists, NotFound, OutcomeUnknown, PyswarmError
-from pyswarm.common.nodecontrol import InitOptions
-from pyswarm.common.origin import ORIGIN, Origin
+from pyswarm.common.node_control import InitOptions
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.security.origin import ORIGIN, Origin
 from pyswarm.common.types import ClusterEvent, SecretSpec
 from pyswarm.manager.audit import Auditor, AuditTrail
 from pyswarm.manager.audit.request import MAX_NAME_CHARS

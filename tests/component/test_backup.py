@@ -13,16 +13,16 @@ from support.state_objects import add, service
 from support.store import local_store
 
 from pyswarm.agent.engine import ContainerInfo
-from pyswarm.common.backupfile import Backup, decode_backup, encode_backup
-from pyswarm.common.clock import SystemClock
+from pyswarm.common.backup_file import Backup, decode_backup, encode_backup
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
-from pyswarm.common.nodecontrol import InitOptions
+from pyswarm.common.node_control import InitOptions
+from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Node, NodeAvailability, NodeDescription, NodeRole, NodeState, VolumeInfo
 from pyswarm.common.types import Volume as KeptVolume
 from pyswarm.common.types.volume import VolumeSpec
 from pyswarm.daemon.cleaning import _refuse_manager
-from pyswarm.daemon.newcluster import new_cluster
-from pyswarm.daemon.restore import (
+from pyswarm.daemon.membership.new_cluster import new_cluster
+from pyswarm.daemon.membership.restore import (
     FormerNode,
     find_former_node,
     managers_elsewhere,
@@ -34,8 +34,8 @@ from pyswarm.daemon.restore import (
     state_of,
     write_manager,
 )
-from pyswarm.daemon.state import Folders, Membership, load_membership
-from pyswarm.manager.control.backups import backup_of_folder, make_backup
+from pyswarm.daemon.membership.state import Folders, Membership, load_membership
+from pyswarm.manager.control.actions.backups import backup_of_folder, make_backup
 from pyswarm.manager.membership.rescue import RESTORED_GRACE_S, carry_out, grace_left_s
 from pyswarm.manager.raft import Keyring, Member, RaftConfig, RaftNode
 from pyswarm.manager.raft.disk import Disk

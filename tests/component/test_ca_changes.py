@@ -10,9 +10,9 @@ from support.cfssl import Json, running_cfssl
 from support.managers import TestCluster, running_cluster
 from support.pki import Pki
 
-from pyswarm.common.credentials import credentials_in, with_credentials
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
-from pyswarm.common.roots import root_ids, roots_in, succeeds
+from pyswarm.common.security.credentials import credentials_in, with_credentials
+from pyswarm.common.security.roots import root_ids, roots_in, succeeds
 from pyswarm.common.types import CASettings, ClusterSpec, ExternalCA, RotationStage
 from pyswarm.manager.ca.authority import create_root
 from pyswarm.manager.state import Transaction

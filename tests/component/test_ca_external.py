@@ -9,11 +9,11 @@ import pytest
 from support.cfssl import Cfssl, running_cfssl
 from support.pki import Pki
 
-from pyswarm.common.csr import new_key_and_request
 from pyswarm.common.errors import InvalidArgument, Unavailable
-from pyswarm.common.jointoken import root_digest, token_digest
-from pyswarm.common.nodecontrol import InitOptions
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.node_control import InitOptions
+from pyswarm.common.security.csr import new_key_and_request
+from pyswarm.common.security.join_token import root_digest, token_digest
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import (
     CASettings,
     Cluster,
@@ -23,8 +23,8 @@ from pyswarm.common.types import (
     NodeDescription,
     timestamp,
 )
-from pyswarm.daemon.firstcertificate import with_external_root
-from pyswarm.daemon.newcluster import new_cluster
+from pyswarm.daemon.certificates.first import with_external_root
+from pyswarm.daemon.membership.new_cluster import new_cluster
 from pyswarm.manager.ca.authority import create_root
 from pyswarm.manager.ca.signing import certify, external_cas
 

@@ -13,21 +13,21 @@ from pyswarm.agent.applied import AppliedFence
 from pyswarm.agent.metrics import AgentMetrics
 from pyswarm.agent.reports import StatusReports
 from pyswarm.agent.session import LeaderSession
-from pyswarm.common.clock import SystemClock
-from pyswarm.common.credentials import credentials_in, with_credentials
-from pyswarm.common.csr import new_key_and_request
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.nodecontrol import InitOptions
-from pyswarm.common.roots import root_ids
-from pyswarm.common.tasks import TaskGroupOwner
-from pyswarm.common.tls import TLSIdentity, expires_s
+from pyswarm.common.node_control import InitOptions
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.security.credentials import credentials_in, with_credentials
+from pyswarm.common.security.csr import new_key_and_request
+from pyswarm.common.security.roots import root_ids
+from pyswarm.common.security.tls import TLSIdentity, expires_s
 from pyswarm.common.types import CASettings, Cluster, ClusterSpec, ConfigSpec, NodeAvailability, NodeDescription
-from pyswarm.daemon.joinclient import join_cluster
+from pyswarm.daemon.certificates.renewal import CertificateRenewal
 from pyswarm.daemon.managerlock import ManagerLock
-from pyswarm.daemon.newcluster import new_cluster
-from pyswarm.daemon.renewal import CertificateRenewal
-from pyswarm.daemon.rescue import replace_expired
-from pyswarm.daemon.state import Folders, Membership
+from pyswarm.daemon.membership.join_client import join_cluster
+from pyswarm.daemon.membership.new_cluster import new_cluster
+from pyswarm.daemon.membership.rescue import replace_expired
+from pyswarm.daemon.membership.state import Folders, Membership
 from pyswarm.manager.ca import sign_node_certificate
 from pyswarm.manager.manager import Manager, ManagerConfig
 from pyswarm.manager.membership.bootstrap import save_bootstrap

@@ -11,10 +11,10 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from pyswarm.common.csr import new_key_and_request
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.roots import roots_in, succeeds
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.security.csr import new_key_and_request
+from pyswarm.common.security.roots import roots_in, succeeds
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import timestamp
 from pyswarm.manager.ca.authority import create_root, sign_node_certificate, succession
 from pyswarm.manager.ca.given import checked_key, checked_root

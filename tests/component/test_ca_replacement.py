@@ -7,8 +7,8 @@ import pytest
 from support.store import local_store
 from support.virtual_clock import VirtualClock
 
-from pyswarm.common.credentials import Credentials, with_credentials
-from pyswarm.common.roots import root_ids
+from pyswarm.common.security.credentials import Credentials, with_credentials
+from pyswarm.common.security.roots import root_ids
 from pyswarm.common.types import (
     Cluster,
     ManagerStatus,

@@ -13,19 +13,19 @@ from support.pki import Pki
 from support.store import local_store
 from support.virtual_clock import VirtualClock
 
-from pyswarm.common.clock import SystemClock
-from pyswarm.common.credentials import credentials_in, with_credentials
 from pyswarm.common.errors import FailedPrecondition, NodeRemoved, PermissionDenied, Unavailable
-from pyswarm.common.joining import ROOT_PATH
-from pyswarm.common.jointoken import root_digest
-from pyswarm.common.roots import roots_in, succeeds
-from pyswarm.common.tasks import TaskGroupOwner
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.security.credentials import credentials_in, with_credentials
+from pyswarm.common.security.join_token import root_digest
+from pyswarm.common.security.joining import ROOT_PATH
+from pyswarm.common.security.roots import roots_in, succeeds
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import Cluster, Node, NodeDescription, NodeRole, NodeSpec, NodeState, NodeStatus
-from pyswarm.daemon import certificate_recovery
-from pyswarm.daemon.certificate_recovery import CertificateRecovery, leads_to, returned
+from pyswarm.daemon.certificates import recovery
+from pyswarm.daemon.certificates.recovery import CertificateRecovery, leads_to, returned
 from pyswarm.manager.ca.authority import succession
-from pyswarm.manager.control.node_actions import NodeActions
+from pyswarm.manager.control.actions.nodes import NodeActions
 from pyswarm.manager.membership.joining import JoinServer
 from pyswarm.manager.state import Store, Transaction
 
@@ -201,7 +201,7 @@ async def test_a_node_looks_for_its_way_back_only_while_it_has_no_session(monkey
         taken.append(renewed)
         return True
 
-    monkeypatch.setattr(certificate_recovery, "returned", answer)
+    monkeypatch.setattr(recovery, "returned", answer)
     connected = [True]
     way_back = CertificateRecovery(
         load=lambda: identity,

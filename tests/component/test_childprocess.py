@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pyswarm.common.childprocess import ChildProcess
+from pyswarm.common.runtime.child_process import ChildProcess
 
 OBEDIENT = "import signal; print('ready', flush=True); signal.pause()"
 STUBBORN = (

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from support.gateway_fakes import PATH
 
-from pyswarm.cli.interruption import Changes
+from pyswarm.cli.shared.interruption import Changes
 
 UNKNOWN = "Interrupted: a change was under way, and may or may not have been made; check before repeating it"
 

@@ -16,9 +16,9 @@ from support.pki import Pki
 from support.programs import run
 from support.user_api import UserApi, serving_users
 
-from pyswarm.cli.endpoint import TlsFiles
+from pyswarm.cli.api.endpoint import TlsFiles
 from pyswarm.cli.remote.tcp import TcpTransport
-from pyswarm.gateway.tls_listener import OwnAuthority, TLSFiles, TLSListener
+from pyswarm.gateway.auth.tls_listener import OwnAuthority, TLSFiles, TLSListener
 
 
 @pytest.fixture

@@ -11,10 +11,10 @@ from click.testing import CliRunner
 from support.plain_engine import PlainEngine, plain_engine
 from support.programs import run
 
-from pyswarm.cli.base import Command
-from pyswarm.cli.client import Client
-from pyswarm.cli.errors import NoAnswer, NoDaemon, NotPyswarm
+from pyswarm.cli.api.client import Client
 from pyswarm.cli.main import root
+from pyswarm.cli.shared.base import Command
+from pyswarm.cli.shared.errors import NoAnswer, NoDaemon, NotPyswarm
 
 STACK = """
 version: "3.8"

@@ -11,10 +11,10 @@ from support.managers import TestCluster, running_cluster
 
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.ids import new_id
-from pyswarm.common.origin import ORIGIN, Origin
+from pyswarm.common.security.origin import ORIGIN, Origin
 from pyswarm.common.types import ContainerSpec, NetworkAttachmentConfig, NetworkSpec, Policy, Service, TaskSpec
-from pyswarm.manager.control import validate
-from pyswarm.manager.control.check_thread import run_check
+from pyswarm.manager.control.validate import specs
+from pyswarm.manager.control.validate.thread import run_check
 
 
 @pytest.fixture
@@ -26,7 +26,7 @@ async def cluster() -> AsyncIterator[TestCluster]:
 async def test_no_spec_is_checked_on_the_event_loop(cluster: TestCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     threads: list[int] = []
     for check in ("check_service", "check_cluster"):
-        monkeypatch.setattr(validate, check, lambda *_specs: threads.append(threading.get_ident()))
+        monkeypatch.setattr(specs, check, lambda *_specs: threads.append(threading.get_ident()))
     client, spec = cluster.client(), service_spec("web")
     created = await client.create_service(spec)
     await client.update_service("web", created.version.index, with_replicas(spec, 2))

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from support.control import service_spec
 from support.managers import RaftSeat, Seat, TestCluster, eventually, running_cluster
 
-from pyswarm.common.clock import SystemClock
 from pyswarm.common.errors import (
     AlreadyExists,
     FailedPrecondition,
@@ -23,7 +22,8 @@ from pyswarm.common.errors import (
     UpdateOutOfSequence,
 )
 from pyswarm.common.formats import encode_spec
-from pyswarm.common.tls import PeerIdentity
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.security.tls import PeerIdentity
 from pyswarm.common.types import (
     ClusterSpec,
     ConfigSpec,

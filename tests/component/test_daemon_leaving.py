@@ -11,10 +11,16 @@ from support.managers import TestCluster, running_cluster
 from support.pki import Pki
 
 from pyswarm.common.errors import PermissionDenied, Unavailable
-from pyswarm.common.tls import SERVER_OPTIONS, peer_identity
+from pyswarm.common.security.tls import SERVER_OPTIONS, peer_identity
 from pyswarm.common.types import NodeState, NodeStatus
-from pyswarm.daemon.leaving import Reachability, leave_raft, leave_refusal, leave_warning, managers_reached
-from pyswarm.daemon.state import Membership
+from pyswarm.daemon.membership.leaving import (
+    Reachability,
+    leave_raft,
+    leave_refusal,
+    leave_warning,
+    managers_reached,
+)
+from pyswarm.daemon.membership.state import Membership
 from pyswarm.manager.control import replies
 from pyswarm.proto.errors import abort_with
 from pyswarm.proto.v1 import raft_pb2, raft_pb2_grpc

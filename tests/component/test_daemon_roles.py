@@ -13,14 +13,14 @@ from support.virtual_clock import VirtualClock
 
 from pyswarm.agent.engine import DockerEngine
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
-from pyswarm.common.nodecontrol import InitOptions
-from pyswarm.daemon.former_nodes import proofs_for
+from pyswarm.common.node_control import InitOptions
 from pyswarm.daemon.hostsettings import Defaults, HostSettings
 from pyswarm.daemon.managerlock import ManagerLock
-from pyswarm.daemon.node import NodeService
-from pyswarm.daemon.rolefollower import ROLE_RETRY_S, RoleFollower
-from pyswarm.daemon.running import RunningMembership
-from pyswarm.daemon.state import Folders, Membership, load_membership
+from pyswarm.daemon.membership.former_nodes import proofs_for
+from pyswarm.daemon.membership.init_join_leave import NodeService
+from pyswarm.daemon.membership.role_follower import ROLE_RETRY_S, RoleFollower
+from pyswarm.daemon.membership.running import RunningMembership
+from pyswarm.daemon.membership.state import Folders, Membership, load_membership
 
 WORKER = Membership(node_id="n1", cluster_id="c1", role="worker", advertise_addr="192.0.2.1")
 MANAGER = replace(WORKER, role="manager")
@@ -239,9 +239,9 @@ async def serving(
         await current.run()
         return "n1"
 
-    monkeypatch.setattr("pyswarm.daemon.node.RunningMembership", lambda **_parts: node)
-    monkeypatch.setattr("pyswarm.daemon.node.force_new_cluster", restart)
-    monkeypatch.setattr("pyswarm.daemon.node.give_back_host", node.give_back_host)
+    monkeypatch.setattr("pyswarm.daemon.membership.init_join_leave.RunningMembership", lambda **_parts: node)
+    monkeypatch.setattr("pyswarm.daemon.membership.init_join_leave.force_new_cluster", restart)
+    monkeypatch.setattr("pyswarm.daemon.membership.init_join_leave.give_back_host", node.give_back_host)
     monkeypatch.setattr(ManagerLock, "unlock", lambda _lock, _key: None)
     service = NodeService(
         folders=Folders(str(folder / "data"), str(folder / "run")),

@@ -4,7 +4,7 @@ import pytest
 from support.secret_owner import Owner, secret_owner
 from support.swarm import SETTLE_S, Swarm
 
-from pyswarm.common.labels import STACK_LABEL
+from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import Secret
 from pyswarm.manager.control.replies import encoded
 from pyswarm.manager.dispatcher.assignments import AssignmentSet

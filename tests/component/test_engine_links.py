@@ -16,9 +16,9 @@ from support.managers import TestCluster, eventually, running_cluster
 from pyswarm.agent import enginelink
 from pyswarm.agent.enginelink import ManagerLinks
 from pyswarm.agent.queries import QueryFeed
-from pyswarm.common.clock import SystemClock
 from pyswarm.common.errors import NotFound, Unavailable
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import NodeState, NodeStatus
 from pyswarm.proto.errors import SessionInvalid, error_from_rpc
 from pyswarm.proto.v1 import enginelink_pb2 as pb

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from support.clients import docker, pyswarm
 from support.gateway_fakes import Rig, running_gateway
 
-from pyswarm.common.credentials import Credentials, with_credentials
-from pyswarm.common.roots import root_ids
+from pyswarm.common.security.credentials import Credentials, with_credentials
+from pyswarm.common.security.roots import root_ids
 from pyswarm.common.types import Cluster, ExternalCA, NodeState, NodeStatus, RootRotation
 from pyswarm.manager.ca.authority import create_root
 

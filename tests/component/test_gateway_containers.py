@@ -15,8 +15,8 @@ from support.env import require_binary
 from support.gateway_fakes import Rig, running_gateway
 from support.programs import PATH
 
+from pyswarm.common.docker.log_frames import STDERR, STDOUT, frame
 from pyswarm.common.errors import Unavailable
-from pyswarm.common.logframes import STDERR, STDOUT, frame
 from pyswarm.common.types import ContainerStatus, Task, TaskState, TaskStatus
 
 HERE, THERE = "a" * 64, "b" * 64

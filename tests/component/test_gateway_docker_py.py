@@ -11,7 +11,7 @@ from docker import types
 from docker.errors import APIError
 from support.gateway_fakes import Rig, running_gateway
 
-from pyswarm.common.labels import NETWORK_LABEL
+from pyswarm.common.docker.labels import NETWORK_LABEL
 from pyswarm.common.types import NetworkSpec
 
 T = TypeVar("T")

@@ -19,8 +19,8 @@ from support.virtual_clock import VirtualClock
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.types import ClusterEvent
 from pyswarm.gateway.engine import EngineProxy
-from pyswarm.gateway.eventfilter import EventFilter
-from pyswarm.gateway.events import MAX_WAITING, EventStream
+from pyswarm.gateway.streams.event_filter import EventFilter
+from pyswarm.gateway.streams.events import MAX_WAITING, EventStream
 from pyswarm.gateway.versions import COMMON_API
 
 NOW_S = 1_700_000_000
@@ -257,7 +257,7 @@ async def test_a_request_for_past_events_gets_all_of_them_or_an_error(
     events.rig.control.events_error = None
     status, found = await asking
     assert (status, actions(found)) == (200, ["service create web"])
-    monkeypatch.setattr("pyswarm.gateway.events.HISTORY_TIMEOUT_S", 0.1)
+    monkeypatch.setattr("pyswarm.gateway.streams.events.HISTORY_TIMEOUT_S", 0.1)
     events.rig.control.events_error = Unavailable("restarting")
     assert await events.get(**span) == (503, "cannot read the cluster's events: restarting")
 

@@ -13,8 +13,9 @@ from support.gateway_fakes import Rig, running_gateway
 from support.managers import eventually
 from support.user_api import serving_users
 
-from pyswarm.common.quotas import CONNECTIONS, EVENT_WATCHERS, REQUESTS
-from pyswarm.gateway import app, tls_listener
+from pyswarm.common.runtime.quotas import CONNECTIONS, EVENT_WATCHERS, REQUESTS
+from pyswarm.gateway import app
+from pyswarm.gateway.auth import tls_listener
 from pyswarm.gateway.header_limit import MAX_HEADER_BYTES
 
 TOO_LARGE = "the request's header is too large: at most 1048576 bytes are allowed, with the path"

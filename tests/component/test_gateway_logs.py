@@ -12,10 +12,10 @@ from support.env import require_binary
 from support.gateway_fakes import Rig, run, running_gateway
 from support.virtual_clock import VirtualClock
 
+from pyswarm.common.docker.log_frames import PART_BYTES, STDERR, STDOUT, SYSTEM, Cursor, StreamMark, frame
 from pyswarm.common.errors import NotFound, NotLeader, PermissionDenied, Unavailable
-from pyswarm.common.logframes import PART_BYTES, STDERR, STDOUT, SYSTEM, Cursor, StreamMark, frame
 from pyswarm.common.types import ContainerSpec, ReplicatedMode, Service, ServiceMode, ServiceSpec, TaskSpec
-from pyswarm.gateway.logs import MAX_UNFINISHED_BYTES, OPEN_TIMEOUT_S, RECONNECT_TIMEOUT_S, LogStream
+from pyswarm.gateway.streams.logs import MAX_UNFINISHED_BYTES, OPEN_TIMEOUT_S, RECONNECT_TIMEOUT_S, LogStream
 from pyswarm.proto.logs import cursor_of, position_of
 from pyswarm.proto.v1 import logs_pb2 as pb
 

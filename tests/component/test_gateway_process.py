@@ -17,9 +17,9 @@ from support.gateway_fakes import FakeNode, run
 from support.pki import Pki
 
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, Unavailable, WrongMembership
-from pyswarm.common.nodecontrol import InitOptions, JoinOptions, NodeInfo
-from pyswarm.common.tasks import TaskGroupOwner
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.node_control import InitOptions, JoinOptions, NodeInfo
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import ClusterSpec
 from pyswarm.gateway.connector import ManagerConnector
 from pyswarm.gateway.node_client import NodeClient

@@ -6,9 +6,9 @@ import pytest
 from msgspec.structs import replace
 from support.requests import Api
 
+from pyswarm.common.security.unlock_key import unlock_key_text
 from pyswarm.common.types import Driver, RaftSettings
 from pyswarm.common.types.cluster import ALLOWED_AT_INIT
-from pyswarm.common.unlockkey import unlock_key_text
 
 
 @pytest.fixture

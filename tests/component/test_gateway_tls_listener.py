@@ -14,10 +14,10 @@ from support.managers import eventually
 from support.pki import Pki
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.origin import Origin
-from pyswarm.common.tls import TLSIdentity, manager_name
-from pyswarm.gateway import tls_listener
-from pyswarm.gateway.tls_listener import Connect, OwnAuthority, TLSFiles, TLSListener, server_context
+from pyswarm.common.security.origin import Origin
+from pyswarm.common.security.tls import TLSIdentity, manager_name
+from pyswarm.gateway.auth import tls_listener
+from pyswarm.gateway.auth.tls_listener import Connect, OwnAuthority, TLSFiles, TLSListener, server_context
 
 LIMIT_S = 10.0
 OURS = Pki()

@@ -11,7 +11,8 @@ import pytest
 from support.gateway_fakes import Rig, running_gateway
 
 from pyswarm.common.errors import Unavailable
-from pyswarm.gateway import engine, tunnel
+from pyswarm.gateway import engine
+from pyswarm.gateway.streams import exec_attach
 
 LIMIT_S = 10.0
 HIJACKED = (
@@ -181,7 +182,7 @@ async def test_a_refused_upgrade_is_answered_and_the_connection_stays_usable(
 async def test_an_engine_that_answers_without_end_instead_of_a_stream_is_not_listened_to(
     gateway: Gateway, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(tunnel, "_MAX_ANSWER_BYTES", 1000)
+    monkeypatch.setattr(exec_attach, "_MAX_ANSWER_BYTES", 1000)
 
     async def talk(reader: StreamReader, writer: StreamWriter, _head: bytes) -> None:
         writer.write(b"HTTP/1.1 409 Conflict\r\n\r\n" + bytes(5000))

@@ -14,7 +14,7 @@ from support.gateway_fakes import running_gateway
 from support.requests import Api
 
 from pyswarm.common.types import NodeRole
-from pyswarm.gateway import routes_system
+from pyswarm.gateway.routes import system
 
 #: The oldest and newest version that each engine supports.
 RELEASES = {
@@ -158,7 +158,7 @@ async def test_info_omits_the_engines_warnings_about_settings_that_pyswarm_makes
         ("worker", tmp_path / "not-loaded", [ours, other]),
         ("", tmp_path, [ours, other]),
     ):
-        monkeypatch.setattr(routes_system, "BRIDGE_SETTINGS", module)
+        monkeypatch.setattr(system, "BRIDGE_SETTINGS", module)
         if role:
             api.rig.node.become(role)
         else:

@@ -12,7 +12,7 @@ import pytest
 from support.plans import NOW_S, mode_of, node_of, nodes_of, service_of, task_of
 from support.store import local_store
 
-from pyswarm.common.clock import SystemClock
+from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import (
     ContainerSpec,
     EndpointSpec,
@@ -31,12 +31,12 @@ from pyswarm.common.types import (
     UpdateStatus,
     timestamp,
 )
+from pyswarm.manager.control.actions.services import ServiceActions
+from pyswarm.manager.control.actions.stack_check import StackCheck
 from pyswarm.manager.control.filters import select
 from pyswarm.manager.control.replies import page
-from pyswarm.manager.control.service_actions import ServiceActions
-from pyswarm.manager.control.stack_check import StackCheck
 from pyswarm.manager.control.statuses import status_of
-from pyswarm.manager.control.validate import check_service
+from pyswarm.manager.control.validate.specs import check_service
 from pyswarm.manager.dispatcher.assignments import AssignmentSet
 from pyswarm.manager.orchestrator.plan import plan_service
 from pyswarm.manager.overlaymap.map import OverlayMap

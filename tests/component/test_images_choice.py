@@ -13,8 +13,8 @@ from support.managers import eventually, running_cluster
 
 from pyswarm.agent.engine import NoSuchImage
 from pyswarm.agent.images import SwarmImages
-from pyswarm.common.clock import SystemClock
 from pyswarm.common.errors import FailedPrecondition, NotLeader
+from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import NodeState, NodeStatus
 from pyswarm.manager.images.copies import SETTLE_S, ImageCopies
 from pyswarm.manager.nodequery import broker

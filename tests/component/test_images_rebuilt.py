@@ -12,8 +12,8 @@ from support.image_hosts import APP, BASE, OTHER, TOP, Hosts, running
 
 from pyswarm.agent.engine import NoSuchImage
 from pyswarm.agent.images import SwarmImages
-from pyswarm.common.clock import SystemClock
 from pyswarm.common.errors import NotFound
+from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Placement, Service
 from pyswarm.manager.images import LayerCacheLimits, copies
 

@@ -15,8 +15,8 @@ from support.image_hosts import APP, BASE, OTHER, REFUSED, TOP, running
 from support.managers import eventually
 
 from pyswarm.agent.engine import EngineError, NoSuchImage
+from pyswarm.common.docker.image_content import content_configured
 from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError, Unavailable
-from pyswarm.common.imagecontent import content_configured
 from pyswarm.common.types import ImageCopy
 from pyswarm.manager.images import LayerCacheLimits
 from pyswarm.manager.images.layer_cache import CachedImage

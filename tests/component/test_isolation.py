@@ -9,9 +9,9 @@ from support.stack_world import Response, StackWorld, file_spec, labels, stack_w
 from support.virtual_clock import VirtualClock
 from support.volume_hosts import running
 
-from pyswarm.common.csr import new_key_and_request
 from pyswarm.common.errors import PermissionDenied
-from pyswarm.common.origin import ORIGIN, Origin
+from pyswarm.common.security.csr import new_key_and_request
+from pyswarm.common.security.origin import ORIGIN, Origin
 from pyswarm.common.types import ContainerSpec, Driver, Mount, ServiceSpec, TaskSpec, User, VolumeOptions
 from pyswarm.manager.access import UserActions
 

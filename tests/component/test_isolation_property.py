@@ -16,8 +16,8 @@ from typing import Any
 import pytest
 from support.stack_world import MINE, Response, StackWorld, file_spec, labels, stack_world
 
-from pyswarm.common.labels import STACK_LABEL
-from pyswarm.gateway import service_views
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.gateway.docker_json import service_views
 
 STEPS = 60
 OTHERS = {"blog": 8001, "shop_eu": 8002}

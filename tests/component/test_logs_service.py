@@ -16,14 +16,14 @@ from support.worker_bench import bench, wanted
 
 from pyswarm.agent.logs import LogFeed
 from pyswarm.agent.logs.feed import LAST_LINES_S
-from pyswarm.common.clock import SystemClock
+from pyswarm.common.docker.log_frames import lines
 from pyswarm.common.errors import InvalidArgument, LimitReached, NotFound, PermissionDenied, Unavailable
-from pyswarm.common.logframes import lines
-from pyswarm.common.origin import ORIGIN, Origin
-from pyswarm.common.quotas import LOG_READERS
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.runtime.quotas import LOG_READERS
+from pyswarm.common.security.origin import ORIGIN, Origin
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import NodeState, NodeStatus, Service, ServiceSpec, Task, TaskState, TaskStatus
-from pyswarm.gateway.logs import LogStream
+from pyswarm.gateway.streams.logs import LogStream
 from pyswarm.manager.logs.nodefeed import State
 from pyswarm.proto.errors import SessionInvalid, error_from_rpc
 from pyswarm.proto.v1 import logs_pb2 as pb

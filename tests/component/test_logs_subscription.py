@@ -10,8 +10,8 @@ from support.managers import InstantRaft, RaftSeat, eventually
 from support.store import local_store
 from support.virtual_clock import VirtualClock
 
+from pyswarm.common.docker.log_frames import STDOUT, Cursor, StreamMark, frame, lines, time_text
 from pyswarm.common.errors import InvalidArgument, NotFound, PermissionDenied
-from pyswarm.common.logframes import STDOUT, Cursor, StreamMark, frame, lines, time_text
 from pyswarm.common.types import (
     Node,
     NodeDescription,

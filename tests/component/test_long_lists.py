@@ -14,7 +14,7 @@ from support.requests import Api
 
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.ids import new_id
-from pyswarm.common.tls import MAX_MESSAGE_BYTES
+from pyswarm.common.security.tls import MAX_MESSAGE_BYTES
 from pyswarm.common.types import ContainerSpec, Node, Service, ServiceSpec, Task, TaskSpec
 from pyswarm.manager.state import MAX_CHANGES, Transaction
 

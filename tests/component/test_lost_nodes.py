@@ -5,7 +5,7 @@ import pytest
 from support.swarm import SETTLE_S, SoleLeader, Swarm, service_spec
 
 from pyswarm.common.types import ContainerSpec, NodeAvailability, NodeState, Placement, Service, TaskState
-from pyswarm.manager.control.node_actions import NodeActions
+from pyswarm.manager.control.actions.nodes import NodeActions
 
 
 async def test_tasks_of_a_node_that_is_cut_off_are_replaced_and_keep_their_addresses(swarm: Swarm) -> None:

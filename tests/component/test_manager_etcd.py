@@ -7,7 +7,7 @@ import pytest
 from support.store import local_store
 from support.virtual_clock import VirtualClock
 
-from pyswarm.common.credentials import Credentials, with_credentials
+from pyswarm.common.security.credentials import Credentials, with_credentials
 from pyswarm.common.types import Cluster, ManagerStatus, Node, NodeDescription, NodeState, NodeStatus, timestamp
 from pyswarm.manager.dispatcher.liveness import described
 from pyswarm.manager.overlaymap.etcd import CHECK_INTERVAL_S, TICK_S, keep, managers_of

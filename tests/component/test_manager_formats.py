@@ -9,7 +9,7 @@ from support.store import LocalProposer
 from support.virtual_clock import VirtualClock
 
 from pyswarm.common.errors import FailedPrecondition, NotLeader
-from pyswarm.common.nodeformats import with_format
+from pyswarm.common.node_formats import with_format
 from pyswarm.common.types import (
     Cluster,
     Config,
@@ -22,7 +22,7 @@ from pyswarm.common.types import (
     NodeSpec,
     PluginDescription,
 )
-from pyswarm.manager.control.node_actions import NodeActions
+from pyswarm.manager.control.actions.nodes import NodeActions
 from pyswarm.manager.membership.formats import UPGRADE_CHECK_S, Formats
 from pyswarm.manager.raft import Member
 from pyswarm.manager.state import Store, entry

@@ -8,7 +8,7 @@ from support.store import local_store
 from support.virtual_clock import VirtualClock
 
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.types import Cluster, ClusterSpec, ManagerStatus, Node, NodeDescription, NodeRole, NodeSpec
 from pyswarm.manager.membership.group import LAST_MANAGER, QUORUM_LOSS, ManagerGroup, RoleKeeper
 from pyswarm.manager.raft import Member, RaftNode

@@ -11,10 +11,10 @@ from support.etcd_lab import free_port
 from support.managers import eventually
 from support.store import local_store
 
-from pyswarm.common.clock import SystemClock
-from pyswarm.common.csr import new_key_and_request
 from pyswarm.common.errors import FailedPrecondition, OutcomeUnknown, PermissionDenied, Unavailable
-from pyswarm.common.nodecontrol import InitOptions
+from pyswarm.common.node_control import InitOptions
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.types import (
     ClusterEvent,
     Config,
@@ -24,9 +24,9 @@ from pyswarm.common.types import (
     NodeDescription,
     RootRotation,
 )
-from pyswarm.daemon import joinclient, joinport
-from pyswarm.daemon.joinclient import JoinResult
-from pyswarm.daemon.newcluster import new_cluster
+from pyswarm.daemon.membership import join_client, join_port
+from pyswarm.daemon.membership.join_client import JoinResult
+from pyswarm.daemon.membership.new_cluster import new_cluster
 from pyswarm.manager.ca import create_root
 from pyswarm.manager.membership import join_listener
 from pyswarm.manager.membership.joining import JoinServer
@@ -59,7 +59,7 @@ class Swarm:
     async def join(
         self, number: int, token: str = "", check_data_path_port: Callable[[int], None] = lambda _port: None
     ) -> JoinResult:
-        return await joinclient.join_cluster(
+        return await join_client.join_cluster(
             [f"127.0.0.1:{self.port - 1}"],
             token or self.first.cluster.join_tokens.worker,
             hostname=f"h{number}",
@@ -86,8 +86,10 @@ async def swarm() -> AsyncIterator[Swarm]:
 
 
 async def test_many_hosts_behind_one_address_join_at_once(swarm: Swarm, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(joinport, "LEADER_WAIT_S", 0.0)  # so that a request that has to be repeated fails the test
-    monkeypatch.setattr(joinport, "CONNECT_TIMEOUT_S", 30.0)  # on a busy machine all wait for one another
+    monkeypatch.setattr(
+        join_port, "LEADER_WAIT_S", 0.0
+    )  # so that a request that has to be repeated fails the test
+    monkeypatch.setattr(join_port, "CONNECT_TIMEOUT_S", 30.0)  # on a busy machine all wait for one another
     joined = await asyncio.gather(*(swarm.join(number) for number in range(1, HOSTS + 1)))
     assert {reply.reply.node_id for reply in joined} == swarm.joined()
     assert {node.mesh_index for node in swarm.store.view.nodes.values()} == set(range(1, HOSTS + 2))
@@ -130,7 +132,7 @@ async def test_a_host_that_repeats_its_request_is_stored_once(swarm: Swarm) -> N
 
 async def test_the_request_of_a_removed_node_is_refused(swarm: Swarm, monkeypatch: pytest.MonkeyPatch) -> None:
     same = new_key_and_request()
-    monkeypatch.setattr(joinclient, "new_key_and_request", lambda: same)
+    monkeypatch.setattr(join_client, "new_key_and_request", lambda: same)
     node_id = (await swarm.join(1)).reply.node_id
 
     def remove(tx: Transaction) -> None:
@@ -146,7 +148,7 @@ async def test_the_request_of_a_removed_node_is_refused(swarm: Swarm, monkeypatc
 async def test_a_host_that_cannot_read_what_is_stored_joins_as_a_worker_only(
     swarm: Swarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(joinclient, "SCHEMA", 1)
+    monkeypatch.setattr(join_client, "SCHEMA", 1)
     config = Config(id="c", spec=ConfigSpec(name="c", data=b"x", templating=Driver(name="golang")))
     await swarm.store.update(lambda tx: tx.create(config))
     before = swarm.joined()
@@ -167,7 +169,7 @@ async def test_a_host_that_cannot_follow_a_new_root_joins_before_or_after_it_is_
 
     await swarm.store.update(replace_root)
     await swarm.join(1)
-    monkeypatch.setattr(joinclient, "SCHEMA", 1)
+    monkeypatch.setattr(join_client, "SCHEMA", 1)
     with pytest.raises(FailedPrecondition, match="upgrade it, or join afterwards"):
         await swarm.join(2)
     assert len(swarm.joined()) == 1

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from prometheus_client import CollectorRegistry
 from support.swarm import Swarm
 
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.types import NodeAvailability, Placement, PlacementPreference, ResourceRequirements, Resources
 from pyswarm.common.types.service import SpreadOver
 from pyswarm.manager.state.metrics import StoreMetrics

@@ -11,15 +11,15 @@ from support.raft_cluster import Network, Sender, eventually
 from support.readable import content_of, readable
 from support.state_objects import add
 
-from pyswarm.common.clock import SystemClock
 from pyswarm.common.errors import InvalidArgument, SwarmLocked, WrongUnlockKey
-from pyswarm.common.nodecontrol import InitOptions
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.node_control import InitOptions
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.common.security.unlock_key import unlock_key_text
 from pyswarm.common.types import NodeAvailability, NodeDescription
-from pyswarm.common.unlockkey import unlock_key_text
 from pyswarm.daemon.managerlock import ManagerLock
-from pyswarm.daemon.newcluster import new_cluster
-from pyswarm.daemon.state import Folders
+from pyswarm.daemon.membership.new_cluster import new_cluster
+from pyswarm.daemon.membership.state import Folders
 from pyswarm.manager.locking.disklock import DiskLock
 from pyswarm.manager.locking.hostidentity import HostIdentity
 from pyswarm.manager.membership.formats import Formats

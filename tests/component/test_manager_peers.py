@@ -13,7 +13,7 @@ from support.managers import eventually
 from support.pki import Pki
 
 from pyswarm.common.errors import FailedPrecondition, LeftBehind
-from pyswarm.common.tls import SERVER_OPTIONS
+from pyswarm.common.security.tls import SERVER_OPTIONS
 from pyswarm.manager.membership import peers
 from pyswarm.manager.membership.peers import GENERATION_KEY, PeerNetwork, PeerReceiver, check_generation
 from pyswarm.manager.raft import RaftGeneration

@@ -12,8 +12,8 @@ from support.managers import eventually, running_cluster
 from support.multiplex import SERVICE, EchoServer, raw_stream, refusal
 from support.pki import Pki
 
-from pyswarm.common import tls
 from pyswarm.common.errors import OutcomeUnknown
+from pyswarm.common.security import tls
 from pyswarm.proto.errors import error_from_rpc
 from pyswarm.proto.multiplex import ACCEPTED_KEY, caller, peers, server
 from pyswarm.proto.multiplex.caller import SILENT_LIMITS, Multiplexer

@@ -14,8 +14,8 @@ from support.gateway_fakes import run, running_gateway
 from support.managers import eventually, running_cluster
 
 from pyswarm.agent.queries import QueryFeed
-from pyswarm.common.clock import SystemClock
 from pyswarm.common.errors import NotFound
+from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import (
     Finding,
     MapEntry,

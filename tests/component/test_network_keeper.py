@@ -11,7 +11,7 @@ from support.worker_bench import NODE
 
 from pyswarm.agent.dataplane import local
 from pyswarm.agent.networks import JoinedNetworks
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 
 APP, BACK = a_network(), a_network("back", 4098, "10.77.2.0/24")
 ONE, TWO = (a_task(NODE, slot=slot, networks=[(APP, slot + 4)]) for slot in (1, 2))

@@ -12,11 +12,11 @@ from support.volume_hosts import Host, running
 
 from pyswarm.agent import queries
 from pyswarm.agent.queries import QueryFeed
-from pyswarm.common.clock import SystemClock
 from pyswarm.common.errors import (
     NotLeader,
     PermissionDenied,
 )
+from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import (
     VolumeInfo,
     VolumeQuery,

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 from support.virtual_clock import VirtualClock
 
-from pyswarm.common.clock import SystemClock
+from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.overlay.applied import AppliedState
 from pyswarm.overlay.desired import DesiredState
 from pyswarm.overlay.errors import OverlayError

@@ -11,7 +11,7 @@ import pytest
 from docker.types import ContainerSpec, TaskTemplate
 from support.user_api import UserApi, serving_users
 
-from pyswarm.common.registryauth import encoded_auth
+from pyswarm.common.security.registry_auth import encoded_auth
 from pyswarm.manager.registries import ANONYMOUS
 
 IMAGE = "r.example/app:1"

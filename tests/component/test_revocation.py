@@ -10,7 +10,7 @@ import aiohttp
 import pytest
 from support.user_api import UserApi, serving_users
 
-from pyswarm.gateway import revocation
+from pyswarm.gateway.auth import revocation
 
 #: The fake engine's events are a stream that never ends by itself.
 STREAM = "/events?filters=%7B%22scope%22%3A%5B%22local%22%5D%7D"

@@ -12,7 +12,7 @@ from support.swarm import Swarm
 from support.virtual_clock import VirtualClock
 
 from pyswarm.common.errors import NotFound
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.types import (
     Node,
     NodeState,

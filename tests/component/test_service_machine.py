@@ -39,7 +39,7 @@ from pyswarm.common.types import (
     UpdateConfig,
 )
 from pyswarm.common.types.node import DiscreteGenericResource, GenericResource, NamedGenericResource
-from pyswarm.manager.control.node_actions import NodeActions
+from pyswarm.manager.control.actions.nodes import NodeActions
 from pyswarm.manager.orchestrator import Orchestrator
 from pyswarm.manager.orchestrator import plan_rollback as rollback
 from pyswarm.manager.orchestrator.actions import NOT_RESTARTED

@@ -13,20 +13,20 @@ from support.pki import Pki
 from support.swarm import SoleLeader, Swarm, service_spec
 
 from pyswarm.agent.queries import QueryFeed
-from pyswarm.common.credentials import credentials_in, with_credentials
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, PyswarmError
-from pyswarm.common.nodeproof import NodeProof, sign_proof
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.security.credentials import credentials_in, with_credentials
+from pyswarm.common.security.node_proof import NodeProof, sign_proof
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import Cluster, NodeAvailability, NodeState, Service, VolumeInfo, timestamp
 from pyswarm.common.types.container import Mount
 from pyswarm.common.types.node import RESTORED_MESSAGE
-from pyswarm.daemon.former_nodes import proofs_for, save_proof
-from pyswarm.daemon.state import Folders
-from pyswarm.manager.control.node_actions import NodeActions
-from pyswarm.manager.control.service_actions import ServiceActions
-from pyswarm.manager.control.volume_actions import VolumeActions
-from pyswarm.manager.control.volume_copies import VolumeCopies
-from pyswarm.manager.control.volume_warnings import VolumeWarnings
+from pyswarm.daemon.membership.former_nodes import proofs_for, save_proof
+from pyswarm.daemon.membership.state import Folders
+from pyswarm.manager.control.actions.nodes import NodeActions
+from pyswarm.manager.control.actions.services import ServiceActions
+from pyswarm.manager.control.actions.volumes.copies import VolumeCopies
+from pyswarm.manager.control.actions.volumes.listing_removal import VolumeActions
+from pyswarm.manager.control.actions.volumes.warnings import VolumeWarnings
 from pyswarm.manager.dispatcher.liveness import LEFT_MESSAGE
 from pyswarm.manager.nodequery import Answers
 from pyswarm.manager.nodequery.broker import NodeUnreachable

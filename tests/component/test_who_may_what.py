@@ -1,7 +1,7 @@
 """Every way into a manager's host, tried by everybody: each RPC on the cluster's port, and each HTTP endpoint.
 
-Whatever is added is refused to all until ``proto.roles`` or ``gateway.rights`` says who may use it, and fails here
-until then. ``tests/integration/test_etcd_client.py`` does the same with each key in etcd.
+Whatever is added is refused to all until ``proto.roles`` or ``gateway.auth.rights`` says who may use it, and fails
+here until then. ``tests/integration/test_etcd_client.py`` does the same with each key in etcd.
 """
 
 import asyncio
@@ -30,15 +30,15 @@ from support.user_api import UserApi, serving_users
 from support.whole_manager import WholeManager, whole_manager
 from yarl import URL
 
-from pyswarm.common import joining
-from pyswarm.common.csr import new_key_and_request
 from pyswarm.common.errors import PermissionDenied
-from pyswarm.common.joining import CertificateRequest, ReturnRequest, to_prove
-from pyswarm.common.jointoken import new_join_token
-from pyswarm.common.tls import CHANNEL_OPTIONS, TLSIdentity, client_context, manager_name
+from pyswarm.common.security import joining
+from pyswarm.common.security.csr import new_key_and_request
+from pyswarm.common.security.join_token import new_join_token
+from pyswarm.common.security.joining import CertificateRequest, ReturnRequest, to_prove
+from pyswarm.common.security.tls import CHANNEL_OPTIONS, TLSIdentity, client_context, manager_name
 from pyswarm.common.types import NodeDescription
 from pyswarm.gateway import app as gateway
-from pyswarm.gateway.callers import Callers
+from pyswarm.gateway.auth.callers import Callers
 from pyswarm.manager.access import authority
 from pyswarm.manager.ca import sign_node_certificate
 from pyswarm.overlay.etcd.client import prefix_end

@@ -11,7 +11,7 @@ from support.cluster import Cluster
 from support.env import wait_until
 from support.requester import Requester
 
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.manager.ca import create_root, sign_node_certificate
 
 pytestmark = pytest.mark.e2e

@@ -8,11 +8,11 @@ import pytest
 from support.cluster import Cluster
 from support.env import wait_until
 
-from pyswarm.common.backupfile import decode_backup
-from pyswarm.common.clock import SystemClock
-from pyswarm.common.csr import new_key_and_request
-from pyswarm.common.tls import TLSIdentity
-from pyswarm.daemon.restore import state_of
+from pyswarm.common.backup_file import decode_backup
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.security.csr import new_key_and_request
+from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.daemon.membership.restore import state_of
 from pyswarm.manager.ca import sign_node_certificate
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.long]
 LIST_NODES = """
 import asyncio, sys
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.proto.control.client import ControlClient
 
 async def main():

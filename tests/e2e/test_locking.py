@@ -6,7 +6,7 @@ import pytest
 from support.cluster import Cluster
 from support.env import wait_until
 
-from pyswarm.common.unlockkey import parse_unlock_key
+from pyswarm.common.security.unlock_key import parse_unlock_key
 from pyswarm.manager.raft import Keyring
 from pyswarm.manager.raft.disk import Disk
 

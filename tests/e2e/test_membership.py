@@ -10,8 +10,8 @@ from support.cluster import Cluster
 from support.env import wait_until
 from support.readable import readable
 
-from pyswarm.common.csr import new_key_and_request
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.security.csr import new_key_and_request
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.manager.ca import sign_node_certificate
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]

@@ -14,7 +14,7 @@ from support.deadline import Deadline
 from support.env import require_binary, require_root, wait_until
 from support.lab import Lab
 
-from pyswarm.common.jointoken import new_join_token
+from pyswarm.common.security.join_token import new_join_token
 from pyswarm.manager.ca import create_root
 
 pytestmark = pytest.mark.e2e

@@ -17,14 +17,14 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from msgspec.structs import replace
 
 from fuzz.target import NOW, Target
-from pyswarm.common import jointoken, tls
-from pyswarm.common.csr import new_key_and_request
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import PermissionDenied, PyswarmError
-from pyswarm.common.joining import ReturnRequest, RootReply, to_prove
-from pyswarm.common.roots import certificates_in, id_of_key, roots_in
+from pyswarm.common.security import join_token, tls
+from pyswarm.common.security.csr import new_key_and_request
+from pyswarm.common.security.joining import ReturnRequest, RootReply, to_prove
+from pyswarm.common.security.roots import certificates_in, id_of_key, roots_in
 from pyswarm.common.types import Cluster, JoinTokens, Node, NodeRole
-from pyswarm.daemon.joinport import JoinPort, cluster_in, trusted_roots
+from pyswarm.daemon.membership.join_port import JoinPort, cluster_in, trusted_roots
 from pyswarm.manager.ca import create_root, sign_node_certificate
 from pyswarm.manager.ca.authority import node_names, node_subject, requested_key
 from pyswarm.manager.ca.external import CertificateSubject, certificate_from
@@ -42,7 +42,7 @@ def root() -> tuple[bytes, bytes]:
 @cache
 def cluster() -> Cluster:
     """A cluster with join tokens."""
-    tokens = JoinTokens(worker=jointoken.new_join_token(root()[0]), manager=jointoken.new_join_token(root()[0]))
+    tokens = JoinTokens(worker=join_token.new_join_token(root()[0]), manager=join_token.new_join_token(root()[0]))
     return Cluster(id="cluster", join_tokens=tokens)
 
 

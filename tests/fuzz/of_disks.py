@@ -6,7 +6,7 @@ from functools import cache
 from pathlib import Path
 
 from fuzz.target import Target, scratch
-from pyswarm.common import backupfile
+from pyswarm.common import backup_file
 from pyswarm.common.errors import NewerRelease
 from pyswarm.manager.raft import RaftStorageError, records, snapshots
 from pyswarm.manager.raft.disk import Disk
@@ -72,8 +72,8 @@ def restore(data: bytes) -> None:
 def read_backup(data: bytes) -> None:
     """A backup, with a checksum that is right."""
     body = data[:-32]
-    backupfile.decode_backup(body + hashlib.sha256(body).digest())
-    backupfile.decode_backup(data)
+    backup_file.decode_backup(body + hashlib.sha256(body).digest())
+    backup_file.decode_backup(data)
 
 
 TARGETS: dict[str, Target] = {

@@ -7,7 +7,7 @@ from dnslib import EDNS0, DNSRecord
 
 from fuzz.samples import IMAGE, MAP
 from fuzz.target import NOW, Target, objects
-from pyswarm.common import imagecontent, logframes
+from pyswarm.common.docker import image_content, log_frames
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.types import NodeDescription, TaskState, TaskStatus
 from pyswarm.manager.dispatcher import wire
@@ -91,17 +91,17 @@ def take_map(data: bytes) -> None:
 
 def read_log(data: bytes) -> None:
     """The frames of a log, as agents send them."""
-    for line in logframes.lines(data):
-        assert len(line.time) == logframes.TIME_CHARS
+    for line in log_frames.lines(data):
+        assert len(line.time) == log_frames.TIME_CHARS
 
 
 def take_image(data: bytes) -> None:
     """What a node says of an image that it sends."""
-    content = imagecontent.content_configured(IMAGE)
+    content = image_content.content_configured(IMAGE)
     for read in (
         lambda: described(data, content.key),
         lambda: configured(content, data),
-        lambda: imagecontent.content_configured(data),
+        lambda: image_content.content_configured(data),
     ):
         try:
             read()
@@ -122,8 +122,8 @@ TARGETS: dict[str, Target] = {
     ),
     "dns": Target(answer_question, questions, (), share=8),
     "etcd-value": Target(take_map, objects(*MAP), (), form="json"),
-    "log": Target(read_log, lambda: [logframes.frame(1, b"2026-05-01T00:00:00.000000000Z a line\n") * 3]),
+    "log": Target(read_log, lambda: [log_frames.frame(1, b"2026-05-01T00:00:00.000000000Z a line\n") * 3]),
     "image": Target(
-        take_image, lambda: [IMAGE, imagecontent.content_configured(IMAGE).text], form="json", share=2
+        take_image, lambda: [IMAGE, image_content.content_configured(IMAGE).text], form="json", share=2
     ),
 }

@@ -12,16 +12,17 @@ from fuzz.target import Target, objects, scratch, texts
 from pyswarm.cli.compose import references, support
 from pyswarm.cli.compose.convert import convert
 from pyswarm.cli.compose.load import load
-from pyswarm.cli.errors import CliError
-from pyswarm.common import jointoken, templates
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.docker import templates
+from pyswarm.common.docker.image import is_image_reference
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.image import is_image_reference
+from pyswarm.common.security import join_token
 from pyswarm.common.types import ServiceSpec
 from pyswarm.daemon.configfile import read_config
-from pyswarm.gateway import fields, filters, specs
-from pyswarm.gateway import service_views as views
-from pyswarm.manager.control import validate
-from pyswarm.manager.control.file_checks import check_file_spec
+from pyswarm.gateway.docker_json import fields, filters, specs
+from pyswarm.gateway.docker_json import service_views as views
+from pyswarm.manager.control.validate import specs as validate
+from pyswarm.manager.control.validate.secrets_configs import check_file_spec
 from pyswarm.manager.scheduler import constraints
 
 
@@ -98,10 +99,10 @@ def read_words(data: bytes) -> None:
     """Names of images, constraints and join tokens."""
     text = data.decode(errors="replace")
     is_image_reference(text)
-    jointoken.same_token(text, cluster().join_tokens.worker)
+    join_token.same_token(text, cluster().join_tokens.worker)
     for read in (
         lambda: constraints.require_satisfiable(constraints.parse([text])),
-        lambda: jointoken.token_digest(text),
+        lambda: join_token.token_digest(text),
     ):
         try:
             read()

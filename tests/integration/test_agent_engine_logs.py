@@ -6,7 +6,7 @@ import pytest
 from support.dockerd import Dockerd
 
 from pyswarm.agent.engine import DockerEngine, EngineUnavailable, LogQuery, LogsUnreadable, NoSuchContainer
-from pyswarm.common.logframes import STDERR, STDOUT, Line, lines
+from pyswarm.common.docker.log_frames import STDERR, STDOUT, Line, lines
 
 pytestmark = pytest.mark.integration_docker
 

@@ -9,8 +9,8 @@ from support.dockerd import Dockerd, real_engine
 
 from pyswarm.agent.engine import DockerEngine, EngineUnavailable
 from pyswarm.agent.queries import QueryFeed
-from pyswarm.common.clock import SystemClock
 from pyswarm.common.errors import NotFound, VolumeInUse
+from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import VolumeInfo, VolumePrune
 from pyswarm.proto.v1 import nodequery_pb2 as pb
 

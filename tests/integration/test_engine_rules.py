@@ -10,7 +10,7 @@ from support.dockerd import IMAGE, Dockerd
 from support.managers import eventually
 
 from pyswarm.agent.engine import DockerEngine
-from pyswarm.common.clock import SystemClock
+from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Finding
 from pyswarm.overlay.enginerules import service
 from pyswarm.overlay.enginerules.service import AskEngine, EngineRules, EngineView

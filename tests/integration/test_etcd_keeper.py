@@ -13,8 +13,8 @@ from support.deadline import pace
 from support.env import require_binary
 from support.etcd_lab import EtcdHost, EtcdPki, eventually
 
-from pyswarm.common.clock import SystemClock
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.overlay.etcd.controller import EtcdController, EtcdHosts, EtcdPlan, assignment_for
 from pyswarm.overlay.etcd.errors import EtcdError
 from pyswarm.overlay.etcd.model import NodeEntry, OverlayState

@@ -9,8 +9,8 @@ import pytest
 from aetcd.rpc import rpc_pb2, rpc_pb2_grpc
 from support.etcd_lab import EtcdHost, EtcdPki, eventually
 
-from pyswarm.common.clock import SystemClock
-from pyswarm.common.tls import SERVER_OPTIONS, TLSIdentity
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.security.tls import SERVER_OPTIONS, TLSIdentity
 from pyswarm.overlay.etcd.channel import EtcdTLS
 from pyswarm.overlay.etcd.client import EtcdClient, WatchBatch
 from pyswarm.overlay.etcd.codec import Keys

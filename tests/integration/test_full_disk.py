@@ -14,8 +14,8 @@ from support.agents import a_task, until
 from support.env import require_root
 
 from pyswarm.agent.taskdb import PutTask, TaskDB, TaskJournal, TaskRecord
-from pyswarm.common.clock import SystemClock
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import SystemClock
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ from support.lookups import records
 from support.managers import eventually
 from support.vips import ADDRS, Container, state
 
-from pyswarm.common.clock import SystemClock
+from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.overlay.dns import containers
 from pyswarm.overlay.dns.containers import ContainerListeners
 from pyswarm.overlay.dns.metrics import DnsMetrics

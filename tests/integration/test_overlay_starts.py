@@ -12,7 +12,7 @@ from support.env import require_binary, require_root
 from support.managers import eventually
 from support.overlay_net import Space, run
 
-from pyswarm.common.clock import SystemClock
+from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.overlay.dns.containers import ContainerListeners
 from pyswarm.overlay.dns.metrics import DnsMetrics
 from pyswarm.overlay.dns.resolver import Resolver

@@ -90,7 +90,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "renewed-by-the-former-certificate",
         "a certificate is renewed by its own life",
-        "daemon/renewal.py",
+        "daemon/certificates/renewal.py",
         "        self._taken.set()\n",
         "",
         "component/test_daemon_renewal.py::"

@@ -68,7 +68,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "logs-asked-for-without-end",
         "whoever reads logs learns that no manager answers",
-        "gateway/logs.py",
+        "gateway/streams/logs.py",
         "if not exc.retryable or self._clock.monotonic() - heard_s > timeout_s:",
         "if not exc.retryable:",
         "component/test_gateway_logs.py::test_logs_are_asked_for_again_only_for_a_limited_time",
@@ -76,7 +76,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "silent-strangers-kept",
         "who says nothing over TCP is let go",
-        "gateway/tls_listener.py",
+        "gateway/auth/tls_listener.py",
         "asyncio.timeout(HANDSHAKE_LIMIT_S)",
         "asyncio.timeout(None)",
         f"{_LISTENER}::test_a_client_that_says_nothing_is_let_go",
@@ -85,7 +85,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "any-number-of-connections",
         "strangers do not use up the gateway's open files",
-        "gateway/tls_listener.py",
+        "gateway/auth/tls_listener.py",
         "if self._open >= MAX_CONNECTIONS:",
         "if False:",
         f"{_LISTENER}::test_connections_beyond_the_limit_are_closed_until_others_end",
@@ -93,7 +93,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "answers-kept-for-slow-clients",
         "a client over TCP that reads slowly does not fill the gateway's memory",
-        "gateway/tls_listener.py",
+        "gateway/auth/tls_listener.py",
         "            await self._writer.drain()\n",
         "",
         f"{_LISTENER}::test_neither_a_slow_client_nor_a_slow_api_fills_the_gateways_memory",
@@ -101,7 +101,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "requests-kept-for-a-slow-api",
         "a client over TCP that sends faster than the API takes it does not fill the gateway's memory",
-        "gateway/tls_listener.py",
+        "gateway/auth/tls_listener.py",
         "        await inner.drain()\n",
         "",
         f"{_LISTENER}::test_neither_a_slow_client_nor_a_slow_api_fills_the_gateways_memory",
@@ -109,7 +109,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "events-kept-for-slow-clients",
         "a client that reads events slowly does not fill the gateway's memory",
-        "gateway/events.py",
+        "gateway/streams/events.py",
         "asyncio.Queue(MAX_WAITING)",
         "asyncio.Queue()",
         "component/test_gateway_events.py"
@@ -126,7 +126,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "answers-without-end",
         "an engine that answers without end does not fill the gateway's memory",
-        "gateway/tunnel.py",
+        "gateway/streams/exec_attach.py",
         "if self.ended or len(self._kept) >= _MAX_ANSWER_BYTES:",
         "if self.ended:",
         f"{_TUNNEL}::test_an_engine_that_answers_without_end_instead_of_a_stream_is_not_listened_to",

@@ -10,7 +10,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "input-read-whole",
         "standard input and pipes are read only up to a limit",
-        "cli/input_files.py",
+        "cli/shared/input_files.py",
         "        if content.tell() + len(chunk) > max_bytes:\n",
         "        if False:\n",
         f"{_FILES}::test_huge_standard_input_is_refused_with_its_limit",
@@ -18,7 +18,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "backup-of-any-date",
         "the date of an encrypted backup is checked before it is shown",
-        "common/encryptedbackup.py",
+        "common/security/encrypted_backup.py",
         "Annotated[float, msgspec.Meta(ge=0, le=_LATEST_DATE_S)]",
         "float",
         f"{_FILES}::test_any_damage_to_an_encrypted_backup_is_named",
@@ -34,7 +34,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "labels-make-lines",
         "a line end in a value is escaped",
-        "cli/output.py",
+        "cli/shared/output.py",
         'escaped(line, keep="\\t") for line in lines',
         "lines",
         f"{_LINES}::test_text_stays_on_its_line",

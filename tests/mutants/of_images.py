@@ -33,7 +33,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "configuration-as-given",
         "engines read in a configuration what was checked",
-        "common/imagecontent.py",
+        "common/docker/image_content.py",
         "    return msgspec.json.encode(made)\n",
         "    return given\n",
         f"{_UNIT}::test_a_configuration_that_engines_would_read_otherwise_is_not_passed_on",

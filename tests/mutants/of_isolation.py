@@ -17,7 +17,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "others-secrets",
         "an operator's services refer only to secrets, configs and networks that the operator sees",
-        "manager/control/service_actions.py",
+        "manager/control/actions/services.py",
         "_stored_spec(visible, with_newest(visible, spec))",
         "_stored_spec(tx.view, with_newest(tx.view, spec))",
         _PROPERTY,
@@ -25,7 +25,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "versions-for-others",
         "a secret of another stack gets no new version, and no guess at its content is confirmed",
-        "manager/control/file_actions.py",
+        "manager/control/actions/secrets_configs.py",
         "find_file(callers_view(tx.view), kind, ref)\n            _require_no_adoption",
         "find_file(tx.view, kind, ref)\n            _require_no_adoption",
         _PROPERTY,
@@ -33,7 +33,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "secret-adopted",
         "a deployment gives its content to no secret or config of another stack",
-        "manager/control/file_actions.py",
+        "manager/control/actions/secrets_configs.py",
         "            _require_no_adoption(tx.view, found, stack)\n",
         "",
         _PROPERTY,
@@ -41,7 +41,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "volume-adopted",
         "a deployment keeps its data in no volume of another stack",
-        "manager/control/service_actions.py",
+        "manager/control/actions/services.py",
         "        require_no_adoption(view, spec, before)\n",
         "        pass\n",
         _PROPERTY,
@@ -81,7 +81,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "templates-before-their-limit",
         "the leader fills in an operator's volume names only within their limit",
-        "manager/control/mounted_volumes.py",
+        "manager/control/actions/volumes/mounted.py",
         "await run_check(check_new_values, spec, present.spec if present is not None else None)",
         "pass",
         _EXAMPLES,
@@ -97,7 +97,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "alias-takes-a-name",
         "no alias answers for another stack's service",
-        "manager/control/service_actions.py",
+        "manager/control/actions/services.py",
         "    require_no_capture(caller, view, spec, before)\n",
         "",
         _PROPERTY,
@@ -113,7 +113,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "containers-of-others",
         "a shared network shows only the user's own containers",
-        "gateway/routes_networks.py",
+        "gateway/routes/networks.py",
         ' if found.get("Name") in own',
         "",
         _PROPERTY,
@@ -121,7 +121,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "bridges-of-others",
         "a host's bridge does not tell of another stack's network",
-        "gateway/service_networks.py",
+        "gateway/docker_json/bridge_ids.py",
         " if standing_for(network) in visible",
         "",
         _PROPERTY,
@@ -129,7 +129,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "shared-network-removed",
         "an operator removes no network that is nobody's",
-        "manager/control/actions.py",
+        "manager/control/actions/networks_cluster.py",
         "    require_owner(require_caller(view, ORIGIN.get()), network, view)\n",
         "",
         "component/test_users.py::test_an_operator_changes_only_what_belongs_to_the_own_stacks",

@@ -18,7 +18,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "watchers-uncounted",
         "a watcher of events beyond the limit is refused",
-        "gateway/routes_events.py",
+        "gateway/routes/events.py",
         "    with request.app[WATCHERS].slot(ORIGIN.get()):\n",
         "    if True:\n",
         f"{_GATEWAY}::test_a_watcher_beyond_the_limit_is_refused",
@@ -26,7 +26,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "nothing-reserved-for-root",
         "all users together leave a part of each limit to root",
-        "common/quotas.py",
+        "common/runtime/quotas.py",
         "self._by_user.total() >= limit.all_users",
         "False",
         f"{_QUOTAS}::test_users_leave_room_for_each_other_and_for_root",
@@ -42,7 +42,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "connections-without-shares",
         "one user cannot hold all connections over TCP",
-        "gateway/tls_listener.py",
+        "gateway/auth/tls_listener.py",
         "self._connections.slot(origin)",
         "self._connections.slot(None)",
         f"{_GATEWAY}::test_a_user_gets_a_share_of_the_connections",
@@ -50,7 +50,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "specs-checked-on-the-loop",
         "checking a spec does not delay Raft's heartbeats",
-        "manager/control/check_thread.py",
+        "manager/control/validate/thread.py",
         "await asyncio.get_running_loop().run_in_executor(_THREAD, work)",
         "work()",
         f"{_CHECKS}::test_no_spec_is_checked_on_the_event_loop",
@@ -58,7 +58,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "stored-values-refused",
         "a service that an earlier release stored can be changed, whatever is refused today",
-        "manager/control/new_value_checks.py",
+        "manager/control/validate/new_values.py",
         "if violation not in tolerated:",
         "if True:",
         f"{_CHECKS}::test_a_service_with_values_of_an_earlier_release_can_be_changed",

@@ -24,7 +24,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "removal-not-synced",
         "a power cut does not bring back the data of a node that has left or was demoted",
-        "common/durable.py",
+        "common/system/durable.py",
         "    with suppress(OSError):\n        _sync_folder(path.parent)\n",
         "",
         "unit/test_durable.py",

@@ -17,7 +17,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "remote-changes-are-silent",
         "a command that changes a remote swarm names it",
-        "cli/client.py",
+        "cli/api/client.py",
         "            self.host.announce()\n",
         "            pass\n",
         f"{_TLS}::test_an_operator_deploys_and_removes_a_stack_and_is_told_which_swarm_changes",
@@ -25,7 +25,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "stopped-daemon-means-another-swarm",
         "commands on a host whose daemon is stopped do not go to Docker's current context",
-        "cli/endpoint.py",
+        "cli/api/endpoint.py",
         "os.path.exists(os.path.dirname(DEFAULT_SOCKET))",
         "os.path.exists(DEFAULT_SOCKET)",
         f"{_ENDPOINT}::test_each_way_to_choose_a_daemon_takes_precedence_over_those_before",

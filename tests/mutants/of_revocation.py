@@ -9,7 +9,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "streams-of-revoked-users",
         "the open streams of a user end when the user is removed or loses rights",
-        "gateway/revocation.py",
+        "gateway/auth/revocation.py",
         "        request.transport.abort()\n",
         "        pass\n",
         f"{_REVOCATION}::test_the_streams_of_a_revoked_user_end_and_those_of_others_go_on",
@@ -49,7 +49,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "exec-by-the-newest-spec",
         "exec is decided by what the container has, not by what its service has now",
-        "manager/control/engine_reach.py",
+        "manager/control/actions/engine_reach.py",
         "            task_template=task.spec,\n",
         "",
         f"{_OPERATORS}::test_no_exec_into_a_task_with_rights_that_the_operator_could_not_grant",
@@ -57,7 +57,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "privileged-exec",
         "only admins start privileged processes",
-        "gateway/user_containers.py",
+        "gateway/auth/user_containers.py",
         "if config.privileged:",
         "if False:",
         f"{_OPERATORS}::test_an_operator_starts_no_privileged_process_however_it_is_spelled",
@@ -65,7 +65,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "exec-after-lost-rights",
         "an exec instance is not started once its user has lost rights",
-        "gateway/user_containers.py",
+        "gateway/auth/user_containers.py",
         " or lost_rights(found.user, user)",
         "",
         f"{_OPERATORS}::test_an_exec_instance_is_only_for_its_creator_while_their_rights_last",

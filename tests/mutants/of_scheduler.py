@@ -161,7 +161,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "only-copy-pruned",
         "pruning spares the copies of data that a slot waits for",
-        "manager/control/volume_actions.py",
+        "manager/control/actions/volumes/listing_removal.py",
         "(*kept, *awaited)",
         "kept",
         f"{REJOIN}::test_a_host_without_a_proof_keeps_its_copy_until_an_admin_chooses_it",
@@ -217,7 +217,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "mode-changed",
         "the mode of a service is what it was made with",
-        "manager/control/mode_checks.py",
+        "manager/control/validate/mode.py",
         "    if old.kind != new.kind:\n",
         "    if False:\n",
         f"{CONTROL}::test_the_mode_of_a_service_cannot_be_changed",
@@ -225,7 +225,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "old-version-overwrites",
         "an update against an old version is refused",
-        "manager/control/node_actions.py",
+        "manager/control/actions/nodes.py",
         "    if not known_since <= version <= obj.version.index:\n",
         "    if False:\n",
         "component/test_control_service.py::test_a_service_is_created_read_updated_rolled_back_and_removed",
@@ -233,7 +233,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "waits-for-itself",
         "services that would wait for each other are refused",
-        "manager/control/dependency_checks.py",
+        "manager/control/validate/dependencies.py",
         "    if cycle:\n",
         "    if False:\n",
         "component/test_control_service.py::test_a_service_that_could_never_start_is_refused",

@@ -11,7 +11,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "unknown-callers-are-root",
         "only callers on this host's sockets have no limits",
-        "gateway/callers.py",
+        "gateway/auth/callers.py",
         "    if not path:\n",
         "    if False:\n",
         f"{_WHO}::test_a_request_whose_sender_is_unknown_gets_no_rights",
@@ -27,7 +27,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "login-for-all-images",
         "images that an operator chooses are pulled without the swarm's login",
-        "manager/control/service_actions.py",
+        "manager/control/actions/services.py",
         '"" if may_use_logins(caller) else ANONYMOUS.value',
         '""',
         f"{_REGISTRIES}::test_images_that_operators_choose_are_pulled_without_the_swarms_login_unless_an_admin_allows_it",
@@ -35,7 +35,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "others-credentials",
         "an operator chooses no other image for credentials that somebody else gave",
-        "manager/control/service_actions.py",
+        "manager/control/actions/services.py",
         "(caller is None or caller.name == auth.given_by or may_use_logins(caller))",
         "True",
         f"{_REGISTRIES}::test_an_operator_chooses_no_other_image_for_the_credentials_that_somebody_else_gave_a_service",

@@ -11,10 +11,10 @@ from prometheus_client import CollectorRegistry
 from pyswarm.agent.agent import Agent
 from pyswarm.agent.engine import Engine
 from pyswarm.agent.secrets_configs import MemoryDirectories
-from pyswarm.common.clock import Clock, SystemClock
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.runtime.clock import Clock, SystemClock
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import (
     SECOND_NS,
     Config,

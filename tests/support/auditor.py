@@ -8,7 +8,7 @@ fine.
 from collections import Counter
 from typing import TypeVar
 
-from pyswarm.common.clock import Clock
+from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import (
     SECOND_NS,
     Node,

@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from pyswarm.common.ids import new_id
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import (
     Config,
     Network,

@@ -10,7 +10,7 @@ import msgspec
 
 from pyswarm.common.errors import NotLeader, PyswarmError
 from pyswarm.common.ids import new_id
-from pyswarm.common.tls import SERVER_OPTIONS, TLSIdentity, peer_identity
+from pyswarm.common.security.tls import SERVER_OPTIONS, TLSIdentity, peer_identity
 from pyswarm.common.types import (
     Config,
     Network,

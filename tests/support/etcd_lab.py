@@ -21,7 +21,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 from pyswarm.common.ids import new_id
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.overlay.etcd.channel import EtcdTLS
 from pyswarm.overlay.etcd.client import EtcdClient
 from pyswarm.overlay.etcd.errors import EtcdError

@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from pyswarm.common.clock import Clock
-from pyswarm.common.files import file_keys
+from pyswarm.common.docker.secrets_configs import file_keys
+from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import (
     ContainerStatus,
     EngineDescription,

@@ -8,7 +8,8 @@ from msgspec.structs import replace
 
 from pyswarm.common.errors import FailedPrecondition, UpdateOutOfSequence
 from pyswarm.common.ids import new_id
-from pyswarm.common.origin import ORIGIN
+from pyswarm.common.security.origin import ORIGIN
+from pyswarm.common.security.unlock_key import new_unlock_key
 from pyswarm.common.types import (
     Cluster,
     ClusterEvent,
@@ -26,7 +27,6 @@ from pyswarm.common.types import (
     Resources,
     User,
 )
-from pyswarm.common.unlockkey import new_unlock_key
 from pyswarm.proto.control.client import Filters
 from pyswarm.proto.v1 import logs_pb2 as pb
 from support.fake_files import NOW, find, matches

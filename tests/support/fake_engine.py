@@ -24,9 +24,9 @@ from pyswarm.agent.engine import (
 )
 from pyswarm.agent.engine.api import NO_AUTH
 from pyswarm.agent.engine.imagestore import LocalImage, Otherwise
+from pyswarm.common.docker.log_frames import STDERR, STDOUT, epoch_text, frame, time_text
 from pyswarm.common.errors import NotFound, VolumeInUse
 from pyswarm.common.ids import new_id
-from pyswarm.common.logframes import STDERR, STDOUT, epoch_text, frame, time_text
 from pyswarm.common.types import (
     EngineDescription,
     NodeDescription,

@@ -6,6 +6,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from pyswarm.common.docker.secret_versions import version_id
+from pyswarm.common.docker.secrets_configs import FileKey, FileKind, file_keys, key_of
 from pyswarm.common.errors import (
     AlreadyExists,
     InUse,
@@ -13,8 +15,6 @@ from pyswarm.common.errors import (
     NotFound,
     UpdateOutOfSequence,
 )
-from pyswarm.common.files import FileKey, FileKind, file_keys, key_of
-from pyswarm.common.fileversions import version_id
 from pyswarm.common.ids import new_id
 from pyswarm.common.types import (
     Config,
@@ -26,7 +26,7 @@ from pyswarm.common.types import (
     Version,
     timestamp,
 )
-from pyswarm.manager.control.file_checks import check_file_spec, check_file_update
+from pyswarm.manager.control.validate.secrets_configs import check_file_spec, check_file_update
 from pyswarm.manager.fileversions.following import with_versions
 
 NOW = timestamp(1_700_000_000)

@@ -12,8 +12,8 @@ from typing import Any
 
 from pyswarm.agent.engine import EngineError, LocalImage
 from pyswarm.agent.engine.archives import SavedLayer, parts_of
-from pyswarm.common.architecture import architecture
-from pyswarm.common.imagecontent import ImageContent, content_configured
+from pyswarm.common.docker.architecture import architecture
+from pyswarm.common.docker.image_content import ImageContent, content_configured
 from pyswarm.common.types import ImageFilter, ImageInfo, ImagesPruned
 
 

@@ -31,8 +31,8 @@ from pyswarm.common.types import (
     TaskStatus,
     Version,
 )
-from pyswarm.manager.control.mode_checks import with_numbers
-from pyswarm.manager.control.validate import check_service
+from pyswarm.manager.control.validate.mode import with_numbers
+from pyswarm.manager.control.validate.specs import check_service
 from pyswarm.proto.control.client import Warn
 from support.fake_files import NOW, FakeFiles, find, labelled, matches
 

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from pyswarm.agent.logs import LogFeed
 from pyswarm.agent.queries import QueryFeed
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import NodeState, NodeStatus
 from pyswarm.manager.state import Transaction
 

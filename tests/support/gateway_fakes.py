@@ -11,7 +11,7 @@ from typing import Any
 from aiohttp import web
 
 from pyswarm.common.errors import Leaderless
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.gateway.app import make_app, make_runner
 from pyswarm.gateway.backend import Backend
 from pyswarm.gateway.cluster import ClusterAccess

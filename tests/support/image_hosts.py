@@ -12,8 +12,8 @@ from pyswarm.agent.engine import NoSuchImage
 from pyswarm.agent.images import SwarmImages
 from pyswarm.agent.queries import QueryFeed
 from pyswarm.agent.task_images import TaskImages
-from pyswarm.common.clock import SystemClock
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import Service, Task
 from pyswarm.manager.images import LayerCacheLimits
 from support.agents import a_task

@@ -16,10 +16,10 @@ import grpc.aio
 import pytest
 from prometheus_client import CollectorRegistry
 
-from pyswarm.common.clock import SystemClock
 from pyswarm.common.errors import NotLeader, Unavailable
-from pyswarm.common.tasks import TaskGroupOwner
-from pyswarm.common.tls import SERVER_OPTIONS, TLSIdentity
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.security.tls import SERVER_OPTIONS, TLSIdentity
 from pyswarm.common.types import (
     SECOND_NS,
     Cluster,
@@ -30,7 +30,7 @@ from pyswarm.common.types import (
     NodeRole,
     NodeSpec,
 )
-from pyswarm.manager.control.node_actions import Managers
+from pyswarm.manager.control.actions.nodes import Managers
 from pyswarm.manager.control.servicer import ControlServicer
 from pyswarm.manager.dispatcher import Dispatcher, DispatcherServicer
 from pyswarm.manager.dispatcher.withdrawals import Withdrawals

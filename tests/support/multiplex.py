@@ -9,7 +9,7 @@ import grpc.aio
 import pytest
 
 from pyswarm.common.errors import PermissionDenied, PyswarmError
-from pyswarm.common.tls import SERVER_OPTIONS, PeerIdentity
+from pyswarm.common.security.tls import SERVER_OPTIONS, PeerIdentity
 from pyswarm.proto.errors import abort_with
 from pyswarm.proto.multiplex import STREAM_METHOD
 from pyswarm.proto.multiplex.caller import Multiplexer

@@ -14,9 +14,9 @@ import msgspec
 import uvloop
 from prometheus_client import CollectorRegistry
 
-from pyswarm.common.clock import SystemClock
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.log import configure_logging
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.runtime.log import configure_logging
 from pyswarm.overlay.api import (
     EngineView,
     LocalNetwork,

@@ -2,9 +2,9 @@
 
 from datetime import datetime
 
-from pyswarm.common.csr import new_key_and_request
 from pyswarm.common.ids import new_id
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.security.csr import new_key_and_request
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.manager.ca import create_root, sign_node_certificate
 
 

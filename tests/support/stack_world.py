@@ -18,10 +18,10 @@ from typing import Any, NamedTuple
 import aiohttp
 from msgspec.structs import replace
 
-from pyswarm.common.files import file_uses
+from pyswarm.common.docker.labels import NETWORK_LABEL, STACK_LABEL
+from pyswarm.common.docker.secrets_configs import file_uses
+from pyswarm.common.docker.templates import expand, template_values
 from pyswarm.common.ids import new_id
-from pyswarm.common.labels import NETWORK_LABEL, STACK_LABEL
-from pyswarm.common.templates import expand, template_values
 from pyswarm.common.types import NodeState, NodeStatus, Service, Task, TaskNetwork, TaskState, TaskStatus
 from pyswarm.manager.allocator.names import answers_to
 from pyswarm.manager.fileversions.present import with_newest

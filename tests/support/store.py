@@ -2,7 +2,7 @@
 
 import asyncio
 
-from pyswarm.common.clock import Clock
+from pyswarm.common.runtime.clock import Clock
 from pyswarm.manager.state import Store
 
 

@@ -11,8 +11,8 @@ from typing import Any
 import msgspec
 
 from pyswarm.agent.taskdb import TaskDB
-from pyswarm.common.backupfile import decode_backup
-from pyswarm.common.encryptedbackup import decrypt_backup
+from pyswarm.common.backup_file import decode_backup
+from pyswarm.common.security.encrypted_backup import decrypt_backup
 from pyswarm.manager.raft.saved import read_log
 from pyswarm.manager.state.machine import Machine
 

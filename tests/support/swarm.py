@@ -3,7 +3,7 @@
 import msgspec
 
 from pyswarm.common.ids import new_id
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.types import (
     Cluster,
     ContainerSpec,

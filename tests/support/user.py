@@ -3,7 +3,7 @@
 from typing import Any
 
 from pyswarm.common.types import Service, Task
-from pyswarm.manager.control.service_actions import ServiceActions
+from pyswarm.manager.control.actions.services import ServiceActions
 from support.swarm import Swarm, service_spec
 
 

@@ -5,8 +5,8 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from pyswarm.agent.queries import QueryFeed
-from pyswarm.common.clock import SystemClock
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import (
     Service,
     ServiceSpec,

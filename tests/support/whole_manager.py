@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 from prometheus_client import CollectorRegistry
 
-from pyswarm.common.clock import SystemClock
-from pyswarm.common.nodecontrol import InitOptions
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.node_control import InitOptions
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import Cluster, NodeAvailability, NodeDescription
-from pyswarm.daemon import joinclient
-from pyswarm.daemon.newcluster import new_cluster
+from pyswarm.daemon.membership import join_client
+from pyswarm.daemon.membership.new_cluster import new_cluster
 from pyswarm.manager.manager import Manager, ManagerConfig
 from pyswarm.manager.membership.bootstrap import save_bootstrap
 from pyswarm.manager.raft import Keyring
@@ -32,7 +32,7 @@ class WholeManager:
     async def join(self, role: str) -> TLSIdentity:
         """The certificate of a host that joins."""
         self._hosts += 1
-        joined = await joinclient.join_cluster(
+        joined = await join_client.join_cluster(
             [self.addr],
             getattr(self.cluster.join_tokens, role),
             hostname=f"h{self._hosts}",

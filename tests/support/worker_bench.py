@@ -19,8 +19,8 @@ from pyswarm.agent.secrets_configs import TaskFiles
 from pyswarm.agent.taskdb import TaskDB, TaskJournal
 from pyswarm.agent.worker import Assignment, Worker
 from pyswarm.common.ids import new_id
-from pyswarm.common.tasks import TaskGroupOwner
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import HostRoute, NodeDescription, Task, TaskState
 from support.agents import RememberingOverlay
 from support.deadline import Deadline

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from pyswarm.agent.engine import EngineError
 from pyswarm.agent.engine.logs import FramedLogParser, TtyLogParser
-from pyswarm.common.logframes import PART_BYTES, STDERR, STDOUT, SYSTEM, frame, lines
+from pyswarm.common.docker.log_frames import PART_BYTES, STDERR, STDOUT, SYSTEM, frame, lines
 
 
 def at(tick: int) -> bytes:

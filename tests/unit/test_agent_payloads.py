@@ -5,8 +5,8 @@ from msgspec.structs import replace
 from support.agents import a_config, a_secret, a_task, using
 
 from pyswarm.agent.payloads import payload
+from pyswarm.common.docker.secrets_configs import key_of
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.files import key_of
 from pyswarm.common.types import Config, Driver, FileTarget, NodeDescription, Secret
 
 NODE = NodeDescription(hostname="h1")

@@ -23,9 +23,9 @@ from pyswarm.agent.taskdb import (
     TaskJournal,
     TaskRecord,
 )
-from pyswarm.common.clock import SystemClock
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import RegistryAuth, TaskState, TaskStatus
 
 

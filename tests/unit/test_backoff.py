@@ -1,4 +1,4 @@
-from pyswarm.common.backoff import Backoff
+from pyswarm.common.runtime.backoff import Backoff
 
 
 def test_waits_double_up_to_the_longest_and_start_anew_after_a_success():

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from pyswarm.cli.swarm_backup import name_at, outdated
-from pyswarm.common.backupfile import Backup, Head, decode_backup, encode_backup
+from pyswarm.cli.swarm.backup import name_at, outdated
+from pyswarm.common.backup_file import Backup, Head, decode_backup, encode_backup
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.manager.state.machine import Machine
 

@@ -11,12 +11,12 @@ from cryptography.hazmat.primitives.serialization import Encoding, load_pem_priv
 from msgspec.structs import replace
 from support.pki import Pki
 
-from pyswarm.common.credentials import credentials_in, with_credentials
-from pyswarm.common.csr import new_key_and_request
 from pyswarm.common.errors import FailedPrecondition, NodeRemoved, PermissionDenied
-from pyswarm.common.joining import ReturnRequest, to_prove
-from pyswarm.common.roots import roots_in
-from pyswarm.common.tls import TLSIdentity, locked_name
+from pyswarm.common.security.credentials import credentials_in, with_credentials
+from pyswarm.common.security.csr import new_key_and_request
+from pyswarm.common.security.joining import ReturnRequest, to_prove
+from pyswarm.common.security.roots import roots_in
+from pyswarm.common.security.tls import TLSIdentity, locked_name
 from pyswarm.common.types import Cluster, Node, NodeDescription
 from pyswarm.manager.ca.returning import READMISSION, ReturningNode, proven, returning_node
 from pyswarm.manager.dispatcher.liveness import described

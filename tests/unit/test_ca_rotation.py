@@ -8,10 +8,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from pyswarm.common.credentials import Credentials, credentials_of, with_credentials
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.jointoken import new_join_token, root_digest, token_digest
-from pyswarm.common.roots import root_ids, roots_in, succeeds
+from pyswarm.common.security.credentials import Credentials, credentials_of, with_credentials
+from pyswarm.common.security.join_token import new_join_token, root_digest, token_digest
+from pyswarm.common.security.roots import root_ids, roots_in, succeeds
 from pyswarm.common.types import (
     Cluster,
     JoinTokens,

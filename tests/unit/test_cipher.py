@@ -2,9 +2,9 @@
 
 import pytest
 
-from pyswarm.common.cipher import OVERHEAD_BYTES, FileCipher, WrongKeyError
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.unlockkey import new_unlock_key, parse_unlock_key, unlock_key_text
+from pyswarm.common.security.cipher import OVERHEAD_BYTES, FileCipher, WrongKeyError
+from pyswarm.common.security.unlock_key import new_unlock_key, parse_unlock_key, unlock_key_text
 
 KEY, SALT = b"k" * 32, b"s" * 16
 

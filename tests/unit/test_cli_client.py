@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from pyswarm.cli.client import Client
-from pyswarm.cli.errors import NoAnswer, NoDaemon
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.shared.errors import NoAnswer, NoDaemon
 
 
 @pytest.mark.parametrize(

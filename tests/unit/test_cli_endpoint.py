@@ -9,13 +9,13 @@ from pathlib import Path
 import pytest
 from support.pages import ROOT
 
-from pyswarm.cli import endpoint
-from pyswarm.cli.context_store import Context, create_context
-from pyswarm.cli.endpoint import DEFAULT_HOST, Endpoint, TlsFiles, chosen_endpoint, used_context_path
-from pyswarm.cli.errors import CliError, UsageError
-from pyswarm.cli.host import Host
-from pyswarm.cli.interruption import Changes
+from pyswarm.cli.api import endpoint
+from pyswarm.cli.api.context_store import Context, create_context
+from pyswarm.cli.api.endpoint import DEFAULT_HOST, Endpoint, TlsFiles, chosen_endpoint, used_context_path
+from pyswarm.cli.api.host import Host
 from pyswarm.cli.remote.address import Address, parse_address
+from pyswarm.cli.shared.errors import CliError, UsageError
+from pyswarm.cli.shared.interruption import Changes
 
 
 @pytest.fixture(autouse=True)
@@ -125,7 +125,7 @@ def test_a_client_of_the_local_socket_imports_nothing_for_contexts_tls_or_ssh() 
         "import sys; from pyswarm.cli import client, endpoint, host, main\n"
         "host.Host(endpoint.chosen_endpoint({'host': 'unix:///s'})); print(*sys.modules)"
     )
-    assert not {"ssl", "subprocess", "hashlib", "pyswarm.cli.context_store"} & {*loaded.split()}
+    assert not {"ssl", "subprocess", "hashlib", "pyswarm.cli.api.context_store"} & {*loaded.split()}
 
 
 def test_the_client_works_without_what_only_linux_has(tmp_path: Path) -> None:
@@ -140,8 +140,8 @@ sys.modules.update(dict.fromkeys(["pyroute2", "uvloop", "grpc"]))
 for module in pkgutil.walk_packages(pyswarm.cli.__path__, "pyswarm.cli."):
     importlib.import_module(module.name)
 sys.platform = "darwin"
-from pyswarm.cli.client import Client
-from pyswarm.cli.errors import CliError
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.shared.errors import CliError
 silent = socket.socket(socket.AF_UNIX)
 silent.bind("{tmp_path}/silent")
 silent.listen()

@@ -12,15 +12,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyswarm.cli import attached, service_exec
-from pyswarm.cli import containerfiles as files
-from pyswarm.cli.attached import OutputSplitter
-from pyswarm.cli.container_tmpfs import TmpfsMounts
-from pyswarm.cli.containerfiles import Target
-from pyswarm.cli.errors import CliError, DaemonError, NoDaemon, UsageError
-from pyswarm.cli.service_cp import _parse
-from pyswarm.cli.service_stats import Sample, cpu_percent, used_memory
-from pyswarm.common.logframes import STDERR, STDOUT, frame
+from pyswarm.cli.service import exec as service_exec
+from pyswarm.cli.service.container import archives as files
+from pyswarm.cli.service.container import terminal
+from pyswarm.cli.service.container.archives import Target
+from pyswarm.cli.service.container.terminal import OutputSplitter
+from pyswarm.cli.service.container.tmpfs import TmpfsMounts
+from pyswarm.cli.service.cp import _parse
+from pyswarm.cli.service.stats import Sample, cpu_percent, used_memory
+from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon, UsageError
+from pyswarm.common.docker.log_frames import STDERR, STDOUT, frame
 
 
 @given(st.lists(st.integers(0, 1000), max_size=8))
@@ -272,9 +273,9 @@ def test_a_signal_is_passed_on_until_it_arrives(
             if (error := answers.pop(0)) is not None:
                 raise error
 
-    monkeypatch.setattr(attached, "Client", Daemon)
-    monkeypatch.setattr(attached, "_SIGNAL_PAUSES_S", (0.0, 0.0))
-    attached._pass_on("unix:///run/pyswarm.sock", "1", "SIGTERM")
+    monkeypatch.setattr(terminal, "Client", Daemon)
+    monkeypatch.setattr(terminal, "_SIGNAL_PAUSES_S", (0.0, 0.0))
+    terminal._pass_on("unix:///run/pyswarm.sock", "1", "SIGTERM")
     assert posted == ["/pyswarm/exec/1/kill?signal=SIGTERM"] * asked
     assert capsys.readouterr().err == told
 

@@ -3,8 +3,8 @@
 import pytest
 from click import Option
 
-from pyswarm.cli.errors import UsageError
-from pyswarm.cli.file_options import CONFIG, SECRET
+from pyswarm.cli.service.options.secrets_configs import CONFIG, SECRET
+from pyswarm.cli.shared.errors import UsageError
 
 
 def read(text: str) -> dict[str, object]:

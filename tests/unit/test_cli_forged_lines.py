@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from pyswarm.cli.client import Client
-from pyswarm.cli.errors import DaemonError
+from pyswarm.cli.api.client import Client
 from pyswarm.cli.main import root
-from pyswarm.cli.output import list_rows, warn
+from pyswarm.cli.shared.errors import DaemonError
+from pyswarm.cli.shared.output import list_rows, warn
 
 TEXT = "a\nFORGED\r\x1b[2K\x85\u2028b"
 SHOWN = r"a\u000aFORGED\u000d\u001b[2K\u0085\u2028b"

@@ -5,9 +5,9 @@ import re
 import pytest
 from click.testing import CliRunner
 
-from pyswarm.cli.errors import UsageError
 from pyswarm.cli.main import root
-from pyswarm.cli.option_groups import SERVICE_OPTION_GROUPS
+from pyswarm.cli.service.options.help_groups import SERVICE_OPTION_GROUPS
+from pyswarm.cli.shared.errors import UsageError
 from pyswarm.common.version import VERSION
 
 

@@ -4,10 +4,10 @@ from typing import Any
 
 import pytest
 
-from pyswarm.cli.client import Client
-from pyswarm.cli.errors import DaemonError, NoAnswer, NoDaemon
-from pyswarm.cli.images import ImageResolver
-from pyswarm.cli.task_table import short_image
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.service.digests import ImageResolver
+from pyswarm.cli.service.task_table import short_image
+from pyswarm.cli.shared.errors import DaemonError, NoAnswer, NoDaemon
 
 KNOWN = {"Descriptor": {"digest": "sha256:new"}}
 

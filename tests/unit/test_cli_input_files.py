@@ -9,13 +9,13 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from pyswarm.cli.client import Client
-from pyswarm.cli.errors import CliError
-from pyswarm.cli.input_files import MIB, TooLarge, read_file, read_input
-from pyswarm.cli.key_values import environment_files
+from pyswarm.cli.api.client import Client
 from pyswarm.cli.main import root
-from pyswarm.common import encryptedbackup
-from pyswarm.common.backupfile import Backup, Head, encode_backup
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.input_files import MIB, TooLarge, read_file, read_input
+from pyswarm.cli.shared.key_values import environment_files
+from pyswarm.common.backup_file import Backup, Head, encode_backup
+from pyswarm.common.security import encrypted_backup
 
 HEAD = Head(cluster_id="c1", release="0.2", made_at_s=1.7e9, index=9, term=3, generation=1, state_bytes=5)
 
@@ -78,7 +78,7 @@ def test_a_huge_file_is_refused_with_its_limit(command: str, limit: str) -> None
         file.truncate(1024 * MIB + 1)
     Path("s.yml").write_text("services: {a: {image: a, env_file: big}}")
     if "encrypted" in command:
-        Path("encrypted").write_bytes(encryptedbackup.encrypt_backup(b"", "p", "passphrase", 0))
+        Path("encrypted").write_bytes(encrypted_backup.encrypt_backup(b"", "p", "passphrase", 0))
     said = refusal(command)
     assert "big" in said
     assert limit in said
@@ -112,8 +112,8 @@ def test_names_in_an_environment_file_count_with_their_values() -> None:
 
 @pytest.mark.parametrize("options", ["", "--passphrase-file passphrase"])
 def test_any_damage_to_an_encrypted_backup_is_named(options: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(encryptedbackup, "_SCRYPT_COST", 2)  # the real one takes 0.2 s for each file
-    whole = encryptedbackup.encrypt_backup(encode_backup(Backup(HEAD, b"state")), "p", "passphrase", 1.7e9)
+    monkeypatch.setattr(encrypted_backup, "_SCRYPT_COST", 2)  # the real one takes 0.2 s for each file
+    whole = encrypted_backup.encrypt_backup(encode_backup(Backup(HEAD, b"state")), "p", "passphrase", 1.7e9)
     Path("passphrase").write_text("p\n")
     flipped = [
         whole[:at] + bytes([whole[at] ^ bits]) + whole[at + 1 :]

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from pyswarm.cli.host import UnixTransport
-from pyswarm.cli.localhttp import Connection, HungUp, NotHTTP
+from pyswarm.cli.api.host import UnixTransport
+from pyswarm.cli.api.http import Connection, HungUp, NotHTTP
 
 LENGTH = b"HTTP/1.1 200 OK\r\nServer: pyswarm/1\r\nContent-Length: 6\r\n\r\n"
 CHUNKED = b"HTTP/1.1 200 OK\r\ntransfer-encoding: Chunked\r\n\r\n"

@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyswarm.cli.errors import CliError
-from pyswarm.cli.service_logs import _Lines
-from pyswarm.common.logframes import STDERR, STDOUT, SYSTEM, frame
+from pyswarm.cli.service.logs import _Lines
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.docker.log_frames import STDERR, STDOUT, SYSTEM, frame
 from pyswarm.common.moments import parse_moment
 
 

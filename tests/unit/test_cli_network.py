@@ -15,11 +15,11 @@ from scapy.layers.inet6 import IPv6
 from scapy.layers.l2 import ARP, Ether
 from scapy.layers.vxlan import VXLAN
 
-from pyswarm.cli import network_capture
-from pyswarm.cli.errors import UsageError
 from pyswarm.cli.main import root
-from pyswarm.cli.network_capture import bpf, decode, describe, frames
-from pyswarm.cli.network_check import matrix, report_lines, troubles, verdict
+from pyswarm.cli.network import capture
+from pyswarm.cli.network.capture import bpf, decode, describe, frames
+from pyswarm.cli.network.check import matrix, report_lines, troubles, verdict
+from pyswarm.cli.shared.errors import UsageError
 
 # Captured between two hosts: a ping from 10.0.1.7 to 10.0.1.8 and its answer, VNI 4097.
 PING = bytes.fromhex(
@@ -150,10 +150,10 @@ def test_a_capture_with_an_invalid_count_or_duration_is_refused(options: tuple[s
 
 
 def test_a_capture_without_root_or_scapy_is_refused_with_advice(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(network_capture.os, "geteuid", lambda: 1000)
+    monkeypatch.setattr(capture.os, "geteuid", lambda: 1000)
     result = CliRunner().invoke(root, ["network", "capture", "app"])
     assert str(result.exception) == "capturing frames needs root: run the command as root"
-    monkeypatch.setattr(network_capture.os, "geteuid", lambda: 0)
+    monkeypatch.setattr(capture.os, "geteuid", lambda: 0)
     monkeypatch.setitem(sys.modules, "scapy", None)
     result = CliRunner().invoke(root, ["network", "capture", "app"])
     assert f"{sys.executable} -m pip install scapy" in str(result.exception)

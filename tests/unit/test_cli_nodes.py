@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from pyswarm.cli import client as client_module
-from pyswarm.cli import node_drain
-from pyswarm.cli.errors import CliError, DaemonError
+from pyswarm.cli.api import client as client_module
 from pyswarm.cli.main import root
-from pyswarm.cli.node import shown_state
-from pyswarm.cli.policy import apply_policy, policy_lines
+from pyswarm.cli.node import drain
+from pyswarm.cli.node.commands import shown_state
+from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.cli.swarm.policy import apply_policy, policy_lines
 
 
 def node(state: str = "ready", **spec: Any) -> dict[str, Any]:
@@ -99,7 +99,7 @@ class Daemon:
 @pytest.fixture
 def ran(monkeypatch: pytest.MonkeyPatch) -> Callable[..., Result]:
     """Runs a command line with a fake daemon."""
-    monkeypatch.setattr(node_drain.time, "sleep", lambda _s: None)
+    monkeypatch.setattr(drain.time, "sleep", lambda _s: None)
 
     def run(daemon: Daemon, *argv: str) -> Result:
         monkeypatch.setattr(client_module.Client, "request", lambda _self, *args: daemon.request(*args))

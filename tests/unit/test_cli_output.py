@@ -4,8 +4,10 @@ import json
 
 import pytest
 
-from pyswarm.cli import key_values, network_options, output, progress
-from pyswarm.cli.errors import CliError, ReportedError, UsageError
+from pyswarm.cli.service.options import networks
+from pyswarm.cli.service.progress import convergence
+from pyswarm.cli.shared import key_values, output
+from pyswarm.cli.shared.errors import CliError, ReportedError, UsageError
 
 
 def test_columns_are_padded_as_docker_pads_them(capsys: pytest.CaptureFixture[str]) -> None:
@@ -42,16 +44,16 @@ def test_filter_options_are_parsed() -> None:
 
 
 def test_network_options_are_parsed_in_short_and_long_form() -> None:
-    assert network_options.network_option("app") == ("app", (), {})
-    assert network_options.network_option("name=app,alias=x,alias=y") == ("app", ("x", "y"), {})
+    assert networks.network_option("app") == ("app", (), {})
+    assert networks.network_option("name=app,alias=x,alias=y") == ("app", ("x", "y"), {})
     options = {"a": "b=c", "d": ""}
-    assert network_options.network_option("name=app,driver-opt=a=b=c,driver-opt=d=") == ("app", (), options)
+    assert networks.network_option("name=app,driver-opt=a=b=c,driver-opt=d=") == ("app", (), options)
     for wrong in ("name=app,driver-opt=a", "name=app,driver-opt==b", "name=app,driver-opt"):
         with pytest.raises(UsageError, match="invalid key value pair format"):
-            network_options.network_option(wrong)
+            networks.network_option(wrong)
     for wrong in ("alias=x", "name=app,alias=", "name=app,colour=red"):
         with pytest.raises(UsageError, match=r'invalid argument ".*" for "--network" flag'):
-            network_options.network_option(wrong)
+            networks.network_option(wrong)
 
 
 def test_variables_without_a_value_take_it_from_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -73,6 +75,6 @@ def test_control_characters_in_texts_of_other_hosts_are_escaped(capsys: pytest.C
     with pytest.raises(ReportedError):
         output.fail_with(["\x1b[2J"])
     assert capsys.readouterr().err == "\\u001b[2J\n"
-    display = progress.Display(quiet=False)
+    display = convergence.Display(quiet=False)
     display.set("1/1", "\x1b[2J\nx")
     assert capsys.readouterr().out == "1/1: \\u001b[2J\\u000ax\n"

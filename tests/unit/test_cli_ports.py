@@ -6,7 +6,13 @@ from typing import Any
 
 import pytest
 
-from pyswarm.cli.ports import changed_ports, host_ports, parse_publish, pretty_ports, published_ports
+from pyswarm.cli.service.options.ports import (
+    changed_ports,
+    host_ports,
+    parse_publish,
+    pretty_ports,
+    published_ports,
+)
 
 
 def port(published: int, target: int, protocol: str = "tcp", mode: str = "ingress") -> dict[str, Any]:

@@ -5,10 +5,10 @@ from typing import Any
 
 import pytest
 
-from pyswarm.cli import progress
-from pyswarm.cli.errors import CliError, DaemonError, NoDaemon, ReportedError
-from pyswarm.cli.progress_tasks import ServiceSnapshot, view_of
-from pyswarm.cli.service import scale
+from pyswarm.cli.service.commands import scale
+from pyswarm.cli.service.progress import convergence
+from pyswarm.cli.service.progress.tasks import ServiceSnapshot, view_of
+from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon, ReportedError
 
 
 def task(slot: int, state: str, desired: str = "running", node: str = "n1", **more: Any) -> dict[str, Any]:
@@ -49,7 +49,7 @@ def shown(
     capsys: pytest.CaptureFixture[str], of: Any, *looks: list[Any], rolling_back: bool = False
 ) -> tuple[bool, list[str]]:
     """Whether everything was done at the end, and the lines of all steps."""
-    view, display, done = view_of(of), progress.Display(quiet=False), False
+    view, display, done = view_of(of), convergence.Display(quiet=False), False
     for tasks in looks:
         done = view.show(ServiceSnapshot(of, tasks, READY, rolling_back), display)
     return done, capsys.readouterr().out.splitlines()
@@ -190,8 +190,8 @@ class Daemon:
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each poll takes a second."""
     now = iter(range(1, 1000))
-    monkeypatch.setattr(progress.time, "monotonic", lambda: float(next(now)))
-    monkeypatch.setattr(progress.time, "sleep", lambda _s: None)
+    monkeypatch.setattr(convergence.time, "monotonic", lambda: float(next(now)))
+    monkeypatch.setattr(convergence.time, "sleep", lambda _s: None)
 
 
 def updating(state: str, message: str = "") -> dict[str, Any]:
@@ -216,7 +216,7 @@ def test_an_automatic_rollback_is_followed_to_its_end_and_is_an_error(
         updating("rollback_completed", "rollback completed"),
     )
     with pytest.raises(CliError) as caught:
-        progress.wait_converged(client, "web")
+        convergence.wait_converged(client, "web")
     assert str(caught.value) == f"service update rolled back {EARLY}: web.2: task: non-zero exit (3)"
     lines = capsys.readouterr().out.splitlines()
     assert lines[0] == f"rollback: update rolled back {EARLY}"
@@ -230,7 +230,7 @@ def test_a_rollback_that_was_asked_for_ends_well(quick: None, capsys: pytest.Cap
         updating("rollback_started", "manually requested rollback"),
         updating("rollback_completed", "rollback completed"),
     )
-    assert progress.wait_converged(client, "web", asked_back=True) is True
+    assert convergence.wait_converged(client, "web", asked_back=True) is True
     assert capsys.readouterr().out.splitlines()[-1] == "verify: Service converged"
 
 
@@ -239,7 +239,7 @@ def test_an_automatic_rollback_is_an_error_even_if_only_its_end_was_seen(
 ) -> None:
     client: Any = Daemon([task(1, "running"), FAILED, OLDER], updating("rollback_completed", "rollback completed"))
     with pytest.raises(CliError) as caught:
-        progress.wait_converged(client, "web")
+        convergence.wait_converged(client, "web")
     assert str(caught.value) == "service update rolled back: web.2: task: non-zero exit (3)"
     assert capsys.readouterr().out.splitlines()[-1] == "rollback: rollback completed"
 
@@ -270,28 +270,28 @@ def test_an_update_that_was_paused_or_left_failing_tasks_is_an_error(
 ) -> None:
     client: Any = Daemon([FAILED, OLDER], updating(state, message))
     with pytest.raises(CliError) as caught:
-        progress.wait_converged(client, "web")
+        convergence.wait_converged(client, "web")
     assert str(caught.value) == f"service {text}"
 
 
 def test_the_wait_for_an_update_ends_when_it_completes(quick: None) -> None:
     client: Any = Daemon([FAILED], updating("completed", "update completed"))
-    assert progress.wait_converged(client, "web") is True
+    assert convergence.wait_converged(client, "web") is True
     client = Daemon([task(1, "running"), FAILED], updating("updating"), updating("completed", "update completed"))
-    assert progress.wait_converged(client, "web") is True
+    assert convergence.wait_converged(client, "web") is True
     failing = updating("completed", "update completed; 1 task fails")
     client = Daemon([task(1, "running"), FAILED], updating("updating"), failing)
     with pytest.raises(CliError, match=r"^service update completed, but 1 task fails: web.2: "):
-        progress.wait_converged(client, "web")
+        convergence.wait_converged(client, "web")
     failing = updating("rollback_completed", "rollback completed; 1 task fails")
     client = Daemon([task(1, "running")], updating("rollback_started"), failing)
     with pytest.raises(CliError, match=r"^service rollback completed, but 1 task fails$"):
-        progress.wait_converged(client, "web", asked_back=True)
+        convergence.wait_converged(client, "web", asked_back=True)
 
 
 def test_the_wait_for_an_update_ends_when_the_service_is_scaled_to_zero(quick: None) -> None:
     client: Any = Daemon([task(1, "running", "remove")], updating("updating"), replicated(0))
-    assert progress.wait_converged(client, "web") is True
+    assert convergence.wait_converged(client, "web") is True
 
 
 class Absent(Daemon):
@@ -309,7 +309,7 @@ class Absent(Daemon):
 
 def test_the_wait_goes_on_after_an_election_or_a_restart(quick: None, capsys: pytest.CaptureFixture[str]) -> None:
     client: Any = Absent([DaemonError(503, "nobody leads"), NoDaemon("closed the connection"), NoDaemon("x")])
-    assert progress.wait_converged(client, "web") is True
+    assert convergence.wait_converged(client, "web") is True
     lines = capsys.readouterr().out.splitlines()
     told = [line for line in lines if line.startswith("manager: ")]
     assert told == ["manager: no answer, trying again", "manager: answers again"]
@@ -320,14 +320,14 @@ def test_the_wait_ends_when_the_manager_stays_away_or_refuses(quick: None) -> No
     for error in (NoDaemon("Cannot connect"), DaemonError(403, "not yours")):
         client: Any = Absent([error] * 100)
         with pytest.raises(CliError, match=str(error)):
-            progress.wait_converged(client, "web")
+            convergence.wait_converged(client, "web")
 
 
 def test_the_wait_needs_no_standard_output(quick: None, monkeypatch: pytest.MonkeyPatch) -> None:
     client: Any = Daemon([task(1, "running")], replicated(1))
     with monkeypatch.context() as closed:
         closed.setattr("sys.stdout", None)
-        assert progress.wait_converged(client, "web") is True
+        assert convergence.wait_converged(client, "web") is True
 
 
 def test_scaling_reports_each_service_that_fails(
@@ -348,7 +348,7 @@ def test_scaling_reports_each_service_that_fails(
         def listed(self, _kind: str, _filters: Any = None) -> list[Any]:
             return []
 
-    monkeypatch.setattr("pyswarm.cli.client.Client", Daemon)
+    monkeypatch.setattr("pyswarm.cli.api.client.Client", Daemon)
     with pytest.raises(ReportedError):
         scale.main(["bad=2", "missing=2", "worse=2"], standalone_mode=False)
     assert capsys.readouterr().err.splitlines() == [
@@ -365,7 +365,7 @@ def test_progress_shows_what_an_update_waits_for(quick: None, capsys: pytest.Cap
         *(updating("updating", message) for message in (goes_on, waits, waits, goes_on)),
         updating("completed", "update completed"),
     )
-    assert progress.wait_converged(client, "web") is True
+    assert convergence.wait_converged(client, "web") is True
     lines = capsys.readouterr().out.splitlines()
     assert [line for line in lines if line.startswith("update: ")] == [f"update: {waits}", f"update: {goes_on}"]
 
@@ -374,19 +374,19 @@ def test_an_update_whose_dependency_is_paused_is_an_error(quick: None) -> None:
     waits = "update in progress: waiting for db, whose update is paused"
     client: Any = Daemon([task(1, "running")], updating("updating", waits))
     with pytest.raises(CliError, match=f"^service {waits}; it continues once that update is complete$"):
-        progress.wait_converged(client, "web")
+        convergence.wait_converged(client, "web")
 
 
 def test_a_job_is_not_watched_after_its_end(quick: None, capsys: pytest.CaptureFixture[str]) -> None:
     client: Any = Daemon([job_task(0, "complete")], job({"ReplicatedJob": {}}))
-    progress.wait_converged(client, "once")
+    convergence.wait_converged(client, "once")
     assert capsys.readouterr().out.splitlines()[-1] == "job complete"
 
 
 def test_a_job_that_cannot_complete_is_an_error(quick: None) -> None:
     client: Any = Daemon([job_task(0, "failed", err="boom")], job({"ReplicatedJob": {}}))
     with pytest.raises(CliError, match="job failed: 1 task did not complete: boom"):
-        progress.wait_converged(client, "once")
+        convergence.wait_converged(client, "once")
 
 
 def ended(slot: int, state: str, stopped: str, **more: Any) -> dict[str, Any]:
@@ -400,7 +400,7 @@ GIVEN_UP = ended(1, "failed", "not restarted: restarted twice already", err="tas
 def test_a_service_whose_task_is_not_restarted_is_an_error(quick: None, mode: dict[str, Any]) -> None:
     client: Any = Daemon([GIVEN_UP, task(2, "running", node="n2")], service(mode))
     with pytest.raises(CliError) as caught:
-        progress.wait_converged(client, "web")
+        convergence.wait_converged(client, "web")
     why = "task: non-zero exit (3); not restarted: restarted twice already"
     assert str(caught.value) == f"service failed: web.1: {why}"
 

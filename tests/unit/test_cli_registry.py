@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from pyswarm.cli.errors import CliError
-from pyswarm.cli.registry import registry_auth
+from pyswarm.cli.service.registry_auth import registry_auth
+from pyswarm.cli.shared.errors import CliError
 
 REGISTRY = "r.example:5000"
 HUB = "https://index.docker.io/v1/"

@@ -7,13 +7,11 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from pyswarm.cli import capabilities
-from pyswarm.cli.errors import CliError
-from pyswarm.cli.key_values import without_doubles
-from pyswarm.cli.list_options import OPTIONS, ListOption
 from pyswarm.cli.main import root
-from pyswarm.cli.mounts import parse_mount
-from pyswarm.cli.option_values import (
+from pyswarm.cli.service.options import capabilities
+from pyswarm.cli.service.options.lists import OPTIONS, ListOption
+from pyswarm.cli.service.options.mounts import parse_mount
+from pyswarm.cli.service.options.values import (
     parse_byte_rate,
     parse_dependency,
     parse_device,
@@ -23,7 +21,9 @@ from pyswarm.cli.option_values import (
     parse_swap,
     parse_ulimit,
 )
-from pyswarm.common.image import registry_of
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.key_values import without_doubles
+from pyswarm.common.docker.image import registry_of
 
 
 def refusal(*argv: str) -> str:

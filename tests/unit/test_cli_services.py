@@ -5,13 +5,14 @@ from typing import Any
 
 import pytest
 
-from pyswarm.cli import service_table, task_table
-from pyswarm.cli.errors import CliError
-from pyswarm.cli.service_logs import _slot, _width
-from pyswarm.cli.service_mode import scaled, updated_mode
-from pyswarm.cli.service_pretty import pretty_service
-from pyswarm.cli.service_update import not_there
-from pyswarm.cli.service_why import why_lines
+from pyswarm.cli.service import table as service_table
+from pyswarm.cli.service import task_table
+from pyswarm.cli.service.logs import _slot, _width
+from pyswarm.cli.service.options.mode import scaled, updated_mode
+from pyswarm.cli.service.pretty import pretty_service
+from pyswarm.cli.service.update import not_there
+from pyswarm.cli.service.why import why_lines
+from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.task import pretty_task
 
 NOW = datetime(2026, 5, 1, 12, tzinfo=UTC)

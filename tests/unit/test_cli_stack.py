@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from pyswarm.cli.client import Client
-from pyswarm.cli.errors import DaemonError
+from pyswarm.cli.api.client import Client
 from pyswarm.cli.main import root
-from pyswarm.cli.registry import registry_auth
+from pyswarm.cli.service.registry_auth import registry_auth
+from pyswarm.cli.shared.errors import DaemonError
 
 STACK = """
 version: "3.8"
@@ -409,7 +409,7 @@ def test_a_network_is_removed_after_the_tasks_on_reachable_nodes_have_ended(
         if len(polls) == 3:
             daemon.objects["tasks"]["t1"]["Status"]["State"] = "shutdown"
 
-    monkeypatch.setattr("pyswarm.cli.stack_rm.time.sleep", sleep)
+    monkeypatch.setattr("pyswarm.cli.stack.rm.time.sleep", sleep)
     assert done("rm", "app").endswith("Removing network app_default\n")
     assert len(polls) == 3
 

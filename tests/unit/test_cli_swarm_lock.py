@@ -3,7 +3,7 @@
 import pytest
 from click.testing import CliRunner
 
-from pyswarm.cli.client import Client
+from pyswarm.cli.api.client import Client
 from pyswarm.cli.main import root
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pyswarm.cli.template import FormatError, Template
+from pyswarm.cli.shared.template import FormatError, Template
 
 NODE = {
     "ID": "abc",

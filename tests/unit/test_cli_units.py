@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from pyswarm.cli import units
+from pyswarm.cli.shared import units
 
 SECOND = 10**9
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from pyswarm.cli import waiting
+from pyswarm.cli.api import waiting
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.ids import base36, new_id
-from pyswarm.common.jointoken import new_join_token, root_digest, same_token, token_digest
+from pyswarm.common.security.join_token import new_join_token, root_digest, same_token, token_digest
 from pyswarm.manager.ca import create_root
 
 

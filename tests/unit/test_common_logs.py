@@ -4,8 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.logframes import (
+from pyswarm.common.docker.log_frames import (
     STDERR,
     STDOUT,
     Cursor,
@@ -16,7 +15,8 @@ from pyswarm.common.logframes import (
     lines,
     time_text,
 )
-from pyswarm.common.logmerge import Chunk, Merge, joined
+from pyswarm.common.docker.log_merge import Chunk, Merge, joined
+from pyswarm.common.errors import InvalidArgument
 
 
 def at(tick: int) -> bytes:

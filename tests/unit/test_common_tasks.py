@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from pyswarm.common.tasks import until_first_ends
+from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 
 
 async def _forever(ended: list[str]) -> None:

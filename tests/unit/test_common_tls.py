@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from support.pki import Pki
 
-from pyswarm.common.tls import TLSIdentity
+from pyswarm.common.security.tls import TLSIdentity
 
 
 def interrupted(monkeypatch: pytest.MonkeyPatch, save: Callable[[], None], at: int) -> bool:

@@ -10,8 +10,8 @@ from pyswarm.cli.compose.convert import convert
 from pyswarm.cli.compose.document import parse
 from pyswarm.cli.compose.load import load
 from pyswarm.cli.compose.shapes import plain
-from pyswarm.cli.errors import CliError
-from pyswarm.cli.key_values import environment_files
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.key_values import environment_files
 
 
 @pytest.fixture(autouse=True)

@@ -7,7 +7,7 @@ import pytest
 
 from pyswarm.cli.compose.convert import Stack, convert
 from pyswarm.cli.compose.load import load
-from pyswarm.cli.errors import CliError
+from pyswarm.cli.shared.errors import CliError
 
 SECOND = 10**9
 

@@ -8,7 +8,7 @@ import pytest
 from pyswarm.cli.compose.document import parse
 from pyswarm.cli.compose.scalars import as_text, resolve
 from pyswarm.cli.compose.shapes import plain
-from pyswarm.cli.errors import CliError
+from pyswarm.cli.shared.errors import CliError
 
 
 @pytest.mark.parametrize(

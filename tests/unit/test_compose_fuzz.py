@@ -14,7 +14,7 @@ from pyswarm.cli.compose.convert import convert
 from pyswarm.cli.compose.dump import dump
 from pyswarm.cli.compose.load import load
 from pyswarm.cli.compose.shapes import plain
-from pyswarm.cli.errors import CliError
+from pyswarm.cli.shared.errors import CliError
 
 ENVIRONMENT = {"A": "1", "B": "x y", "E": ""}
 NAMES = ("web", "db", "default", "a-b", "x-own", "with space")

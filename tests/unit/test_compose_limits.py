@@ -10,10 +10,10 @@ from pyswarm.cli.compose.convert import convert
 from pyswarm.cli.compose.document import parse
 from pyswarm.cli.compose.load import load
 from pyswarm.cli.compose.shapes import plain
-from pyswarm.cli.errors import CliError
 from pyswarm.cli.main import root
-from pyswarm.cli.ports import MAX_PORTS
-from pyswarm.manager.control import port_checks
+from pyswarm.cli.service.options.ports import MAX_PORTS
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.manager.control.validate import ports
 
 LONG = "x" * 10_000
 VALUES, CHARS = "2000 values", "100000 characters"
@@ -96,7 +96,7 @@ def test_secrets_and_configs_are_limited_together(monkeypatch: pytest.MonkeyPatc
 @pytest.mark.parametrize(
     ("command", "limit"),
     [
-        ("create -p 1-1000 -p 1001 busybox", port_checks.MAX_PORTS),
+        ("create -p 1-1000 -p 1001 busybox", ports.MAX_PORTS),
         ("update --publish-add 1-65535:1-65535 web", MAX_PORTS),
         ("update " + "--publish-rm 1-65535 " * 4 + "web", 196_605),
     ],

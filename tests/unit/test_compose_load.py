@@ -10,7 +10,7 @@ from pyswarm.cli.compose import references, support
 from pyswarm.cli.compose.clashes import check_ports
 from pyswarm.cli.compose.dump import dump
 from pyswarm.cli.compose.load import LoadedConfig, load
-from pyswarm.cli.errors import CliError
+from pyswarm.cli.shared.errors import CliError
 
 
 @pytest.fixture

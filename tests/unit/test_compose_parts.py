@@ -9,7 +9,7 @@ from pyswarm.cli.compose.budget import Budget
 from pyswarm.cli.compose.interpolation import Interpolation
 from pyswarm.cli.compose.merge import merged
 from pyswarm.cli.compose.value import Value
-from pyswarm.cli.errors import CliError
+from pyswarm.cli.shared.errors import CliError
 
 ENVIRONMENT = {"TAG": "1.2", "EMPTY": "", "Mixed_1": "m"}
 

@@ -8,7 +8,7 @@ import pytest
 from pyswarm.cli.compose import host
 from pyswarm.cli.compose.convert import convert
 from pyswarm.cli.compose.load import load
-from pyswarm.cli.errors import CliError
+from pyswarm.cli.shared.errors import CliError
 
 
 @pytest.fixture(autouse=True)

@@ -8,14 +8,14 @@ from support.bad_services import BAD_SERVICES, whole
 
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.types import ServiceSpec
-from pyswarm.manager.control import validate
+from pyswarm.manager.control.validate import specs
 
 
 @pytest.mark.parametrize(("part", "text"), BAD_SERVICES, ids=[text[:60] for _, text in BAD_SERVICES])
 def test_invalid_services_are_refused_in_one_line(part: dict[str, Any], text: str) -> None:
     spec = msgspec.convert(whole(part), ServiceSpec)
     with pytest.raises(InvalidArgument) as caught:
-        validate.check_service(spec)
+        specs.check_service(spec)
     assert str(caught.value) == text
 
 
@@ -99,4 +99,4 @@ def container(**fields: Any) -> dict[str, Any]:
     ],
 )
 def test_options_that_engines_support_are_accepted(raw: dict[str, Any]) -> None:
-    validate.check_service(msgspec.convert(raw, ServiceSpec))
+    specs.check_service(msgspec.convert(raw, ServiceSpec))

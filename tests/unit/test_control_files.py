@@ -5,8 +5,8 @@ from typing import Any
 import msgspec
 import pytest
 
+from pyswarm.common.docker.secrets_configs import MAX_CONFIG_BYTES, MAX_SECRET_BYTES
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.files import MAX_CONFIG_BYTES, MAX_SECRET_BYTES
 from pyswarm.common.types import (
     Config,
     ConfigReference,
@@ -20,7 +20,7 @@ from pyswarm.common.types import (
     timestamp,
 )
 from pyswarm.manager.control import replies
-from pyswarm.manager.control.file_checks import check_file_spec, check_file_update, check_references
+from pyswarm.manager.control.validate.secrets_configs import check_file_spec, check_file_update, check_references
 
 PAYLOAD = b"hunter2\x00\xff"
 BAD_NAME = (

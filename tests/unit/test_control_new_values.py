@@ -6,8 +6,8 @@ import pytest
 
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.types import ServiceSpec
-from pyswarm.gateway.specs import service_spec
-from pyswarm.manager.control.validate import check_service
+from pyswarm.gateway.docker_json.specs import service_spec
+from pyswarm.manager.control.validate.specs import check_service
 
 NUL = "it must not have a NUL character"
 CONTROL = "it must not have control characters"

@@ -23,9 +23,10 @@ from pyswarm.common.types import (
     TaskSpec,
 )
 from pyswarm.common.types.container import Driver
-from pyswarm.gateway import fields, specs
-from pyswarm.manager.control import size_checks, validate
-from pyswarm.manager.control.size_checks import MAX_SPEC_BYTES, check_amounts
+from pyswarm.gateway.docker_json import fields, specs
+from pyswarm.manager.control.validate import size
+from pyswarm.manager.control.validate import specs as validate
+from pyswarm.manager.control.validate.size import MAX_SPEC_BYTES, check_amounts
 
 TESTS = Path(__file__).parent.parent
 #: The largest body that the API takes.
@@ -71,7 +72,7 @@ def test_a_service_may_have_far_more_than_people_use() -> None:
 
 def test_a_spec_of_the_largest_size_can_also_be_changed() -> None:
     # The record of a change has two specs, and credentials for each.
-    from pyswarm.manager.control.service_actions import MAX_AUTH_CHARS
+    from pyswarm.manager.control.actions.services import MAX_AUTH_CHARS
     from pyswarm.manager.state.transaction import MAX_RECORD_BYTES
 
     assert 2 * (MAX_SPEC_BYTES + MAX_AUTH_CHARS) + 50_000 < MAX_RECORD_BYTES
@@ -80,11 +81,11 @@ def test_a_spec_of_the_largest_size_can_also_be_changed() -> None:
 def test_the_swarms_log_driver_fits_into_each_task() -> None:
     driver = Driver(name="local", options={"tag": "x" * 64 * 1024})
     with pytest.raises(InvalidArgument, match="at most 65536 are allowed"):
-        size_checks.check_log_driver(ClusterSpec(log_driver=driver))
+        size.check_log_driver(ClusterSpec(log_driver=driver))
 
 
 def test_preferences_and_constraints_of_a_policy_are_limited() -> None:
-    preferences = (PlacementPreference(),) * (size_checks.MAX_PREFERENCES + 1)
+    preferences = (PlacementPreference(),) * (size.MAX_PREFERENCES + 1)
     with pytest.raises(InvalidArgument, match="101 placement preferences are given, at most 100"):
         check_amounts(spec(placement=replace(spec().task_template.placement, preferences=preferences)))
     with pytest.raises(InvalidArgument, match="101 constraints are given, at most 100"):

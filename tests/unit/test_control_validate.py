@@ -26,7 +26,7 @@ from pyswarm.common.types import (
     TaskSpec,
     UpdateConfig,
 )
-from pyswarm.manager.control import validate
+from pyswarm.manager.control.validate import specs
 
 MIB = 1024 * 1024
 GOOD = ServiceSpec(name="web", task_template=TaskSpec(container_spec=ContainerSpec(image="busybox:latest")))
@@ -88,7 +88,7 @@ def test_valid_services_are_accepted() -> None:
         ports(port(8080, publish_mode="host"), port(8081, publish_mode="host"), mode="vip"),
         container(env=("A=1", "B=", "INHERITED"), stop_grace_period_ns=0),
     ):
-        validate.check_service(spec)
+        specs.check_service(spec)
 
 
 @pytest.mark.parametrize(
@@ -107,7 +107,7 @@ def test_valid_services_are_accepted() -> None:
     ],
 )
 def test_valid_images_are_accepted(image: str) -> None:
-    validate.check_service(container(image=image))
+    specs.check_service(container(image=image))
 
 
 @pytest.mark.parametrize(
@@ -128,7 +128,7 @@ def test_valid_images_are_accepted(image: str) -> None:
 )
 def test_invalid_images_are_refused_by_name(image: str) -> None:
     with pytest.raises(InvalidArgument, match="is not a valid repository/tag") as caught:
-        validate.check_service(container(image=image))
+        specs.check_service(container(image=image))
     assert str(caught.value) == f'ContainerSpec: "{image}" is not a valid repository/tag'
 
 
@@ -192,7 +192,7 @@ SERVICES: list[tuple[ServiceSpec, str]] = [
 @pytest.mark.parametrize(("spec", "text"), SERVICES)
 def test_invalid_services_are_refused(spec: ServiceSpec, text: str) -> None:
     with pytest.raises(InvalidArgument) as caught:
-        validate.check_service(spec)
+        specs.check_service(spec)
     assert str(caught.value) == text
 
 
@@ -207,7 +207,7 @@ def test_valid_networks_are_accepted() -> None:
         network(options={"com.docker.network.driver.mtu": "1400"}),
         network(options={"mtu": "1400"}),
     ):
-        validate.check_network(spec)
+        specs.check_network(spec)
 
 
 NETWORKS: list[tuple[NetworkSpec, str]] = [
@@ -237,15 +237,15 @@ NETWORKS: list[tuple[NetworkSpec, str]] = [
 @pytest.mark.parametrize(("spec", "text"), NETWORKS)
 def test_invalid_networks_are_refused(spec: NetworkSpec, text: str) -> None:
     with pytest.raises(PyswarmError) as caught:
-        validate.check_network(spec)
+        specs.check_network(spec)
     assert str(caught.value) == text
     assert caught.value.http_status in (400, 403)
 
 
 def test_labels_and_role_of_a_node_are_accepted_but_no_empty_label() -> None:
-    validate.check_node(NodeSpec(labels={"zone": "a"}, role=NodeRole.MANAGER))
+    specs.check_node(NodeSpec(labels={"zone": "a"}, role=NodeRole.MANAGER))
     with pytest.raises(InvalidArgument):
-        validate.check_node(NodeSpec(labels={"": "a"}))
+        specs.check_node(NodeSpec(labels={"": "a"}))
 
 
 @pytest.mark.parametrize(
@@ -268,20 +268,20 @@ def test_labels_and_role_of_a_node_are_accepted_but_no_empty_label() -> None:
     ],
 )
 def test_invalid_cluster_settings_are_refused(spec: ClusterSpec, text: str) -> None:
-    validate.check_cluster(ClusterSpec())
-    validate.check_cluster(ClusterSpec(log_driver=Driver(name="local", options={"max-size": "1m"})))
+    specs.check_cluster(ClusterSpec())
+    specs.check_cluster(ClusterSpec(log_driver=Driver(name="local", options={"max-size": "1m"})))
     with pytest.raises(InvalidArgument) as caught:
-        validate.check_cluster(spec)
+        specs.check_cluster(spec)
     assert str(caught.value) == text
 
 
 def test_templates_are_checked_with_a_made_up_task() -> None:
-    validate.check_service(container(env=("H={x}", "N={{.Node.Hostname}}"), args=("{{x}}",)))
-    validate.check_service(container(hostname="{{.Service.Name}}-{{.Task.Slot}}"))
+    specs.check_service(container(env=("H={x}", "N={{.Node.Hostname}}"), args=("{{x}}",)))
+    specs.check_service(container(hostname="{{.Service.Name}}-{{.Task.Slot}}"))
     labelled = replace(container(env=('A={{index .Service.Labels "k"}}',)), labels={"k": "v"})
-    validate.check_service(labelled)
+    specs.check_service(labelled)
     with pytest.raises(InvalidArgument, match=r"in env A: can't evaluate field Label in .Service; there are"):
-        validate.check_service(container(env=("A={{.Service.Label}}",)))
+        specs.check_service(container(env=("A={{.Service.Label}}",)))
 
 
 @pytest.mark.parametrize(
@@ -327,14 +327,14 @@ def test_templates_are_checked_with_a_made_up_task() -> None:
 )
 def test_bad_ports_are_refused_in_one_line(spec: ServiceSpec, text: str) -> None:
     with pytest.raises(InvalidArgument) as caught:
-        validate.check_service(spec)
+        specs.check_service(spec)
     assert str(caught.value) == text
 
 
 def test_only_an_ingress_network_can_be_called_ingress() -> None:
-    validate.check_network(NetworkSpec(name="ingress", ingress=True))
-    validate.check_network(NetworkSpec(name="mine", ingress=True))
+    specs.check_network(NetworkSpec(name="ingress", ingress=True))
+    specs.check_network(NetworkSpec(name="mine", ingress=True))
     with pytest.raises(PyswarmError, match="predefined ingress network"):
-        validate.check_network(NetworkSpec(name="ingress"))
+        specs.check_network(NetworkSpec(name="ingress"))
     with pytest.raises(InvalidArgument, match="neither attachable nor internal"):
-        validate.check_network(NetworkSpec(name="mine", ingress=True, attachable=True))
+        specs.check_network(NetworkSpec(name="mine", ingress=True, attachable=True))

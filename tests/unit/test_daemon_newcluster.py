@@ -3,9 +3,9 @@
 import pytest
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.nodecontrol import InitOptions
-from pyswarm.daemon.newcluster import rescued_membership
-from pyswarm.daemon.state import Membership
+from pyswarm.common.node_control import InitOptions
+from pyswarm.daemon.membership.new_cluster import rescued_membership
+from pyswarm.daemon.membership.state import Membership
 
 BEFORE = Membership(
     node_id="n1",

@@ -7,7 +7,7 @@ import pytest
 
 from pyswarm.agent.engine import EngineUnavailable, NativeSwarmActive
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.daemon import preflight
+from pyswarm.daemon.membership import preflight
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
-from pyswarm.common.tls import MAX_REQUEST_BYTES
+from pyswarm.common.security.tls import MAX_REQUEST_BYTES
 from pyswarm.common.types import (
     ContainerStatus,
     EngineDescription,

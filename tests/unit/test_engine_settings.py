@@ -1,6 +1,6 @@
 """The parts of the engine's configuration that ``pyswarm info`` and ``doctor`` show."""
 
-from pyswarm.common.engine_settings import engine_settings
+from pyswarm.common.docker.engine_settings import engine_settings
 
 
 def test_the_configuration_of_the_engine_is_shown() -> None:

@@ -32,7 +32,7 @@ from pyswarm.common.types import (
     Version,
     timestamp,
 )
-from pyswarm.gateway.eventfilter import EventFilter
+from pyswarm.gateway.streams.event_filter import EventFilter
 from pyswarm.manager.events.changes import described, leader_changed
 
 NOW_NS = 1_700_000_100_000_000_000

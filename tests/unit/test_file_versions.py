@@ -6,8 +6,8 @@ from support.state_objects import add
 from support.store import local_store
 from support.virtual_clock import VirtualClock
 
+from pyswarm.common.docker.secret_versions import file_of, number_of, split_name, version_id, versioned
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.fileversions import file_of, number_of, split_name, version_id, versioned
 from pyswarm.common.types import (
     Config,
     ConfigReference,

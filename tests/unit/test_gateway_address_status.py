@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.types import Endpoint, Network, NetworkSpec, Service, Task, TaskNetwork, TaskState, VirtualIP
 from pyswarm.common.types.network import IPAMConfig
-from pyswarm.gateway.network_services import address_status
+from pyswarm.gateway.docker_json.network_inspect import address_status
 
 NET = Network(id="n", subnet="10.0.1.0/24", gateway="10.0.1.1")
 

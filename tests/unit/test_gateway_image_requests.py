@@ -6,9 +6,9 @@ from typing import Any
 import pytest
 from aiohttp.test_utils import make_mocked_request
 
-from pyswarm.gateway import service_views
-from pyswarm.gateway.image_requests import names_image, note_lookup
-from pyswarm.gateway.specs import service_spec
+from pyswarm.gateway.docker_json import service_views
+from pyswarm.gateway.docker_json.image_requests import names_image, note_lookup
+from pyswarm.gateway.docker_json.specs import service_spec
 
 FROM_FILE = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "app:latest"}}, "Mode": {"Replicated": {}}}
 PRESENT = service_spec(FROM_FILE)

@@ -38,8 +38,8 @@ from pyswarm.common.types import (
     Version,
     timestamp,
 )
-from pyswarm.gateway import service_views as views
-from pyswarm.gateway import specs
+from pyswarm.gateway.docker_json import service_views as views
+from pyswarm.gateway.docker_json import specs
 
 NETWORK = Network(
     id="n" * 25,

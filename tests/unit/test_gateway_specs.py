@@ -49,8 +49,8 @@ from pyswarm.common.types import (
     UpdateConfig,
     VolumeOptions,
 )
-from pyswarm.gateway import service_views as views
-from pyswarm.gateway import specs
+from pyswarm.gateway.docker_json import service_views as views
+from pyswarm.gateway.docker_json import specs
 from pyswarm.manager.orchestrator.meaning import means_same
 
 #: What the stock client (28.2) sends for a small service.

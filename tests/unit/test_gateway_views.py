@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from pyswarm.common.labels import STACK_LABEL
+from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import (
     Cluster,
     ClusterExtras,
@@ -30,7 +30,7 @@ from pyswarm.common.types import (
     SecretSpec,
     Version,
 )
-from pyswarm.gateway import filters, specs, views
+from pyswarm.gateway.docker_json import filters, specs, views
 
 NETWORK = Network(
     id="n" * 25,

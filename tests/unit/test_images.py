@@ -20,10 +20,15 @@ from pyswarm.agent.engine.archives import ImageLayer, SavedLayer, loadable, part
 from pyswarm.agent.engine.localimages import prunable
 from pyswarm.agent.images import manager_order, require_architecture
 from pyswarm.agent.received_images import ReceivedImages
-from pyswarm.common.architecture import architecture
+from pyswarm.common.docker.architecture import architecture
+from pyswarm.common.docker.image import name_in_store
+from pyswarm.common.docker.image_content import (
+    configuration_for,
+    content_configured,
+    content_described,
+    content_shown,
+)
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
-from pyswarm.common.image import name_in_store
-from pyswarm.common.imagecontent import configuration_for, content_configured, content_described, content_shown
 from pyswarm.common.types import ImageCopy, ImageFilter, ImageInfo
 from pyswarm.manager.images.choice import difference, in_order
 from pyswarm.manager.images.supply import sources

@@ -4,7 +4,7 @@ import subprocess
 import sys
 
 PROGRAM = """
-from pyswarm.common.log import configure_logging, get_logger
+from pyswarm.common.runtime.log import configure_logging, get_logger
 configure_logging("daemon")
 get_logger("test").error("nobody reads this")
 print("continued")

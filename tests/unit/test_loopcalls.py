@@ -3,7 +3,7 @@
 import asyncio
 import threading
 
-from pyswarm.common.loopcalls import LoopCalls
+from pyswarm.common.runtime.loop_calls import LoopCalls
 
 
 async def test_calls_keep_their_order_and_run_on_the_loop() -> None:

@@ -9,9 +9,9 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from pyswarm.common.csr import new_key_and_request
 from pyswarm.common.errors import InvalidArgument, PermissionDenied
-from pyswarm.common.tls import TLSIdentity, identity_of
+from pyswarm.common.security.csr import new_key_and_request
+from pyswarm.common.security.tls import TLSIdentity, identity_of
 from pyswarm.manager.ca import create_root, sign_node_certificate
 
 NOW = datetime(2026, 5, 1, tzinfo=UTC)

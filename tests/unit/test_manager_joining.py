@@ -6,7 +6,7 @@ import pytest
 from support.virtual_clock import VirtualClock
 
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PermissionDenied
-from pyswarm.common.joining import CertificateRequest, ManagerAddress
+from pyswarm.common.security.joining import CertificateRequest, ManagerAddress
 from pyswarm.common.types import Cluster, JoinTokens, ManagerStatus, NodeAvailability, NodeRole
 from pyswarm.manager.membership.joining import GuessLimit, check_reachable, new_member, role_of_token
 

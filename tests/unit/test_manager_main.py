@@ -11,7 +11,7 @@ from pyswarm.common.errors import (
     PyswarmError,
     Unavailable,
 )
-from pyswarm.common.parentpipe import EXIT_FATAL
+from pyswarm.common.runtime.parent_pipe import EXIT_FATAL
 from pyswarm.manager.main import exit_code
 from pyswarm.manager.raft import RaftStorageError
 from pyswarm.manager.state import StateDamaged

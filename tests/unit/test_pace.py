@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyswarm.common.pace import Pace
+from pyswarm.common.runtime.pace import Pace
 
 
 def pace(credit_s: float = 0.5) -> Pace:

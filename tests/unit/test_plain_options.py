@@ -10,13 +10,13 @@ from click.testing import CliRunner
 from pyswarm.agent.engine.hostconfig import plain_options
 from pyswarm.cli.compose.host import PLAIN_KEYS, apply_plain_options
 from pyswarm.cli.compose.schema import SERVICE
-from pyswarm.cli.service_options import shared_options
-from pyswarm.cli.service_spec import apply_shared
+from pyswarm.cli.service.options.flags import shared_options
+from pyswarm.cli.service.options.spec import apply_shared
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.plain_options import PLAIN_OPTIONS, PlainOption
 from pyswarm.common.policy import permissions_of
 from pyswarm.common.types import TaskSpec
-from pyswarm.manager.control.host_checks import check_host_options
+from pyswarm.manager.control.validate.host import check_host_options
 
 
 def valid_value(option: PlainOption) -> Any:

@@ -5,7 +5,7 @@ from contextlib import nullcontext
 import pytest
 
 from pyswarm.common.errors import PermissionDenied, Unavailable
-from pyswarm.common.tls import PeerIdentity
+from pyswarm.common.security.tls import PeerIdentity
 from pyswarm.overlay.etcd import relay
 from pyswarm.proto.roles import ROLES, RoleInterceptor
 from pyswarm.proto.v1 import (

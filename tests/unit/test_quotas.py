@@ -5,8 +5,16 @@ from contextlib import ExitStack
 import pytest
 
 from pyswarm.common.errors import LimitReached
-from pyswarm.common.origin import Origin
-from pyswarm.common.quotas import CONNECTIONS, EVENT_WATCHERS, LOG_READERS, NODE_QUERIES, REQUESTS, Limit, Quota
+from pyswarm.common.runtime.quotas import (
+    CONNECTIONS,
+    EVENT_WATCHERS,
+    LOG_READERS,
+    NODE_QUERIES,
+    REQUESTS,
+    Limit,
+    Quota,
+)
+from pyswarm.common.security.origin import Origin
 
 ROOT = Origin("uid 0 (root)")
 

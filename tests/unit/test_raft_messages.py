@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.tls import MAX_REQUEST_BYTES
+from pyswarm.common.security.tls import MAX_REQUEST_BYTES
 from pyswarm.manager.raft import Member, RaftConfig
 from pyswarm.manager.raft.entries import decode_members, encode_members
 from pyswarm.manager.raft.messages import (

@@ -3,7 +3,7 @@
 import pytest
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.registryauth import encoded_auth, is_blank, registry_named
+from pyswarm.common.security.registry_auth import encoded_auth, is_blank, registry_named
 from pyswarm.common.types import (
     Cluster,
     ContainerSpec,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pyswarm.cli.units import format_bit_rate, parse_bit_rate
+from pyswarm.cli.shared.units import format_bit_rate, parse_bit_rate
 from pyswarm.overlay.shaping.plan import (
     IN,
     OUT,

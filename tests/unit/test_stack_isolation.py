@@ -5,8 +5,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import PermissionDenied
-from pyswarm.common.labels import STACK_LABEL
 from pyswarm.common.types import (
     ContainerSpec,
     EndpointSpec,

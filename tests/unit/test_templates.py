@@ -4,8 +4,8 @@ import re
 
 import pytest
 
+from pyswarm.common.docker.templates import MAX_STEPS_IN_ALL, TemplateValues, expand, expander, filled
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.templates import MAX_STEPS_IN_ALL, TemplateValues, expand, expander, filled
 
 AROUND = TemplateValues(
     service_id="s1",

@@ -4,9 +4,9 @@ import pytest
 from support.store import local_store
 from support.virtual_clock import VirtualClock
 
-from pyswarm.common.csr import new_key_and_request
+from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import FailedPrecondition, PermissionDenied
-from pyswarm.common.labels import STACK_LABEL
+from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.types import (
     EPOCH,
     Cluster,

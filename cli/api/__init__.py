@@ -1,0 +1,1 @@
+"""The client of the daemon's API, and the choice of that daemon."""

@@ -1,0 +1,225 @@
+"""The client of the daemon's API."""
+
+import json
+from collections.abc import Callable
+from typing import Any
+from urllib.parse import quote, urlencode
+
+from pyswarm.cli.api.endpoint import DEFAULT_CONTEXT, Endpoint
+from pyswarm.cli.api.host import Host
+from pyswarm.cli.api.http import SWITCHED, Connection, ConnectionFailed, NotHTTP, Reply, Stream, WriteBody
+from pyswarm.cli.shared.errors import CliError, DaemonError, NoAnswer, NoDaemon, NotPyswarm
+from pyswarm.cli.shared.interruption import CHANGES
+from pyswarm.common.errors import ERROR_HEADER
+
+API_VERSION = "1.41"
+#: Joining waits for other hosts; everything else is answered much faster.
+_TIMEOUT_S = 200.0
+#: Requests for these leave the swarm as it is, and the output of ``service exec`` is that of its process alone.
+_NOT_THE_SWARMS = ("/containers/", "/exec/", "/pyswarm/exec/")
+
+
+class Client:
+    """A connection to the daemon, opened at the first request and used for all.
+
+    Before a change is requested, an answer on the same connection must have shown that pyswarm is there, as a
+    plain Docker Engine would make the change in its own swarm. Most commands have read something by then; the
+    others send a ping first.
+    """
+
+    def __init__(self, host: Host | str, timeout_s: float = _TIMEOUT_S) -> None:
+        #: Further clients of a command are given this, and so share its SSH connection.
+        self.host = Host(Endpoint(host)) if isinstance(host, str) else host
+        #: Whether lists may show what the daemon's manager last knew, without asking the leader.
+        self.stale = False
+        self._timeout_s = timeout_s
+        self._connection = Connection(self.host.transport.open, timeout_s)
+        #: The socket of the last answer that came from pyswarm.
+        self._known: object = None
+
+    @property
+    def server_pid(self) -> int:
+        """The process that served the last request; another one after the daemon was restarted. It is 0 for
+        a remote daemon."""
+        return self._connection.server_pid
+
+    def close(self) -> None:
+        """Closes the connection; the next request opens it again."""
+        self._connection.close()
+
+    def request(
+        self,
+        method: str,
+        path: str,
+        query: dict[str, str] | list[tuple[str, str]] | None = None,
+        body: Any = None,
+        registry_auth: str = "",
+    ) -> Any:
+        """Sends a request; returns the answer's decoded JSON, or None without a body. A ``body`` of bytes is sent
+        unchanged. Raises DaemonError and NoDaemon."""
+        url = f"/v{API_VERSION}{path}" + (f"?{urlencode(query)}" if query else "")
+        raw = isinstance(body, bytes)
+        kind = "application/octet-stream" if raw else "application/json"
+        headers = {"Content-Type": kind} if body is not None else {}
+        if registry_auth:
+            headers["X-Registry-Auth"] = registry_auth
+        data = body if raw or body is None else json.dumps(body).encode()
+        if method == "GET":
+            return self._decoded(*self._exchange(method, url, data, headers))
+        self._make_sure()
+        if not path.startswith(_NOT_THE_SWARMS):
+            self.host.announce()
+        CHANGES.began()
+        answer = self._exchange(method, url, data, headers)
+        CHANGES.ended()
+        return self._decoded(*answer)
+
+    def _make_sure(self) -> None:
+        """Raises NotPyswarm unless pyswarm answers on this connection. If the server closes the connection after
+        each answer, this asks before every change."""
+        if self._known is None or self._connection.sock is not self._known:
+            self._decoded(*self._exchange("HEAD", f"/v{API_VERSION}/_ping"))
+
+    def _exchange(
+        self, method: str, url: str, data: bytes | None = None, headers: dict[str, str] | None = None
+    ) -> tuple[Reply, bytes]:
+        reused = self._connection.sock is not None
+        try:
+            reply = self._connection.request(method, url, headers or {}, data)
+            return reply, reply.read()
+        except (BrokenPipeError, ConnectionResetError) as exc:
+            self._connection.close()
+            if not (reused and method in ("GET", "HEAD")):
+                raise self._hung_up() from exc
+        except OSError as exc:
+            self._connection.close()
+            raise self._unreachable(exc) from exc
+        # The daemon closes connections that were idle for a while; in that case, try once with a new one.
+        return self._exchange(method, url, data, headers)
+
+    def _decoded(self, reply: Reply, text: bytes) -> Any:
+        server = reply.headers.get("server", "")
+        if not server.startswith("pyswarm/"):
+            raise self._somebody_else(server)
+        self._known = self._connection.sock
+        try:
+            value = json.loads(text) if text.strip() else None
+        except ValueError as exc:
+            raise DaemonError(reply.status, text.decode(errors="replace").strip()) from exc
+        if reply.status >= 400:
+            message = value.get("message") if isinstance(value, dict) else None
+            code = reply.headers.get(ERROR_HEADER.lower(), "")
+            raise DaemonError(reply.status, message or f"HTTP status {reply.status}", code)
+        return value
+
+    def _somebody_else(self, name: str) -> NotPyswarm:
+        remedy = "set PYSWARM_HOST to the socket of pyswarmd, or unset DOCKER_HOST"
+        if self.host.endpoint.context != DEFAULT_CONTEXT:
+            remedy = "choose another context with --context or 'pyswarm context use'"
+        elif self.host.endpoint.is_remote:
+            remedy = "name the socket of pyswarmd, or the port of its api-addr"
+        return NotPyswarm(f"{self.host} is not pyswarm but {name or 'something else'}: {remedy}")
+
+    def _hung_up(self) -> NoDaemon:
+        text = f"the pyswarm daemon at {self.host} closed the connection"
+        url, tls, _ = self.host.endpoint
+        if url.startswith("tcp://") and tls is None and self._known is None:
+            text += ". It may expect TLS: set DOCKER_TLS_VERIFY=1 and DOCKER_CERT_PATH"
+        return NoDaemon(text)
+
+    def _unreachable(self, exc: OSError) -> CliError:
+        if isinstance(exc, NotHTTP):
+            return self._somebody_else("")
+        if isinstance(exc, ConnectionFailed) or (self.host.endpoint.is_remote and exc.strerror):
+            return NoDaemon(f"Cannot connect to the pyswarm daemon at {self.host}: {exc.strerror or exc}")
+        if isinstance(exc, PermissionError):
+            return NoDaemon(
+                f"permission denied while trying to connect to the pyswarm daemon at {self.host}: "
+                "run the command as root or as a member of the socket's group (docker)"
+            )
+        if isinstance(exc, TimeoutError):
+            return NoAnswer(f"the pyswarm daemon at {self.host} did not answer within {self._timeout_s:g} seconds")
+        return NoDaemon(
+            f"Cannot connect to the pyswarm daemon at {self.host}. Is it running? "
+            "Start it with: systemctl start pyswarmd (or: pyswarmd)"
+        )
+
+    def stream(self, path: str, query: dict[str, str]) -> Reply:
+        """Sends a ``GET`` whose answer may go on without end. Raises the same errors as ``request``."""
+        try:
+            reply = self._connection.request("GET", f"/v{API_VERSION}{path}?{urlencode(query)}", {}, None)
+        except (BrokenPipeError, ConnectionResetError) as exc:
+            raise self._hung_up() from exc
+        except OSError as exc:
+            raise self._unreachable(exc) from exc
+        if reply.status >= 400 or not reply.headers.get("server", "").startswith("pyswarm/"):
+            self._decoded(reply, reply.read())
+        if self._connection.sock is not None:
+            self._connection.sock.settimeout(None)
+        return reply
+
+    def upload(self, path: str, query: dict[str, str], write_body: WriteBody) -> Any:
+        """Sends a ``PUT`` whose body is made as it is sent. Raises the same errors as ``request``."""
+        self._make_sure()
+        url = f"/v{API_VERSION}{path}?{urlencode(query)}"
+        try:
+            reply = self._connection.upload("PUT", url, {"Content-Type": "application/x-tar"}, write_body)
+            return self._decoded(reply, reply.read())
+        except OSError as exc:
+            raise self._unreachable(exc) from exc
+
+    def head(self, path: str, query: dict[str, str]) -> dict[str, str]:
+        """The headers of the answer to a ``HEAD``, by their names in lower case. Raises the same errors as
+        ``request``."""
+        reply, text = self._exchange("HEAD", f"/v{API_VERSION}{path}?{urlencode(query)}")
+        self._decoded(reply, text)
+        return reply.headers
+
+    def hijack(self, path: str, body: Any) -> tuple[Reply, Stream]:
+        """Sends a ``POST`` after which its connection carries raw data in both directions; returns what comes, and
+        the socket to send on. Raises the same errors as ``request``."""
+        self._make_sure()
+        headers = {"Content-Type": "application/json", "Connection": "Upgrade", "Upgrade": "tcp"}
+        try:
+            reply = self._connection.request("POST", f"/v{API_VERSION}{path}", headers, json.dumps(body).encode())
+        except OSError as exc:
+            raise self._unreachable(exc) from exc
+        if reply.status != SWITCHED or self._connection.sock is None:
+            self._decoded(reply, reply.read())
+            raise DaemonError(reply.status, "the connection was not taken over")
+        self._connection.sock.settimeout(None)
+        return reply, self._connection.sock
+
+    def received(self, read: Callable[[], bytes]) -> bytes:
+        """Calls ``read`` on a stream; returns its data, empty at the end."""
+        try:
+            return read()
+        except OSError as exc:
+            raise self._hung_up() from exc
+
+    def get(self, path: str, **query: str) -> Any:
+        """Sends a ``GET`` request."""
+        if self.stale:
+            query["stale"] = "1"
+        return self.request("GET", path, query)
+
+    def post(self, path: str, body: Any = None, *, registry_auth: str = "", **query: str) -> Any:
+        """Sends a ``POST`` request."""
+        return self.request("POST", path, query, body, registry_auth)
+
+    def delete(self, path: str, **query: str) -> Any:
+        """Sends a ``DELETE`` request."""
+        return self.request("DELETE", path, query)
+
+    def one(self, kind: str, ref: str, **query: str) -> Any:
+        """The object of ``kind`` (such as ``services``) that ``ref`` names: by id, name or unique prefix of an
+        id."""
+        if not ref:
+            raise CliError(f"invalid empty name of a {kind.removesuffix('s')}")
+        return self.get(f"/{kind}/{quote(ref, safe='')}", **query)
+
+    def listed(self, kind: str, filters: dict[str, list[str]] | None = None, **query: str) -> list[Any]:
+        """All objects of ``kind`` that match ``filters``."""
+        if filters:
+            query["filters"] = json.dumps({name: dict.fromkeys(values, True) for name, values in filters.items()})
+        return list(self.get(f"/{kind}", **query) or [])

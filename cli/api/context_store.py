@@ -1,0 +1,131 @@
+"""Docker's contexts, in the files in which the Docker client keeps them, so that both clients have the same."""
+
+import hashlib
+import json
+import os
+import re
+import shutil
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from pyswarm.cli.api.endpoint import DEFAULT_CONTEXT, Endpoint, TlsFiles, docker_directory
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, MAX_SETTINGS_BYTES, read_file
+from pyswarm.common.text_files import text_of
+
+_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.+-]+")
+_TLS_NAMES = ("ca.pem", "cert.pem", "key.pem")
+
+
+class Context(NamedTuple):
+    """A stored context, whose name is in its endpoint."""
+
+    endpoint: Endpoint
+    description: str = ""
+
+
+def dockers_current_context() -> str:
+    """The context that ``docker context use`` chose, or an empty name."""
+    path = Path(docker_directory(), "config.json")
+    return str(_read(path).get("currentContext") or "") if os.path.exists(path) else ""
+
+
+def load_context(name: str) -> Context:
+    """Raises CliError if there is no such context, or its file is damaged."""
+    return _parse(_existing(name))
+
+
+def all_contexts() -> tuple[list[Context], list[str]]:
+    """The stored contexts by name, and an error for each that cannot be read."""
+    found, errors = [], []
+    for path in Path(docker_directory(), "contexts", "meta").glob("*/meta.json"):
+        try:
+            found.append(_parse(path))
+        except CliError as exc:
+            errors.append(str(exc))
+    return sorted(found, key=lambda context: context.endpoint.context), errors
+
+
+def create_context(context: Context) -> None:
+    """Stores a new context, with copies of its TLS files."""
+    # Imported here, as it takes longer than all else that a command with a context needs.
+    from pyswarm.common.system.durable import write_durably
+
+    url, tls, name = context.endpoint
+    if name == DEFAULT_CONTEXT:
+        raise CliError(f'"{name}" is a reserved context name')
+    if not _NAME.fullmatch(name):
+        raise CliError(f'context name "{name}" is invalid, names are validated against regexp "^{_NAME.pattern}$"')
+    path = _directory("meta", name) / "meta.json"
+    if os.path.exists(path):
+        raise CliError(f'context "{name}" already exists')
+    tls = tls or TlsFiles()
+    meta = {
+        "Name": name,
+        "Metadata": {"Description": context.description} if context.description else {},
+        "Endpoints": {"docker": {"Host": url, "SkipTLSVerify": not tls.verify}},
+    }
+    copies = _directory("tls", name) / "docker"
+    try:
+        _delete(name)  # what an interrupted attempt has left
+        for source, target in zip(tls[:3], _TLS_NAMES, strict=True):
+            if source:
+                copies.mkdir(mode=0o700, parents=True, exist_ok=True)
+                write_durably(copies / target, read_file(source, MAX_CREDENTIAL_BYTES))
+        path.parent.mkdir(parents=True)
+        write_durably(path, json.dumps(meta).encode(), 0o644)
+    except OSError as exc:
+        with suppress(OSError):
+            _delete(name)
+        raise CliError(f'cannot store the context "{name}" in {docker_directory()}: {exc.strerror}') from exc
+
+
+def remove_context(name: str) -> None:
+    """Removes a context with its TLS files."""
+    _existing(name)
+    try:
+        _delete(name)
+    except OSError as exc:
+        raise CliError(f"cannot remove {exc.filename}: {exc.strerror}") from exc
+
+
+def _delete(name: str) -> None:
+    for kind in ("meta", "tls"):
+        with suppress(FileNotFoundError):
+            shutil.rmtree(_directory(kind, name))
+
+
+def _directory(kind: str, name: str) -> Path:
+    return Path(docker_directory(), "contexts", kind, hashlib.sha256(os.fsencode(name)).hexdigest())
+
+
+def _existing(name: str) -> Path:
+    path = _directory("meta", name) / "meta.json"
+    if not os.path.exists(path):
+        raise CliError(f"context \"{name}\" does not exist: 'pyswarm context ls' lists the contexts")
+    return path
+
+
+def _parse(path: Path) -> Context:
+    match meta := _read(path):
+        case {"Name": str(name), "Endpoints": {"docker": {"Host": str(url)} as docker}}:
+            paths = [_directory("tls", name) / "docker" / each for each in _TLS_NAMES]
+            ca, cert, key = (str(each) if os.path.exists(each) else "" for each in paths)
+            tls = TlsFiles(ca, cert, key, verify=docker.get("SkipTLSVerify") is not True)
+            about = meta.get("Metadata")
+            description = about.get("Description", "") if isinstance(about, dict) else ""
+            return Context(Endpoint(url, None if tls == TlsFiles() else tls, name), str(description))
+    raise CliError(f"{path} is not a context with a Docker endpoint: remove the context, and create it again")
+
+
+def _read(path: Path) -> dict[str, Any]:
+    try:
+        found = json.loads(text_of(read_file(path, MAX_SETTINGS_BYTES)).strip() or "{}")
+    except OSError as exc:
+        raise CliError(f"cannot read {path}: {exc.strerror}") from exc
+    except (ValueError, RecursionError) as exc:
+        raise CliError(f"cannot read {path}: it is not valid JSON: {exc}") from exc
+    if not isinstance(found, dict):
+        raise CliError(f"cannot read {path}: it is not a JSON object")
+    return found

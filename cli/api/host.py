@@ -1,0 +1,86 @@
+"""The daemon of a command, to which all its clients connect."""
+
+import socket
+import sys
+from typing import Protocol
+
+from pyswarm.cli.api.endpoint import Endpoint
+from pyswarm.cli.api.http import Stream
+from pyswarm.cli.api.waiting import connect
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.text import escaped
+
+
+class Transport(Protocol):
+    """Opens connections to one daemon."""
+
+    #: How many connections a command may have besides its first.
+    max_parallel: int
+
+    def open(self, timeout_s: float) -> Stream:
+        """Opens a connection. Raises OSError."""
+        ...
+
+    def close(self) -> None:
+        """Ends what the connections share."""
+        ...
+
+
+class UnixTransport:
+    """Connects to a socket of this host."""
+
+    max_parallel = 32
+
+    def __init__(self, path: str) -> None:
+        self._path = path
+
+    def open(self, timeout_s: float) -> Stream:
+        """Waits for a daemon that is starting."""
+        sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        sock.settimeout(timeout_s)
+        try:
+            connect(sock, self._path)
+        except OSError:
+            sock.close()
+            raise
+        return sock
+
+    def close(self) -> None:
+        """The connections share nothing."""
+
+
+class Host:
+    """An endpoint and its transport. Raises CliError for an invalid address or unusable TLS files."""
+
+    def __init__(self, endpoint: Endpoint) -> None:
+        self.endpoint = endpoint
+        self.transport = _transport(endpoint)
+        self._is_named = False
+
+    def __str__(self) -> str:
+        return str(self.endpoint)
+
+    def announce(self) -> None:
+        """Names a remote swarm once, as a forgotten context or variable may have chosen it."""
+        if self.endpoint.is_remote and not self._is_named and sys.stderr is not None:
+            self._is_named = True
+            print(escaped(f"Using the swarm at {self}"), file=sys.stderr)
+
+    def close(self) -> None:
+        """Ends the transport."""
+        self.transport.close()
+
+
+def _transport(endpoint: Endpoint) -> Transport:
+    scheme, _, rest = endpoint.url.partition("://")
+    if scheme == "unix":
+        return UnixTransport(rest)
+    if scheme == "tcp":
+        from pyswarm.cli.remote.tcp import TcpTransport
+
+        return TcpTransport(endpoint.url, endpoint.tls)
+    if scheme == "ssh":
+        from pyswarm.cli.remote.ssh import SshTransport
+
+        return SshTransport(endpoint.url)
+    raise CliError(f"invalid host {endpoint}: it must be unix:///PATH, tcp://HOST:PORT or ssh://USER@HOST")

@@ -1,0 +1,1 @@
+"""``pyswarm secret`` and ``pyswarm config``."""

@@ -1,0 +1,168 @@
+"""Connects a terminal, or whatever standard input and output are, with a process in a container."""
+
+import os
+import signal
+import socket
+import sys
+import termios
+import threading
+import time
+import tty
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Any
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.host import Host
+from pyswarm.cli.api.http import Stream
+from pyswarm.cli.shared.errors import CliError, DaemonError
+
+_PIECE_BYTES = 1 << 16
+#: As in ``common.docker.log_frames``, which takes as long to import as all other modules of this command.
+_HEADER_BYTES, _STDERR = 8, 2
+_PASSED_ON = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)
+_INTERRUPTS = 3
+_SIGNAL_PAUSES_S = (0.1, 0.5, 1.0, 2.0, 4.0, 8.0)
+_RESIZE_PAUSES_S = (0.01, 0.02, 0.05, 0.1, 0.2, 0.5)
+
+
+class OutputSplitter:
+    """Splits the output of a process without a terminal into that for standard output and for standard error. A
+    part of a frame is given at once, as its rest may come much later."""
+
+    def __init__(self) -> None:
+        self._head = b""
+        self._left = 0
+
+    def feed(self, data: bytes) -> Iterator[tuple[int, memoryview]]:
+        """The number of the stream and the text of each frame, or of a part."""
+        view, at = memoryview(data), 0
+        while at < len(data):
+            if not self._left:
+                more = _HEADER_BYTES - len(self._head)
+                self._head += data[at : at + more]
+                at += more
+                if len(self._head) < _HEADER_BYTES:
+                    return
+                self._left = int.from_bytes(self._head[4:], "big")
+                if not self._left:
+                    self._head = b""
+                continue
+            text = view[at : at + self._left]
+            yield self._head[0], text
+            at += len(text)
+            self._left -= len(text)
+            if not self._left:
+                self._head = b""
+
+
+def attach(client: Client, exec_id: str, *, with_input: bool, with_tty: bool) -> None:
+    """Starts a process that was created, and returns at the end of its output. Signals that this command receives
+    are passed on to the process."""
+    with raw_terminal(with_tty and with_input), _signals_passed_on(client.host, exec_id):
+        reply, sock = client.hijack(f"/exec/{exec_id}/start", {"Detach": False, "Tty": with_tty})
+        if with_tty:
+            _follow_size(client.host, exec_id)
+        if with_input:
+            # The thread may still wait for input when the command ends, and ends with it.
+            threading.Thread(target=_send_input, args=(sock,), daemon=True).start()
+        frames = OutputSplitter()
+        while data := client.received(reply.read_some):
+            if with_tty:
+                _write(sys.stdout, data)
+                continue
+            for stream, text in frames.feed(data):
+                _write(sys.stderr if stream == _STDERR else sys.stdout, text)
+
+
+def _write(stream: Any, data: bytes | memoryview) -> None:
+    # The stream is None when the calling process closed it.
+    if stream is not None:
+        stream.buffer.write(data)
+        stream.flush()
+
+
+def _send_input(sock: Stream) -> None:
+    with suppress(OSError):  # the process has ended, which the output shows as well
+        while data := os.read(0, _PIECE_BYTES):
+            sock.sendall(data)
+        sock.shutdown(socket.SHUT_WR)
+
+
+@contextmanager
+def raw_terminal(wanted: bool) -> Iterator[None]:
+    """Lets the container's terminal handle all keys, such as Ctrl-C, and puts ours back in order at the end."""
+    if not wanted:
+        yield
+        return
+    before = termios.tcgetattr(0)
+    # At once, as the default would drop what was typed ahead.
+    tty.setraw(0, termios.TCSANOW)
+    try:
+        yield
+    finally:
+        termios.tcsetattr(0, termios.TCSADRAIN, before)
+
+
+@contextmanager
+def _signals_passed_on(host: Host, exec_id: str) -> Iterator[None]:
+    """Passes signals on. If the process does not end at the third Ctrl-C, this command does."""
+    interrupts = 0
+
+    def pass_on(number: int, _frame: Any) -> None:
+        nonlocal interrupts
+        interrupts += number == signal.SIGINT
+        if interrupts == _INTERRUPTS:
+            raise KeyboardInterrupt
+        # Output goes on meanwhile.
+        passing = threading.Thread(target=_pass_on, args=(host, exec_id, signal.Signals(number).name), daemon=True)
+        passing.start()
+
+    before = {number: signal.signal(number, pass_on) for number in _PASSED_ON}
+    try:
+        yield
+    finally:
+        for number, handler in before.items():
+            signal.signal(number, handler)
+
+
+def _pass_on(host: Host, exec_id: str, name: str) -> None:
+    """Sends a signal to the process. Tries again for a while, as scripts send it only once; if an answer is lost,
+    the process may get it twice."""
+    for pause_s in (*_SIGNAL_PAUSES_S, None):
+        try:
+            Client(host).post(f"/pyswarm/exec/{exec_id}/kill", signal=name)
+            return
+        except CliError as exc:
+            status = exc.status if isinstance(exc, DaemonError) else 503
+            if status == 404:
+                return  # the process has ended
+            if pause_s is None or status < 500:
+                print(f"{name} did not reach the command: {exc}", file=sys.stderr)
+                return
+        time.sleep(pause_s)
+
+
+def _follow_size(host: Host, exec_id: str) -> None:
+    """Gives the container's terminal the size of ours, now and whenever it changes."""
+    changed = threading.Event()
+    changed.set()
+    signal.signal(signal.SIGWINCH, lambda *_: changed.set())
+    threading.Thread(target=_tell_sizes, args=(Client(host), exec_id, changed), daemon=True).start()
+
+
+def _tell_sizes(client: Client, exec_id: str, changed: threading.Event) -> None:
+    """Tells the engine each new size, several times if need be: the process may not have started yet."""
+    while changed.wait():
+        for pause_s in _RESIZE_PAUSES_S:
+            changed.clear()
+            try:
+                size = os.get_terminal_size(sys.stdout.fileno())
+                if not size.lines:
+                    return  # nobody has set a size
+                client.post(f"/exec/{exec_id}/resize", h=str(size.lines), w=str(size.columns))
+                break
+            except CliError:
+                changed.wait(pause_s)
+            except (OSError, ValueError, AttributeError):  # standard output is not a terminal
+                return

@@ -1,0 +1,110 @@
+"""``pyswarm service create``."""
+
+from typing import Any
+
+import click
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.service.digests import ImageResolver, unless_spread
+from pyswarm.cli.service.options.flags import REFUSED, shared_options
+from pyswarm.cli.service.options.help_groups import SERVICE_OPTION_GROUPS
+from pyswarm.cli.service.options.lists import apply_created, create_options
+from pyswarm.cli.service.options.mode import is_job, mode_of, new_mode
+from pyswarm.cli.service.options.networks import attachments
+from pyswarm.cli.service.options.ports import ports_to_publish
+from pyswarm.cli.service.options.secrets_configs import CONFIG, SECRET, change
+from pyswarm.cli.service.options.spec import Spec, apply_shared
+from pyswarm.cli.service.options.values import LABEL
+from pyswarm.cli.service.progress.convergence import wait_converged
+from pyswarm.cli.service.registry_auth import registry_auth
+from pyswarm.cli.shared.base import command, pass_client, refused
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.key_values import environment, environment_files, pairs, without_doubles
+from pyswarm.cli.shared.output import emit, warn
+
+
+@refused(*REFUSED)
+@command(
+    "create",
+    "pyswarm service create --name web --replicas 6 -p 8080:80 busybox:latest httpd -f -p 80\n"
+    "pyswarm service create --name db --mount source=data,target=/data --depends-on init:completed postgres:15\n"
+    "pyswarm service create --name probe --mode global --constraint node.labels.disk==ssd busybox:latest top\n"
+    "pyswarm service create --name init --mode replicated-job --replicas 8 --max-concurrent 2 busybox:latest true",
+    option_groups=SERVICE_OPTION_GROUPS,
+    # All that follows the image belongs to the service's own command line, options included.
+    context_settings={"allow_interspersed_args": False},
+)
+@click.argument("image", metavar="IMAGE")
+@click.argument("args", metavar="[COMMAND] [ARG...]", nargs=-1, type=click.UNPROCESSED)
+@click.option("--config", multiple=True, type=CONFIG, help="Configurations to expose to the service")
+@click.option("--container-label", multiple=True, type=LABEL, metavar="KEY=VALUE", help="Container labels")
+@click.option("-e", "--env", multiple=True, metavar="NAME=VALUE", help="Set environment variables")
+@click.option("--env-file", multiple=True, metavar="FILE", help="Read in a file of environment variables")
+@click.option("--group", multiple=True, help="Supplementary user groups for the container")
+@click.option("-l", "--label", multiple=True, type=LABEL, metavar="KEY=VALUE", help="Service labels")
+@click.option(
+    "--mode",
+    multiple=True,
+    metavar="MODE",
+    help="replicated, global, replicated-job or global-job [replicated]",
+)
+@click.option("--name", default="", help="Service name")
+@click.option(
+    "--network", multiple=True, metavar="NETWORK", help="Attach to a network; host, none and bridge exclude others"
+)
+@click.option(
+    "-p",
+    "--publish",
+    callback=ports_to_publish,
+    multiple=True,
+    metavar="PORT",
+    help="Publish a port on every node through the routing mesh",
+)
+@click.option("--secret", multiple=True, type=SECRET, help="Secrets to expose to the service")
+@create_options
+@shared_options
+@pass_client
+def create(client: Client, image: str, args: tuple[str, ...], **given: Any) -> None:
+    """Create a new service."""
+    spec = _spec(image, args, given)
+    container = spec["TaskTemplate"]["ContainerSpec"]
+    change(client, container, "secret", (), given["secret"])
+    change(client, container, "config", (), given["config"])
+    if attached := attachments(client, given["network"]):
+        spec["TaskTemplate"]["Networks"] = attached
+    auth = registry_auth(image) if given["with_registry_auth"] else ""
+    unresolved = ImageResolver(client).put(spec["TaskTemplate"], image, auth, ask=not given["no_resolve_image"])
+    answer = client.post("/services/create", spec, registry_auth=auth)
+    warn(answer, unless_spread(answer, unresolved))
+    service_id = answer["ID"]
+    emit(service_id)
+    if not given["detach"]:
+        wait_converged(client, service_id, quiet=given["quiet"])
+
+
+def _spec(image: str, args: tuple[str, ...], given: dict[str, Any]) -> Spec:
+    # Set as docker does, so that the engine's own default does not apply.
+    container: Spec = {"Image": image, "Init": False}
+    if args:
+        container["Args"] = list(args)
+    env = without_doubles(environment_files(given["env_file"]) + environment(given["env"]))
+    if env:
+        container["Env"] = env
+    if given["container_label"]:
+        container["Labels"] = pairs(given["container_label"])
+    if given["group"]:
+        container["Groups"] = list(given["group"])
+    spec: Spec = {
+        "Name": given["name"],
+        "Labels": pairs(given["label"]),
+        "TaskTemplate": {"ContainerSpec": container},
+        "Mode": new_mode(given),
+        "EndpointSpec": {"Mode": "vip"},
+    }
+    apply_shared(spec, given)
+    apply_created(spec, given)
+    if is_job(mode_of(spec)) and ("UpdateConfig" in spec or "RollbackConfig" in spec):
+        raise CliError("update and rollback configuration is not supported for jobs")
+    if given["publish"]:
+        spec["EndpointSpec"]["Ports"] = [port for ports in given["publish"] for port in ports]
+    return spec

@@ -1,0 +1,82 @@
+"""Finds the digest that an image's tag stands for now, so that all hosts run the same version, and updates find a
+new one."""
+
+from typing import Any
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.shared.errors import DaemonError, NoAnswer
+from pyswarm.common.docker.image import is_image_reference, registry_of, with_tag
+
+#: Registries answer in a second or two; an engine that cannot reach one may try for 20 seconds.
+ANSWER_LIMIT_S = 5.0
+
+
+class ImageResolver:
+    """Looks up images for one command: each once, and none in a registry that did not answer before."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = Client(client.host, ANSWER_LIMIT_S)
+        self._answers: dict[str, Any] = {}
+        self._silent: set[str] = set()
+
+    def put(self, template: dict[str, Any], image: str, auth: str, *, ask: bool) -> list[str]:
+        """Sets the image in a service's ``template``, with its present digest if ``ask``; returns warnings, one
+        per image. If the registry does not answer, a digest that is known for the same tag is kept."""
+        container = template["ContainerSpec"]
+        present, image = container["Image"], with_tag(image)
+        container["Image"] = image
+        if not ask:
+            return []
+        is_first = image not in self._answers
+        if is_first:
+            self._answers[image] = self._asked(image, auth)
+        found = self._answers[image]
+        if found is None:
+            is_known = present.startswith(f"{image}@")
+            if is_known:
+                container["Image"] = present
+            return [_warning(image, is_known)] if is_first and "@" not in image else []
+        if "@" not in image:
+            container["Image"] = f"{image}@{found['Descriptor']['digest']}"
+        if found.get("Platforms"):
+            platforms = [_platform(platform) for platform in found["Platforms"]]
+            template["Placement"] = {**(template.get("Placement") or {}), "Platforms": platforms}
+        return []
+
+    def _asked(self, image: str, auth: str) -> Any:
+        """The registry's answer about the image, or None."""
+        registry = registry_of(image)
+        # An invalid name is refused, with the reason, when the service is created.
+        if registry in self._silent or not is_image_reference(image):
+            return None
+        try:
+            return self._client.request("GET", f"/distribution/{image}/json", registry_auth=auth)
+        except NoAnswer:
+            self._silent.add(registry)
+        except DaemonError:
+            pass
+        return None
+
+
+def unless_spread(answer: Any, warnings: list[str]) -> list[str]:
+    """The warnings of ``ImageResolver.put``, or none if the daemon's answer says that the swarm spreads the image
+    itself. All nodes run the same version then."""
+    return [] if ((answer or {}).get("Pyswarm") or {}).get("ImageFromSwarm") else warnings
+
+
+def _platform(platform: dict[str, str]) -> dict[str, str]:
+    # Hosts have other names for the variants of arm than images do.
+    architecture = platform.get("architecture", "")
+    return {"Architecture": "" if architecture == "arm" else architecture, "OS": platform.get("os", "")}
+
+
+def _warning(image: str, is_known: bool) -> str:
+    """The warning that no registry answered: docker's text, unless the service keeps a version that
+    ``is_known``."""
+    if is_known:
+        return f"image {image} could not be accessed on a registry: the service stays with the version it has"
+    return (
+        f"image {image} could not be accessed on a registry to record\n"
+        f"its digest. Each node will access {image} independently,\n"
+        "possibly leading to different nodes running different\nversions of the image."
+    )

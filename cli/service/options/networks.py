@@ -1,0 +1,79 @@
+"""``--network`` of services: parses its values, finds the networks' ids, and applies changes."""
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.shared.errors import CliError, UsageError
+
+Spec = dict[str, Any]
+
+
+class NetworkOption(NamedTuple):
+    """A value of ``--network``. The daemon checks which driver options exist."""
+
+    name: str
+    aliases: tuple[str, ...] = ()
+    driver_options: Mapping[str, str] = {}
+
+
+def network_option(text: str) -> NetworkOption:
+    """Parses a value in its short or long form."""
+    if "=" not in text:
+        return NetworkOption(text)
+    name, aliases = "", []
+    options: dict[str, str] = {}
+    for part in text.split(","):
+        key, _, value = part.partition("=")
+        if key == "name":
+            name = value
+        elif key == "alias":
+            aliases.append(value)
+        elif key == "driver-opt":
+            option, has_value, setting = value.partition("=")
+            if not option or not has_value:
+                raise UsageError(f'invalid argument "{text}" for "--network" flag: invalid key value pair format')
+            options[option] = setting
+        else:
+            raise UsageError(f'invalid argument "{text}" for "--network" flag: invalid field key {key}')
+    if not name or not all(aliases):
+        raise UsageError(
+            f'invalid argument "{text}" for "--network" flag: '
+            "write NAME or name=NAME[,alias=ALIAS...][,driver-opt=KEY=VALUE...]"
+        )
+    return NetworkOption(name, tuple(aliases), options)
+
+
+def network_attachment(client: Client, text: str) -> Spec:
+    """The attachment for a value, with the network's id."""
+    option = network_option(text)
+    attachment: Spec = {"Target": str(client.one("networks", option.name, scope="swarm")["Id"])}
+    if option.aliases:
+        attachment["Aliases"] = list(option.aliases)
+    if option.driver_options:
+        attachment["DriverOpts"] = dict(option.driver_options)
+    return attachment
+
+
+def attachments(client: Client, given: tuple[str, ...]) -> list[Spec]:
+    """The attachments for ``--network`` options, sorted as Docker does."""
+    return sorted((network_attachment(client, text) for text in given), key=_target)
+
+
+def changed_attachments(
+    client: Client, present: list[Spec], add: tuple[str, ...], remove: tuple[str, ...]
+) -> list[Spec]:
+    """Applies ``--network-add`` and ``--network-rm``; raises CliError for a network that the service already
+    has."""
+    removed = {network_attachment(client, text)["Target"] for text in remove}
+    networks = [n for n in present if n["Target"] not in removed]
+    for text in add:
+        added = network_attachment(client, text)
+        if any(n["Target"] == added["Target"] for n in networks):
+            raise CliError(f"service is already attached to network {text}")
+        networks.append(added)
+    return sorted(networks, key=_target)
+
+
+def _target(attachment: Spec) -> str:
+    return str(attachment["Target"])

@@ -1,0 +1,102 @@
+"""The tasks that commands such as ``service exec`` work with: those of a service that run now, or one task."""
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing
+from typing import Any, NamedTuple, TypeVar
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.cli.shared.output import natural
+
+T = TypeVar("T")
+
+
+class RunningTask(NamedTuple):
+    """A task with its container; ``name`` is ``web.3``, or for a global service ``web.`` and its node's id."""
+
+    name: str
+    container: str
+    node_id: str
+
+    def shown(self, nodes: Mapping[str, str]) -> tuple[str, str]:
+        """The names of task and node, with those of the nodes in place of their ids."""
+        node = nodes.get(self.node_id, self.node_id)
+        return self.name.replace(f".{self.node_id}", f".{node}"), node
+
+
+def service_or_task(client: Client, ref: str) -> tuple[str, Any]:
+    """``services`` or ``tasks``, and the object that ``ref`` names."""
+    # Names of services have no dots, and those of tasks do.
+    for kind in ("tasks", "services") if "." in ref else ("services", "tasks"):
+        try:
+            return kind, client.one(kind, ref)
+        except DaemonError as exc:
+            if exc.status != 404:
+                raise
+    raise CliError(f"no such task or service: {ref}")
+
+
+def running_tasks(client: Client, ref: str) -> list[RunningTask]:
+    """The running tasks of a service, by name, or the one task that ``ref`` names. Fails if there are none."""
+    kind, found = service_or_task(client, ref)
+    if kind == "tasks":
+        task, status = _running(found), found["Status"]
+        if task is None:
+            why = f": {status['Err']}" if status.get("Err") else ""
+            raise CliError(f"task {_name(found)} does not run, its state is {status['State']}{why}")
+        return [task]
+    listed = client.listed("tasks", {"service": [found["ID"]], "desired-state": ["running"]})
+    tasks = [task for task in map(_running, listed) if task is not None]
+    if not tasks:
+        name = found["Spec"]["Name"]
+        raise CliError(f"service {name} has no running task; see 'pyswarm service why {name}'")
+    return sorted(tasks, key=lambda task: natural(task.name))
+
+
+def all_running_tasks(client: Client) -> list[RunningTask]:
+    """The running tasks of all services, by name."""
+    tasks = map(_running, client.listed("tasks", {"desired-state": ["running"]}))
+    return sorted((task for task in tasks if task is not None), key=lambda task: natural(task.name))
+
+
+def node_names(client: Client) -> dict[str, str]:
+    """The names of the nodes, by id."""
+    return {n["ID"]: n["Spec"].get("Name") or n["Description"]["Hostname"] for n in client.listed("nodes")}
+
+
+def ask_each(
+    client: Client, tasks: Sequence[RunningTask], ask: Callable[[Client, RunningTask], T]
+) -> tuple[list[tuple[RunningTask, T]], list[str]]:
+    """Calls ``ask`` for many tasks at once, each time with another connection; returns the answers, and a line for
+    each task that has none."""
+    found: list[tuple[RunningTask, T]] = []
+    errors: list[str] = []
+
+    def ask_one(task: RunningTask) -> T | CliError:
+        try:
+            with closing(Client(client.host)) as own:
+                return ask(own, task)
+        except CliError as exc:
+            return exc
+
+    # Imported here, as other commands start faster without it.
+    from concurrent.futures import ThreadPoolExecutor
+
+    with ThreadPoolExecutor(min(len(tasks), client.host.transport.max_parallel) or 1) as pool:
+        for task, answer in zip(tasks, pool.map(ask_one, tasks), strict=True):
+            if isinstance(answer, CliError):
+                errors.append(f"{task.name}: {answer}")
+            else:
+                found.append((task, answer))
+    return found, errors
+
+
+def _running(task: Any) -> RunningTask | None:
+    container = (task["Status"].get("ContainerStatus") or {}).get("ContainerID", "")
+    if task["Status"]["State"] != "running" or not container:
+        return None
+    return RunningTask(_name(task), container, task["NodeID"])
+
+
+def _name(task: Any) -> str:
+    return str((task.get("Pyswarm") or {}).get("Name") or task["ID"])

@@ -1,0 +1,87 @@
+"""``pyswarm service why``: why a service's tasks do not run, and what would help."""
+
+from datetime import UTC, datetime, timedelta
+from itertools import groupby
+from typing import Any
+from urllib.parse import quote
+
+import click
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.shared.base import command, pass_client
+from pyswarm.cli.shared.output import emit, emit_lines, template_of
+from pyswarm.cli.shared.units import go_duration, parse_time
+
+
+@command("why", "pyswarm service why web\npyswarm service why web.3\npyswarm service why --format json agent.h2")
+@click.argument("service", metavar="SERVICE[.SLOT|.NODE]")
+@click.option("-f", "--format", "form", help="'json' or a Go template")
+@pass_client
+def why(client: Client, service: str, form: str | None) -> None:
+    """Show why tasks of a service do not run: how many nodes each rule excludes and what would help, why earlier
+    attempts failed, and when the next one is due. Also list other copies of the service's volumes."""
+    name, _, slot = service.partition(".")
+    query = {"task": slot} if slot else {}
+    found = client.get(f"/pyswarm/services/{quote(name, safe='')}/why", **query)
+    if form:
+        emit(template_of(form).render(found))
+        return
+    emit_lines(why_lines(found, service, datetime.now(UTC)))
+
+
+def why_lines(found: Any, asked: str, now: datetime) -> list[str]:
+    """The tasks that do not run, each followed by the rules that prevent it. ``asked``: the user's argument."""
+    tasks, text = found.get("Tasks") or [], found.get("Text", "")
+    lines = [f"{found.get('ServiceName', '')}: {text}"] if text else []
+    if not tasks and not lines:
+        lines.append(f"{asked}: no task waits")
+    for task in tasks:
+        lines.append(f"{task.get('Name', '')}: {_obstacle(task, now)}")
+        lines += _rejections(task.get("Rejections") or [])
+    if found.get("More"):
+        lines.append(f"and {found['More']} more tasks")
+    return lines + _copies(found.get("Copies") or [])
+
+
+def _copies(copies: list[Any]) -> list[str]:
+    """For each volume of a slot, the hosts that have one of that name, and the commands that choose."""
+    lines = []
+    for (slot, name), group in groupby(copies, lambda copy: (copy["Slot"], copy["Name"])):
+        rows = [(copy.get("Hostname", ""), copy.get("Text", ""), copy.get("Hint", "")) for copy in group]
+        lines += [f"{slot}: copies of volume {name}", *_columns(rows)]
+    return lines
+
+
+def _obstacle(task: Any, now: datetime) -> str:
+    """``waits for 12s: TEXT``, or ``TEXT; next try in 3s``."""
+    said = [task["Text"]] if task.get("Text") else []
+    if what := task.get("What", "waits"):
+        since = task.get("Since")
+        said.insert(0, f"{what} for {_seconds(now - parse_time(since))}" if since else what)
+    text = ": ".join(said)
+    if due := task.get("Due"):
+        text += f"; next try in {_seconds(parse_time(due) - now)}"
+    return text
+
+
+def _seconds(period: timedelta) -> str:
+    return go_duration(max(0, int(period.total_seconds())) * 10**9)
+
+
+def _rejections(rejections: list[Any]) -> list[str]:
+    """Columns with the rule, the nodes that it excludes, and what would help."""
+    rows = []
+    for one in rejections:
+        count, names = one.get("Nodes", 0), list(one.get("Names") or ())
+        more = ["..."] if len(names) < count else []
+        text = f"{count} node{'' if count == 1 else 's'}" + (f": {', '.join(names + more)}" if names else "")
+        rows.append((one.get("Filter", ""), text, one.get("Hint", "")))
+    return _columns(rows)
+
+
+def _columns(rows: list[tuple[str, str, str]]) -> list[str]:
+    widths = [max((len(row[column]) for row in rows), default=0) for column in (0, 1)]
+    return [
+        f"  {rule:<{widths[0]}}  " + (f"{text:<{widths[1]}}   -> {hint}" if hint else text)
+        for rule, text, hint in rows
+    ]

@@ -1,0 +1,1 @@
+"""What all commands use: their declaration, input, output and errors."""

@@ -1,0 +1,64 @@
+"""Shell completion for arguments that name objects of the swarm."""
+
+import re
+from contextlib import closing
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from pyswarm.cli.shared.errors import CliError
+
+if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
+
+#: The objects' kinds as they appear in the help.
+_KIND = re.compile(r"\b(SERVICE|NODE|NETWORK|SECRET|CONFIG|STACK|USER)\b")
+#: Where the names are, if not at ``/services`` and so on.
+_API_PATHS = {"stack": "/services", "user": "/pyswarm/users"}
+#: Short, as somebody waits for the completion.
+_LIMIT_S = 2.0
+
+
+class Name(click.types.StringParamType):
+    """The name of an object of ``kind``, such as ``service``; any text is accepted."""
+
+    def __init__(self, kind: str) -> None:
+        self._kind = kind
+
+    def shell_complete(
+        self, ctx: click.Context, _param: click.Parameter, incomplete: str
+    ) -> "list[CompletionItem]":
+        """The matching names; none if the daemon does not answer, or cannot, as on a worker."""
+        # Imported here, as only shells need it.
+        from click.shell_completion import CompletionItem
+
+        from pyswarm.cli.api.client import Client
+        from pyswarm.cli.api.endpoint import chosen_endpoint
+        from pyswarm.cli.api.host import Host
+
+        try:
+            with closing(Host(chosen_endpoint(ctx.find_root().params))) as host:
+                listed = Client(host, _LIMIT_S).get(_API_PATHS.get(self._kind, f"/{self._kind}s"))
+        except CliError:
+            return []
+        names = {self._of(each) for each in listed} - {""}
+        return [CompletionItem(name) for name in sorted(names) if name.startswith(incomplete)]
+
+    def _of(self, listed: dict[str, Any]) -> str:
+        if self._kind == "stack":
+            from pyswarm.common.docker.labels import STACK_LABEL
+
+            return str(listed["Spec"].get("Labels", {}).get(STACK_LABEL, ""))
+        if self._kind == "node":
+            return str(listed["Description"]["Hostname"])
+        return str(listed["Name"] if self._kind in ("network", "user") else listed["Spec"]["Name"])
+
+
+def complete_names(command: click.Command) -> None:
+    """Enables completion for a command's arguments that name existing objects."""
+    if command.name == "create":
+        return
+    for param in command.params:
+        found = _KIND.search(param.metavar or "") if isinstance(param, click.Argument) else None
+        if found and param.type is click.STRING:
+            param.type = Name(found[0].lower())

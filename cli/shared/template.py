@@ -1,0 +1,107 @@
+"""Go's templates for ``--format``, with the functions that Docker adds to them."""
+
+import json
+import sys
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.gotemplate import TemplateError, execute, parse_once
+from pyswarm.common.gotemplate.parse import Pipeline
+from pyswarm.common.gotemplate.printf import text_of
+from pyswarm.common.text import escaped
+
+_ESCAPES = (("\\t", "\t"), ("\\n", "\n"), ("\\r", "\r"))
+
+
+class FormatError(CliError):
+    """The template is invalid, or asks for a field that does not exist."""
+
+
+class _Escaped(str):
+    """Text with its control characters written out. ``json`` has its own escapes, and takes the original."""
+
+    original: str
+
+
+def _escape(text: str) -> str:
+    shown = _Escaped(escaped(text))
+    shown.original = text
+    return text if shown == text else shown
+
+
+def _original(text: str) -> str:
+    return text.original if isinstance(text, _Escaped) else text
+
+
+def _with_texts(value: Any, convert: Callable[[str], str]) -> Any:
+    """The value with each text in it converted, keys included."""
+    if isinstance(value, dict):
+        return {convert(key): _with_texts(item, convert) for key, item in value.items()}
+    if isinstance(value, list):
+        return [_with_texts(item, convert) for item in value]
+    return convert(value) if isinstance(value, str) else value
+
+
+def to_json(value: Any) -> str:
+    """JSON as Go writes it, without spaces."""
+    return json.dumps(_with_texts(value, _original), separators=(",", ":"), ensure_ascii=False)
+
+
+def _checked(function: Callable[..., Any]) -> Callable[..., Any]:
+    def call(*values: Any) -> Any:
+        try:
+            return function(*values)
+        except (TypeError, AttributeError, ValueError) as exc:
+            raise TemplateError("wrong arguments") from exc
+
+    return call
+
+
+#: The API's JSON leaves out empty values, so ``join`` and ``len`` also accept a missing one.
+_FUNCTIONS = {
+    "json": _checked(to_json),
+    "upper": _checked(lambda value: str(value).upper()),
+    "lower": _checked(lambda value: str(value).lower()),
+    "title": _checked(lambda value: str(value).title()),
+    "join": _checked(lambda values, separator: separator.join(text_of(value) for value in values or [])),
+    "split": _checked(lambda text, separator: text.split(separator)),
+    "len": _checked(lambda value: len(value or "")),
+}
+
+
+class Template:
+    """A parsed ``--format`` option. Raises FormatError for an invalid one."""
+
+    def __init__(self, text: str) -> None:
+        for written, meant in _ESCAPES:
+            text = text.replace(written, meant)
+        try:
+            self._blocks = parse_once(text, _FUNCTIONS)
+        except TemplateError as exc:
+            raise FormatError(f"template parsing error: {exc}") from exc
+
+    def render(self, data: Any) -> str:
+        """The text for ``data``, a mapping of fields. Raises FormatError."""
+        try:
+            return execute(
+                self._blocks, data, _FUNCTIONS, sys.maxsize, max_steps=sys.maxsize, missing_allowed=True
+            ).text
+        except TemplateError as exc:
+            raise FormatError(f"template: {exc}") from exc
+
+    def render_row(self, data: Any) -> str:
+        """As ``render``, for one of many rows: only the template itself makes lines and columns."""
+        return self.render(_with_texts(data, _escape))
+
+    def fields(self) -> list[str]:
+        """The fields that it prints, in order: for the header of a table."""
+        return [name for block in self._blocks if block.kind == "print" for name in _fields(block.pipeline)]
+
+
+def _fields(pipeline: Pipeline) -> Iterator[str]:
+    for command in pipeline.commands:
+        for operand in command:
+            if operand.kind == "pipeline":
+                yield from _fields(operand.value)
+            yield from operand.fields

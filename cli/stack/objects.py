@@ -1,0 +1,54 @@
+"""The objects of a stack, which all have its label."""
+
+from typing import Any
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.output import emit
+from pyswarm.common.docker.labels import STACK_LABEL
+
+
+class StepFailed(CliError):
+    """A step of a larger command failed; the message says which and why."""
+
+    prefix = ""
+
+
+def failed(step: str, exc: CliError) -> StepFailed:
+    """The error for a failed ``step``, in docker's form."""
+    return StepFailed(f"{step}: {exc.prefix}{exc}")
+
+
+def check_filled(stack: str) -> None:
+    """Raises CliError for an empty name of a stack."""
+    if not stack.strip(" \t\r\n\"'"):
+        raise CliError(f'invalid stack name: "{stack}"')
+
+
+def filters_of(stack: str, filters: dict[str, list[str]] | None = None) -> dict[str, list[str]]:
+    """``filters``, and one for the stack's label."""
+    given = filters or {}
+    return {**given, "label": [*given.get("label", []), f"{STACK_LABEL}={stack}"]}
+
+
+def listed(client: Client, kind: str, stack: str) -> list[Any]:
+    """The stack's objects of ``kind`` (``services``, ``networks``, ``secrets``, ``configs``, ``tasks``)."""
+    return client.listed(kind, filters_of(stack))
+
+
+def remove_services(client: Client, services: list[Any]) -> list[str]:
+    """Removes services, with one line of output each; returns the errors."""
+    services = sorted(services, key=lambda service: service["Spec"]["Name"])
+    return remove(client, "service", [(service["ID"], service["Spec"]["Name"]) for service in services])
+
+
+def remove(client: Client, kind: str, objects: list[tuple[str, str]]) -> list[str]:
+    """Removes objects, given as id and name, with one line of output each; returns the errors."""
+    errors = []
+    for object_id, name in objects:
+        emit(f"Removing {kind} {name}")
+        try:
+            client.delete(f"/{kind}s/{object_id}")
+        except CliError as exc:
+            errors.append(f"Failed to remove {kind} {name}: {exc.prefix}{exc}")
+    return errors

@@ -1,0 +1,1 @@
+"""Docker's conventions: names of images, labels, templates, log frames, secrets and configs."""

@@ -1,0 +1,42 @@
+"""Which format a node's release reads, and which format a task needs its agent to read. Pure.
+
+Agents report it as one of their node's plugins, as earlier managers would not know a field for it. Tasks that use
+something new go to nodes that read it: an earlier agent would run them without what it does not know.
+"""
+
+from collections.abc import Container, Iterable, Iterator
+
+from msgspec.structs import replace
+
+from pyswarm.common.docker.secrets_configs import FileKey, file_keys, key_of
+from pyswarm.common.formats import format_of
+from pyswarm.common.text import is_number
+from pyswarm.common.types import Config, NodeDescription, PluginDescription, Secret, TaskSpec
+
+PLUGIN_TYPE = "Pyswarm"
+_PREFIX = "format-"
+
+
+def with_format(description: NodeDescription, newest: int) -> NodeDescription:
+    """``description`` with the information that the node reads formats up to ``newest``."""
+    engine, own = description.engine, PluginDescription(type=PLUGIN_TYPE, name=f"{_PREFIX}{newest}")
+    return replace(description, engine=replace(engine, plugins=(*engine.plugins, own)))
+
+
+def read_by(description: NodeDescription) -> int:
+    """The newest format that the node reads. Nodes of the first release do not report it."""
+    said = (p.name.removeprefix(_PREFIX) for p in description.engine.plugins if p.type == PLUGIN_TYPE)
+    return max((int(text) for text in said if is_number(text)), default=1)
+
+
+def format_for(spec: TaskSpec, templated: Container[FileKey]) -> int:
+    """The format that an agent must read to run tasks of ``spec``. Fields that only managers use do not count.
+    Filling in ``templated`` files came with format 2."""
+    fills_in = templated and any(key in templated for key in file_keys(spec.container_spec))
+    acted_on = (spec.container_spec, spec.resources.limits, spec.pyswarm, *spec.networks)
+    return max(2 if fills_in else 1, *map(format_of, acted_on))
+
+
+def templated(files: Iterable[Secret | Config]) -> Iterator[FileKey]:
+    """The keys of the files with templates, which an agent has to fill in."""
+    return (key_of(file) for file in files if file.spec.templating is not None)

@@ -1,0 +1,1 @@
+"""What long-running processes need: clock, asyncio tasks, logs, metrics, child processes."""

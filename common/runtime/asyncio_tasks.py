@@ -1,0 +1,98 @@
+"""Owned, named asyncio tasks: none runs unsupervised, and all can be stopped."""
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar
+
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+
+log = get_logger("tasks")
+T = TypeVar("T")
+
+
+async def until_first_ends(*parts: Coroutine[Any, Any, object]) -> None:
+    """Runs all parts at once; when the first ends, cancels the others, and raises what it raised.
+
+    Unlike ``asyncio.TaskGroup``, this does not lose a cancellation that comes while a part fails; a caller that
+    handles the failure would then go on for ever.
+    """
+    tasks = [asyncio.ensure_future(part) for part in parts]
+    try:
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        ended = next(task for task in tasks if task.done())
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+    ended.result()
+
+
+async def wait_at_most(event: asyncio.Event, clock: Clock, delay_s: float | None) -> None:
+    """Waits until ``event`` is set, or for ``delay_s`` seconds of the clock if that is sooner. None: no limit."""
+    if delay_s is None:
+        await event.wait()
+        return
+    waiting = asyncio.ensure_future(event.wait())
+    sleeping = asyncio.ensure_future(clock.sleep(delay_s))
+    try:
+        await asyncio.wait([waiting, sleeping], return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        waiting.cancel()
+        sleeping.cancel()
+
+
+class TaskGroupOwner:
+    """Holds the background tasks of one component.
+
+    ``on_failure`` is called for each task that ends with an exception; without it, the failure is logged with its
+    traceback. ``stop()`` cancels all tasks, waits for them, and logs the names of those that do not end.
+    """
+
+    def __init__(self, name: str, on_failure: Callable[[str, BaseException], None] | None = None) -> None:
+        self._name = name
+        self._on_failure = on_failure
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self._stopping = False
+
+    async def to_the_end(self, coro: Coroutine[Any, Any, T], name: str) -> T:
+        """Awaits ``coro``, which goes on even when the caller is cancelled meanwhile."""
+        task: asyncio.Task[T] = self.spawn(coro, name)
+        return await asyncio.shield(task)
+
+    def spawn(self, coro: Coroutine[Any, Any, Any], name: str) -> asyncio.Task[Any]:
+        """Runs ``coro`` as a task of this owner."""
+        task = asyncio.get_running_loop().create_task(coro, name=f"{self._name}.{name}")
+        self._tasks.add(task)
+        task.add_done_callback(self._done)
+        return task
+
+    def _done(self, task: asyncio.Task[Any]) -> None:
+        self._tasks.discard(task)
+        if task.cancelled():
+            return
+        error = task.exception()
+        if error is None:
+            return
+        if self._on_failure is not None:
+            self._on_failure(task.get_name(), error)
+        elif not self._stopping:
+            log.error("background task failed", task=task.get_name(), exc_info=error)
+
+    async def ended(self) -> None:
+        """Waits until every task has ended by itself."""
+        while self._tasks:
+            await asyncio.wait(self._tasks)
+
+    async def stop(self, timeout_s: float = 10.0) -> None:
+        """Cancels every task and waits for all of them, at most ``timeout_s`` seconds."""
+        self._stopping = True
+        current = asyncio.current_task()
+        waiting = [t for t in self._tasks if t is not current]
+        for task in waiting:
+            task.cancel()
+        if not waiting:
+            return
+        _, stuck = await asyncio.wait(waiting, timeout=timeout_s)
+        for task in stuck:
+            log.error("background task did not stop in time", task=task.get_name())

@@ -1,0 +1,77 @@
+"""How many requests and streams may be open at once, and the share of each user of the swarm.
+
+All users together get three quarters of each limit. The rest is reserved for callers on the hosts' own sockets, so
+that root can always find and remove a user who takes too much.
+"""
+
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final, NamedTuple
+
+from pyswarm.common.errors import LimitReached
+from pyswarm.common.security.origin import Origin
+
+
+class Limit(NamedTuple):
+    """``what`` is counted, in the plural, as errors name it."""
+
+    what: str
+    total: int
+    per_user: int
+
+    @property
+    def all_users(self) -> int:
+        """How many all users may have together."""
+        return self.total * 3 // 4
+
+
+#: More than a host has containers; those that are attached to, or whose logs are followed, count as well.
+REQUESTS: Final = Limit("open requests on this host", total=4000, per_user=200)
+#: Clients keep idle connections too. What is left of the gateway's open files is for the unix socket.
+CONNECTIONS: Final = Limit("connections over TCP to this host", total=4000, per_user=400)
+EVENT_WATCHERS: Final = Limit("watchers of events on this manager", total=256, per_user=64)
+LOG_READERS: Final = Limit("readers of logs in the swarm", total=64, per_user=24)
+NODE_QUERIES: Final = Limit("unanswered queries to the node", total=64, per_user=32)
+
+
+class Quota:
+    """Counts what is in use of one limit."""
+
+    def __init__(self, limit: Limit) -> None:
+        self._limit = limit
+        self._used = 0
+        #: By the fingerprint of the user's certificate.
+        self._by_user: Counter[str] = Counter()
+
+    @contextmanager
+    def slot(self, origin: Origin | None) -> Iterator[None]:
+        """Holds one slot for the caller. Raises LimitReached, naming the limit, if there is none left."""
+        self._require_free(origin)
+        user = origin.certificate if origin is not None else ""
+        self._used += 1
+        if user:
+            self._by_user[user] += 1
+        try:
+            yield
+        finally:
+            self._used -= 1
+            if user:
+                self._by_user[user] -= 1
+                if not self._by_user[user]:
+                    del self._by_user[user]
+
+    def _require_free(self, origin: Origin | None) -> None:
+        limit = self._limit
+        if origin is not None and origin.certificate:
+            if self._by_user[origin.certificate] >= limit.per_user:
+                raise LimitReached(
+                    f"{origin.who} has reached the limit of {limit.per_user} {limit.what}; close some of them"
+                )
+            if self._by_user.total() >= limit.all_users:
+                raise LimitReached(
+                    f"all users together have reached their limit of {limit.all_users} {limit.what}; "
+                    "try again later"
+                )
+        if self._used >= limit.total:
+            raise LimitReached(f"the limit of {limit.total} {limit.what} is reached; try again later")

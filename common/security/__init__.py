@@ -1,0 +1,1 @@
+"""Certificates, tokens, keys and the identity of callers."""

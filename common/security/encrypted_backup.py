@@ -1,0 +1,76 @@
+"""A backup encrypted with a passphrase. Pure but for random numbers.
+
+    file = magic, length, head, encrypted backup
+
+The passphrase is one that an operator chose or, if the swarm locks its managers, their unlock key. ``head`` says
+which, as a file may be needed years later.
+"""
+
+import os
+import struct
+from typing import Annotated, Literal
+
+import msgspec
+from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
+
+from pyswarm.common.backup_file import ENCRYPTED_MAGIC
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.security.cipher import KEY_BYTES, SALT_BYTES, FileCipher, WrongKeyError
+
+_LENGTH = struct.Struct("<I")
+#: 64 MiB and a fifth of a second for each guess.
+_SCRYPT_COST = 2**16
+#: The year 3000, beyond which not every system can show a date.
+_LATEST_DATE_S = 32_503_680_000
+
+OpenedBy = Literal["passphrase", "unlock key"]
+
+
+class Lock(msgspec.Struct, frozen=True):
+    """What opens a file. It is shown to people before decryption can notice damage, so decoding checks it."""
+
+    opened_by: OpenedBy
+    made_at_s: Annotated[float, msgspec.Meta(ge=0, le=_LATEST_DATE_S)]
+    salt: bytes
+
+
+def encrypt_backup(content: bytes, passphrase: str, opened_by: OpenedBy, made_at_s: float) -> bytes:
+    """Returns the encrypted file for the content of a plain one."""
+    lock = Lock(opened_by, made_at_s, os.urandom(SALT_BYTES))
+    head = msgspec.msgpack.encode(lock)
+    encrypted = _cipher(lock, passphrase).encrypt(content, head)
+    return b"".join((ENCRYPTED_MAGIC, _LENGTH.pack(len(head)), head, encrypted))
+
+
+def lock_of(content: bytes, name: str = "this") -> Lock | None:
+    """What opens the file; None if it is not encrypted. Raises InvalidArgument for a damaged one; ``name`` is what
+    the message calls it."""
+    if not content.startswith(ENCRYPTED_MAGIC):
+        return None
+    try:
+        return msgspec.msgpack.decode(_parts(content)[0], type=Lock)
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, struct.error) as exc:
+        raise InvalidArgument(f"{name} is corrupt; take another backup") from exc
+
+
+def decrypt_backup(content: bytes, passphrase: str, name: str = "this") -> bytes:
+    """Returns the content of the plain file. Raises InvalidArgument."""
+    lock = lock_of(content, name)
+    if lock is None:
+        return content
+    head, encrypted = _parts(content)
+    try:
+        return _cipher(lock, passphrase).decrypt(encrypted, head)
+    except WrongKeyError as exc:
+        raise InvalidArgument(f"{name} does not open: that is not its {lock.opened_by}, or it is corrupt") from exc
+
+
+def _parts(content: bytes) -> tuple[bytes, bytes]:
+    begin = len(ENCRYPTED_MAGIC) + _LENGTH.size
+    end = begin + _LENGTH.unpack_from(content, len(ENCRYPTED_MAGIC))[0]
+    return content[begin:end], content[end:]
+
+
+def _cipher(lock: Lock, passphrase: str) -> FileCipher:
+    key = Scrypt(lock.salt, KEY_BYTES, n=_SCRYPT_COST, r=8, p=1).derive(passphrase.encode())
+    return FileCipher(key, lock.salt, "backup")

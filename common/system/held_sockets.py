@@ -1,0 +1,42 @@
+"""Sockets that outlive the daemon: a small process holds them and passes them on over a control socket."""
+
+import socket
+import subprocess
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+
+from pyswarm.common.system.listener import bind_socket
+
+_ANSWER_LIMIT_S = 5.0
+
+
+def received_from(control_path: Path, connection: socket.socket, count: int) -> list[socket.socket]:
+    """Connects to ``control_path``, and returns the ``count`` sockets that are held there. Returns none if nothing
+    holds them. Blocks."""
+    connection.settimeout(_ANSWER_LIMIT_S)
+    try:
+        connection.connect(str(control_path))
+        _, fds, _, _ = socket.recv_fds(connection, 1, count)
+    except OSError:
+        return []
+    # A holder that ends at this moment closes the connection without sending any.
+    return [socket.socket(fileno=fd) for fd in fds]
+
+
+def start_holder(script: Path, held: Sequence[socket.socket], control_path: Path, *arguments: str) -> int:
+    """Starts ``script`` with the descriptors of the sockets and of a listener at ``control_path``, then
+    ``arguments``. Returns its process id."""
+    with bind_socket(control_path, group="") as listener:
+        fds = tuple(each.fileno() for each in (*held, listener))
+        # In a session of its own and no child of the daemon, so that it stays when the daemon ends.
+        holder = subprocess.Popen(
+            [sys.executable, "-I", "-S", str(script), *map(str, fds), *arguments],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            cwd="/",
+            pass_fds=fds,
+            start_new_session=True,
+        )
+    return holder.pid

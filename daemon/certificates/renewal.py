@@ -1,0 +1,234 @@
+"""Renews this node's certificate at a random moment between half and four fifths of its life, and when the leader
+names another root."""
+
+import asyncio
+import random
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
+
+import grpc.aio
+from cryptography import x509
+
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.csr import new_key_and_request
+from pyswarm.common.security.roots import is_issued_by, root_ids, roots_in
+from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.daemon.membership.state import Folders
+from pyswarm.proto.v1 import ca_pb2, ca_pb2_grpc
+
+log = get_logger("renewal")
+
+RETRY_S = 30.0
+MOVE_RETRY_S = 2.0
+CHECK_S = 3600.0
+#: After this part of a certificate's life, any new one is better than none.
+_LAST_RESORT = 0.95
+
+
+def renewal_due_s(certificate_pem: bytes, now_s: float, fraction: float) -> float:
+    """Returns the seconds until ``fraction`` of the certificate's life has passed; 0 when it already has."""
+    certificate = x509.load_pem_x509_certificate(certificate_pem)
+    begin = certificate.not_valid_before_utc.timestamp()
+    end = certificate.not_valid_after_utc.timestamp()
+    return max(0.0, begin + (end - begin) * fraction - now_s)
+
+
+def is_improvement(certificate_pem: bytes, present_pem: bytes, now_s: float) -> bool:
+    """Whether a new certificate may replace the present one, by this host's clock.
+
+    One that is not valid now comes from a manager whose clock is wrong, and would cut this node off. But if no
+    manager had a better one until the present one has nearly expired, this host's clock is more likely to be
+    wrong.
+    """
+    certificate = x509.load_pem_x509_certificate(certificate_pem)
+    begin, end = certificate.not_valid_before_utc.timestamp(), certificate.not_valid_after_utc.timestamp()
+    return begin <= now_s < end or renewal_due_s(present_pem, now_s, _LAST_RESORT) == 0
+
+
+def is_first_roots(certificate_pem: bytes, roots_pem: bytes) -> bool:
+    """Whether a certificate comes from the first of the roots, as it should."""
+    return is_issued_by(x509.load_pem_x509_certificate(certificate_pem), roots_in(roots_pem)[0])
+
+
+class CertificateRenewal:
+    """Renews the certificate whenever that is due: asks a manager, stores the identity, calls ``on_renewed``."""
+
+    def __init__(
+        self,
+        *,
+        folders: Folders,
+        managers: Callable[[], Sequence[str]],
+        clock: Clock,
+        on_renewed: Callable[[TLSIdentity], None],
+        is_worker: bool = False,
+    ) -> None:
+        """``is_worker``: this node is meant to be one, not the host of a locked manager."""
+        self._folders = folders
+        self._managers = managers
+        self._clock = clock
+        self._on_renewed = on_renewed
+        self._is_worker = is_worker
+        self._owner = TaskGroupOwner("renewal")
+        self._moving = False
+        self._wanted_addr = ""
+        #: The roots that the leader named last, and those that this node has followed.
+        self._roots = self._followed = b""
+        self._following = False
+        # Whoever replaces the files builds on what they hold.
+        self._changing = asyncio.Lock()
+        #: Set when the files were replaced.
+        self._taken = asyncio.Event()
+
+    def start(self) -> None:
+        self._owner.spawn(self._run(), "loop")
+
+    async def stop(self) -> None:
+        await self._owner.stop()
+
+    def move(self, addr: str) -> None:
+        """Gets a certificate that is valid for this address, and tries until that works."""
+        self._wanted_addr = addr
+        if not self._moving:
+            self._moving = True
+            self._owner.spawn(self._move(), "move")
+
+    async def _move(self) -> None:
+        try:
+            while not await self._tried(self._certified_for(self._wanted_addr)):
+                await self._clock.sleep(MOVE_RETRY_S)
+        finally:
+            self._moving = False
+
+    async def _certified_for(self, addr: str) -> bool:
+        # The agent asks again until the manager has been started anew with the certificate.
+        return addr in TLSIdentity.load(self._folders.certs).addrs or await self._renew(addr=addr)
+
+    def follow(self, roots_pem: bytes) -> None:
+        """Trusts exactly these roots, and gets a certificate of the first. Tries until both is done."""
+        self._roots = roots_pem
+        if roots_pem and roots_pem != self._followed and not self._following:
+            self._following = True
+            self._owner.spawn(self._follow(), "follow")
+
+    async def _follow(self) -> None:
+        try:
+            while (roots := self._roots) != self._followed:
+                if await self._tried(self._trust(roots)) and await self._tried(self._certified_by(roots)):
+                    self._followed = roots
+                else:
+                    await self._clock.sleep(MOVE_RETRY_S)
+        finally:
+            self._following = False
+
+    async def _tried(self, work: Awaitable[bool]) -> bool:
+        """Returns whether ``work`` succeeded. No descriptor may be free at the moment to read the certificate."""
+        try:
+            return await work
+        except FailedPrecondition as exc:
+            log.warning("certificate not renewed; trying again", reason=str(exc))
+            return False
+
+    async def _trust(self, roots: bytes) -> bool:
+        async with self._changing:
+            identity = TLSIdentity.load(self._folders.certs)
+            if set(root_ids(identity.ca_pem)) == set(root_ids(roots)):
+                return True
+            log.info("the swarm's root certificates have changed", trusted=len(roots_in(roots)))
+            return await self._take(replace(identity, ca_pem=roots))
+
+    async def _certified_by(self, roots: bytes) -> bool:
+        identity = TLSIdentity.load(self._folders.certs)
+        return is_first_roots(identity.cert_pem, roots) or await self._renew(roots=roots)
+
+    async def take(self, identity: TLSIdentity) -> bool:
+        """Stores an identity that came in another way, and has this node use it. Returns whether that worked."""
+        async with self._changing:
+            return await self._take(identity)
+
+    async def _take(self, identity: TLSIdentity) -> bool:
+        try:
+            await asyncio.to_thread(identity.save, self._folders.certs)
+        except OSError as exc:
+            log.warning("certificate not renewed: it cannot be written", reason=exc.strerror)
+            return False
+        self._taken.set()
+        self._on_renewed(identity)
+        return True
+
+    async def _run(self) -> None:
+        while True:
+            if not await self._tried(self._renew_when_due()):
+                await self._clock.sleep(RETRY_S)
+
+    async def _renew_when_due(self) -> bool:
+        """Returns True once the certificate is renewed. Raises FailedPrecondition if it cannot be read."""
+        identity = TLSIdentity.load(self._folders.certs)
+        if identity.peer.is_locked and self._is_worker:
+            # A demotion was interrupted, and left what this host had for the time that its manager was locked.
+            while not await self._renew("worker"):
+                await self._clock.sleep(RETRY_S)
+            return True
+        # Nodes that joined together must not all renew in the same second.
+        fraction = random.uniform(0.5, 0.8)  # noqa: S311 - spreads load, keeps no secret
+        while (due_s := renewal_due_s(identity.cert_pem, self._clock.now(), fraction)) or not await self._renew():
+            await wait_at_most(self._taken, self._clock, min(due_s, CHECK_S) if due_s else RETRY_S)
+            self._taken.clear()
+            if TLSIdentity.load(self._folders.certs).cert_pem != identity.cert_pem:
+                # Another one has come with a new root, role or address, and may have a shorter life.
+                break
+        return True
+
+    async def renew(self, role: str = "") -> bool:
+        """Renews now. Returns whether that worked; with ``role``, only a certificate of that role counts.
+
+        A change of role does not wait for clocks: if this host's clock differs from most managers', theirs count.
+        """
+        return await self._renew(role)
+
+    async def _renew(self, role: str = "", addr: str = "", roots: bytes = b"") -> bool:
+        """Asks the managers in turn for a new certificate: of a role, for an address, or of the first of
+        ``roots``, if these are given."""
+        async with self._changing:
+            return await self._ask(TLSIdentity.load(self._folders.certs), role, addr, roots)
+
+    async def _ask(self, identity: TLSIdentity, role: str, addr: str, roots: bytes) -> bool:
+        key_pem, csr_pem = new_key_and_request()
+        managers, differing = self._managers(), 0
+        for manager in managers:
+            try:
+                async with identity.channel(manager) as channel:
+                    reply = await ca_pb2_grpc.CAStub(channel).Renew(
+                        ca_pb2.RenewRequest(csr_pem=csr_pem), timeout=10.0
+                    )
+            except grpc.aio.AioRpcError as exc:
+                log.warning(
+                    "certificate not renewed; trying the next manager", manager=manager, reason=exc.details()
+                )
+                continue
+            # Which roots to trust is the leader's word alone: this manager may not have heard of the newest.
+            renewed = TLSIdentity(identity.ca_pem, reply.certificate_pem, key_pem)
+            if roots and not is_first_roots(renewed.cert_pem, roots):
+                log.info("a manager does not sign with the new root yet", manager=manager)
+                continue
+            if role and (renewed.role != role or renewed.peer.is_locked):
+                log.info("a manager does not know this node's new role yet", manager=manager, role=role)
+                continue
+            if addr and addr not in renewed.addrs:
+                log.info("a manager does not know this node's new address yet", manager=manager, addr=addr)
+                continue
+            if not is_improvement(renewed.cert_pem, identity.cert_pem, self._clock.now()):
+                differing += 1
+                if not role or 2 * differing <= len(managers):
+                    log.warning(
+                        "certificate rejected: it is not valid according to this host's clock", manager=manager
+                    )
+                    continue
+                log.warning("this host's clock differs from most managers': correct it", manager=manager)
+            if not await self._take(renewed):
+                return False
+            log.info("certificate renewed", manager=manager)
+            return True
+        return False

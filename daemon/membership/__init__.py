@@ -1,0 +1,1 @@
+"""How this host becomes a node, changes its role and leaves."""

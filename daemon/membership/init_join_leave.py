@@ -1,0 +1,497 @@
+"""This node's membership: starts a cluster, joins one, leaves it, and resumes it after a restart."""
+
+import asyncio
+import socket
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+
+import msgspec
+from prometheus_client import CollectorRegistry
+
+from pyswarm.agent.engine import DockerEngine, EngineError
+from pyswarm.agent.image_removal import ImageRemoval, cannot_tell
+from pyswarm.agent.secrets_configs import remove_leftover_files
+from pyswarm.common.backup_file import decode_backup
+from pyswarm.common.errors import FailedPrecondition, SwarmLocked, Unavailable, WrongMembership
+from pyswarm.common.node_control import AttachOptions, ContainerAttachment, InitOptions, JoinOptions, NodeInfo
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.join_token import token_digest
+from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.common.types import NetworkMap, timestamp
+from pyswarm.common.types.image import ImageFilter, ImagesPruned, RemovalCheck
+from pyswarm.common.version import VERSION
+from pyswarm.daemon.addresses import (
+    check_data_path_addr,
+    choose_advertise_addr,
+    choose_manager_addrs,
+    host_addresses,
+    port_of,
+)
+from pyswarm.daemon.certificates.first import with_external_root
+from pyswarm.daemon.certificates.recovery import leads_to
+from pyswarm.daemon.hostsettings import Defaults, HostSettings
+from pyswarm.daemon.managerlock import ManagerLock
+from pyswarm.daemon.membership.former_nodes import save_proof
+from pyswarm.daemon.membership.init_options import (
+    check_availability,
+    check_etcd_endpoints,
+    check_init_data_path_port,
+    check_pools,
+)
+from pyswarm.daemon.membership.join_client import join_cluster, manager_endpoint
+from pyswarm.daemon.membership.leaving import leave_raft, leave_refusal, leave_warning, managers_reached
+from pyswarm.daemon.membership.new_cluster import new_cluster
+from pyswarm.daemon.membership.new_host import clean_host, describe_host
+from pyswarm.daemon.membership.preflight import (
+    check_data_path_port,
+    check_local_address,
+    check_manager_ports,
+    check_programs,
+    check_root,
+)
+from pyswarm.daemon.membership.rescue import force_new_cluster
+from pyswarm.daemon.membership.restore import SwarmRestore, refuse_data, settle
+from pyswarm.daemon.membership.role_follower import RoleFollower
+from pyswarm.daemon.membership.running import RunningMembership
+from pyswarm.daemon.membership.state import Folders, Membership, load_membership
+from pyswarm.manager.control.validate.specs import check_cluster
+from pyswarm.manager.membership.bootstrap import save_bootstrap
+from pyswarm.manager.raft.disk import Disk
+from pyswarm.manager.raft.meta import is_set_up
+from pyswarm.overlay.api import OverlayError, give_back_host
+
+log = get_logger("node")
+
+READY_TIMEOUT_S = 30.0
+#: A new swarm cannot go on in the background if this host is slow, as a node that joins can.
+BOOTSTRAP_TIMEOUT_S = 120.0
+
+_ALREADY_MEMBER = (
+    'This node is already part of a swarm. Use "pyswarm swarm leave" to leave this swarm and join another one.'
+)
+
+
+class NodeService:
+    """Implements ``common.node_control.NodeControl``. Makes one change of membership at a time."""
+
+    def __init__(
+        self,
+        *,
+        folders: Folders,
+        engine_url: str,
+        settings: HostSettings,
+        defaults: Defaults,
+        clock: Clock,
+        collectors: CollectorRegistry,
+        on_failure: Callable[[str, BaseException], None],
+    ) -> None:
+        self._folders = folders
+        self._engine_url = engine_url
+        self._settings = settings
+        self._defaults = defaults
+        self._engine = DockerEngine(engine_url)
+        self._clock = clock
+        self._changing = asyncio.Lock()
+        self._lock = ManagerLock(folders)
+        self._current = RunningMembership(
+            folders=folders,
+            engine=self._engine,
+            settings=settings,
+            lock=self._lock,
+            clock=clock,
+            collectors=collectors,
+            on_role=lambda role: self._roles.set_role(role),
+            on_failure=on_failure,
+        )
+        self._roles = RoleFollower(self._current, self._changing, clock, on_failure, self._check_promotion)
+        self._restore = SwarmRestore(
+            folders=folders,
+            engine=self._engine,
+            lock=self._lock,
+            defaults=defaults,
+            clock=clock,
+            mtu=settings.mtu,
+            begin=lambda membership, identity: self._begin(membership, identity, bootstrap=True),
+        )
+        self._pending = False
+
+    async def start(self) -> None:
+        """Resumes the membership on disk, if there is one."""
+        membership = load_membership(self._folders)
+        self._lock.close()
+        settle(self._folders.manager, done=membership is not None)
+        if membership is not None:
+            self._current.resume(membership)
+            await self._current.run()
+        elif not await self._has_containers():
+            await asyncio.to_thread(remove_leftover_files, self._folders.run)
+
+    async def _has_containers(self) -> bool:
+        """Whether tasks of a former swarm may still run here. They use their secrets, and a restored swarm takes
+        them over."""
+        try:
+            return bool(await self._engine.all_of_ours())
+        except EngineError:
+            return True
+
+    async def stop(self) -> None:
+        """Stops what runs. Containers and the data plane stay."""
+        await self._roles.stop()
+        await self._current.halt()
+        await self._engine.close()
+
+    async def info(self) -> NodeInfo:
+        """Returns what this node is now."""
+        current = self._current
+        membership, error = current.present, current.error
+        trouble = current.trouble and f"the manager does not run: {current.trouble}"
+        locked = str(SwarmLocked()) if current.is_locked else ""
+        troubles = (
+            locked,
+            current.disk_error,
+            trouble,
+            current.role_error,
+            current.lost_managers,
+            current.etcd_trouble,
+        )
+        state = "pending" if self._pending else "inactive"
+        if membership is None and self._lock.is_closed:
+            state = "locked"
+        here = NodeInfo(
+            local_state=state,
+            engine=self._engine_url,
+            version=VERSION,
+            error=error or "; ".join(filter(None, troubles)),
+        )
+        if membership is None:
+            return here
+        return msgspec.structs.replace(
+            here,
+            local_state="error" if error else "locked" if current.is_locked else "active",
+            node_id=membership.node_id,
+            cluster_id=membership.cluster_id,
+            role=membership.role,
+            addr=membership.advertise_addr,
+            manager_addr=membership.manager_addr,
+            manager_addrs=membership.managers,
+            certs_dir=str(self._folders.certs),
+        )
+
+    async def network_map(self, ref: str) -> NetworkMap:
+        """Returns who is behind the addresses of a network, as this host knows it."""
+        return await self._current.overlay.network_map(ref)
+
+    async def prune_images(self, wanted: ImageFilter) -> ImagesPruned | None:
+        """Prunes this host's images if services need any of them."""
+        removal = self._image_removal()
+        return await removal.prune_if_any_is_needed(wanted) if removal is not None else None
+
+    async def check_image_removal(self, ref: str) -> RemovalCheck:
+        """Says whether an image may be removed from this host."""
+        removal = self._image_removal()
+        return await removal.check(ref) if removal is not None else RemovalCheck()
+
+    def _image_removal(self) -> ImageRemoval | None:
+        """None while this host is in no swarm."""
+        if self._current.membership is None or self._current.is_removed:
+            return None
+        try:
+            return self._current.agent.image_removal
+        except FailedPrecondition as exc:
+            raise cannot_tell(
+                "the swarm is locked" if self._current.is_locked else "this node has not started"
+            ) from exc
+
+    async def init(self, options: InitOptions) -> str:
+        """Starts a new cluster with this node as its first manager. Returns the node's id."""
+        async with self._changing:
+            present = self._current.membership
+            self._refuse_locked()
+            if options.force_new_cluster and present is not None:
+                with self._restarting():
+                    return await force_new_cluster(
+                        self._current, present, self._folders, options, READY_TIMEOUT_S, self._lock.keys
+                    )
+            self._refuse_member()
+            if options.force_new_cluster and is_set_up(self._folders.raft, Disk()):
+                return await self._restore.from_folder(options)
+            refuse_data(self._folders)
+            options = self._defaults.of_init(options)
+            check_root()
+            own_etcd = not check_etcd_endpoints(options.etcd_endpoints)
+            check_programs(manager=True, own_etcd=own_etcd)
+            addr, listen = choose_manager_addrs(
+                options.advertise_addr, options.listen_addr, host_addresses(), alone=True
+            )
+            check_data_path_addr(options.data_path_addr, addr, host_addresses())
+            check_local_address(addr, "--advertise-addr")
+            check_local_address(listen.rpartition(":")[0], "--listen-addr")
+            availability = check_availability(options.availability)
+            check_cluster(options.spec)
+            check_init_data_path_port(options.data_path_port)
+            host = await describe_host(self._clock, addr, self._settings.mtu)
+            pools, subnet_size = check_pools(options.default_addr_pool, options.subnet_size, host.routes)
+            data_path_port = options.data_path_port or 4789
+            await check_manager_ports(self._engine, port_of(listen), own_etcd=own_etcd)
+            await clean_host(self._engine, self._folders.run)
+            check_data_path_port(data_path_port)
+            membership, identity, bootstrap = new_cluster(
+                addr, listen, availability, pools, subnet_size, data_path_port, host, options
+            )
+            if options.spec.ca.external_cas:
+                identity, bootstrap = await with_external_root(bootstrap, timestamp(self._clock.now()))
+            self._folders.manager.mkdir(mode=0o700, parents=True, exist_ok=True)
+            keys = self._lock.keyring()
+            keys.protect(bootstrap.cluster.unlock_key, as_of=0)
+            save_bootstrap(self._folders.bootstrap, bootstrap, keys)
+            await self._begin(membership, identity, bootstrap=True)
+            return membership.node_id
+
+    async def restore(self, backup: bytes, options: InitOptions) -> str:
+        """Starts a swarm again from a backup, with this node as its only manager. Returns the node's id.
+
+        Only the addresses to advertise and to listen on are taken from the options, and ``force_new_cluster``:
+        start it even if a manager of the swarm still answers.
+        """
+        async with self._changing:
+            self._refuse_member()
+            refuse_data(self._folders)
+            return await self._restore.from_backup(await asyncio.to_thread(decode_backup, backup), options)
+
+    async def join(self, options: JoinOptions) -> NodeInfo:
+        """Joins the cluster that the token belongs to.
+
+        If this node already is in that cluster but finds no manager, it looks for them at the given addresses:
+        after all have moved, nobody else can tell it.
+        """
+        async with self._changing:
+            if await self._has_lost_managers(options):
+                await self._find_managers(options.remote_addrs)
+                return await self.info()
+            self._refuse_member()
+            refuse_data(self._folders)
+            options = self._defaults.of_join(options)
+            check_root()
+            addr, listen = choose_manager_addrs(options.advertise_addr, options.listen_addr, host_addresses())
+            check_data_path_addr(options.data_path_addr, addr, host_addresses())
+            check_local_address(addr, "--advertise-addr")
+            check_local_address(listen.rpartition(":")[0], "--listen-addr")
+            check_availability(options.availability)
+            # The role is in the token's secret, which only the managers can read. After joining it would be too
+            # late to check what a manager needs, so every node must have it.
+            await self._check_manager(port_of(listen))
+            await clean_host(self._engine, self._folders.run)
+            self._pending = True
+            try:
+                joined = await join_cluster(
+                    options.remote_addrs,
+                    options.token,
+                    hostname=socket.gethostname(),
+                    addr=addr,
+                    port=port_of(listen),
+                    availability=options.availability,
+                    check_data_path_port=check_data_path_port,
+                )
+            finally:
+                self._pending = False
+            reply = joined.reply
+            membership = Membership(
+                node_id=reply.node_id,
+                cluster_id=reply.cluster_id,
+                role=reply.role,
+                advertise_addr=addr,
+                listen_addr=listen,
+                managers=tuple(m.addr for m in reply.managers),
+                data_path_port=reply.data_path_port,
+            )
+            await self._begin(membership, joined.identity, bootstrap=False)
+            return await self.info()
+
+    async def advertise(self, addr: str) -> str:
+        """Has the other nodes reach this manager at ``addr``, or at the address that the host has now."""
+        async with self._changing:
+            membership, present = self._current.membership, self._current.present
+            if membership is None or present is None:
+                raise WrongMembership("This node is not part of a swarm")
+            self._refuse_locked()
+            if membership.role != "manager":
+                raise FailedPrecondition(
+                    "This node is a worker: the managers learn of a new address by themselves within seconds"
+                )
+            if addr:
+                port = port_of(membership.listen_addr)
+                addr = choose_advertise_addr(addr, host_addresses(), "address", port=port)
+                check_local_address(addr, "address")
+            addr = addr or present.advertise_addr
+            try:
+                async with asyncio.timeout(READY_TIMEOUT_S):
+                    await self._current.advertise(addr)
+            except TimeoutError as exc:
+                raise Unavailable(
+                    f"no leader has accepted {addr} for this manager's address within {READY_TIMEOUT_S:g} s; it "
+                    "keeps retrying. If most managers have other addresses now, there will be no leader: run "
+                    "'pyswarm swarm init --force-new-cluster' on one of them"
+                ) from exc
+            return addr
+
+    async def leave(self, force: bool) -> tuple[str, ...]:
+        """Leaves the cluster: ends its tasks here and forgets it. Returns warnings for the user."""
+        async with self._changing:
+            membership = self._current.present
+            if membership is None:
+                raise WrongMembership("This node is not part of a swarm")
+            warnings = [await self._leave_managers(membership, force) if membership.role == "manager" else ""]
+            warnings.append(save_proof(self._folders, timestamp(self._clock.now())))
+            warnings.append(await self._end_tasks_and_forget())
+            log.info("left the swarm", node=membership.node_id, cluster=membership.cluster_id)
+            return tuple(warning for warning in warnings if warning)
+
+    async def unlock(self, key: str) -> None:
+        """Starts this host's manager, which is locked."""
+        async with self._changing:
+            if self._current.is_locked:
+                await asyncio.to_thread(self._lock.unlock, key)
+                with self._restarting():
+                    await self._current.halt()
+                    await self._current.run()
+                log.info("the manager is unlocked")
+            elif self._current.membership is None and self._lock.is_closed:
+                # A lost manager's folder, which somebody has put here for --force-new-cluster.
+                await asyncio.to_thread(self._lock.unlock, key)
+            else:
+                raise FailedPrecondition("swarm is not locked")
+
+    async def attach(self, options: AttachOptions) -> ContainerAttachment:
+        """Gives a user's container an address on a network of the cluster."""
+        return await self._current.agent.attach(options)
+
+    async def detach(self, place_id: str) -> None:
+        """Gives such an address back."""
+        self._current.agent.detach(place_id)
+
+    async def _leave_managers(self, membership: Membership, force: bool) -> str:
+        """Stops being a manager.
+
+        Raises WrongMembership without ``force``. Returns a warning about the other managers.
+        """
+        if self._current.is_removed:
+            # The others go on without this manager already, so there is nothing to be careful about.
+            return ""
+        if self._current.is_locked:
+            if not force:
+                raise SwarmLocked
+            # A worker, as which this host goes on, may not ask how many managers there are.
+            return leave_warning(membership.node_id, None, counted_out=False)
+        identity = TLSIdentity.load(self._folders.certs)
+        reach = await managers_reached(identity, membership)
+        if not force:
+            raise WrongMembership(leave_refusal(reach))
+        alone = not any(addr != membership.manager_addr for addr in membership.managers)
+        if alone if reach is None else reach.managers == 1:
+            return ""
+        warning = leave_warning(membership.node_id, reach, counted_out=await leave_raft(identity, membership))
+        if warning:
+            log.warning("left the swarm although the quorum needed this manager", warning=warning)
+        return warning
+
+    async def _check_promotion(self) -> None:
+        """Raises FailedPrecondition when this node cannot become a manager."""
+        if self._current.membership is not None:
+            await self._check_manager(port_of(self._current.membership.listen_addr))
+
+    async def _check_manager(self, port: int) -> None:
+        """Raises FailedPrecondition when a manager at ``port`` would lack a program, or find a port in use."""
+        check_programs(manager=True)
+        await check_manager_ports(self._engine, port)
+
+    async def _has_lost_managers(self, options: JoinOptions) -> bool:
+        """Whether this node belongs to the cluster of the token, and has lost touch with its managers."""
+        if self._current.membership is None or self._current.error or not self._current.runs:
+            return False
+        if self._current.agent.connected:
+            return False
+        # After the root was replaced while this node was away, the token names one that it does not know yet.
+        identity = TLSIdentity.load(self._folders.certs)
+        return await leads_to(identity, token_digest(options.token), options.remote_addrs)
+
+    async def _find_managers(self, remote_addrs: Sequence[str]) -> None:
+        managers = [manager_endpoint(addr) for addr in remote_addrs]
+        try:
+            async with asyncio.timeout(READY_TIMEOUT_S):
+                await self._current.look_for(managers)
+                await self._current.session_ready()
+        except TimeoutError as exc:
+            raise Unavailable(
+                f"This node is part of the swarm, but finds no manager at {', '.join(managers)}: "
+                f"{self._current.agent.error or 'no answer'}"
+            ) from exc
+
+    @contextmanager
+    def _restarting(self) -> Iterator[None]:
+        """Within it, what runs here is stopped and started. A failure may leave nothing running, but not for
+        good."""
+        try:
+            yield
+        except Exception:
+            self._roles.start_again()
+            raise
+
+    def _refuse_locked(self) -> None:
+        if self._current.is_locked:
+            raise SwarmLocked
+
+    def _refuse_member(self) -> None:
+        if self._current.membership is not None:
+            raise WrongMembership(_ALREADY_MEMBER)
+
+    async def _begin(self, membership: Membership, identity: TLSIdentity, *, bootstrap: bool) -> None:
+        """Stores the new membership and runs it, and undoes both when that fails.
+
+        Only a node that has joined a cluster, and has no session with it yet, goes on trying.
+        """
+        limit_s = BOOTSTRAP_TIMEOUT_S if bootstrap else READY_TIMEOUT_S
+        identity.save(self._folders.certs)
+        self._current.adopt(membership)
+        try:
+            await self._current.run()
+            async with asyncio.timeout(limit_s):
+                if membership.role == "manager":
+                    await self._current.manager_ready()
+                await self._current.session_ready()
+        except TimeoutError as exc:
+            if not bootstrap:
+                raise Unavailable(
+                    "Timeout was reached before node joined. The attempt to join the swarm will continue in the "
+                    'background. Use the "pyswarm info" command to see the current swarm status of your node.'
+                ) from exc
+            await self._take_back()
+            raise Unavailable(
+                f"the manager did not become ready within {limit_s:g} s; the daemon's log says why"
+            ) from exc
+        except Exception:
+            if bootstrap:
+                # A swarm that is restored may have containers here, which must go on.
+                await self._take_back()
+            else:
+                # The managers may have given it tasks already.
+                await self._end_tasks_and_forget()
+            raise
+
+    async def _take_back(self) -> None:
+        await self._current.halt()
+        self._current.forget()
+
+    async def _end_tasks_and_forget(self) -> str:
+        """Returns a warning for the user, or an empty text."""
+        warning = await self._current.leave()
+        await self._take_back()
+        await _give_back_host()
+        return warning
+
+
+async def _give_back_host() -> None:
+    try:
+        await give_back_host()
+    except OverlayError as exc:
+        log.warning("left the swarm, but could not restore this host's settings", reason=str(exc))

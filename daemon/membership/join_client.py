@@ -1,0 +1,91 @@
+"""Joins a cluster: verifies it against the token, then asks for a certificate."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+from pyswarm.common.errors import InvalidArgument, PermissionDenied, PyswarmError, Unavailable
+from pyswarm.common.security.csr import new_key_and_request
+from pyswarm.common.security.join_token import digest_of, token_digest
+from pyswarm.common.security.joining import CERTIFICATE_PATH, CertificateReply, CertificateRequest
+from pyswarm.common.security.roots import roots_in
+from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.daemon.addresses import DEFAULT_PORT
+from pyswarm.daemon.membership.join_port import JoinPort, cluster_in, join_endpoint, trusted_roots
+from pyswarm.manager.state.entry import SCHEMA
+
+
+@dataclass(frozen=True)
+class JoinResult:
+    """A verified answer, and the identity that it makes with the key, which never left this host."""
+
+    reply: CertificateReply
+    identity: TLSIdentity
+
+
+def manager_endpoint(remote_addr: str) -> str:
+    """Returns ``ip:2377`` for the address that a user gives, with or without a port. Raises InvalidArgument."""
+    host, _, port = join_endpoint(remote_addr).rpartition(":")
+    return f"{host}:{int(port) - 1}"
+
+
+async def join_cluster(
+    remote_addrs: Sequence[str],
+    token: str,
+    *,
+    hostname: str,
+    addr: str,
+    port: int = 2377,
+    availability: str,
+    check_data_path_port: Callable[[int], None] = lambda _port: None,
+) -> JoinResult:
+    """Asks the managers at ``remote_addrs`` in turn for a certificate.
+
+    The root certificate is fetched first and compared with the digest in the token; the token itself is sent only
+    over a connection verified against that root. If ``check_data_path_port`` raises, this host has not joined.
+    Raises InvalidArgument, PermissionDenied, Unavailable.
+    """
+    digest = token_digest(token)
+    for remote in remote_addrs:
+        join_endpoint(remote)  # raises InvalidArgument
+    if not remote_addrs:
+        raise InvalidArgument("a manager's address is needed: pyswarm swarm join --token TOKEN HOST:2377")
+    key_pem, csr_pem = new_key_and_request()
+    request = CertificateRequest(
+        token=token,
+        csr_pem=csr_pem.decode(),
+        hostname=hostname,
+        addr=addr,
+        port=port,
+        availability=availability,
+        reads=SCHEMA,
+    )
+    failure: PyswarmError | None = None
+    async with JoinPort.session() as session:
+        for remote in remote_addrs:
+            join_port = JoinPort(session, remote)
+            try:
+                root = await join_port.root()
+                # Only the certificate with the token's digest is believed, whatever else the answer has.
+                known = [each for each in roots_in(root.root_ca_pem.encode()) if digest_of(each) == digest]
+                if not known:
+                    raise PermissionDenied(
+                        f"the manager at {remote} belongs to another cluster than this token, or its root "
+                        "certificate was replaced since (the root certificate does not match the token's digest)"
+                    )
+                check_data_path_port(root.data_path_port)
+                trusted = trusted_roots(root, known)
+                reply = await join_port.ask(CERTIFICATE_PATH, request, CertificateReply, trusted, cluster_in(root))
+            except Unavailable as exc:
+                failure = _with_usual_port(exc, remote)
+                continue
+            identity = TLSIdentity(reply.root_ca_pem.encode(), reply.certificate_pem.encode(), key_pem)
+            return JoinResult(reply, identity)
+    raise failure or Unavailable("no manager answered")
+
+
+def _with_usual_port(failure: Unavailable, remote: str) -> Unavailable:
+    """The failure, and the port that the user may have meant, such as instead of a manager's other ones."""
+    host, _, port = manager_endpoint(remote).rpartition(":")
+    if int(port) == DEFAULT_PORT:
+        return failure
+    return Unavailable(f"{failure}; managers listen on port {DEFAULT_PORT} by default: try {host}:{DEFAULT_PORT}")

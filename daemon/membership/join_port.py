@@ -1,0 +1,178 @@
+"""The client of the managers' join port, for hosts without a valid certificate: HTTPS with JSON.
+
+The managers have to prove who they are; the host does so in what it sends.
+"""
+
+import asyncio
+import ssl
+from collections.abc import Iterable
+from typing import TypeVar
+
+import aiohttp
+import msgspec
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.x509.oid import NameOID
+
+from pyswarm.common.decoding import UNREADABLE_DATA
+from pyswarm.common.errors import InvalidArgument, PermissionDenied, PyswarmError, Unavailable, error_from_code
+from pyswarm.common.security.joining import ROOT_PATH, ErrorReply, RootReply
+from pyswarm.common.security.roots import root_ids, roots_in, succeeds
+from pyswarm.common.security.tls import client_context, manager_name
+from pyswarm.common.text import is_number
+
+T = TypeVar("T", bound=msgspec.Struct)
+
+CONNECT_TIMEOUT_S = 5.0
+REQUEST_TIMEOUT_S = 25.0
+LEADER_WAIT_S = 15.0
+MAX_REPLY_BYTES = 1024 * 1024
+
+
+def join_endpoint(remote_addr: str) -> str:
+    """Returns ``ip:2378``, where nodes join, for the ``ip:2377`` or ``ip`` that a user gives.
+
+    Raises InvalidArgument.
+    """
+    host, colon, port = remote_addr.rpartition(":")
+    if not colon:
+        host, port = remote_addr, "2377"
+    if not host or "/" in host or not is_number(port) or len(port) > 5 or not 0 < int(port) < 65535:
+        raise InvalidArgument(f'invalid manager address "{remote_addr}": it must look like 192.0.2.1:2377')
+    return f"{host}:{int(port) + 1}"
+
+
+class JoinPort:
+    """That port of one manager. ``shown`` is its address as users know it."""
+
+    def __init__(self, session: aiohttp.ClientSession, remote_addr: str) -> None:
+        self._session = session
+        self.shown = remote_addr
+        self._endpoint = join_endpoint(remote_addr)
+
+    @staticmethod
+    def session() -> aiohttp.ClientSession:
+        """Returns a session with time limits that fit."""
+        limits = aiohttp.ClientTimeout(total=REQUEST_TIMEOUT_S, sock_connect=CONNECT_TIMEOUT_S)
+        return aiohttp.ClientSession(timeout=limits, trust_env=False)
+
+    async def root(self) -> RootReply:
+        """Asks for the swarm's root certificate.
+
+        The manager is not verified yet, so nothing secret is sent, and the answer proves nothing by itself. Raises
+        Unavailable for any other answer: a refusal could come from anybody.
+        """
+        unverified = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        unverified.check_hostname = False
+        unverified.verify_mode = ssl.CERT_NONE
+        _, body = await self._exchange("GET", self._endpoint, ROOT_PATH, unverified)
+        try:
+            root = msgspec.json.decode(body, type=RootReply)
+            for pem in (root.root_ca_pem, root.roots_pem or root.root_ca_pem, *root.successors):
+                root_ids(pem.encode())
+            cluster_in(root)
+        except (*UNREADABLE_DATA, ValueError, UnsupportedAlgorithm) as exc:
+            raise Unavailable(f"what answers at {self.shown} is not a pyswarm manager") from exc
+        return root
+
+    async def ask(
+        self,
+        path: str,
+        request: msgspec.Struct,
+        answer: type[T],
+        roots: Iterable[x509.Certificate],
+        cluster_id: str,
+    ) -> T:
+        """Sends a request to the leader, over connections verified against these roots."""
+        context = client_context(roots)
+        body, endpoint = msgspec.json.encode(request), self._endpoint
+        deadline = asyncio.get_running_loop().time() + LEADER_WAIT_S
+        while True:
+            status, text = await self._exchange("POST", endpoint, path, context, body, manager_name(cluster_id))
+            if status == 200:
+                try:
+                    return msgspec.json.decode(text, type=answer)
+                except UNREADABLE_DATA as exc:
+                    raise Unavailable(f"the manager at {self.shown} sent an answer that cannot be read") from exc
+            refusal = _error_reply(text)
+            waiting = refusal is not None and refusal.code in ("not_leader", "unavailable", "outcome_unknown")
+            if refusal is None or not waiting or asyncio.get_running_loop().time() > deadline:
+                raise _refusal(text, self.shown)
+            if refusal.leader:
+                endpoint = refusal.leader
+            else:
+                await asyncio.sleep(0.3)  # an election is on, and nothing else tells when it is over
+
+    async def _exchange(
+        self,
+        method: str,
+        endpoint: str,
+        path: str,
+        context: ssl.SSLContext,
+        body: bytes | None = None,
+        server_name: str | None = None,
+    ) -> tuple[int, bytes]:
+        shown = self.shown
+        try:
+            async with self._session.request(
+                method,
+                f"https://{endpoint}{path}",
+                data=body,
+                ssl=context,
+                server_hostname=server_name,
+                allow_redirects=False,
+            ) as response:
+                return response.status, await _bounded(response, shown)
+        except aiohttp.ClientConnectorCertificateError as exc:
+            raise PermissionDenied(
+                f"the manager at {shown} could not prove that it belongs to this cluster"
+            ) from exc
+        except TimeoutError as exc:
+            raise Unavailable(f"the manager at {shown} did not answer within {CONNECT_TIMEOUT_S:g} s") from exc
+        except (aiohttp.ClientError, OSError) as exc:
+            reason = getattr(exc, "os_error", exc)
+            text = getattr(reason, "strerror", None) or str(reason) or type(exc).__name__
+            raise Unavailable(f"the manager at {shown} cannot be reached: {text}") from exc
+
+
+def trusted_roots(reply: RootReply, known: Iterable[x509.Certificate]) -> tuple[x509.Certificate, ...]:
+    """Returns those of the roots that a manager named which are known, or took the place of a known one.
+
+    Raises PermissionDenied when there is none.
+    """
+    successors = [roots_in(pem.encode())[0] for pem in reply.successors]
+    named, known = roots_in((reply.roots_pem or reply.root_ca_pem).encode()), tuple(known)
+    if found := tuple(root for root in named if succeeds(root, known, successors)):
+        return found
+    raise PermissionDenied("the manager's root certificate is not the successor of one that this host trusts")
+
+
+def cluster_in(reply: RootReply) -> str:
+    """Returns the id of the manager's cluster, which the first release says only in the name of its root."""
+    names = roots_in(reply.root_ca_pem.encode())[0].subject.get_attributes_for_oid(NameOID.ORGANIZATION_NAME)
+    return reply.cluster_id or (str(names[0].value) if names else "")
+
+
+async def _bounded(response: aiohttp.ClientResponse, shown: str) -> bytes:
+    body = bytearray()
+    async for chunk in response.content.iter_chunked(64 * 1024):
+        body += chunk
+        if len(body) > MAX_REPLY_BYTES:
+            raise Unavailable(f"what answers at {shown} is not a pyswarm manager")
+    return bytes(body)
+
+
+def _error_reply(body: bytes) -> ErrorReply | None:
+    try:
+        return msgspec.json.decode(body, type=ErrorReply)
+    except UNREADABLE_DATA:
+        return None
+
+
+def _refusal(body: bytes, shown: str) -> PyswarmError:
+    reply = _error_reply(body)
+    if reply is None:
+        return Unavailable(f"what answers at {shown} is not a pyswarm manager")
+    if reply.code == "not_leader":
+        return Unavailable(f"the swarm at {shown} has no leader at the moment; try again")
+    return error_from_code(reply.code, reply.message)

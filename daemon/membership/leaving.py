@@ -1,0 +1,128 @@
+"""How this manager's leaving affects the quorum, and how it notifies the other managers."""
+
+import asyncio
+from typing import NamedTuple
+
+import grpc
+import grpc.aio
+import msgspec
+
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.common.types import Node
+from pyswarm.daemon.membership.state import Membership
+from pyswarm.proto.v1 import control_pb2, control_pb2_grpc, raft_pb2, raft_pb2_grpc
+
+log = get_logger("node")
+
+REACH_LIMIT_S = 2.0
+#: The limits for each manager that is asked to remove this one, and for all of them together.
+COUNT_OUT_LIMIT_S, COUNT_OUT_LIMIT_ALL_S = 10.0, 20.0
+
+_PARTICIPATES = "You are attempting to leave the swarm on a node that is participating as a manager. "
+_LAST = "Removing the last manager erases all current state of the swarm. Use `--force` to ignore this message."
+_RECOVERY_HINT = (
+    "The only way to restore a swarm that has lost consensus is to reinitialize it with `--force-new-cluster`."
+)
+
+
+class Reachability(NamedTuple):
+    """How many other managers are reached, and how many managers there are with this one."""
+
+    others: int
+    managers: int
+
+    @property
+    def loss(self) -> str:
+        """Says in Docker's words that the other managers cannot decide any more."""
+        return (
+            f"Removing this node leaves {self.others} managers out of {self.managers}. "
+            "Without a Raft quorum your swarm will be inaccessible. "
+        )
+
+
+def leave_refusal(reach: Reachability | None) -> str:
+    """Returns in Docker's words why a manager does not leave without ``--force``."""
+    if reach is not None and reach.managers == 1:
+        return _PARTICIPATES + _LAST
+    lost = reach is not None and reach.others * 2 <= reach.managers - 1
+    loss = reach.loss if reach is not None and lost else ""
+    return f"{_PARTICIPATES}{loss}{_RECOVERY_HINT} Use `--force` to suppress this message."
+
+
+def leave_warning(node_id: str, reach: Reachability | None, *, counted_out: bool) -> str:
+    """Returns what a manager that left with ``--force`` means for the others; empty when they are well."""
+    if reach is not None:
+        # A manager that could not be removed still counts in the majority that the others need.
+        voters = reach.managers - 1 if counted_out else reach.managers
+        if reach.others * 2 <= voters:
+            return reach.loss + _RECOVERY_HINT
+    if counted_out:
+        return ""
+    text = (
+        "The other managers could not be notified, and still count this one: "
+        f"run 'pyswarm node rm --force {node_id}' on one of them once it shows as down."
+    )
+    return text if reach is not None else f"{text} Whether they are a quorum without it could not be found out."
+
+
+async def managers_reached(identity: TLSIdentity, membership: Membership) -> Reachability | None:
+    """Returns how many managers are reached, as the leader says, or None when no manager answers.
+
+    Any manager may pass the question on, as this node's own may be the one that fails. While nobody leads, the
+    first manager that answers says what it sees itself.
+    """
+    for stale in (False, True):
+        asked = (_reach(identity, membership.node_id, *endpoint, stale) for endpoint in _endpoints(membership))
+        answers = await asyncio.gather(*asked)
+        if (reach := next((answer for answer in answers if answer is not None), None)) is not None:
+            return reach
+    return None
+
+
+def _endpoints(membership: Membership) -> list[tuple[str, str]]:
+    """Returns the addresses of the managers, each with who must answer there; this node's own is the first."""
+    others = [addr for addr in membership.managers if addr != membership.manager_addr]
+    return [(membership.manager_addr, membership.node_id), *((addr, "manager") for addr in others)]
+
+
+async def _reach(identity: TLSIdentity, node_id: str, addr: str, expect: str, stale: bool) -> Reachability | None:
+    request = control_pb2.ListRequest(kind="node", stale=stale)
+    nodes: list[Node] = []
+    try:
+        async with identity.channel(addr, expect=expect) as channel:
+            while True:
+                reply = await control_pb2_grpc.ControlStub(channel).List(request, timeout=REACH_LIMIT_S)
+                nodes += [msgspec.msgpack.decode(data, type=Node) for data in reply.objects]
+                if not reply.next:
+                    break
+                request.after = reply.next
+    except grpc.aio.AioRpcError:
+        return None
+    others = [node.manager_status for node in nodes if node.manager_status is not None and node.id != node_id]
+    return Reachability(sum(status.reachability == "reachable" for status in others), len(others) + 1)
+
+
+async def leave_raft(identity: TLSIdentity, membership: Membership) -> bool:
+    """Asks the managers, this node's own first, to remove it from their quorum.
+
+    Returns whether one of them did.
+    """
+    reason: str | None = "there is no other manager"
+    try:
+        async with asyncio.timeout(COUNT_OUT_LIMIT_ALL_S):
+            for addr, expect in _endpoints(membership):
+                try:
+                    async with identity.channel(addr, expect=expect) as channel:
+                        stub = raft_pb2_grpc.RaftStub(channel)
+                        await stub.Leave(raft_pb2.RaftLeaveRequest(), timeout=COUNT_OUT_LIMIT_S)
+                    return True
+                except grpc.aio.AioRpcError as exc:
+                    if exc.code() is grpc.StatusCode.PERMISSION_DENIED:
+                        # This node is no manager any more in that swarm, so it does not count there.
+                        return True
+                    reason = exc.details()
+    except TimeoutError:
+        reason = "no answer in time"
+    log.warning("left the swarm without notifying the other managers", reason=reason)
+    return False

@@ -1,0 +1,166 @@
+"""What a node runs while it belongs to a cluster: agent, overlay, the watch on etcd, and on a manager etcd."""
+
+from collections.abc import Callable, Sequence
+
+import msgspec
+from prometheus_client import CollectorRegistry
+
+from pyswarm.agent.agent import Agent
+from pyswarm.agent.engine import DockerEngine
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.common.types import Node
+from pyswarm.daemon.addresses import port_of
+from pyswarm.daemon.hostsettings import HostSettings
+from pyswarm.daemon.membership.former_nodes import proofs_for
+from pyswarm.daemon.membership.state import Folders, Membership
+from pyswarm.overlay.api import Overlay
+from pyswarm.overlay.etcd.channel import EtcdTLS
+from pyswarm.overlay.etcd.client import EtcdClient
+from pyswarm.overlay.etcd.controller import EtcdAssignment
+from pyswarm.overlay.etcd.installed import InstalledEtcd
+from pyswarm.overlay.etcd.runner import EtcdRunner
+from pyswarm.overlay.etcd.watcher import EtcdWatcher
+from pyswarm.proto.v1 import dispatcher_pb2
+
+log = get_logger("member")
+
+
+class MemberServices:
+    """Runs while this node is in a cluster and its daemon runs. Containers go on when it stops."""
+
+    def __init__(
+        self,
+        *,
+        identity: TLSIdentity,
+        membership: Membership,
+        folders: Folders,
+        engine: DockerEngine,
+        settings: HostSettings,
+        clock: Clock,
+        collectors: CollectorRegistry,
+        on_managers: Callable[[Sequence[str]], None],
+        on_role: Callable[[str], None],
+        on_new_addr: Callable[[str], None],
+        on_roots: Callable[[bytes], None],
+        on_removed: Callable[[str], None],
+        on_failure: Callable[[str, BaseException], None],
+    ) -> None:
+        self._identity = identity
+        self._membership = membership
+        self._on_managers = on_managers
+        self._on_role = on_role
+        self._on_new_addr = on_new_addr
+        self._on_roots = on_roots
+        self._on_removed = on_removed
+        self.overlay = Overlay(
+            node_id=membership.node_id,
+            underlay_addr=membership.advertise_addr,
+            clock=clock,
+            ask_engine=engine.firewall_view,
+            collectors=collectors,
+            vxlan_port=membership.data_path_port,
+            mtu=settings.mtu,
+            dns_holder_socket=folders.names_socket,
+            upstream_dns=settings.dns,
+            on_applied=lambda fence, asked: self.agent.applied(fence, asked=asked),
+            on_failure=on_failure,
+        )
+        self._watcher = EtcdWatcher(
+            EtcdClient((), EtcdTLS.of_identity(identity)), self.overlay.update, clock=clock, collectors=collectors
+        )
+        self.agent = Agent(
+            identity=identity,
+            managers=membership.managers,
+            engine=engine,
+            engine_timeout_s=settings.engine_timeout_s,
+            mtu=settings.mtu,
+            overlay=self.overlay,
+            data_dir=str(folders.agent),
+            run_dir=str(folders.run),
+            swarm_socket=str(folders.containers_socket),
+            clock=clock,
+            collectors=collectors,
+            underlay_addr=membership.advertise_addr,
+            manager_port=port_of(membership.listen_addr),
+            proofs=proofs_for(folders, membership.cluster_id),
+            on_session=self._session,
+            on_removed=self._removed,
+            etcd_version=self._etcd_version if membership.role == "manager" else None,
+        )
+        self._installed = InstalledEtcd()
+        self._etcd_refusal = ""
+        self._etcd = EtcdRunner(
+            certs_dir=folders.certs,
+            data_dir=folders.etcd,
+            addr=membership.advertise_addr,
+            pid_file=folders.run / "etcd.pid",
+            node_id=membership.node_id,
+            cluster_id=membership.cluster_id,
+            installed=self._installed,
+        )
+
+    @property
+    def etcd_trouble(self) -> str:
+        """Why this manager runs no etcd; otherwise empty."""
+        if self._etcd_refusal:
+            return self._etcd_refusal
+        return f"etcd does not run here: {self._etcd.trouble}" if self._etcd.trouble else ""
+
+    async def _etcd_version(self) -> str:
+        release = await self._installed.release()
+        return ".".join(map(str, release)) if release else ""
+
+    async def start(self) -> None:
+        """Starts everything; the data plane first, so that containers that already run stay reachable."""
+        await self.overlay.start()
+        self._watcher.start()
+        await self.agent.start()
+
+    async def stop(self) -> None:
+        """Stops everything except the containers and the data plane."""
+        await self.agent.stop()
+        await self._watcher.stop()
+        await self.overlay.stop()
+        await self._etcd.stop()
+
+    async def move(self, addr: str) -> None:
+        """Takes the host's new address. Containers and their networks stay."""
+        self._etcd.move(addr)
+        self.agent.move(addr)
+        await self.overlay.move(addr)
+
+    def renew_trust(self) -> None:
+        """Has this node's etcd trust the roots that are on disk now."""
+        self._etcd.restart()
+
+    def set_identity(self, identity: TLSIdentity) -> None:
+        """Uses a renewed certificate from now on."""
+        self._identity = identity
+        self.agent.set_identity(identity)
+        self._watcher.set_identity(identity)
+
+    async def _removed(self, reason: str) -> None:
+        self._on_removed(reason)
+        await self._watcher.stop()
+
+    def _session(self, message: dispatcher_pb2.SessionMessage) -> None:
+        node = msgspec.msgpack.decode(message.node, type=Node)
+        self._on_role(node.spec.role.value)
+        if self._identity.role == "manager" and node.underlay_addr not in self._identity.addrs:
+            # etcd's members know one another by the address in the certificate.
+            self._on_new_addr(node.underlay_addr)
+        self._on_roots(message.root_ca)
+        managers = tuple(peer.addr for peer in message.managers)
+        if managers:
+            self._on_managers(managers)
+        self._watcher.set_endpoints(tuple(message.etcd_endpoints))
+        if self._membership.role == "manager":
+            assignment = (
+                msgspec.msgpack.decode(message.etcd_assignment, type=EtcdAssignment)
+                if message.etcd_assignment
+                else None
+            )
+            self._etcd.apply(assignment)
+            self._etcd_refusal = message.etcd_refusal

@@ -1,0 +1,103 @@
+"""``swarm init --force-new-cluster`` on this node: its manager becomes the only one of its swarm."""
+
+import asyncio
+import contextlib
+
+import msgspec
+
+from pyswarm.common.errors import ONLY_A_WORKER, NotAManager, PyswarmError, Unavailable
+from pyswarm.common.ids import new_id
+from pyswarm.common.node_control import InitOptions
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.tls import TLSIdentity, expires_s
+from pyswarm.common.system.durable import remove_durably, write_durably
+from pyswarm.daemon.certificates.first import manager_identity
+from pyswarm.daemon.membership.new_cluster import rescued_membership
+from pyswarm.daemon.membership.restore import state_of
+from pyswarm.daemon.membership.running import RunningMembership
+from pyswarm.daemon.membership.state import Folders, Membership
+from pyswarm.manager.control.actions.backups import backup_of_folder
+from pyswarm.manager.membership.rescue import RescueOrder, has_begun
+from pyswarm.manager.raft import UnlockKeys
+
+log = get_logger("node")
+
+
+async def force_new_cluster(
+    current: RunningMembership,
+    membership: Membership,
+    folders: Folders,
+    options: InitOptions,
+    timeout_s: float,
+    unlock_keys: UnlockKeys,
+) -> str:
+    """Makes this manager the only one of its swarm. Returns the node's id.
+
+    If it is interrupted at any point, it can be asked for again. Raises Unavailable when the manager is not ready
+    after ``timeout_s``.
+    """
+    if membership.role != "manager":
+        raise NotAManager(ONLY_A_WORKER)
+    rescued = rescued_membership(current.present or membership, options)
+    order = RescueOrder(id=new_id(), addr=rescued.advertise_addr)
+    try:
+        write_durably(folders.rescue_order, msgspec.msgpack.encode(order))
+    except OSError as exc:
+        raise Unavailable(f"cannot write {folders.rescue_order}: {exc.strerror}; nothing was changed") from exc
+    log.warning("making this manager the only one of its swarm", node=membership.node_id)
+    await current.halt()
+    try:
+        await replace_expired(folders, rescued, unlock_keys)
+        current.adopt(rescued)
+        await current.run()
+        await _until_rescued(current, membership, rescued, timeout_s)
+    except (OSError, PyswarmError) as exc:
+        if not has_begun(folders.raft, order):
+            await _give_up(current, membership, folders)
+        if isinstance(exc, OSError):
+            raise Unavailable(f"cannot write {exc.filename}: {exc.strerror}; nothing was changed") from exc
+        raise
+    return membership.node_id
+
+
+async def replace_expired(folders: Folders, membership: Membership, unlock_keys: UnlockKeys) -> None:
+    """Gives this manager a new certificate if its own has expired, as no other manager will.
+
+    That happens when a whole swarm was off for long.
+    """
+    clock = SystemClock()
+    if expires_s(TLSIdentity.load(folders.certs).cert_pem) > clock.now():
+        return
+    backup = await asyncio.to_thread(backup_of_folder, folders.raft, clock, unlock_keys)
+    _, cluster = await asyncio.to_thread(state_of, backup, clock)
+    identity = await manager_identity(cluster, membership.node_id, membership.advertise_addr)
+    identity.save(folders.certs)
+    log.warning("this manager's certificate had expired; it issued itself a new one")
+
+
+async def _give_up(current: RunningMembership, membership: Membership, folders: Folders) -> None:
+    """Restores the node after a rescue that never began, as its swarm may be well."""
+    await current.halt()
+    with contextlib.suppress(OSError):
+        remove_durably(folders.rescue_order)
+        current.adopt(membership)
+    current.resume(membership)
+    await current.run()
+
+
+async def _until_rescued(
+    current: RunningMembership, membership: Membership, rescued: Membership, timeout_s: float
+) -> None:
+    try:
+        async with asyncio.timeout(timeout_s):
+            await current.manager_ready()
+            if rescued.advertise_addr != membership.advertise_addr:
+                # etcd's members know one another by the address in the certificate.
+                await current.renew()
+            await current.session_ready()
+    except TimeoutError as exc:
+        raise Unavailable(
+            f"the manager did not become ready within {timeout_s:g} s; it keeps retrying, and the "
+            "daemon's log says why"
+        ) from exc

@@ -1,0 +1,294 @@
+"""Restores a swarm from a backup, or from the data directory of a lost manager: finds out which node this host
+was, and writes its manager's data."""
+
+import asyncio
+import shutil
+import socket
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import NamedTuple, Protocol
+
+import msgspec
+
+from pyswarm.agent.engine import ContainerInfo, DockerEngine
+from pyswarm.common.backup_file import Backup
+from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NewerRelease
+from pyswarm.common.ids import new_id
+from pyswarm.common.node_control import InitOptions
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.common.system.durable import write_durably
+from pyswarm.common.types import (
+    Cluster,
+    ManagerStatus,
+    Node,
+    NodeDescription,
+    NodeRole,
+    NodeSpec,
+    NodeStatus,
+    VolumeInfo,
+)
+from pyswarm.daemon.addresses import choose_manager_addrs, host_addresses, port_of
+from pyswarm.daemon.certificates.first import manager_identity
+from pyswarm.daemon.hostsettings import Defaults
+from pyswarm.daemon.managerlock import ManagerLock
+from pyswarm.daemon.membership.new_cluster import refuse_settings
+from pyswarm.daemon.membership.new_host import clean_host, describe_host
+from pyswarm.daemon.membership.preflight import (
+    check_data_path_port,
+    check_local_address,
+    check_manager_ports,
+    check_programs,
+    check_root,
+)
+from pyswarm.daemon.membership.state import Folders, Membership
+from pyswarm.manager.control.actions.backups import backup_of_folder
+from pyswarm.manager.membership.rescue import RescueOrder
+from pyswarm.manager.membership.tcp_probe import TcpProbeResult, tcp_probe
+from pyswarm.manager.raft import Keyring, RaftGeneration
+from pyswarm.manager.raft.disk import Disk
+from pyswarm.manager.raft.entries import SnapshotInfo
+from pyswarm.manager.raft.meta import is_set_up
+from pyswarm.manager.raft.saved import found_log
+from pyswarm.manager.raft.types import Member
+from pyswarm.manager.state import Store, View
+
+log = get_logger("node")
+
+#: More than there are elections in the life of a swarm. The swarm may have gone on after the backup, and an etcd
+#: that the user runs refuses a leader of an earlier term than it has seen.
+_LATER_TERMS = 1_000_000
+_PROBE_TIMEOUT_S = 1.5
+
+
+class EngineContents(Protocol):
+    """What the engine of this host has."""
+
+    async def all_of_ours(self) -> Sequence[ContainerInfo]:
+        """Returns every container that pyswarm made for a task."""
+        ...
+
+    async def containers(self, node_id: str) -> Sequence[ContainerInfo]:
+        """Returns the containers of one node."""
+        ...
+
+    async def volumes(self, name: str = "") -> Sequence[VolumeInfo]: ...
+
+
+class FormerNode(NamedTuple):
+    """The node of the swarm that this host was, if any, and whether containers of it are still here."""
+
+    node: Node | None
+    has_containers: bool
+
+
+class SwarmRestore:
+    """Makes this host the only manager of a swarm that was lost. ``begin`` stores a membership and runs it."""
+
+    def __init__(
+        self,
+        *,
+        folders: Folders,
+        engine: DockerEngine,
+        lock: ManagerLock,
+        defaults: Defaults,
+        clock: Clock,
+        mtu: int,
+        begin: Callable[[Membership, TLSIdentity], Awaitable[None]],
+    ) -> None:
+        self._folders = folders
+        self._engine = engine
+        self._lock = lock
+        self._defaults = defaults
+        self._clock = clock
+        self._mtu = mtu
+        self._begin = begin
+
+    async def from_folder(self, options: InitOptions) -> str:
+        """Starts a swarm from the folder of a manager that is gone, which somebody has put in place here. Returns
+        the node's id."""
+        refuse_settings(options)
+        backup = await asyncio.to_thread(backup_of_folder, self._folders.raft, self._clock, self._lock.keys)
+        with put_aside(self._folders.manager):
+            return await self.from_backup(backup, options)
+
+    async def from_backup(self, backup: Backup, options: InitOptions) -> str:
+        """Starts a swarm from a backup. Returns the node's id."""
+        check_root()
+        view, cluster = await asyncio.to_thread(state_of, backup, self._clock)
+        own_etcd = not cluster.etcd_endpoints
+        check_programs(manager=True, own_etcd=own_etcd)
+        options = self._defaults.of_init(options)
+        addr, listen = choose_manager_addrs(
+            options.advertise_addr, options.listen_addr, host_addresses(), alone=True
+        )
+        check_local_address(addr, "--advertise-addr")
+        check_local_address(listen.rpartition(":")[0], "--listen-addr")
+        if not options.force_new_cluster:
+            await refuse_second_swarm(managers_elsewhere(view, {found.addr for found in host_addresses()}))
+        await check_manager_ports(self._engine, port_of(listen), own_etcd=own_etcd)
+        await self._engine.check_usable()
+        former = await find_former_node(self._engine, view, socket.gethostname())
+        if not former.has_containers:
+            # Otherwise, the containers here belong to the swarm, and go on.
+            await clean_host(self._engine, self._folders.run)
+            check_data_path_port(cluster.data_path_port)
+        host = await describe_host(self._clock, addr, self._mtu)
+        membership, identity, order = await restored_node(cluster, former.node, addr, listen, host)
+        try:
+            keys = self._lock.keyring()
+            keys.protect(cluster.unlock_key, cluster.version.index)
+            await asyncio.to_thread(write_manager, self._folders, backup, membership, order, keys)
+            await self._begin(membership, identity)
+        except BaseException:
+            shutil.rmtree(self._folders.manager, ignore_errors=True)
+            raise
+        log.warning(
+            "restored the swarm from a backup, with this node as its only manager", node=membership.node_id
+        )
+        return membership.node_id
+
+
+def state_of(backup: Backup, clock: Clock) -> tuple[View, Cluster]:
+    """Returns the swarm's state. Raises InvalidArgument for one that this release cannot read."""
+    store = Store(clock)
+    try:
+        store.restore(backup.state, backup.head.index)
+    except NewerRelease as exc:
+        raise InvalidArgument(
+            f"the backup was made by release {backup.head.release} of pyswarm, and contains data that this "
+            "release does not know: install that one"
+        ) from exc
+    if store.view.cluster is None:
+        raise InvalidArgument("the backup holds no swarm")
+    return store.view, store.view.cluster
+
+
+def managers_elsewhere(view: View, own_addrs: Collection[str]) -> dict[str, str]:
+    """Returns ``ip:port`` and name of each host where the swarm had a manager, except for this one."""
+    return {
+        node.manager_status.addr: node.description.hostname
+        for node in view.nodes.managers()
+        if node.manager_status is not None and node.underlay_addr not in own_addrs
+    }
+
+
+async def refuse_second_swarm(managers: Mapping[str, str]) -> None:
+    """Raises FailedPrecondition if one of these managers answers. Otherwise two swarms would run the same
+    services, with the same certificates."""
+    answers = await asyncio.gather(*(tcp_probe(addr, _PROBE_TIMEOUT_S) for addr in managers))
+    for (addr, hostname), answer in zip(managers.items(), answers, strict=True):
+        if answer is TcpProbeResult.CONNECTED:
+            raise FailedPrecondition(
+                f"{hostname} ({addr}), a manager of this swarm, still answers: join it with 'pyswarm swarm join'. "
+                "If something else has that address now, add --force"
+            )
+
+
+async def find_former_node(engine: EngineContents, view: View, hostname: str) -> FormerNode:
+    """Finds out which node of the swarm this host was.
+
+    Containers carry the id of their node. Without any, it is the node with this host's name, as ``node_of_name``
+    finds it. If volumes were missing here, the host would get tasks whose data is gone.
+    """
+    if await engine.all_of_ours():
+        for node in view.nodes.values():
+            if await engine.containers(node.id):
+                return FormerNode(node, has_containers=True)
+    return FormerNode(node_of_name(view, hostname, {volume.name for volume in await engine.volumes()}), False)
+
+
+def node_of_name(view: View, hostname: str, volumes: Collection[str]) -> Node | None:
+    """Returns the only node called ``hostname``, if it kept data and all its volumes are here, or if it kept none
+    and was a manager. A worker without data may still run, under the same name as this host."""
+    named = [node for node in view.nodes.values() if node.description.hostname == hostname]
+    if len(named) != 1:
+        return None
+    kept = {volume.spec.name for volume in view.volumes.values() if volume.node_id == named[0].id}
+    lost = bool(kept) or named[0].manager_status is not None
+    return named[0] if lost and kept <= set(volumes) else None
+
+
+async def restored_node(
+    cluster: Cluster, known: Node | None, addr: str, listen: str, host: NodeDescription
+) -> tuple[Membership, TLSIdentity, RescueOrder]:
+    """Returns the only manager's membership, its certificate, and the order to be the only one. Writes nothing."""
+    node_id = known.id if known is not None else new_id()
+    membership = Membership(
+        node_id=node_id,
+        cluster_id=cluster.id,
+        role="manager",
+        advertise_addr=addr,
+        listen_addr=listen,
+        managers=(f"{addr}:{port_of(listen)}",),
+        data_path_port=cluster.data_path_port,
+    )
+    newcomer = Node(
+        id=node_id,
+        spec=NodeSpec(role=NodeRole.MANAGER),
+        description=host,
+        status=NodeStatus(addr=addr),
+        manager_status=ManagerStatus(addr=membership.manager_addr),
+        underlay_addr=addr,
+    )
+    order = RescueOrder(id=new_id(), addr=addr, newcomer=newcomer if known is None else None, restored=True)
+    return membership, await manager_identity(cluster, node_id, addr), order
+
+
+def write_manager(
+    folders: Folders, backup: Backup, membership: Membership, order: RescueOrder, keys: Keyring
+) -> None:
+    """Writes the data of a manager that has run before and is ordered to be the only one, encrypted with ``keys``.
+
+    Raises FailedPrecondition.
+    """
+    head = backup.head
+    me = Member(membership.node_id, membership.manager_addr)
+    try:
+        folders.manager.mkdir(mode=0o700, parents=True, exist_ok=True)
+        at = SnapshotInfo(head.index, head.term + _LATER_TERMS, (me,))
+        found_log(folders.raft, me, head.cluster_id, RaftGeneration(head.generation), at, backup.state, keys)
+        write_durably(folders.rescue_order, msgspec.msgpack.encode(order))
+        write_durably(folders.manager / "counted-in", b"")
+        write_durably(folders.manager / "restored", b"")
+    except OSError as exc:
+        raise FailedPrecondition(f"cannot write {exc.filename or folders.manager}: {exc.strerror}") from exc
+
+
+def refuse_data(folders: Folders) -> None:
+    """Raises FailedPrecondition if somebody put a manager's data here, as this host is in no swarm."""
+    if is_set_up(folders.raft, Disk()):
+        raise FailedPrecondition(
+            f"{folders.manager} holds a manager's data, and this host is in no swarm. To recover that swarm "
+            "run 'pyswarm swarm init --force-new-cluster'; else move the directory away"
+        )
+
+
+@contextmanager
+def put_aside(folder: Path) -> Iterator[None]:
+    """Moves a folder aside. Deletes it afterwards, or moves it back after a failure."""
+    aside = _aside(folder)
+    folder.rename(aside)
+    try:
+        yield
+    except BaseException:
+        shutil.rmtree(folder, ignore_errors=True)
+        aside.rename(folder)
+        raise
+    shutil.rmtree(aside, ignore_errors=True)
+
+
+def settle(folder: Path, *, done: bool) -> None:
+    """Finishes what a crash within ``put_aside`` interrupted."""
+    aside = _aside(folder)
+    if not aside.exists():
+        return
+    shutil.rmtree(aside if done else folder, ignore_errors=True)
+    if not done:
+        aside.rename(folder)
+
+
+def _aside(folder: Path) -> Path:
+    return folder.with_name(folder.name + ".before")

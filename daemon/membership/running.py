@@ -1,0 +1,404 @@
+"""This node's active membership, and what runs because of it: agent, data plane, manager and renewal."""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+import msgspec
+from prometheus_client import CollectorRegistry
+
+from pyswarm.agent.agent import Agent
+from pyswarm.agent.engine import DockerEngine
+from pyswarm.common.errors import FailedPrecondition, Unavailable
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.metrics import CurrentMetrics
+from pyswarm.common.security.roots import root_ids
+from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.common.system.durable import remove_tree_durably
+from pyswarm.daemon.certificates.recovery import CertificateRecovery
+from pyswarm.daemon.certificates.renewal import CertificateRenewal
+from pyswarm.daemon.children import Child
+from pyswarm.daemon.hostsettings import HostSettings
+from pyswarm.daemon.managerlock import ManagerLock
+from pyswarm.daemon.managerprocess import POLL_S, until_ready
+from pyswarm.daemon.membership.member import MemberServices
+from pyswarm.daemon.membership.state import Folders, Membership, save_membership
+from pyswarm.daemon.ownaddress import OwnAddress
+from pyswarm.overlay.api import Overlay
+
+log = get_logger("node")
+
+#: How long the agent keeps its former certificate while the manager on its host starts anew.
+MANAGER_TIMEOUT_S = 30.0
+
+
+class RunningMembership:
+    """Runs what the membership needs, but decides nothing. Callers hold the lock under which a membership changes.
+
+    ``error`` is why this node's manager cannot run at all, or that the node was removed from the cluster.
+    ``lock`` opens the manager's data. While it does not, this host goes on as a worker.
+    ``on_role`` is called with the role that the leader says this node has, with each of its messages.
+    """
+
+    def __init__(
+        self,
+        *,
+        folders: Folders,
+        engine: DockerEngine,
+        settings: HostSettings,
+        lock: ManagerLock,
+        clock: Clock,
+        collectors: CollectorRegistry,
+        on_role: Callable[[str], None],
+        on_failure: Callable[[str, BaseException], None],
+    ) -> None:
+        self._folders = folders
+        self._lock = lock
+        self._engine = engine
+        self._settings = settings
+        self._clock = clock
+        self._figures = CurrentMetrics(collectors)
+        self._on_role = on_role
+        self._on_failure = on_failure
+        self._membership: Membership | None = None
+        self._member: MemberServices | None = None
+        self._manager: Child | None = None
+        self._renewal: CertificateRenewal | None = None
+        self._address: OwnAddress | None = None
+        self._recovery_tasks = TaskGroupOwner("address", on_failure)
+        self.error = ""
+        #: Whether the leader said that this node was removed from the cluster.
+        self.is_removed = False
+        self._role_error = ""
+        #: Whether this node is a manager that waits for the unlock key.
+        self.is_locked = False
+        self._newest = TLSIdentity(b"", b"", b"")
+        self._recovery: CertificateRecovery | None = None
+
+    @property
+    def membership(self) -> Membership | None:
+        """What this node is; None in no cluster."""
+        return self._membership
+
+    @property
+    def present(self) -> Membership | None:
+        """The membership with the address that the host has now."""
+        membership, address = self._membership, self._address
+        return membership.at(address.addr) if membership is not None and address is not None else membership
+
+    @property
+    def runs(self) -> bool:
+        """Whether everything was started that the membership needs."""
+        return self._renewal is not None
+
+    @property
+    def trouble(self) -> str:
+        """Why the manager process does not run though it should; otherwise empty."""
+        return self._manager.trouble if self._manager is not None else ""
+
+    @property
+    def role_error(self) -> str:
+        """Why this node does not have its new role yet, or is not reached as a manager; otherwise empty."""
+        return self._role_error or self._moved()
+
+    @property
+    def lost_managers(self) -> str:
+        """Why this node has no session, if somebody has to do something about it; otherwise empty."""
+        if self._recovery is not None and self._recovery.refusal:
+            return self._recovery.refusal
+        if self._membership is None or self._membership.role == "manager" or self._member is None:
+            return ""
+        agent = self._member.agent
+        if agent.connected or not agent.error:
+            return ""
+        return (
+            f"no manager accepts this node's session: {agent.error}. If all managers have other addresses now, "
+            "run 'pyswarm swarm join' here as on a new node"
+        )
+
+    @property
+    def etcd_trouble(self) -> str:
+        """Why this manager runs no etcd though it should; otherwise empty."""
+        return self._member.etcd_trouble if self._member is not None else ""
+
+    @property
+    def disk_error(self) -> str:
+        """Why this node cannot record its tasks; otherwise empty."""
+        return self._member.agent.disk_error if self._member is not None else ""
+
+    def set_role_error(self, reason: str) -> None:
+        """Reports the reason to those who ask this node, and to the managers."""
+        self._role_error = reason
+        self._tell_role_error()
+
+    def _tell_role_error(self) -> None:
+        if self._member is not None:
+            self._member.agent.set_role_error(self.role_error)
+
+    def _moved(self) -> str:
+        """Returns what to do about a manager whose address is gone, as only it can tell the others a new one."""
+        membership, present = self._membership, self.present
+        if membership is None or present is None or membership.role != "manager":
+            return ""
+        if membership.advertise_addr == present.advertise_addr:
+            return ""
+        return (
+            f"the other nodes know this manager at {membership.advertise_addr}, which is no longer an "
+            f"address of this host: run 'pyswarm swarm advertise' here to have them use {present.advertise_addr}"
+        )
+
+    def adopt(self, membership: Membership) -> None:
+        """Stores the membership as this node's. What runs stays as it is. After an OSError nothing has changed."""
+        save_membership(self._folders, membership)
+        self._membership = membership
+
+    def resume(self, membership: Membership) -> None:
+        """Takes the membership without storing it, because the disk already has it or cannot be written."""
+        self._membership = membership
+
+    async def run(self) -> None:
+        """Starts everything that the membership needs. After a failure nothing of it runs."""
+        try:
+            await self._start()
+        except BaseException:
+            await self.halt()
+            raise
+
+    async def _start(self) -> None:
+        membership = self._membership
+        if membership is None:
+            return
+        self._recovery_tasks = TaskGroupOwner("address", self._on_failure)
+        self.error, self.is_locked, self.is_removed = "", False, False
+        if membership.role == "manager":
+            try:
+                self.is_locked = not await asyncio.to_thread(self._lock.open)
+            except FailedPrecondition as exc:
+                self.error = str(exc)
+        identity = self._newest = TLSIdentity.load(self._folders.certs)
+        self._address = OwnAddress(
+            lambda: self._membership.advertise_addr if self._membership is not None else "",
+            lambda: self._membership.managers if self._membership is not None else (),
+            self._clock,
+            self._address_changed,
+        )
+        present = membership.at(self._address.addr)
+        if moved := self._moved():
+            log.error("other nodes cannot reach this manager", reason=moved)
+        if self.is_locked or self.error:
+            reason = self.error or "it is locked; 'pyswarm swarm unlock' starts it"
+            log.warning("the manager failed to start; continuing as a worker", reason=reason)
+            present = msgspec.structs.replace(present, role="worker")
+        elif membership.role == "manager":
+            self._manager = Child(
+                "manager",
+                "pyswarm.manager",
+                self._manager_args,
+                self._folders.run / "manager.pid",
+                on_fatal=self._fatal,
+                failure_file=self._folders.manager_failure,
+                fds=(self._lock.keys.fileno(),),
+            )
+            self._manager.start()
+        self._figures.collectors = CollectorRegistry()
+        self._member = MemberServices(
+            identity=identity,
+            membership=present,
+            folders=self._folders,
+            engine=self._engine,
+            settings=self._settings,
+            clock=self._clock,
+            collectors=self._figures.collectors,
+            on_managers=self._managers_changed,
+            on_role=self._on_role,
+            on_new_addr=lambda addr: self._renewal.move(addr) if self._renewal is not None else None,
+            on_roots=lambda roots: self._renewal.follow(roots) if self._renewal is not None else None,
+            on_removed=self._removed,
+            on_failure=self._on_failure,
+        )
+        self._tell_role_error()
+        # Before the agent, whose first session may name new roots.
+        renewal = self._renewal = CertificateRenewal(
+            folders=self._folders,
+            managers=lambda: present.managers if (present := self.present) is not None else (),
+            clock=self._clock,
+            on_renewed=self._renewed,
+            is_worker=membership.role == "worker",
+        )
+        await self._member.start()
+        renewal.start()
+        self._recovery_tasks.spawn(self._address.run(), "look")
+        self._recovery = CertificateRecovery(
+            load=lambda: self._newest,
+            managers=lambda: self._member.agent.managers if self._member is not None else (),
+            is_connected=lambda: self._member is not None and self._member.agent.connected,
+            clock=self._clock,
+            take=renewal.take,
+            on_removed=self._member.agent.removed,
+        )
+        self._recovery_tasks.spawn(self._recovery.run(), "certificate-recovery")
+
+    @property
+    def agent(self) -> Agent:
+        """This node's agent. Raises FailedPrecondition when there is none, as in no cluster."""
+        if self._member is None:
+            raise FailedPrecondition("this node is not part of a swarm")
+        return self._member.agent
+
+    @property
+    def overlay(self) -> Overlay:
+        """This node's networks. Raises Unavailable while it is in no cluster."""
+        if self._member is None:
+            raise Unavailable("This node is not a swarm node: it has no networks across hosts.")
+        return self._member.overlay
+
+    async def halt(self) -> None:
+        """Stops what runs. Containers and the data plane stay."""
+        renewal, self._renewal = self._renewal, None
+        if renewal is not None:
+            await renewal.stop()
+        await self._recovery_tasks.stop()
+        self._address = self._recovery = None
+        if self._member is not None:
+            await self._member.stop()
+            self._member = None
+            self._figures.collectors = None
+        if self._manager is not None:
+            await self._manager.stop()
+            self._manager = None
+
+    def forget(self) -> None:
+        """Forgets the cluster. Nothing may run."""
+        self._membership = None
+        self.error = self._role_error = ""
+        self.is_removed = False
+        self._folders.forget_membership()
+
+    def remove_manager_data(self) -> None:
+        """Removes a manager's data, which no later manager here may use: the swarm's log goes on without it."""
+        self._lock.forget()
+        for folder in (self._folders.manager, self._folders.etcd):
+            remove_tree_durably(folder)
+
+    async def renew(self, role: str = "") -> bool:
+        """Gets a new certificate, of that role if one is given. Returns whether that worked."""
+        return self._renewal is not None and await self._renewal.renew(role)
+
+    async def leave(self) -> str:
+        """Tells the managers that this node leaves, and removes its containers.
+
+        Returns a warning, or an empty text.
+        """
+        membership, member = self.present, self._member
+        if membership is None or member is None:
+            return ""
+        return await member.agent.leave([addr for addr in membership.managers if addr != membership.manager_addr])
+
+    async def manager_ready(self) -> None:
+        """Waits until this node's manager answers. Raises Unavailable when it cannot run."""
+        if (present := self.present) is not None:
+            await until_ready(TLSIdentity.load(self._folders.certs), present, lambda: self.error)
+
+    async def look_for(self, managers: Sequence[str]) -> None:
+        """Looks for the leader at these addresses as well, and gets a new certificate there if need be.
+
+        Raises the managers' refusal.
+        """
+        self.agent.look_for(managers)
+        if self._recovery is not None:
+            with suppress(Unavailable):
+                await self._recovery.ask(managers)
+
+    async def session_ready(self) -> None:
+        """Waits until the agent has a session with the leader. Raises Unavailable when the manager cannot run."""
+        while self._member is None or not self._member.agent.connected:
+            if self.error:
+                raise Unavailable(self.error)
+            await asyncio.sleep(POLL_S)
+
+    def _manager_args(self) -> Sequence[str]:
+        membership = self._membership
+        if membership is None:
+            return ()
+        return (
+            "--data-dir", str(self._folders.manager),
+            "--certs-dir", str(self._folders.certs),
+            "--listen", membership.listen_addr,
+            "--advertise", membership.manager_addr,
+            "--metrics-socket", str(self._folders.run / "manager-metrics.sock"),
+            "--run-dir", str(self._folders.run),
+            "--unlock-keys-fd", str(self._lock.keys.fileno()),
+            "--failure-file", str(self._folders.manager_failure),
+            "--log-level", self._settings.log_level,
+            *(arg for addr in membership.managers for arg in ("--peer", addr)),
+        )  # fmt: skip
+
+    async def advertise(self, addr: str) -> None:
+        """Has others reach this node's manager at ``addr``, an address of this host.
+
+        Returns once the leader names the manager with it. Only the manager is restarted.
+        """
+        membership = self._membership
+        if membership is None or self._manager is None:
+            return
+        # The list of managers comes from the leader, so it stays as it is.
+        moved = msgspec.structs.replace(membership.at(addr), managers=membership.managers)
+        if moved != membership:
+            self.adopt(moved)
+            self._manager.restart()
+            self._tell_role_error()
+        while moved.manager_addr not in (self._membership or moved).managers:
+            if self.error:
+                raise Unavailable(self.error)
+            await asyncio.sleep(POLL_S)
+
+    async def _address_changed(self, addr: str) -> None:
+        if moved := self._moved():
+            log.error("other nodes cannot reach this manager", reason=moved)
+        if self._member is not None:
+            self._tell_role_error()
+            await self._member.move(addr)
+
+    def _managers_changed(self, managers: Sequence[str]) -> None:
+        membership = self._membership
+        if membership is None or membership.managers == tuple(managers):
+            return
+        self._membership = msgspec.structs.replace(membership, managers=tuple(managers))
+        try:
+            save_membership(self._folders, self._membership)
+        except OSError as exc:
+            # The list is still in memory, and a full disk is no reason to give up the session that brought it.
+            log.warning("cannot save the list of managers", reason=exc.strerror)
+
+    def _renewed(self, identity: TLSIdentity) -> None:
+        self._newest, before = identity, self._newest
+        if self._member is not None and set(root_ids(before.ca_pem)) != set(root_ids(identity.ca_pem)):
+            self._member.renew_trust()
+        if self._manager is not None and identity.role == "manager":
+            self._recovery_tasks.spawn(self._renew_manager(self._manager), "identity")
+        elif self._member is not None:
+            self._member.set_identity(identity)
+
+    async def _renew_manager(self, manager: Child) -> None:
+        """Starts the manager anew: its listeners show the certificate, and trust the roots, that it was started
+        with.
+
+        The agent follows when the manager works again, as the leader then takes it that this host is done. While
+        the root certificate is replaced, another manager is started anew next.
+        """
+        await manager.replace()
+        with suppress(TimeoutError, Unavailable):
+            async with asyncio.timeout(MANAGER_TIMEOUT_S):
+                await self.manager_ready()
+        if self._member is not None:
+            self._member.set_identity(self._newest)
+
+    def _removed(self, reason: str) -> None:
+        self.is_removed = True
+        # A manager that a rescue left behind already has a better reason here.
+        self.error = self.error or f"{reason}; run 'pyswarm swarm leave', and join again to be one of its nodes"
+
+    def _fatal(self, text: str) -> None:
+        self.error = text

@@ -1,0 +1,59 @@
+"""Puts requests that the gateway refuses into the audit trail, as they never reach a manager."""
+
+from aiohttp import web
+
+from pyswarm.common.errors import PyswarmError
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.text import one_line
+from pyswarm.common.types import ClusterEvent
+from pyswarm.gateway import versions
+from pyswarm.gateway.backend import BACKEND, Backend
+
+log = get_logger("gateway")
+
+#: The client waits for its refusal meanwhile, which also slows a flood down.
+_TIMEOUT_S = 3.0
+_MAX_CHARS = 128
+#: The type of an entry, by the first element of the path.
+_TYPES = {
+    **{
+        f"{kind}s": kind
+        for kind in ("config", "container", "image", "network", "node", "secret", "service", "stack", "task")
+    },
+    "exec": "exec",
+    "registries": "registry",
+    "swarm": "swarm",
+    "users": "user",
+    "volumes": "volume",
+}
+_ACTIONS = {"GET": "read", "HEAD": "read", "DELETE": "remove"}
+
+
+def described(method: str, path: str) -> ClusterEvent:
+    """A request in the terms of the trail. ``path`` has no version. The body is not read, so a refused ``create``
+    has no name."""
+    first, *rest = path.removeprefix("/pyswarm/").strip("/").split("/")
+    action = _ACTIONS.get(method) or (rest.pop() if rest else first)
+    name = rest[0] if rest and rest[0] != "json" else ""
+    return ClusterEvent(
+        type=_TYPES.get(first, "system"),
+        action=one_line(action, _MAX_CHARS),
+        id="",
+        time_ns=0,
+        attributes={"name": one_line(name, _MAX_CHARS), "request": one_line(f"{method} {path}", _MAX_CHARS)},
+    )
+
+
+async def audit_refusal(request: web.Request) -> None:
+    """Has the leader note a refused request, even if its client disconnects meanwhile."""
+    backend = request.app[BACKEND]
+    event = described(request.method, versions.split(request.rel_url.raw_path)[1])
+    await backend.to_the_end(_report(backend, event), "audit-refusal")
+
+
+async def _report(backend: Backend, event: ClusterEvent) -> None:
+    try:
+        await (await backend.control()).audit_refusal(event, _TIMEOUT_S)
+    except PyswarmError as exc:
+        # There is no leader, or it runs release 0.2.
+        log.warning("a refusal is not in the audit trail", request=event.attributes["request"], reason=str(exc))

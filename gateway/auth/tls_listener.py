@@ -1,0 +1,297 @@
+"""The API over TCP: accepts clients with a certificate, and connects them to the API.
+
+The data is passed on unread. So everything works as on the socket, including the raw streams of ``docker run -i``,
+whose directions end separately; asyncio's own TLS would close both with the first.
+"""
+
+import asyncio
+import contextlib
+import socket
+import ssl
+from collections.abc import Awaitable, Callable
+from http import HTTPStatus
+from pathlib import Path
+from typing import Any, NamedTuple, Protocol
+
+from pyswarm.common.errors import InvalidArgument, LimitReached, PyswarmError
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.quotas import CONNECTIONS, Quota
+from pyswarm.common.security.origin import Origin
+from pyswarm.gateway.raw_errors import raw_error
+
+log = get_logger("gateway")
+
+HANDSHAKE_LIMIT_S = 10.0
+#: Anybody may connect, so those who have not shown a certificate yet count as well.
+MAX_CONNECTIONS = CONNECTIONS.total
+RETRY_S = 5.0
+_PIECE_BYTES = 64 * 1024
+#: How long a client may take to close after its answer is complete. If the connection is closed while the client
+#: still sends, it may lose the end of the answer.
+_LINGER_S = 2.0
+#: While nothing is sent, a client that has vanished, such as a laptop that sleeps, is noticed after two minutes.
+#: Otherwise a quiet stream of events or logs would be kept for it for good.
+_KEEPALIVE = (
+    (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
+    (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 60),
+    (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 15),
+    (socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 4),
+)
+
+
+Connect = Callable[[Origin], Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWriter]]]
+
+
+class ClientAuth(Protocol):
+    """Decides with which certificates clients are let in."""
+
+    async def context(self, addr: str) -> ssl.SSLContext:
+        """What to show to a client that has connected to this address, and to ask of it. Raises PyswarmError when
+        nobody can be let in."""
+        ...
+
+    def origin(self, certificate: bytes, name: str, source: str) -> Origin:
+        """Who has shown this certificate, DER, with this name in it."""
+        ...
+
+
+class TLSFiles(NamedTuple):
+    """PEM files: the CA of the clients' certificates, and the server's own certificate and key."""
+
+    ca: str
+    certificate: str
+    key: str
+
+
+def server_context(files: TLSFiles) -> ssl.SSLContext:
+    """Accepts only clients with a certificate of that CA. Raises InvalidArgument, naming the file that is
+    wrong."""
+    for path in files:
+        try:
+            Path(path).read_bytes()
+        except OSError as exc:
+            raise InvalidArgument(f"cannot read {path}: {exc.strerror}") from exc
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    context.verify_mode = ssl.CERT_REQUIRED
+    try:
+        context.load_verify_locations(files.ca)
+    except ssl.SSLError as exc:
+        raise InvalidArgument(f"{files.ca} holds no certificate in PEM form") from exc
+    try:
+        # An empty password is given so that OpenSSL does not ask for one on the terminal.
+        context.load_cert_chain(files.certificate, files.key, password="")
+    except ssl.SSLError as exc:
+        reason = (
+            "they do not belong together" if exc.reason == "KEY_VALUES_MISMATCH" else "one is not in plain PEM"
+        )
+        raise InvalidArgument(
+            f"cannot use the certificate {files.certificate} with the key {files.key}: {reason}"
+        ) from exc
+    return context
+
+
+class OwnAuthority:
+    """Lets in whoever has a certificate of the administrator's own authority, without limits.
+
+    The files are read for each client, so that certificates can be renewed at any time.
+    """
+
+    def __init__(self, files: TLSFiles) -> None:
+        self._files = files
+
+    async def context(self, _addr: str) -> ssl.SSLContext:
+        """Raises InvalidArgument, naming the file that is wrong."""
+        return server_context(self._files)
+
+    def origin(self, _certificate: bytes, name: str, source: str) -> Origin:
+        """The name is for the audit trail only."""
+        return Origin(f"certificate {name}", source)
+
+
+class TLSListener:
+    """Listens on ``host:port`` on behalf of the API, to which ``connect`` opens a connection for a client."""
+
+    def __init__(self, host: str, port: int, client_auth: ClientAuth, connect: Connect) -> None:
+        self._host, self._port = host, port
+        self._client_auth = client_auth
+        self._connect = connect
+        self._tasks = TaskGroupOwner("tls-listener")
+        self._server: asyncio.Server | None = None
+        self._open = 0
+        self._connections = Quota(CONNECTIONS)
+
+    async def start(self) -> None:
+        """Listens, or keeps trying: the unix socket is served even if the port cannot be."""
+        if reason := await self._listen():
+            where = f"{self._host}:{self._port}"
+            log.error("the API is not served over TCP yet", addr=where, reason=reason)
+            self._tasks.spawn(self._retry(), "listen")
+
+    async def stop(self) -> None:
+        """Stops listening, and ends all connections."""
+        if self._server is not None:
+            self._server.close()
+        await self._tasks.stop()
+
+    async def _retry(self) -> None:
+        while True:
+            await asyncio.sleep(RETRY_S)
+            if not await self._listen():
+                return
+
+    async def _listen(self) -> str:
+        """Starts to listen; returns why that failed, or an empty string."""
+        try:
+            self._server = await asyncio.start_server(self._enter, self._host, self._port, reuse_address=True)
+            for sock in self._server.sockets:  # accepted connections inherit it
+                for level, option, value in _KEEPALIVE:
+                    sock.setsockopt(level, option, value)
+        except OSError as exc:
+            return exc.strerror or str(exc)
+        log.info("serving the Docker API over TCP", addr=f"{self._host}:{self._port}")
+        return ""
+
+    def _enter(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        if self._open >= MAX_CONNECTIONS:
+            writer.close()
+            return
+        self._open += 1
+        self._tasks.spawn(self._lead(reader, writer), "client").add_done_callback(self._left)
+
+    def _left(self, _task: object) -> None:
+        self._open -= 1
+
+    async def _lead(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        try:
+            async with asyncio.timeout(HANDSHAKE_LIMIT_S):
+                here, *_ = writer.get_extra_info("sockname")
+                client = _TLSConnection(reader, writer, await self._client_auth.context(here))
+                await client.greet()
+            source, *_ = writer.get_extra_info("peername")
+            origin = self._client_auth.origin(client.certificate, client.name, source)
+            try:
+                with self._connections.slot(origin):
+                    await _relay(client, *await self._connect(origin))
+            except LimitReached as exc:
+                await _refuse(client, str(exc))
+        except (OSError, TimeoutError, EOFError, PyswarmError) as exc:
+            log.info("a client was refused", peer=str(writer.get_extra_info("peername")), reason=str(exc))
+        finally:
+            writer.close()
+
+
+class _TLSConnection:
+    """TLS over a plain connection whose two directions can end separately."""
+
+    def __init__(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, context: ssl.SSLContext
+    ) -> None:
+        self._reader, self._writer = reader, writer
+        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
+
+    async def greet(self) -> None:
+        """Does the handshake. Raises ssl.SSLError, an OSError, for a client without a valid certificate."""
+        while True:
+            try:
+                self._tls.do_handshake()
+            except ssl.SSLWantReadError:
+                await self._more()
+                continue
+            finally:
+                await self._flush()
+            return
+
+    @property
+    def certificate(self) -> bytes:
+        """The client's certificate, DER."""
+        return self._tls.getpeercert(binary_form=True) or b""
+
+    @property
+    def name(self) -> str:
+        """The name in the client's certificate."""
+        subject: Any = (self._tls.getpeercert() or {}).get("subject", ())
+        return next((value for part in subject for key, value in part if key == "commonName"), "without a name")
+
+    async def read(self) -> bytes:
+        """The next data, empty once the client has ended its side properly. Raises EOFError when the connection
+        just broke off."""
+        while True:
+            try:
+                return self._tls.read(_PIECE_BYTES)
+            except ssl.SSLWantReadError:
+                await self._flush()
+                await self._more()
+
+    async def write(self, data: bytes) -> None:
+        """Sends data, as fast as the client takes it."""
+        self._tls.write(data)
+        await self._flush()
+
+    async def end(self) -> None:
+        """Tells the client that nothing more comes."""
+        with contextlib.suppress(ssl.SSLError):
+            self._tls.unwrap()  # raises an error, as the client has not answered yet, but the message is sent
+        await self._flush()
+        self._writer.write_eof()
+
+    async def gone(self) -> None:
+        """Waits until the connection itself has ended."""
+        while await self._reader.read(_PIECE_BYTES):
+            pass
+
+    async def _more(self) -> None:
+        await self._flush()
+        data = await self._reader.read(_PIECE_BYTES)
+        if not data:
+            raise EOFError("the connection was closed")
+        self._incoming.write(data)
+
+    async def _flush(self) -> None:
+        if self._outgoing.pending:
+            self._writer.write(self._outgoing.read())
+            await self._writer.drain()
+
+
+async def _relay(
+    client: _TLSConnection, inner_reader: asyncio.StreamReader, inner_writer: asyncio.StreamWriter
+) -> None:
+    asking = asyncio.ensure_future(_ask(client, inner_writer))
+    telling = asyncio.ensure_future(_tell(inner_reader, client))
+    try:
+        # A client that has only finished sending gets the rest of its answer; one that is gone ends both
+        # directions.
+        await asyncio.wait({asking, telling}, return_when=asyncio.FIRST_COMPLETED)
+        if not asking.done():
+            await asyncio.wait({asking}, timeout=_LINGER_S)
+    finally:
+        for each in (asking, telling):
+            each.cancel()
+        await asyncio.gather(asking, telling, return_exceptions=True)
+        inner_writer.close()
+
+
+async def _refuse(client: _TLSConnection, message: str) -> None:
+    """Answers the first request with an error. Clients drop an answer that comes before their request."""
+    async with asyncio.timeout(_LINGER_S):
+        await client.read()
+        await client.write(raw_error(HTTPStatus.SERVICE_UNAVAILABLE, message))
+        await client.end()
+        await client.gone()
+
+
+async def _ask(client: _TLSConnection, inner: asyncio.StreamWriter) -> None:
+    """Passes on the client's requests; ends when the client is gone."""
+    while data := await client.read():
+        inner.write(data)
+        await inner.drain()
+    inner.write_eof()
+    await client.gone()
+
+
+async def _tell(inner: asyncio.StreamReader, client: _TLSConnection) -> None:
+    while data := await inner.read(_PIECE_BYTES):
+        await client.write(data)
+    await client.end()

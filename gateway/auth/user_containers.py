@@ -1,0 +1,127 @@
+"""What viewers and operators may do with containers: those of the tasks that they see, and no others.
+
+No name or id of theirs reaches an engine. Containers are found through the managers, and exec instances among
+those that the same user created here.
+"""
+
+from typing import NamedTuple
+
+import msgspec
+from aiohttp import web
+
+from pyswarm.common.errors import InvalidArgument, NotFound
+from pyswarm.common.text import excerpt
+from pyswarm.common.types import Task, TaskState, User
+from pyswarm.gateway.auth.revocation import lost_rights
+from pyswarm.gateway.auth.rights import USER, RoleRefused
+from pyswarm.gateway.backend import ASKED, BACKEND, json_response
+from pyswarm.gateway.container_location import EXEC_CREATE_TIMEOUT_S, container_of, engine_of, task_of
+from pyswarm.gateway.docker_json.fields import convert, decode_json
+
+#: How many exec instances of each user are remembered; the oldest are forgotten first.
+MAX_EXECS = 1000
+
+
+class _ExecConfig(msgspec.Struct, rename="pascal", omit_defaults=True):
+    """The engine gets this encoded again, never the client's JSON: it would read ``"privileged"`` or a repeated
+    key differently from the check."""
+
+    cmd: tuple[str, ...] = ()
+    env: tuple[str, ...] = ()
+    user: str = ""
+    working_dir: str = ""
+    privileged: bool = False
+    tty: bool = False
+    console_size: tuple[int, ...] = ()
+    attach_stdin: bool = False
+    attach_stdout: bool = False
+    attach_stderr: bool = False
+    detach: bool = False
+    detach_keys: str = ""
+
+
+class _Exec(NamedTuple):
+    """An exec instance: its node, and the rights with which it was created."""
+
+    node_id: str
+    user: User
+
+
+#: By user name, then by id.
+EXECS = web.AppKey("user_execs", dict[str, dict[str, _Exec]])
+
+
+async def inspect(request: web.Request) -> web.Response:
+    """As much of a container as ``docker exec`` asks for first. The engine's answer would describe the host."""
+    task = await _task(request)
+    return json_response(
+        {
+            "Id": container_of(task),
+            "Name": f"/{task.container_name}",
+            "State": {"Running": task.status.state is TaskState.RUNNING},
+            "Config": {"Image": task.spec.container_spec.image, "Tty": task.spec.container_spec.tty},
+        }
+    )
+
+
+async def stats(request: web.Request) -> web.StreamResponse:
+    """What a container uses of its host."""
+    task = await _task(request)
+    path = f"/containers/{container_of(task)}/stats?{request.rel_url.raw_query_string}"
+    return await request.app[BACKEND].engine.forward(request, await _engine(request, task.node_id), path=path)
+
+
+async def create_exec(request: web.Request) -> web.Response:
+    """Prepares a process in a container, if the leader allows it."""
+    backend, user = request.app[BACKEND], request[USER]
+    # docker-py repeats the container in the body.
+    config = convert(decode_json(await request.read()), _ExecConfig, "exec", {"Container": lambda _: True})
+    if config.privileged:
+        raise RoleRefused(f"user {user.name} has the role {user.role}, and exec --privileged needs the role admin")
+    task = await _task(request)
+    await (await backend.control()).create_exec(task.container_name)
+    created = await backend.engine.ask_json(
+        await _engine(request, task.node_id),
+        "POST",
+        f"/containers/{container_of(task)}/exec",
+        config,
+        api=request[ASKED],
+        timeout_s=EXEC_CREATE_TIMEOUT_S,
+    )
+    execs = request.app[EXECS].setdefault(user.name, {})
+    while len(execs) >= MAX_EXECS:
+        del execs[next(iter(execs))]
+    execs[str(created["Id"])] = _Exec(task.node_id, user)
+    return json_response(created, 201)
+
+
+async def with_exec(request: web.Request) -> web.StreamResponse:
+    """Starts, resizes or inspects one of the user's exec instances."""
+    node_id = node_of_exec(request)
+    # After any other upgrade, the engine would read further requests from the connection.
+    if any(protocol != "tcp" for protocol in request.headers.getall("Upgrade", ())):
+        raise InvalidArgument("the connection of an exec instance can only be upgraded to tcp")
+    return await request.app[BACKEND].engine.forward(request, await _engine(request, node_id))
+
+
+def node_of_exec(request: web.Request) -> str:
+    """The node of the request's exec instance. Raises NotFound unless this user created it, and has lost no rights
+    since."""
+    user, exec_id = request[USER], request.match_info["id"]
+    found = request.app[EXECS].get(user.name, {}).get(exec_id)
+    if found is None or found.user.certificate != user.certificate or lost_rights(found.user, user):
+        raise NotFound(f"No such exec instance: {excerpt(exec_id)}")
+    return found.node_id
+
+
+async def _task(request: web.Request) -> Task:
+    ref = request.match_info["ref"]
+    task = await task_of(await request.app[BACKEND].control(), ref)
+    if task is None:
+        raise NotFound(f"No such container: {excerpt(ref)}")
+    return task
+
+
+async def _engine(request: web.Request, node_id: str) -> str:
+    backend = request.app[BACKEND]
+    return await engine_of(backend, await backend.node.info(), node_id)

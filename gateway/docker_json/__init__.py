@@ -1,0 +1,1 @@
+"""Converts between Docker's JSON and the swarm's objects."""

@@ -1,0 +1,63 @@
+"""What clients are shown about the certificates of the swarm and its nodes: ``TLSInfo`` in Docker's API.
+
+By comparing the two, clients tell which nodes have followed when the root certificate is replaced.
+"""
+
+import base64
+from collections.abc import Sequence
+from functools import lru_cache
+from typing import Any
+
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+
+from pyswarm.common.security.credentials import credentials_of
+from pyswarm.common.security.roots import key_id, roots_in
+from pyswarm.common.types import Cluster, Node
+
+Json = dict[str, Any]
+
+
+class ShownCertificates:
+    """Those of one state of the cluster, which has all root certificates that a node may have."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._root = cluster.root_ca_cert
+        rotation = cluster.root_rotation
+        self._issuer = rotation.new_cert if rotation is not None else self._root
+        present = (rotation.old_cert, rotation.new_cert) if rotation is not None else ()
+        self._by_id = {_id_of(pem): pem for pem in (*cluster.successors, *present, self._root) if pem}
+
+    def of_swarm(self) -> Json:
+        """The root that nodes trust, and the one that issues certificates. The two differ while the second takes
+        the place of the first."""
+        return _tls_info((self._root,), self._issuer) if self._root else {}
+
+    def of_node(self, node: Node) -> Json:
+        """The node's own. Nodes of the first release do not report them, and have the swarm's."""
+        credentials = credentials_of(node.description)
+        if credentials is None:
+            return self.of_swarm()
+        trusted = [self._by_id[root] for root in credentials.trusted if root in self._by_id]
+        return _tls_info(trusted, self._by_id.get(credentials.issuer, b""))
+
+
+def _tls_info(trusted: Sequence[bytes], issuer: bytes) -> Json:
+    subject, key = _names_of(issuer) if issuer else ("", "")
+    return {
+        "TrustRoot": b"".join(trusted).decode(),
+        "CertIssuerSubject": subject,
+        "CertIssuerPublicKey": key,
+    }
+
+
+@lru_cache(maxsize=64)
+def _id_of(pem: bytes) -> str:
+    return key_id(roots_in(pem)[0])
+
+
+@lru_cache(maxsize=64)
+def _names_of(pem: bytes) -> tuple[str, str]:
+    """The subject and the public key of a root certificate."""
+    (root,) = roots_in(pem)
+    key = root.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
+    return base64.b64encode(root.subject.public_bytes()).decode(), base64.b64encode(key).decode()

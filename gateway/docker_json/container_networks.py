@@ -1,0 +1,55 @@
+"""Shows containers with the ids of the cluster's networks, not with those of the engine's bridges.
+
+Clients compare the two. Docker Compose recreates a container whose network has another id than it expects.
+"""
+
+import re
+from typing import Any
+
+import msgspec
+
+from pyswarm.common.errors import PyswarmError
+from pyswarm.common.types.task import SHORT_ID_CHARS
+from pyswarm.gateway.backend import Backend
+from pyswarm.gateway.routes.networks import standing_for
+
+#: The text is searched, not decoded, as a list of containers may have megabytes.
+_NETWORK_ID = re.compile(rb'(?<="NetworkID":")[0-9a-f]{64}(?=")')
+
+
+async def with_cluster_ids(backend: Backend, engine: str, body: bytes) -> bytes:
+    """Returns an engine's description of one or more containers with the cluster's ids of their networks."""
+    ids = backend.network_ids.get(engine, {})
+    if any(found.decode() not in ids for found in _NETWORK_ID.findall(body)):
+        ids = await _read_ids(backend, engine)
+    return _NETWORK_ID.sub(lambda found: ids.get(found[0].decode(), "").encode() or found[0], body)
+
+
+async def with_engine_ids(backend: Backend, engine: str, filters: str) -> str:
+    """Returns the ``filters`` of a list of containers with the engine's ids in ``network``. The engine judges
+    what cannot be read."""
+    try:
+        raw: Any = msgspec.json.decode(filters)
+        wanted = raw["network"]
+    except (msgspec.DecodeError, RecursionError, LookupError, TypeError):
+        return filters
+    ids = await _read_ids(backend, engine)
+
+    def translated(ref: Any) -> Any:
+        is_id = isinstance(ref, str) and len(ref) >= SHORT_ID_CHARS
+        return next((bridge for bridge, network in ids.items() if is_id and network.startswith(ref)), ref)
+
+    if isinstance(wanted, dict):
+        raw["network"] = {translated(ref): chosen for ref, chosen in wanted.items()}
+    elif isinstance(wanted, list):
+        raw["network"] = [translated(ref) for ref in wanted]
+    return msgspec.json.encode(raw).decode()
+
+
+async def _read_ids(backend: Backend, engine: str) -> dict[str, str]:
+    try:
+        listed = await backend.engine.get_json(engine, "/networks")
+    except PyswarmError:
+        return backend.network_ids.get(engine, {})
+    ids = backend.network_ids[engine] = {network["Id"]: standing_for(network) for network in listed or ()}
+    return ids

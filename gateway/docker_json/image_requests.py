@@ -1,0 +1,52 @@
+"""Tells whether the update of a service names its image again, so that a new build of it is rolled out.
+
+Docker's API has no field for that, as its clients look up a tag's digest themselves. Scaling a service, or
+changing its environment, must keep the build that runs.
+"""
+
+import asyncio
+from typing import Any
+from weakref import WeakKeyDictionary
+
+import msgspec
+from aiohttp import web
+
+from pyswarm.common.docker.image import with_tag
+from pyswarm.common.security.registry_auth import AUTH_HEADER
+from pyswarm.common.types import ServiceSpec
+from pyswarm.gateway.backend import flag
+from pyswarm.gateway.docker_json import service_views
+from pyswarm.gateway.docker_json.specs import member, service_spec
+
+#: The image that each connection last asked a registry about.
+_looked_up: WeakKeyDictionary[asyncio.BaseTransport, str] = WeakKeyDictionary()
+
+
+def note_lookup(request: web.Request, image: str) -> None:
+    """Remembers that the client asks for an image's digest."""
+    if request.transport is not None:
+        _looked_up[request.transport] = with_tag(image)
+
+
+def names_image(request: web.Request, raw: Any, given: ServiceSpec, present: ServiceSpec | None) -> bool:
+    """Whether the update asks for the newest build of its image. ``given`` is the spec that was read from ``raw``;
+    ``present`` is None if the client is not one of Docker's."""
+    looked_up = _looked_up.pop(request.transport, "") if request.transport is not None else ""
+    if "resolveImage" in request.query:
+        return flag(request, "resolveImage")
+    if looked_up == with_tag(given.image):
+        # 'docker service update --image' looks the image up first, on the same connection.
+        return True
+    if not member(member(raw, "TaskTemplate"), "Runtime"):
+        # Every spec that we show has a runtime. So this one was written from a file, as by 'docker stack deploy'.
+        return True
+    # Without a lookup, 'docker service update --image' changes nothing. 'docker service scale' may not
+    # either, but it says nothing about credentials.
+    is_update = "registryAuthFrom" in request.query or bool(request.headers.get(AUTH_HEADER))
+    return present is not None and is_update and given == _sent_back(present)
+
+
+def _sent_back(spec: ServiceSpec) -> ServiceSpec:
+    """The spec as it arrives from a client that has read it and changed nothing."""
+    shown = msgspec.json.decode(msgspec.json.encode(service_views.service_spec(spec)))
+    return msgspec.structs.replace(service_spec(shown, spec), pyswarm=spec.pyswarm)

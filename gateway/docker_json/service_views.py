@@ -1,0 +1,231 @@
+"""Services and tasks as Docker's JSON; ``views`` has the other objects."""
+
+from collections.abc import Iterable, Mapping
+
+import msgspec
+from msgspec.structs import replace
+
+from pyswarm.common.docker.secret_versions import file_of, number_of, split_name
+from pyswarm.common.types import (
+    SECOND_NS,
+    ContainerSpec,
+    EndpointSpec,
+    FileTarget,
+    Network,
+    PortConfig,
+    Service,
+    ServiceSpec,
+    ServiceStatus,
+    Task,
+    UpdateConfig,
+)
+from pyswarm.gateway.docker_json import views
+from pyswarm.gateway.docker_json.specs import EXTRAS
+from pyswarm.gateway.docker_json.views import Json, extras, head, plain
+
+
+def _task_template(spec: ServiceSpec) -> Json:
+    template = spec.task_template
+    view = plain(template)
+    view["ContainerSpec"] = {"Image": "", **view.get("ContainerSpec", {}), **_references(template.container_spec)}
+    view["Resources"] = {"Limits": {}, "Reservations": {}, **view.get("Resources", {})}
+    view["RestartPolicy"] = {"Condition": template.restart_policy.condition, **view.get("RestartPolicy", {})}
+    view["ForceUpdate"] = template.force_update
+    view["Runtime"] = template.runtime or "container"
+    # Clients read its fields without checking whether it exists.
+    view["Placement"] = plain(template.placement)
+    return view
+
+
+def _references(spec: ContainerSpec) -> Json:
+    """The secrets and configs of a container, if there are any, by id and name."""
+    secrets = [_reference("Secret", ref.file, ref.secret_id, ref.secret_name) for ref in spec.secrets]
+    configs = [_reference("Config", ref.file, ref.config_id, ref.config_name) for ref in spec.configs]
+    return {name: refs for name, refs in (("Secrets", secrets), ("Configs", configs)) if refs}
+
+
+def _reference(kind: str, file: FileTarget, version: str, name: str) -> Json:
+    """A reference. One that follows new versions always has the id of the secret or config itself."""
+    view = {"File": _file_target(file), f"{kind}ID": version, f"{kind}Name": name}
+    if split_name(name)[1] or number_of(version) == 1:
+        return view
+    return {**view, f"{kind}ID": file_of(version), EXTRAS: {"Version": number_of(version)}}
+
+
+def _file_target(file: FileTarget) -> Json:
+    return {"Name": file.name, "UID": file.uid, "GID": file.gid, "Mode": file.mode}
+
+
+def _update_config(config: UpdateConfig) -> Json:
+    return {
+        "Parallelism": config.parallelism,
+        "Delay": config.delay_ns,
+        "FailureAction": config.failure_action,
+        "Monitor": config.monitor_ns,
+        "MaxFailureRatio": config.max_failure_ratio,
+        "Order": config.order,
+    }
+
+
+def _ports(ports: Iterable[PortConfig]) -> Json:
+    """The ports under their key, which is missing without ports, as with Docker."""
+    shown = [_port(port) for port in ports]
+    return {"Ports": shown} if shown else {}
+
+
+def _port(port: PortConfig) -> Json:
+    view: Json = {"Name": port.name} if port.name else {}
+    view |= {"Protocol": port.protocol, "TargetPort": port.target_port}
+    if port.published_port:
+        view["PublishedPort"] = port.published_port
+    if port.host_ip:
+        view["HostIP"] = port.host_ip
+    return {**view, "PublishMode": port.publish_mode}
+
+
+def service_spec(spec: ServiceSpec, defaults: bool = False) -> Json:
+    """The spec; with ``defaults``, fields that were left out have the values that apply."""
+    view: Json = {
+        "Name": spec.name,
+        "Labels": spec.labels,
+        "TaskTemplate": _task_template(spec),
+        "Mode": _mode(spec),
+    }
+    if spec.update_config is not None or defaults:
+        view["UpdateConfig"] = _update_config(spec.update_config or UpdateConfig())
+    if spec.rollback_config is not None or defaults:
+        view["RollbackConfig"] = _update_config(spec.rollback_config or UpdateConfig())
+    if spec.mode.is_job:
+        view.pop("UpdateConfig", None)
+        view.pop("RollbackConfig", None)
+    if spec.endpoint_spec is not None or defaults:
+        endpoint = spec.endpoint_spec or EndpointSpec()
+        view["EndpointSpec"] = {"Mode": endpoint.mode or "vip", **_ports(endpoint.ports)}
+    if defaults:
+        template = view["TaskTemplate"]
+        template["ContainerSpec"].setdefault("StopGracePeriod", 10 * SECOND_NS)
+        template["ContainerSpec"]["Isolation"] = "default"
+        template["RestartPolicy"].setdefault("Delay", 5 * SECOND_NS)
+        template["RestartPolicy"].setdefault("MaxAttempts", 0)
+    return view | extras(replace(spec.pyswarm, image_key="", image_rebuilt=False))
+
+
+def _mode(spec: ServiceSpec) -> Json:
+    """The mode. Clients read the numbers of a job without checking whether they exist."""
+    match spec.mode.kind:
+        case "global":
+            return {"Global": {}}
+        case "global-job":
+            return {"GlobalJob": {}}
+        case "replicated-job":
+            return {"ReplicatedJob": {"MaxConcurrent": spec.max_concurrent, "TotalCompletions": spec.completions}}
+        case _:
+            return {"Replicated": {"Replicas": spec.replicas}}
+
+
+def _endpoint(obj: Service, spec: Json) -> Json:
+    """The endpoint. Virtual IPs without an address are left out, as Prometheus' service discovery fails on
+    them."""
+    view: Json = {"Spec": spec.get("EndpointSpec", {}), **_ports(obj.endpoint.ports)}
+    vips = [{"NetworkID": vip.network_id, "Addr": vip.addr} for vip in obj.endpoint.virtual_ips if vip.addr]
+    if vips:
+        view["VirtualIPs"] = vips
+    return view
+
+
+def service(obj: Service, status: Json | None = None, defaults: bool = False) -> Json:
+    """A service; ``status`` is its ``ServiceStatus`` when the client asked for it."""
+    spec = service_spec(obj.spec, defaults)
+    view = {**head(obj), "Spec": spec, "Endpoint": _endpoint(obj, spec)}
+    if obj.previous_spec is not None:
+        view["PreviousSpec"] = service_spec(obj.previous_spec, defaults)
+    if obj.update_status is not None:
+        view["UpdateStatus"] = plain(obj.update_status)
+    # Clients tell jobs from services by this field.
+    if obj.job_status is not None:
+        view["JobStatus"] = {
+            "JobIteration": plain(obj.job_status.job_iteration),
+            "LastExecution": msgspec.to_builtins(obj.job_status.last_execution),
+        }
+    if status is not None:
+        view["ServiceStatus"] = status
+    return view
+
+
+def with_networks_beside(view: Json) -> Json:
+    """Adds the networks beside the task template, where old clients look for them."""
+    specs = {name: view[name] for name in ("Spec", "PreviousSpec") if name in view}
+    return view | {
+        name: {**spec, "Networks": spec["TaskTemplate"]["Networks"]}
+        for name, spec in specs.items()
+        if spec["TaskTemplate"].get("Networks")
+    }
+
+
+def service_status(obj: ServiceStatus) -> Json:
+    """How many tasks run, should run and are complete."""
+    return {
+        "RunningTasks": obj.running_tasks,
+        "DesiredTasks": obj.desired_tasks,
+        "CompletedTasks": obj.completed_tasks,
+    }
+
+
+def task(obj: Task, networks: Mapping[str, Network]) -> Json:
+    """A task; ``networks`` are those it may be attached to, by id."""
+    spec = ServiceSpec(task_template=obj.spec)
+    status: Json = {
+        "Timestamp": msgspec.to_builtins(obj.status.timestamp),
+        "State": obj.status.state.value,
+        "Message": obj.status.message,
+        "PortStatus": _ports(obj.status.port_status),
+    }
+    if obj.status.err:
+        status["Err"] = obj.status.err
+    if obj.status.container_status is not None:
+        container = obj.status.container_status
+        status["ContainerStatus"] = {
+            "ContainerID": container.container_id,
+            "PID": container.pid,
+            "ExitCode": container.exit_code,
+        }
+    view: Json = {
+        **head(obj),
+        "Labels": {},
+        "Spec": _task_template(spec),
+        "ServiceID": obj.service_id,
+        "Status": status,
+        "DesiredState": obj.desired_state.value,
+    }
+    # As with Docker, zeros are left out, and thus the first slot of a job.
+    if obj.number:
+        view["Slot"] = obj.number
+    if obj.job_iteration is not None:
+        view["JobIteration"] = {"Index": obj.job_iteration} if obj.job_iteration else {}
+    if obj.generic_resources:
+        view["GenericResources"] = [plain(resource) for resource in obj.generic_resources]
+    if obj.node_id:
+        view["NodeID"] = obj.node_id
+    attachments = [
+        {"Network": views.attached_network(networks[n.network_id]), "Addresses": [n.addr] if n.addr else []}
+        for n in obj.networks
+        if n.network_id in networks
+    ]
+    if attachments:
+        view["NetworksAttachments"] = attachments
+    return view | {EXTRAS: _explanation(obj)}
+
+
+def _explanation(obj: Task) -> Json:
+    """Why the task exists, what it waits for, and what was decided about it. Docker does not have this."""
+    view: Json = {"Name": obj.name, "SpecVersion": obj.spec_version}
+    for name, text in (
+        ("Reason", obj.reason),
+        ("StopReason", obj.stop_reason),
+        ("WaitingFor", obj.waiting_for),
+    ):
+        if text:
+            view[name] = text
+    if obj.history:
+        view["History"] = [plain(event) for event in obj.history]
+    return view

@@ -1,0 +1,359 @@
+"""Reads specs as clients send them into the objects that the cluster stores."""
+
+from typing import Annotated, Any
+
+from msgspec import Meta
+from msgspec.structs import asdict, replace
+
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.types import (
+    CASettings,
+    ClusterExtras,
+    ClusterSpec,
+    ConfigSpec,
+    Driver,
+    ExternalCA,
+    FileTarget,
+    NetworkSpec,
+    NodeSpec,
+    RaftSettings,
+    SecretSpec,
+    ServiceSpec,
+)
+from pyswarm.common.types.base import Object
+from pyswarm.common.types.cluster import ALLOWED_AT_INIT
+from pyswarm.common.types.network import IPAMConfig
+from pyswarm.gateway.docker_json.fields import Harmless, convert, is_empty, not_supported
+
+#: The key for what Docker does not have, in specs of services, nodes and swarms and in task templates.
+EXTRAS = "Pyswarm"
+
+#: Values without effect of fields that are not stored, where those are not just the empty ones.
+_SERVICE_HARMLESS: Harmless = {
+    # Only Windows has other values.
+    "TaskTemplate.ContainerSpec.Isolation": lambda v: v in ("", "default"),
+    # Which version the tasks have, which the cluster decides.
+    "TaskTemplate.ContainerSpec.Secrets.Pyswarm": lambda _v: True,
+    "TaskTemplate.ContainerSpec.Configs.Pyswarm": lambda _v: True,
+}
+
+
+def service_spec(raw: Any, present: ServiceSpec | None = None) -> ServiceSpec:
+    """Reads a service spec, with Docker's meaning of absent fields; raises InvalidArgument for what is not
+    supported.
+
+    Stock clients drop what is under ``Pyswarm`` when they send a spec back. So where the key is absent, the value
+    in the ``present`` spec is kept.
+    """
+    if not isinstance(raw, dict):
+        raise InvalidArgument("invalid service spec: it must be an object")
+    raw = _networks_in_template(raw)
+    for name in ("UpdateConfig", "RollbackConfig"):
+        if isinstance(raw.get(name), dict):
+            raw = {**raw, name: _update_config(raw[name])}
+    template = raw.get("TaskTemplate")
+    if isinstance(template, dict) and isinstance(template.get("RestartPolicy"), dict):
+        policy = {k: v for k, v in template["RestartPolicy"].items() if not (k == "Condition" and v == "")}
+        raw = {**raw, "TaskTemplate": {**template, "RestartPolicy": policy}}
+    if isinstance(raw.get("EndpointSpec"), dict):
+        raw = {**raw, "EndpointSpec": _ports_with_defaults(raw["EndpointSpec"])}
+    spec = convert(raw, ServiceSpec, "service spec", _SERVICE_HARMLESS)
+    if spec.task_template.runtime == "container":
+        # Clients are shown this value, and send it back.
+        spec = replace(spec, task_template=replace(spec.task_template, runtime=""))
+    elif spec.task_template.runtime:
+        raise not_supported(f"Runtime {spec.task_template.runtime}")
+    if present is not None and not has_key(raw, EXTRAS):
+        spec = replace(spec, pyswarm=present.pyswarm)
+    if present is not None and not has_key(member(raw, "TaskTemplate"), EXTRAS):
+        options = present.task_template.pyswarm
+        spec = replace(spec, task_template=replace(spec.task_template, pyswarm=options))
+    return with_owners(spec)
+
+
+def has_key(raw: Any, name: str) -> bool:
+    """Whether an object has a key, regardless of case, even if its value is null."""
+    return isinstance(raw, dict) and any(key.lower() == name.lower() for key in raw)
+
+
+def needs_present(raw: Any) -> bool:
+    """Whether ``service_spec`` needs the present spec, to keep parts of it."""
+    return not has_key(raw, EXTRAS) or not has_key(member(raw, "TaskTemplate"), EXTRAS)
+
+
+def member(raw: Any, name: str) -> Any:
+    """The value of a key, regardless of case; None if ``raw`` does not have it, or is not an object."""
+    pairs = raw.items() if isinstance(raw, dict) else ()
+    return next((value for key, value in pairs if key.lower() == name.lower()), None)
+
+
+def with_owners(spec: ServiceSpec) -> ServiceSpec:
+    """Replaces empty owners of secrets and configs by root."""
+    container = spec.task_template.container_spec
+    if not container.secrets and not container.configs:
+        return spec
+    container = replace(
+        container,
+        secrets=tuple(replace(ref, file=_owned(ref.file)) for ref in container.secrets),
+        configs=tuple(replace(ref, file=_owned(ref.file)) for ref in container.configs),
+    )
+    return replace(spec, task_template=replace(spec.task_template, container_spec=container))
+
+
+def _owned(file: FileTarget) -> FileTarget:
+    return replace(file, uid=file.uid or "0", gid=file.gid or "0")
+
+
+def secret_spec(raw: Any) -> SecretSpec:
+    """Reads the spec of a secret, whose content is in base64."""
+    spec = convert(raw, SecretSpec, "secret spec")
+    return replace(spec, templating=_chosen(spec.templating))
+
+
+def config_spec(raw: Any) -> ConfigSpec:
+    """Reads the spec of a config."""
+    spec = convert(raw, ConfigSpec, "config spec")
+    return replace(spec, templating=_chosen(spec.templating))
+
+
+def _ports_with_defaults(endpoint: dict[str, Any]) -> dict[str, Any]:
+    """Drops an empty protocol or mode of a port, which means the default as an absent one does."""
+    ports = endpoint.get("Ports")
+    if not isinstance(ports, list):
+        return endpoint
+    optional = ("Protocol", "PublishMode")
+    return {
+        **endpoint,
+        "Ports": [
+            {k: v for k, v in port.items() if not (k in optional and v == "")} if isinstance(port, dict) else port
+            for port in ports
+        ],
+    }
+
+
+def _networks_in_template(raw: dict[str, Any]) -> dict[str, Any]:
+    """Moves networks that old clients put beside the task template into it."""
+    networks = raw.get("Networks")
+    template = raw.get("TaskTemplate") or {}
+    if not networks or not isinstance(template, dict):
+        return raw
+    rest = {k: v for k, v in raw.items() if k != "Networks"}
+    # Such a client is shown the networks in both places, and sends both back.
+    return {**rest, "TaskTemplate": {**template, "Networks": template.get("Networks") or networks}}
+
+
+def _update_config(raw: dict[str, Any]) -> dict[str, Any]:
+    """Absent is zero in Docker's JSON, and zero means the default, except for the parallelism, where it means
+    all."""
+    filled = {"Parallelism": 0, **raw}
+    return {k: v for k, v in filled.items() if k == "Parallelism" or not is_empty(v)}
+
+
+class _IPAM(Object, frozen=True):
+    driver: str = ""
+    config: tuple[IPAMConfig, ...] = ()
+
+
+class NetworkRequest(Object, frozen=True):
+    """The body of ``POST /networks/create``, as far as it applies to cluster networks."""
+
+    name: str = ""
+    driver: str = ""
+    scope: str = ""
+    internal: bool = False
+    attachable: bool = False
+    ingress: bool = False
+    ipam: _IPAM = _IPAM()
+    options: dict[str, str] = {}
+    labels: dict[str, str] = {}
+
+
+_NETWORK_HARMLESS: Harmless = {
+    "CheckDuplicate": lambda _v: True,  # names are unique in a cluster anyway
+    "EnableIPv4": lambda v: v is True,
+}
+
+
+def network_spec(raw: Any) -> NetworkSpec:
+    """Reads the spec of a cluster network."""
+    request = convert(raw, NetworkRequest, "network", _NETWORK_HARMLESS)
+    if request.ipam.driver not in ("", "default"):
+        raise not_supported(f"IPAM driver {request.ipam.driver}")
+    return NetworkSpec(
+        name=request.name,
+        labels=request.labels,
+        driver=request.driver,
+        internal=request.internal,
+        attachable=request.attachable,
+        ingress=request.ingress,
+        options=request.options,
+        ipam=tuple(config for config in request.ipam.config if config != IPAMConfig()),
+    )
+
+
+def node_spec(raw: Any, present: NodeSpec | None = None) -> NodeSpec:
+    """Reads the spec of a node. Clients always send role and availability, and Docker refuses a spec without them.
+    As with services, the present values of pyswarm's own fields are kept when they are not sent."""
+    spec = convert(raw, NodeSpec, "node spec")
+    if present is not None and not has_key(raw, EXTRAS):
+        spec = replace(spec, pyswarm=present.pyswarm)
+    for name in ("Role", "Availability"):
+        if not (isinstance(raw, dict) and raw.get(name)):
+            raise InvalidArgument(f"invalid node spec: {name} is missing")
+    return spec
+
+
+class _Orchestration(Object, frozen=True):
+    task_history_retention_limit: int | None = None
+
+
+class _Dispatcher(Object, frozen=True):
+    heartbeat_period_ns: int = 0
+
+
+class _CAConfig(Object, frozen=True):
+    node_cert_expiry_ns: int = 0
+    force_rotate: Annotated[int, Meta(ge=0)] = 0
+    external_cas: tuple[ExternalCA, ...] = ()
+    #: A root certificate to change to, and its key. They are never shown.
+    signing_ca_cert: str = ""
+    signing_ca_key: str = ""
+
+
+class _EncryptionConfig(Object, frozen=True):
+    auto_lock_managers: bool = False
+
+
+class _TaskDefaults(Object, frozen=True):
+    log_driver: Driver | None = None
+
+
+class _Raft(Object, frozen=True):
+    snapshot_interval: int = 0
+    keep_old_snapshots: int | None = None
+    log_entries_for_slow_followers: int = 0
+    election_tick: int = 0
+    heartbeat_tick: int = 0
+
+
+class SwarmSpec(Object, frozen=True):
+    """A cluster's settings in Docker's shape."""
+
+    name: str = ""
+    labels: dict[str, str] = {}
+    orchestration: _Orchestration = _Orchestration()
+    dispatcher: _Dispatcher = _Dispatcher()
+    ca_config: _CAConfig = _CAConfig()
+    task_defaults: _TaskDefaults = _TaskDefaults()
+    raft: _Raft = _Raft()
+    encryption_config: _EncryptionConfig = _EncryptionConfig()
+    pyswarm: ClusterExtras = ClusterExtras()
+
+
+def cluster_spec(raw: Any, present: ClusterSpec | None = None) -> ClusterSpec:
+    """Reads a cluster's settings. Zero or absent ones get the defaults; absent ones of pyswarm's own are kept."""
+    spec = to_cluster_spec(convert(raw, SwarmSpec, "swarm spec"))
+    if present is not None and not has_key(raw, EXTRAS):
+        spec = replace(spec, pyswarm=present.pyswarm)
+    return spec
+
+
+def first_cluster_spec(raw: Any, given: SwarmSpec) -> ClusterSpec:
+    """The settings of a new cluster: ``given``, which was read from ``raw``, with today's default policy.
+
+    Raises InvalidArgument for a signing certificate of the user's own, which clients give only later.
+    """
+    if given.ca_config.signing_ca_cert or given.ca_config.signing_ca_key:
+        raise InvalidArgument(
+            "a new swarm begins with a root certificate of its own: change to yours afterwards, with 'pyswarm "
+            "swarm ca --rotate --ca-cert FILE --ca-key FILE'"
+        )
+    spec = to_cluster_spec(given)
+    if has_key(member(member(raw, EXTRAS), "Policy"), "Allowed"):
+        return spec
+    policy = replace(spec.pyswarm.policy, allowed=ALLOWED_AT_INIT)
+    return replace(spec, pyswarm=replace(spec.pyswarm, policy=policy))
+
+
+def to_cluster_spec(given: SwarmSpec) -> ClusterSpec:
+    """Converts Docker's form to the stored one."""
+    default = ClusterSpec()
+    limit = given.orchestration.task_history_retention_limit
+    return ClusterSpec(
+        name=given.name or default.name,
+        labels=given.labels,
+        task_history_limit=default.task_history_limit if limit is None else limit,
+        heartbeat_period_ns=given.dispatcher.heartbeat_period_ns or default.heartbeat_period_ns,
+        node_cert_expiry_ns=given.ca_config.node_cert_expiry_ns or default.node_cert_expiry_ns,
+        pyswarm=given.pyswarm,
+        log_driver=_chosen(given.task_defaults.log_driver),
+        auto_lock_managers=given.encryption_config.auto_lock_managers,
+        raft=RaftSettings(**{name: value for name, value in asdict(given.raft).items() if value}),
+        ca=CASettings(force_rotate=given.ca_config.force_rotate, external_cas=given.ca_config.external_cas),
+    )
+
+
+def new_root(raw: Any) -> tuple[bytes, bytes]:
+    """The root certificate that a swarm spec asks to change to, and its key; empty if there is none."""
+    config = convert(raw, SwarmSpec, "swarm spec").ca_config
+    return config.signing_ca_cert.encode(), config.signing_ca_key.encode()
+
+
+def _chosen(driver: Driver | None) -> Driver | None:
+    """None for a driver without a name and options, which means that none was chosen."""
+    return None if driver == Driver() else driver
+
+
+def given_settings(given: SwarmSpec) -> tuple[str, ...]:
+    """The settings that differ from the defaults, by the CLI's option or, without one, by their name in the
+    API."""
+    settings = {
+        "--task-history-limit": given.orchestration.task_history_retention_limit is not None,
+        "--dispatcher-heartbeat": bool(given.dispatcher.heartbeat_period_ns),
+        "--cert-expiry": bool(given.ca_config.node_cert_expiry_ns),
+        "--external-ca": bool(given.ca_config.external_cas),
+        "Spec.Name": bool(given.name),
+        "Spec.Labels": bool(given.labels),
+        "--log-driver": _chosen(given.task_defaults.log_driver) is not None,
+        "--max-snapshots": given.raft.keep_old_snapshots is not None,
+        "--snapshot-interval": bool(given.raft.snapshot_interval),
+        "--autolock": given.encryption_config.auto_lock_managers,
+        "--allow": given.pyswarm != ClusterExtras(),
+    }
+    return tuple(name for name, is_given in settings.items() if is_given)
+
+
+class SwarmInitRequest(Object, frozen=True):
+    """The body of ``POST /swarm/init``; ``etcd_endpoints`` is pyswarm's own."""
+
+    listen_addr: str = ""
+    advertise_addr: str = ""
+    data_path_addr: str = ""
+    data_path_port: int = 0
+    force_new_cluster: bool = False
+    default_addr_pool: tuple[str, ...] = ()
+    subnet_size: int = 0
+    availability: str = ""
+    auto_lock_managers: bool = False
+    spec: SwarmSpec = SwarmSpec()
+    etcd_endpoints: tuple[str, ...] = ()
+
+
+class SwarmJoinRequest(Object, frozen=True):
+    """The body of ``POST /swarm/join``."""
+
+    listen_addr: str = ""
+    advertise_addr: str = ""
+    data_path_addr: str = ""
+    remote_addrs: tuple[str, ...] = ()
+    join_token: str = ""
+    availability: str = ""
+
+
+class SwarmUnlockRequest(Object, frozen=True):
+    """The body of ``POST /swarm/unlock``."""
+
+    unlock_key: str = ""
+
+    def __repr__(self) -> str:
+        return "SwarmUnlockRequest(...)"

@@ -1,0 +1,279 @@
+"""Objects as Docker's JSON, with every field that stock clients read, even if its value is the default.
+
+If a client sends a spec back unchanged, nothing changes (``specs`` reads them).
+"""
+
+import base64
+from collections.abc import Iterable
+from typing import Any
+
+import msgspec
+from msgspec.structs import asdict, replace
+
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.security.credentials import is_credentials, is_locked
+from pyswarm.common.types import (
+    Cluster,
+    ClusterSpec,
+    Config,
+    ConfigSpec,
+    FileHistory,
+    GenericResource,
+    Network,
+    NetworkSpec,
+    Node,
+    NodeState,
+    Object,
+    PluginDescription,
+    Secret,
+    SecretSpec,
+    Service,
+    Task,
+)
+from pyswarm.common.types.base import docker_name
+from pyswarm.common.types.network import IPAMConfig
+from pyswarm.gateway.docker_json.specs import EXTRAS
+
+Json = dict[str, Any]
+VXLAN_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
+_NO_HISTORY = FileHistory()
+
+
+def plain(obj: Object) -> Json:
+    """The fields of ``obj`` that are not defaults, under Docker's names."""
+    return msgspec.to_builtins(obj)  # type: ignore[no-any-return]
+
+
+def extras(obj: Object) -> Json:
+    """What Docker does not have, under a key of its own, which is missing if there is nothing."""
+    view = plain(obj)
+    return {EXTRAS: view} if view else {}
+
+
+def head(obj: Service | Network | Node | Task | Cluster | Secret | Config) -> Json:
+    return {
+        "ID": obj.id,
+        "Version": {"Index": obj.version.index},
+        "CreatedAt": msgspec.to_builtins(obj.created_at),
+        "UpdatedAt": msgspec.to_builtins(obj.updated_at),
+    }
+
+
+# --- networks
+
+
+def _ipam(obj: Network) -> list[IPAMConfig]:
+    if not obj.subnet:
+        return list(obj.spec.ipam)
+    asked = obj.spec.ipam[0] if obj.spec.ipam else IPAMConfig()
+    return [replace(asked, subnet=obj.subnet, gateway=obj.gateway)]
+
+
+def _ipam_config(config: IPAMConfig) -> Json:
+    fields = {"Subnet": config.subnet, "IPRange": config.ip_range, "Gateway": config.gateway}
+    shown: Json = {name: value for name, value in fields.items() if value}
+    if config.auxiliary_addresses:
+        shown["AuxiliaryAddresses"] = config.auxiliary_addresses
+    return shown
+
+
+def _attached_ipam_config(config: IPAMConfig) -> Json:
+    """Docker uses other names here, and leaves out the addresses that are in use elsewhere."""
+    fields = {"Subnet": config.subnet, "Range": config.ip_range, "Gateway": config.gateway}
+    return {name: value for name, value in fields.items() if value}
+
+
+def _network_options(obj: Network) -> dict[str, str]:
+    return {**({VXLAN_OPTION: str(obj.vni)} if obj.vni else {}), **obj.spec.options}
+
+
+def _swarm_network_spec(spec: NetworkSpec) -> Json:
+    view: Json = {"Name": spec.name, "Labels": spec.labels, "DriverConfiguration": {"Name": spec.driver}}
+    for name, value in (
+        ("Internal", spec.internal),
+        ("Attachable", spec.attachable),
+        ("Ingress", spec.ingress),
+    ):
+        if value:
+            view[name] = value
+    view["IPAMOptions"] = {"Driver": {"Name": "default"}}
+    view["Scope"] = "swarm"
+    return view
+
+
+def attached_network(obj: Network) -> Json:
+    """A network as part of a task's attachment."""
+    return {
+        **head(obj),
+        "Spec": _swarm_network_spec(obj.spec),
+        "DriverState": {"Name": obj.spec.driver, "Options": _network_options(obj)},
+        "IPAMOptions": {"Driver": {"Name": "default"}, "Configs": [_attached_ipam_config(c) for c in _ipam(obj)]},
+    }
+
+
+def network(obj: Network, containers: Json | None = None, peers: list[Json] | None = None) -> Json:
+    """A network as in ``/networks``, where the engine's own are listed too."""
+    view: Json = {
+        "Name": obj.spec.name,
+        "Id": obj.id,
+        "Created": msgspec.to_builtins(obj.created_at),
+        "Scope": "swarm",
+        "Driver": obj.spec.driver,
+        "EnableIPv4": True,
+        "EnableIPv6": False,
+        "IPAM": {"Driver": "default", "Options": None, "Config": [_ipam_config(c) for c in _ipam(obj)]},
+        "Internal": obj.spec.internal,
+        "Attachable": obj.spec.attachable,
+        "Ingress": obj.spec.ingress,
+        "ConfigFrom": {"Network": ""},
+        "ConfigOnly": False,
+        "Containers": containers,
+        "Options": _network_options(obj),
+        "Labels": obj.spec.labels,
+    }
+    if peers is not None:
+        view["Peers"] = peers
+    return view
+
+
+def predefined_network(name: str) -> Json:
+    """A network that every engine has, for use by services. The stock client asks for it before it uses it."""
+    shown = Network(id=name, spec=NetworkSpec(name=name, driver=name if name != "none" else "null"))
+    return network(shown)
+
+
+# --- secrets and configs
+
+
+def secret(obj: Secret, history: FileHistory = _NO_HISTORY) -> Json:
+    """A secret, without its content."""
+    spec = {"Name": obj.spec.name, "Labels": obj.spec.labels, **_templating(obj.spec)}
+    return {**head(obj), "Spec": spec, **_versions(obj, history)}
+
+
+def config(obj: Config, history: FileHistory = _NO_HISTORY) -> Json:
+    """A config, with its content in base64."""
+    spec = {"Name": obj.spec.name, "Labels": obj.spec.labels, "Data": base64.b64encode(obj.spec.data).decode()}
+    return {**head(obj), "Spec": {**spec, **_templating(obj.spec)}, **_versions(obj, history)}
+
+
+def _versions(obj: Secret | Config, history: FileHistory) -> Json:
+    """Which version this is, and those that are kept; nothing for a content that never changed, as with Docker."""
+    if obj.number < 2:
+        return {}
+    shown = [
+        {
+            "Number": version.number,
+            "CreatedAt": msgspec.to_builtins(version.created_at),
+            "Services": list(version.services),
+            "Left": [{"Service": one.service, "Why": one.why} for one in version.left],
+        }
+        for version in history.versions
+    ]
+    extras: Json = {"Version": obj.number, **({"Versions": shown} if shown else {})}
+    if STACK_LABEL in obj.spec.labels and not obj.deployed_with:
+        extras["ChangedSinceDeploy"] = True
+    return {EXTRAS: extras}
+
+
+def _templating(spec: SecretSpec | ConfigSpec) -> Json:
+    return {"Templating": {"Name": spec.templating.name}} if spec.templating is not None else {}
+
+
+# --- nodes and the cluster
+
+
+def _generic(resources: Iterable[GenericResource]) -> Json:
+    shown = [plain(resource) for resource in resources]
+    return {"GenericResources": shown} if shown else {}
+
+
+def _plugins(plugins: Iterable[PluginDescription]) -> Json:
+    shown = [{"Type": plugin.type, "Name": plugin.name} for plugin in plugins if not is_credentials(plugin)]
+    return {"Plugins": shown} if shown else {}
+
+
+def node(obj: Node, tls_info: Json) -> Json:
+    """A node, with what ``gateway.docker_json.certificates`` shows about its certificate."""
+    description = obj.description
+    view: Json = {
+        **head(obj),
+        "Spec": {
+            "Labels": obj.spec.labels,
+            "Role": obj.spec.role.value,
+            "Availability": obj.spec.availability.value,
+            **extras(obj.spec.pyswarm),
+        },
+        "Description": {
+            "Hostname": description.hostname,
+            "Platform": {"Architecture": description.platform.architecture, "OS": description.platform.os},
+            "Resources": {
+                "NanoCPUs": description.resources.nano_cpus,
+                "MemoryBytes": description.resources.memory_bytes,
+                **_generic(description.resources.generic_resources),
+            },
+            "Engine": {
+                "EngineVersion": description.engine.engine_version,
+                "Labels": description.engine.labels,
+                **_plugins(description.engine.plugins),
+            },
+            "TLSInfo": tls_info,
+        },
+        "Status": {"State": obj.status.state.value, "Addr": obj.status.addr},
+    }
+    if obj.spec.name:
+        view["Spec"]["Name"] = obj.spec.name
+    message = obj.status.message or "; ".join(filter(None, (description.engine_error, description.role_error)))
+    if message:
+        view["Status"]["Message"] = message
+    if description.role_error:
+        # Not in Docker's API: tells a node whose engine is down from one whose role is not in effect.
+        view["Status"]["RoleError"] = description.role_error
+    if obj.manager_status is not None:
+        view["ManagerStatus"] = {
+            "Reachability": "unreachable" if obj.status.is_away else obj.manager_status.reachability,
+            "Addr": obj.manager_status.addr,
+        }
+        if obj.manager_status.leader:
+            view["ManagerStatus"]["Leader"] = True
+        elif is_locked(description) and obj.status.state is NodeState.READY:
+            # Not in Docker's API, where the host of a locked manager is down.
+            view["ManagerStatus"]["Locked"] = True
+    return view
+
+
+def swarm_spec(spec: ClusterSpec) -> Json:
+    """A cluster's settings in Docker's form."""
+    policy, driver = spec.pyswarm.policy, spec.log_driver
+    defaults = {"LogDriver": {"Name": driver.name, "Options": driver.options}} if driver is not None else {}
+    return {
+        "Name": spec.name,
+        "Labels": spec.labels,
+        "Orchestration": {"TaskHistoryRetentionLimit": spec.task_history_limit},
+        "Raft": {docker_name(name): value for name, value in asdict(spec.raft).items()},
+        "Dispatcher": {"HeartbeatPeriod": spec.heartbeat_period_ns},
+        "CAConfig": {"NodeCertExpiry": spec.node_cert_expiry_ns, **plain(spec.ca)},
+        "TaskDefaults": defaults,
+        "EncryptionConfig": {"AutoLockManagers": spec.auto_lock_managers},
+        # Complete, so that clients need not know the defaults.
+        "Pyswarm": {"Policy": {"Allowed": list(policy.allowed), "Nodes": policy.nodes}},
+    }
+
+
+def cluster_info(obj: Cluster, tls_info: Json) -> Json:
+    """The cluster as part of ``/info``, without join tokens."""
+    return {
+        **head(obj),
+        "Spec": swarm_spec(obj.spec),
+        "TLSInfo": tls_info,
+        "RootRotationInProgress": obj.root_rotation is not None,
+        "DefaultAddrPool": list(obj.default_addr_pool),
+        "SubnetSize": obj.subnet_size,
+        "DataPathPort": obj.data_path_port,
+    }
+
+
+def swarm(obj: Cluster, tls_info: Json) -> Json:
+    """The cluster as in ``GET /swarm``."""
+    tokens = {"Worker": obj.join_tokens.worker, "Manager": obj.join_tokens.manager}
+    return {**cluster_info(obj, tls_info), "JoinTokens": tokens}

@@ -1,0 +1,74 @@
+"""``/pyswarm/swarm/backup`` and ``/pyswarm/swarm/restore``: the swarm's state as a file."""
+
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+
+from aiohttp import web
+
+from pyswarm.common.backup_file import MAX_BACKUP_BYTES
+from pyswarm.common.errors import InvalidArgument, PyswarmError
+from pyswarm.common.node_control import InitOptions
+from pyswarm.gateway.backend import BACKEND, Backend, Route, flag, json_response
+from pyswarm.gateway.routes.swarm import settled
+
+#: An election may be under way.
+RETRY_TIMEOUT_S = 5.0
+RETRY_S = 0.2
+
+
+async def backup(request: web.Request) -> web.StreamResponse:
+    """Sends the backup file."""
+    response = web.StreamResponse(headers={"Content-Type": "application/octet-stream"})
+    response.enable_chunked_encoding()
+    async with aclosing(_pieces(request.app[BACKEND])) as pieces:
+        async for piece in pieces:
+            if not response.prepared:
+                # The response starts only when it is certain that there is a backup.
+                await response.prepare(request)
+            await response.write(piece)
+    await response.write_eof()
+    return response
+
+
+async def _pieces(backend: Backend) -> AsyncGenerator[bytes, None]:
+    give_up_s = backend.clock.monotonic() + RETRY_TIMEOUT_S
+    begun = False
+    while True:
+        try:
+            async with aclosing((await backend.control()).read_backup()) as pieces:
+                async for piece in pieces:
+                    begun = True
+                    yield piece
+            return
+        except PyswarmError as exc:
+            if begun or not exc.retryable or backend.clock.monotonic() > give_up_s:
+                raise
+        await backend.clock.sleep(RETRY_S)
+
+
+async def restore(request: web.Request) -> web.Response:
+    """Starts a swarm on this node from the backup in the body."""
+    backend = request.app[BACKEND]
+    content = bytearray()
+    async for piece in request.content.iter_any():
+        content += piece
+        if len(content) > MAX_BACKUP_BYTES:
+            raise InvalidArgument(f"a backup has at most {MAX_BACKUP_BYTES} bytes")
+    options = InitOptions(
+        advertise_addr=request.query.get("advertise-addr", ""),
+        listen_addr=request.query.get("listen-addr", ""),
+        force_new_cluster=flag(request, "force"),
+    )
+
+    async def run() -> str:
+        node_id = await backend.node.restore(bytes(content), options)
+        await settled(backend)
+        return node_id
+
+    return json_response(await backend.to_the_end(run(), "swarm-restore"))
+
+
+ROUTES = (
+    Route("GET", "/pyswarm/swarm/backup", backup),
+    Route("POST", "/pyswarm/swarm/restore", restore),
+)

@@ -1,0 +1,139 @@
+"""Containers of services on other hosts: ``docker exec`` and whatever else looks into a container.
+
+This host's engine is asked first. If it has no such container, a task of the cluster may have it. The request then
+goes to the engine of that node, by way of the manager. Requests to start, stop or remove a container stay on this
+host, as the cluster does that itself. Viewers and operators are served by ``user_containers`` instead.
+"""
+
+import signal
+from collections.abc import Awaitable, Callable
+from functools import partial
+from urllib.parse import quote
+
+from aiohttp import web
+
+from pyswarm.common.errors import InvalidArgument, Unavailable
+from pyswarm.gateway.auth import user_containers
+from pyswarm.gateway.auth.rights import may_use_engine
+from pyswarm.gateway.backend import ASKED, BACKEND, Route, json_response
+from pyswarm.gateway.container_location import EXEC_CREATE_TIMEOUT_S, locate
+from pyswarm.gateway.docker_json.container_networks import with_cluster_ids, with_engine_ids
+from pyswarm.gateway.docker_json.fields import decode_json
+from pyswarm.gateway.engine import NotAnswered
+
+#: How many processes on other hosts are remembered; the oldest are forgotten first.
+_MAX_EXECS = 10_000
+
+_Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
+
+
+async def listing(request: web.Request) -> web.StreamResponse:
+    """Lists the containers of this host."""
+    backend = request.app[BACKEND]
+    engine, path = (await backend.node.info()).engine, ""
+    given = request.query.get("filters", "")
+    if (translated := await with_engine_ids(backend, engine, given)) != given:
+        path = f"/containers/json?{request.rel_url.update_query(filters=translated).raw_query_string}"
+    return await backend.engine.forward(
+        request, engine, path=path, rewrite=partial(with_cluster_ids, backend, engine)
+    )
+
+
+async def enter(request: web.Request) -> web.StreamResponse:
+    """Lets the engine that has the container answer."""
+    backend, ref = request.app[BACKEND], request.match_info["ref"]
+    info = await backend.node.info()
+
+    def rewrite(engine: str) -> Callable[[bytes], Awaitable[bytes]] | None:
+        return partial(with_cluster_ids, backend, engine) if request.path.endswith("/json") else None
+
+    try:
+        if info.is_manager and request.method == "PUT":
+            # An upload is read only once, so the engine is asked first whether it has the container.
+            await backend.engine.get_json(info.engine, f"/containers/{quote(ref, safe='')}/json")
+            return await backend.engine.forward(request, info.engine)
+        return await backend.engine.forward(
+            request, info.engine, try_other_nodes=info.is_manager, rewrite=rewrite(info.engine)
+        )
+    except NotAnswered as exc:
+        location = await locate(backend, info, ref) if exc.http_status == 404 else None
+        if location is None:
+            raise
+    action = request.raw_path.partition("/containers/")[2].partition("/")[2]
+    path = f"/containers/{location.container}/{action}"
+    return await backend.engine.forward(request, location.engine, path=path, rewrite=rewrite(location.engine))
+
+
+async def create_exec(request: web.Request) -> web.StreamResponse:
+    """Prepares a process in a container, and remembers where it is."""
+    backend, ref = request.app[BACKEND], request.match_info["ref"]
+    body = await request.read()
+    info = await backend.node.info()
+    try:
+        return await backend.engine.forward(request, info.engine, body, try_other_nodes=info.is_manager)
+    except NotAnswered:
+        location = await locate(backend, info, ref)
+        if location is None:
+            raise
+    path = f"/containers/{location.container}/exec"
+    try:
+        created = await backend.engine.ask_json(
+            location.engine, "POST", path, decode_json(body), api=request[ASKED], timeout_s=EXEC_CREATE_TIMEOUT_S
+        )
+    except Unavailable as exc:
+        raise Unavailable(f"the engine that has container {ref} does not answer") from exc
+    execs = backend.execs_elsewhere
+    while len(execs) >= _MAX_EXECS:
+        del execs[next(iter(execs))]
+    execs[str(created["Id"])] = location.task.node_id
+    return json_response(created, 201)
+
+
+async def with_exec(request: web.Request) -> web.StreamResponse:
+    """Lets the engine that has the process answer."""
+    backend = request.app[BACKEND]
+    node_id = backend.execs_elsewhere.get(request.match_info["id"])
+    if node_id is None:
+        return await backend.forward(request)
+    control = await backend.control()
+    return await backend.engine.forward(request, await control.reach_engine(node_id))
+
+
+async def signal_exec(request: web.Request) -> web.StreamResponse:
+    """Sends a signal to a process in a container, which engines cannot do."""
+    backend, exec_id = request.app[BACKEND], request.match_info["id"]
+    name = request.query.get("signal", "").upper().removeprefix("SIG")
+    if f"SIG{name}" not in signal.Signals.__members__:
+        raise InvalidArgument(f"invalid signal: {name or 'it is missing'}")
+    info = await backend.node.info()
+    if may_use_engine(request):
+        node_id = backend.execs_elsewhere.get(exec_id, info.node_id)
+    else:
+        node_id = user_containers.node_of_exec(request)
+    await (await backend.control(info)).signal_exec(node_id, exec_id, signal.Signals[f"SIG{name}"])
+    return web.Response(status=204)
+
+
+def _by_role(for_admins: _Handler, for_others: _Handler) -> _Handler:
+    async def handle(request: web.Request) -> web.StreamResponse:
+        return await (for_admins if may_use_engine(request) else for_others)(request)
+
+    return handle
+
+
+_with_exec = _by_role(with_exec, user_containers.with_exec)
+
+ROUTES = (
+    Route("GET", "/containers/json", listing),
+    Route("POST", "/pyswarm/exec/{id}/kill", signal_exec, "operator"),
+    Route("POST", "/containers/{ref}/exec", _by_role(create_exec, user_containers.create_exec), "operator"),
+    Route("POST", "/exec/{id}/start", _with_exec, "operator"),
+    Route("POST", "/exec/{id}/resize", _with_exec, "operator"),
+    Route("GET", "/exec/{id}/json", _with_exec, "operator"),
+    Route("GET", "/containers/{ref}/json", _by_role(enter, user_containers.inspect), "viewer"),
+    Route("GET", "/containers/{ref}/stats", _by_role(enter, user_containers.stats), "viewer"),
+    *(Route("GET", f"/containers/{{ref}}/{what}", enter) for what in ("top", "logs", "changes")),
+    *(Route(method, "/containers/{ref}/archive", enter) for method in ("HEAD", "GET", "PUT")),
+    Route("GET", "/containers/{ref}/export", enter),
+    *(Route("POST", f"/containers/{{ref}}/{what}", enter) for what in ("attach", "resize")),
+)

@@ -1,0 +1,98 @@
+"""``/events``: on a manager those of cluster and engine, elsewhere the engine's. Viewers and operators get none of
+the engine's."""
+
+import re
+from contextlib import aclosing
+
+from aiohttp import web
+
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.runtime.quotas import Quota
+from pyswarm.common.security.origin import ORIGIN
+from pyswarm.gateway.auth.rights import may_use_engine
+from pyswarm.gateway.backend import ASKED, BACKEND, Route
+from pyswarm.gateway.docker_json import filters
+from pyswarm.gateway.docker_json.query_times import moment_of, nanoseconds
+from pyswarm.gateway.streams.event_filter import KNOWN, EventFilter
+from pyswarm.gateway.streams.events import EventStream
+
+#: The stream's content types, in the order in which Docker prefers them.
+_LINES, _LINES_API = "application/jsonl", (1, 52)
+_SEQUENCE = "application/json-seq"
+_KINDS = (_LINES, "application/x-ndjson", _SEQUENCE)
+_RECORD = b"\x1e"
+#: Counted here as well as by the manager, as a watcher is answered with 200 even while the manager is away.
+WATCHERS = web.AppKey("event_watchers", Quota)
+
+
+def _kind(request: web.Request) -> str:
+    """The content type that the client prefers; older versions had no choice, and used that of plain JSON."""
+    liked: dict[str, float] = {}
+    for text in ",".join(request.headers.getall("Accept", [])).split(","):
+        name, _, weight = text.partition(";")
+        found = re.fullmatch(r"\s*q=([01](?:\.[0-9]{1,3})?)\s*", weight)
+        liked[name.strip().lower()] = float(found[1]) if found else 1.0
+    known = [kind for kind in _KINDS if liked.get(kind)]
+    if known:
+        return max(known, key=lambda kind: liked[kind])
+    return _LINES if request[ASKED] >= _LINES_API else "application/json"
+
+
+def _in_form(lines: bytes, kind: str) -> bytes:
+    """The lines in the given format; in a JSON sequence, each record starts with a separator (RFC 7464)."""
+    return lines if kind != _SEQUENCE else _RECORD + lines[:-1].replace(b"\n", b"\n" + _RECORD) + b"\n"
+
+
+async def events(request: web.Request) -> web.StreamResponse:
+    """Sends past events since a time, and then new ones, until a time."""
+    backend = request.app[BACKEND]
+    info = await backend.node.info()
+    if not info.is_manager:
+        return await backend.forward(request, endless=True)
+    wanted = EventFilter(filters.parse(request.query.get("filters"), KNOWN), with_engine=may_use_engine(request))
+    if not wanted.wants_cluster:
+        return await backend.forward(request, endless=True)
+    with request.app[WATCHERS].slot(ORIGIN.get()):
+        return await _stream(request, wanted, info.engine)
+
+
+async def _stream(request: web.Request, wanted: EventFilter, engine_url: str) -> web.StreamResponse:
+    backend = request.app[BACKEND]
+    since, until = moment_of(request, "since"), moment_of(request, "until")
+    since_ns, until_ns = nanoseconds(since), nanoseconds(until)
+    if until_ns and until_ns < since_ns:
+        raise InvalidArgument(f"`since` time ({since}) cannot be after `until` time ({until})")
+    now_ns = round(backend.clock.now() * 10**9)
+    stream = EventStream(
+        wanted,
+        control=backend.control,
+        engine=backend.engine,
+        engine_url=engine_url,
+        api=request[ASKED],
+        clock=backend.clock,
+    )
+    kind = _kind(request)
+    response = web.StreamResponse(headers={"Content-Type": kind})
+    response.enable_chunked_encoding()
+    wants_past = bool(since_ns or until_ns)
+    wants_more = not until_ns or until_ns > now_ns
+    try:
+        await stream.open(max(since_ns, 1) if wants_past else 0, more_comes=wants_more)
+        # Sent at once, so that a watching client knows that it is connected even while nothing happens.
+        await response.prepare(request)
+        if wants_past and (past := await stream.past(since_ns, until_ns, now_ns)):
+            await response.write(_in_form(b"".join(past), kind))
+        if wants_more:
+            left_s = until_ns / 10**9 - backend.clock.now() if until_ns else None
+            async with backend.until_stopped(left_s), aclosing(stream.live(now_ns)) as live:
+                async for lines in live:
+                    await response.write(_in_form(lines, kind))
+    except TimeoutError:
+        pass  # the time ``until`` has come, or the gateway stops, which clients treat as a restart
+    finally:
+        await stream.close()
+    await response.write_eof()
+    return response
+
+
+ROUTES = (Route("GET", "/events", events, "viewer"),)

@@ -1,0 +1,144 @@
+"""``/pyswarm/images``: the images of all hosts. ``/images`` is this host's engine, which must not remove what
+services need."""
+
+import json
+from typing import Any
+from urllib.parse import urlencode
+
+from aiohttp import web
+
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.types import ImageArrival, ImageFilter, ImageInfo
+from pyswarm.gateway.backend import BACKEND, Backend, Route, error_response, flag, json_response
+from pyswarm.gateway.docker_json import filters
+from pyswarm.gateway.docker_json.specs import EXTRAS
+
+
+async def listing(request: web.Request) -> web.Response:
+    """Lists the images of all nodes; ``node`` in the query selects one."""
+    control = await request.app[BACKEND].control()
+    wanted = filters.parse(request.query.get("filters"), filters.IMAGES)
+    if flag(request, "stale"):
+        if request.query.get("node"):
+            raise InvalidArgument(
+                "a stale list of images cannot be filtered by node: run the command on that node"
+            )
+        return await _stale_listing(request.app[BACKEND], wanted)
+    warnings: list[str] = []
+    images = await control.list_images(wanted, request.query.get("node", ""), warnings.append)
+    return json_response({"Images": [_shown(image) for image in images], "Warnings": warnings})
+
+
+async def _stale_listing(backend: Backend, wanted: dict[str, list[str]]) -> web.Response:
+    """Lists this node's images, as managers store no list and only the leader can query other nodes."""
+    info = await backend.node.info()
+    node = await (await backend.control(info)).reading(stale=True).get_node(info.node_id)
+    extras = {"NodeID": node.id, "Hostname": node.description.hostname, "Key": ""}
+    query = urlencode(
+        {"filters": json.dumps({key: dict.fromkeys(values, True) for key, values in wanted.items()})}
+    )
+    images = [
+        {
+            **{key: image.get(key) for key in ("Id", "Created", "Size", "Labels")},
+            # Older engines give untagged images the names <none>:<none> and <none>@<none>.
+            **{key: [n for n in image.get(key) or () if "<none>" not in n] for key in ("RepoTags", "RepoDigests")},
+            EXTRAS: extras,
+        }
+        for image in await backend.engine.get_json(info.engine, f"/images/json?{query}")
+    ]
+    return json_response({"Images": images, "Warnings": ["only the images of this node are listed"]})
+
+
+def _shown(image: ImageInfo) -> dict[str, Any]:
+    """An image as in Docker's list, with its node. Images with the same content have the same key."""
+    return {
+        "Id": image.id,
+        "RepoTags": image.names,
+        "RepoDigests": image.digests,
+        "Created": image.created_s,
+        "Size": image.size_bytes,
+        "Labels": image.labels or None,
+        EXTRAS: {"NodeID": image.node_id, "Hostname": image.hostname, "Key": image.key},
+    }
+
+
+async def prune(request: web.Request) -> web.Response:
+    """Removes the images, on all nodes or on ``node``, that no container uses."""
+    control = await request.app[BACKEND].control()
+    wanted = filters.parse(request.query.get("filters"), filters.IMAGES_PRUNE)
+    warnings: list[str] = []
+    pruned = await control.prune_images(wanted, request.query.get("node", ""), warnings.append)
+    return json_response(
+        {
+            "ImagesDeleted": [f"{one.hostname}: {text}" for one in pruned for text in one.removed],
+            "SpaceReclaimed": sum(one.reclaimed_bytes for one in pruned),
+            "Warnings": warnings,
+        }
+    )
+
+
+async def push(request: web.Request) -> web.Response:
+    """Has all nodes, or ``node``, get the image ``name``, and returns at once. With ``key`` and ``push`` of that
+    answer, says how far they are."""
+    control = await request.app[BACKEND].control()
+    query = request.query
+    pushed = await control.push_image(
+        query.get("name", ""), query.get("node", ""), query.get("key", ""), query.get("push", "")
+    )
+    return json_response(
+        {
+            "Key": pushed.key,
+            "Push": pushed.push_id,
+            "Nodes": [_arrival(arrival) for arrival in pushed.arrivals],
+            "Warnings": pushed.warnings,
+        }
+    )
+
+
+def _arrival(arrival: ImageArrival) -> dict[str, Any]:
+    return {
+        "NodeID": arrival.node_id,
+        "Hostname": arrival.hostname,
+        "State": arrival.state,
+        "Received": arrival.received_bytes,
+        "Total": arrival.total_bytes,
+        "Error": arrival.error,
+    }
+
+
+async def prune_here(request: web.Request) -> web.StreamResponse:
+    """Prunes this host's images. The engine cannot be told to spare some, so it only gets the request if no
+    service needs any."""
+    backend = request.app[BACKEND]
+    wanted = filters.parse(request.query.get("filters"), filters.IMAGES_PRUNE)
+    pruned = await backend.node.prune_images(ImageFilter(filters={k: tuple(v) for k, v in wanted.items()}))
+    if pruned is None:
+        return await backend.forward(request)
+    deleted = [{what.capitalize(): which} for what, _, which in (text.partition(": ") for text in pruned.removed)]
+    return json_response({"ImagesDeleted": deleted or None, "SpaceReclaimed": pruned.reclaimed_bytes})
+
+
+async def remove_here(request: web.Request) -> web.StreamResponse:
+    """Removes an image of this host. The last copy of a service's image needs ``force``."""
+    backend, ref = request.app[BACKEND], request.match_info["image"]
+    if flag(request, "force"):
+        return await backend.forward(request)
+    check = await backend.node.check_image_removal(ref)
+    if check.needed_by:
+        return error_response(
+            409,
+            f"conflict: unable to remove {ref} (must be forced) - service {check.needed_by} needs the image, and "
+            "no other node or registry is known to have it",
+        )
+    if check.keeps_parents:
+        request = request.clone(rel_url=request.rel_url.update_query(noprune="1"))
+    return await backend.forward(request)
+
+
+ROUTES = (
+    Route("POST", "/images/prune", prune_here),
+    Route("DELETE", "/images/{image:.+}", remove_here),
+    Route("GET", "/pyswarm/images", listing),
+    Route("POST", "/pyswarm/images/prune", prune),
+    Route("POST", "/pyswarm/images/push", push),
+)

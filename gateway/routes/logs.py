@@ -1,0 +1,91 @@
+"""``/services/{ref}/logs`` and ``/tasks/{ref}/logs``."""
+
+import asyncio
+from contextlib import aclosing
+
+from aiohttp import web
+
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.text import is_number
+from pyswarm.gateway.backend import ASKED, BACKEND, Route, flag
+from pyswarm.gateway.docker_json.query_times import moment_of
+from pyswarm.gateway.streams.logs import LogStream
+from pyswarm.proto.v1 import logs_pb2 as pb
+
+_RAW_STREAM = "application/vnd.docker.raw-stream"
+#: Docker's content type for two streams in one, from this API version on.
+_FRAMED_STREAM, _FRAMED_API = "application/vnd.docker.multiplexed-stream", (1, 42)
+_MAX_TAIL_DIGITS = 18
+
+
+async def of_service(request: web.Request) -> web.StreamResponse:
+    """Sends the logs of all tasks of a service."""
+    options = _options(request)
+    control = await request.app[BACKEND].control()
+    service = await control.get_service(request.match_info["ref"])
+    wanted = pb.ReadLogsRequest(service_id=service.id, options=options)
+    return await _stream(request, wanted, tty=service.spec.task_template.container_spec.tty)
+
+
+async def of_task(request: web.Request) -> web.StreamResponse:
+    """Sends the logs of one task."""
+    options = _options(request)
+    control = await request.app[BACKEND].control()
+    task = await control.get_task(request.match_info["ref"])
+    wanted = pb.ReadLogsRequest(task_id=task.id, options=options)
+    return await _stream(request, wanted, tty=task.spec.container_spec.tty)
+
+
+def _options(request: web.Request) -> pb.LogOptions:
+    options = pb.LogOptions(
+        follow=flag(request, "follow"),
+        stdout=flag(request, "stdout"),
+        stderr=flag(request, "stderr"),
+        since=moment_of(request, "since"),
+        until=moment_of(request, "until"),
+        tail=_tail(request.query.get("tail", "")),
+        details=flag(request, "details"),
+    )
+    if not (options.stdout or options.stderr):
+        raise InvalidArgument("Bad parameters: you must choose at least one stream")
+    return options
+
+
+def _tail(text: str) -> int:
+    if text in ("", "all"):
+        return -1
+    if text.startswith("-") and is_number(text[1:]):
+        raise InvalidArgument("negative tail values not supported")
+    if not is_number(text) or len(text) > _MAX_TAIL_DIGITS:
+        raise InvalidArgument('tail value must be a positive integer or "all"')
+    return int(text)
+
+
+async def _stream(request: web.Request, wanted: pb.ReadLogsRequest, *, tty: bool) -> web.StreamResponse:
+    backend, options = request.app[BACKEND], wanted.options
+    left_s = float(options.until) - backend.clock.now() if options.until else None
+    if left_s is not None and left_s <= 0:
+        options.follow = False
+    logs = LogStream(wanted, backend.control, timestamps=flag(request, "timestamps"), tty=tty, clock=backend.clock)
+    kind = _RAW_STREAM if tty or request[ASKED] < _FRAMED_API else _FRAMED_STREAM
+    response = web.StreamResponse(headers={"Content-Type": kind})
+    response.enable_chunked_encoding()
+    async with aclosing(logs.data()) as data:
+        # The response starts only when it is certain that there is something to send.
+        await anext(data, b"")
+        await response.prepare(request)
+        try:
+            async with asyncio.timeout(left_s if options.follow else None):
+                async for part in data:
+                    if part:
+                        await response.write(part)
+        except TimeoutError:
+            await response.write(logs.flush())
+    await response.write_eof()
+    return response
+
+
+ROUTES = (
+    Route("GET", "/services/{ref}/logs", of_service, "viewer"),
+    Route("GET", "/tasks/{ref}/logs", of_task, "viewer"),
+)

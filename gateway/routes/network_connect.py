@@ -1,0 +1,239 @@
+"""Users' own containers on networks of the cluster: ``docker run --network`` and ``docker network connect``.
+
+The engine would choose an address that others may have. So the cluster is asked for one first, and the engine is
+told to use it; the container itself is the engine's as always. If no container is created for a place, it is given
+back at once, and by the agent in any case.
+"""
+
+from typing import Any
+from urllib.parse import quote
+
+from aiohttp import web
+
+from pyswarm.common.errors import InvalidArgument, NotFound
+from pyswarm.common.node_control import AttachOptions, ContainerAttachment
+from pyswarm.common.types import ENGINE_NETWORKS
+from pyswarm.gateway.backend import ASKED, BACKEND, Backend, Route, json_response
+from pyswarm.gateway.docker_json.fields import decode_json
+from pyswarm.gateway.routes.networks import behind, control_if_any, find_network, local_networks, standing_for
+from pyswarm.gateway.versions import Api
+
+#: The first API versions in which the engine takes a MAC address on a network: when a container is created, and
+#: when it is connected. Earlier ones ignore it.
+_CREATE_API: Api = (1, 44)
+_CONNECT_API: Api = (1, 54)
+#: The first version in which clients may name several networks when they create a container.
+_SEVERAL_API: Api = (1, 44)
+#: Creating a container may include copying its image's volumes.
+CREATE_TIMEOUT_S = 120.0
+
+
+async def _clusters(backend: Backend, ref: str) -> str:
+    """The cluster's name or id for the network that ``ref`` may mean; empty for one of the engine's own. A worker
+    cannot look it up, and finds out by asking for a place."""
+    control = await control_if_any(backend)
+    if await find_network(backend, ref, control) is not None:
+        return behind(await local_networks(backend), ref) or ref
+    for local in await local_networks(backend):
+        if local["Name"] == ref or local["Id"].startswith(ref):
+            return standing_for(local) and (behind([local], ref) or ref)
+    return ref if control is None and (await backend.node.info()).local_state == "active" else ""
+
+
+def _object(raw: dict[str, Any], field: str, what: str = "container config") -> dict[str, Any]:
+    value = raw.get(field) or {}
+    if not isinstance(value, dict):
+        raise InvalidArgument(f"invalid {what}: {field} must be an object")
+    return value
+
+
+def _texts(raw: dict[str, Any], field: str) -> tuple[str, ...]:
+    value = raw.get(field) or []
+    if not isinstance(value, list) or not all(isinstance(text, str) for text in value):
+        raise InvalidArgument(f"invalid container config: {field} must be a list of strings")
+    return tuple(value)
+
+
+def _options(
+    network: str,
+    settings: dict[str, Any],
+    name: str,
+    config: dict[str, Any],
+    host: dict[str, Any],
+    container_id: str = "",
+) -> AttachOptions:
+    """``config`` and ``host`` are the container's ``Config`` and ``HostConfig``."""
+    ipam = _object(settings, "IPAMConfig")
+    if ipam.get("IPv6Address"):
+        raise InvalidArgument("networks of the cluster have no IPv6 addresses")
+    aliases = (alias for alias in _texts(settings, "Aliases") if alias)
+    return AttachOptions(
+        network=network,
+        addr=str(ipam.get("IPv4Address") or ""),
+        names=(name.lstrip("/"), *dict.fromkeys(aliases)),
+        nameservers=_texts(host, "Dns"),
+        hostname=str(config.get("Hostname") or ""),
+        egress=not container_id,
+        container_id=container_id,
+    )
+
+
+def _settled(settings: dict[str, Any], attachment: ContainerAttachment, mac: object = None) -> dict[str, Any]:
+    """``settings`` with the cluster's address, and with its MAC address unless the user wants another, in
+    ``settings`` or as ``mac``."""
+    mac = settings.get("MacAddress") or mac or attachment.mac
+    return {**settings, "IPAMConfig": {"IPv4Address": attachment.addr}, "MacAddress": mac}
+
+
+async def create_container(request: web.Request) -> web.StreamResponse:
+    """Lets the engine create a container; on networks of the cluster it gets its addresses from the cluster."""
+    backend = request.app[BACKEND]
+    body = await request.read()
+    raw = decode_json(body)
+    if not isinstance(raw, dict):
+        return await backend.forward(request, body)
+    host = _object(raw, "HostConfig")
+    endpoints = _object(_object(raw, "NetworkingConfig"), "EndpointsConfig")
+    mode = host.get("NetworkMode") or ""
+    if not isinstance(mode, str):
+        raise InvalidArgument("invalid container config: NetworkMode must be a string")
+    clusters = {
+        name: known
+        for name in dict.fromkeys([mode, *endpoints])
+        if name not in ("", "default", *ENGINE_NETWORKS)
+        and not name.startswith("container:")
+        and (known := await _clusters(backend, name))
+    }
+    if not clusters:
+        return await backend.forward(request, body)
+    if (len(clusters) > 1 or len(endpoints) > 1) and request[ASKED] < _SEVERAL_API:
+        raise InvalidArgument("a container is created on one network; connect it to others with 'network connect'")
+    # The first network is that of the mode; in older versions a client may name it only as an endpoint.
+    first = mode if mode in clusters or len(endpoints) > 1 else next(iter(clusters))
+    settings = {name: _object(endpoints, name, "endpoint config") for name in endpoints}
+    creation = _ContainerCreation(backend, f"?{request.rel_url.raw_query_string}", request[ASKED])
+    if first in clusters:
+        options = _options(clusters[first], settings.get(first, {}), request.query.get("name", ""), raw, host)
+        try:
+            attachment = await backend.node.attach(options)
+        except NotFound:
+            return await backend.forward(request, body)
+        own = _settled(settings.get(first, {}), attachment, raw.get("MacAddress"))
+        host = {**host, "NetworkMode": attachment.network, "Dns": list(attachment.nameservers)}
+        new = {**raw, "HostConfig": host, "NetworkingConfig": {"EndpointsConfig": {attachment.network: own}}}
+    else:
+        attachment = None
+        own_endpoints = {first: settings[first]} if first in settings else {}
+        new = {**raw, "NetworkingConfig": {"EndpointsConfig": own_endpoints}}
+    others = {name: settings[name] for name in settings if name != first}
+    created = await backend.to_the_end(creation.run(new, attachment, others, clusters), "create-attached")
+    return json_response(created, 201)
+
+
+class _ContainerCreation:
+    """Creates a container on its first network and connects it to the others, or leaves nothing behind."""
+
+    def __init__(self, backend: Backend, query: str, asked: Api) -> None:
+        self._backend = backend
+        self._query = query
+        self._asked = asked
+
+    async def run(
+        self,
+        body: dict[str, Any],
+        attachment: ContainerAttachment | None,
+        others: dict[str, Any],
+        clusters: dict[str, str],
+    ) -> Any:
+        """``others``: settings for further networks; ``clusters``: all networks that are the cluster's, by
+        name."""
+        engine, ask = (await self._backend.node.info()).engine, self._backend.engine.ask_json
+        made = ""
+        try:
+            created = await ask(
+                engine,
+                "POST",
+                f"/containers/create{self._query}",
+                body,
+                timeout_s=CREATE_TIMEOUT_S,
+                api=max(self._asked, _CREATE_API),
+            )
+            made = str(created["Id"])
+            if attachment is not None and attachment.egress:
+                await ask(engine, "POST", f"/networks/{attachment.egress}/connect", {"Container": made})
+            for name, settings in others.items():
+                wanted = {"Container": made, "EndpointConfig": settings}
+                if name in clusters:
+                    on_it = await _attach(self._backend, clusters[name], wanted)
+                    await _connect(self._backend, on_it, wanted, self._asked)
+                else:
+                    path = f"/networks/{quote(name, safe='')}/connect"
+                    await ask(engine, "POST", path, wanted, api=max(self._asked, _CONNECT_API))
+        except BaseException:
+            if made:
+                await ask(engine, "DELETE", f"/containers/{made}?force=1&v=1")
+            if attachment is not None:
+                await self._backend.node.detach(attachment.place_id)
+            raise
+        return created
+
+
+async def connect(request: web.Request) -> web.StreamResponse:
+    """Connects an existing container."""
+    backend, ref = request.app[BACKEND], request.match_info["ref"]
+    body = await request.read()
+    known = "" if ref in ENGINE_NETWORKS else await _clusters(backend, ref)
+    if not known:
+        return await backend.forward(request, body)
+    raw = decode_json(body)
+    container = raw.get("Container") if isinstance(raw, dict) else None
+    if not isinstance(raw, dict) or not isinstance(container, str) or not container:
+        raise InvalidArgument("invalid request: Container is missing")
+    try:
+        attachment = await _attach(backend, known, raw)
+    except NotFound:
+        return await backend.forward(request, body)
+    await backend.to_the_end(_connect(backend, attachment, raw, request[ASKED]), "connect-attached")
+    return web.Response(status=200)
+
+
+async def _attach(backend: Backend, network: str, body: dict[str, Any]) -> ContainerAttachment:
+    """Reserves a place on a cluster network for the container that the request names."""
+    settings = _object(body, "EndpointConfig", "endpoint config")
+    engine = (await backend.node.info()).engine
+    shown = await backend.engine.get_json(engine, f"/containers/{quote(body['Container'], safe='')}/json")
+    config, host = _object(shown, "Config"), _object(shown, "HostConfig")
+    options = _options(network, settings, str(shown.get("Name", "")), config, host, str(shown["Id"]))
+    return await backend.node.attach(options)
+
+
+async def _connect(backend: Backend, attachment: ContainerAttachment, body: dict[str, Any], asked: Api) -> None:
+    new = {**body, "EndpointConfig": _settled(_object(body, "EndpointConfig", "endpoint config"), attachment)}
+    engine = (await backend.node.info()).engine
+    try:
+        path = f"/networks/{attachment.network}/connect"
+        await backend.engine.ask_json(engine, "POST", path, new, api=max(asked, _CONNECT_API))
+    except BaseException:
+        await backend.node.detach(attachment.place_id)
+        raise
+
+
+async def disconnect(request: web.Request) -> web.StreamResponse:
+    """Lets the engine disconnect, under its own name for the network. The agent notices, and gives back the
+    address."""
+    backend, ref = request.app[BACKEND], request.match_info["ref"]
+    body = await request.read()
+    known = await local_networks(backend)
+    name = next((n["Name"] for n in known if standing_for(n) == ref and n["Name"] != ref), "")
+    if not name:
+        return await backend.forward(request, body)
+    info = await backend.node.info()
+    await backend.engine.ask_json(info.engine, "POST", f"/networks/{name}/disconnect", decode_json(body))
+    return web.Response(status=200)
+
+
+ROUTES = (
+    Route("POST", "/containers/create", create_container),
+    Route("POST", "/networks/{ref}/connect", connect),
+    Route("POST", "/networks/{ref}/disconnect", disconnect),
+)

@@ -1,0 +1,309 @@
+"""``/networks``: the networks of the cluster and of the engine in one list.
+
+On each host a cluster network is also a bridge of the local engine, with a label that names the cluster network.
+Those bridges are hidden, so that each cluster network appears once.
+
+Without a leader, the engine's own networks can still be used, as on any Docker host. What this manager last knew
+then tells whether a network is the cluster's; any work on one of those has to wait for a leader.
+"""
+
+from collections.abc import Iterable, Sequence
+from typing import Any
+from urllib.parse import quote
+
+from aiohttp import web
+
+from pyswarm.common.docker.labels import NETWORK_LABEL
+from pyswarm.common.errors import (
+    AlreadyExists,
+    InvalidArgument,
+    NotAManager,
+    NotFound,
+    PermissionDenied,
+    PyswarmError,
+    Unavailable,
+)
+from pyswarm.common.types import ENGINE_NETWORKS, Network, Node, Task
+from pyswarm.gateway.auth.rights import USER, may_use_engine
+from pyswarm.gateway.backend import ASKED, BACKEND, Backend, Route, flag, json_response
+from pyswarm.gateway.docker_json import filters, views
+from pyswarm.gateway.docker_json.fields import decode_json, not_supported
+from pyswarm.gateway.docker_json.network_inspect import address_status, network_services
+from pyswarm.gateway.docker_json.specs import network_spec
+from pyswarm.gateway.versions import COMMON_API, Api
+from pyswarm.proto.control.client import ControlClient
+
+_SHORT_ID_CHARS = 12
+#: The first version of Docker's API that reports how many addresses of a network are in use.
+_STATUS_API = (1, 52)
+
+
+def standing_for(local: dict[str, Any]) -> str:
+    """The id of the cluster network that an engine's network stands for, or empty."""
+    return str((local.get("Labels") or {}).get(NETWORK_LABEL, ""))
+
+
+def behind(local: Iterable[dict[str, Any]], ref: str) -> str:
+    """The id of the cluster network whose bridge has ``ref`` as its id in the engine, whole or shortened as
+    clients do; else empty. The engine's events and its own socket show that id."""
+    if len(ref) < _SHORT_ID_CHARS:
+        return ""
+    return next((standing_for(n) for n in local if n["Id"].startswith(ref) and standing_for(n)), "")
+
+
+async def control_if_any(backend: Backend) -> ControlClient | None:
+    """The local manager, or None if this node is not one; then only networks of this host are shown."""
+    try:
+        return await backend.control()
+    except NotAManager:
+        return None
+
+
+async def local_networks(backend: Backend, query: str = "", api: Api = COMMON_API) -> list[dict[str, Any]]:
+    info = await backend.node.info()
+    found = await backend.engine.get_json(info.engine, f"/networks{query}", api)
+    return list(found or [])
+
+
+def _as_cluster(local: dict[str, Any]) -> dict[str, Any]:
+    """Shows a bridge as the cluster network that it stands for, on a worker, which cannot ask the cluster."""
+    labels = {k: v for k, v in (local.get("Labels") or {}).items() if not k.startswith("com.pyswarm.")}
+    return {**local, "Id": standing_for(local), "Scope": "swarm", "Driver": "overlay", "Labels": labels}
+
+
+async def listing(request: web.Request) -> web.Response:
+    """Lists all networks. Without a leader, only this host's, as on a worker, unless the query has ``whole``."""
+    backend = request.app[BACKEND]
+    text = request.query.get("filters")
+    wanted = filters.parse(text, filters.NETWORKS)
+    control = await control_if_any(backend)
+    if control is not None and flag(request, "stale"):
+        control = control.reading(stale=True)
+    found: list[dict[str, Any]] = []
+    if control is not None and "dangling" not in wanted:
+        if "id" in wanted:
+            every = await _local_if_any(backend)
+            wanted["id"] = [behind(every, ref) or ref for ref in wanted["id"]]
+        try:
+            found = [views.network(n) for n in await control.list_networks(wanted)]
+        except Unavailable:
+            if flag(request, "whole"):
+                raise
+            control = None
+    query = f"?filters={quote(text)}" if text else ""
+    try:
+        local = await local_networks(backend, query, request[ASKED]) if may_use_engine(request) else []
+    except PyswarmError as exc:
+        if control is None or exc.http_status == 400:
+            raise
+        # A manager answers for the cluster even when its engine does not.
+        local = []
+    if control is None:
+        return json_response([_as_cluster(n) if standing_for(n) else n for n in local])
+    return json_response([n for n in local if not standing_for(n)] + found)
+
+
+async def create(request: web.Request) -> web.StreamResponse:
+    """Creates an overlay network in the cluster, or any other in the engine."""
+    backend = request.app[BACKEND]
+    body = await request.read()
+    raw = decode_json(body)
+    if not isinstance(raw, dict):
+        raise InvalidArgument("invalid network: it must be an object")
+    driver, scope, name = raw.get("Driver") or "bridge", raw.get("Scope") or "", raw.get("Name") or ""
+    if driver != "overlay":
+        if scope == "swarm":
+            raise not_supported(f"a network of scope swarm with driver {driver}")
+        if await _is_clusters(backend, name):
+            raise taken(name)
+        return await backend.forward(request, body)
+    if scope not in ("", "swarm"):
+        raise InvalidArgument(f"an overlay network has scope swarm, not {scope}")
+    if name in ENGINE_NETWORKS:
+        raise PermissionDenied(f"operation is not permitted on predefined {name} network")
+    control = await backend.control()
+    spec = network_spec(raw)
+    if await is_engines(backend, name):
+        raise taken(name)
+    network = await control.create_network(spec)
+    return json_response({"Id": network.id, "Warning": ""}, 201)
+
+
+def taken(name: str) -> AlreadyExists:
+    """The error for a name that another network has."""
+    return AlreadyExists(f"network with name {name} already exists")
+
+
+async def _is_clusters(backend: Backend, name: str) -> bool:
+    """Whether the cluster has a network of this name; no if this node cannot ask, as the engine can do without."""
+    try:
+        control = await control_if_any(backend)
+        if control is None:
+            return False
+        try:
+            network: Network | None = await control.get_network(name)
+        except Unavailable:
+            network = await _last_known(control, name)
+        return network is not None and network.spec.name == name
+    except PyswarmError:
+        return False
+
+
+async def _last_known(control: ControlClient, ref: str) -> Network | None:
+    """The cluster's network as this manager last knew it, without asking a leader."""
+    try:
+        return await control.reading(stale=True).get_network(ref)
+    except NotFound:
+        return None
+
+
+async def is_engines(backend: Backend, name: str) -> bool:
+    """Whether this host's engine has a network of its own with that name, which would conflict with the
+    cluster's."""
+    try:
+        return any(n["Name"] == name and not standing_for(n) for n in await local_networks(backend))
+    except PyswarmError:
+        return False
+
+
+async def _local_if_any(backend: Backend) -> list[dict[str, Any]]:
+    """The engine's networks; none if the engine does not answer, as the cluster's can be used without it."""
+    try:
+        return await local_networks(backend)
+    except PyswarmError:
+        return []
+
+
+async def find_network(backend: Backend, ref: str, control: ControlClient | None) -> Network | None:
+    """The cluster network that ``ref`` means, or None if it is the engine's or does not exist."""
+    if control is None:
+        return None
+    local = await _local_if_any(backend)
+    ref = behind(local, ref) or ref
+    own = any(not standing_for(n) and (n["Name"] == ref or n["Id"].startswith(ref)) for n in local)
+    try:
+        # The engine's networks need no leader: this manager knows whether the cluster has one of that name too.
+        network = await (_last_known(control, ref) if own else control.get_network(ref))
+    except NotFound:
+        return None
+    except Unavailable:
+        if own or await _last_known(control, ref) is None:
+            return None
+        raise
+    if network is None or ref in (network.id, network.spec.name):
+        return network
+    # ``ref`` is a prefix, and an engine's network with exactly that name has precedence.
+    return None if any(n["Name"] == ref for n in local) else network
+
+
+async def _is_of_engine_alone(backend: Backend, ref: str) -> bool:
+    """Whether this host's engine has a network of that name or id that stands for none of the cluster's; no if the
+    engine does not answer."""
+    try:
+        found = await local_networks(backend)
+    except PyswarmError:
+        return False
+    return any(ref in (local["Name"], local["Id"]) and not standing_for(local) for local in found)
+
+
+async def inspect(request: web.Request) -> web.StreamResponse:
+    """Shows a network. One of the cluster is shown with the containers that this host's engine has on it."""
+    backend = request.app[BACKEND]
+    ref, scope = request.match_info["ref"], request.query.get("scope", "")
+    control = await control_if_any(backend)
+    network = None if scope == "local" else await find_network(backend, ref, control)
+    if network is not None and control is not None:
+        tasks = await control.list_tasks({"_network": [network.id]})
+        nodes = await control.list_nodes() if tasks else []
+        verbose, counts = flag(request, "verbose"), request[ASKED] >= _STATUS_API
+        services = await control.list_services() if verbose or counts else []
+        containers = await _containers(backend, network)
+        if (user := request.get(USER)) is not None and user.stacks:
+            # Also when there are none, as the host's bridge may be there for another stack.
+            own = {task.container_name for task in tasks}
+            containers = {key: found for key, found in (containers or {}).items() if found.get("Name") in own}
+        view = views.network(network, containers, _peers(tasks, nodes))
+        if verbose:
+            view["Services"] = network_services(network, services, tasks, nodes)
+        if counts:
+            view["Status"] = address_status(network, services, tasks)
+        return json_response(view)
+    if scope == "swarm" and control is not None and ref in ENGINE_NETWORKS:
+        return json_response(views.predefined_network(ref))
+    if scope == "swarm":
+        if await _is_of_engine_alone(backend, ref):
+            raise NotFound(
+                f"The network {ref} cannot be used with services. Only networks scoped to the swarm can be used, "
+                "such as those created with the overlay driver."
+            )
+        raise NotFound(f"network {ref} not found")
+    if control is None:
+        for local in await local_networks(backend):
+            ids = (local["Id"], standing_for(local))
+            if standing_for(local) and (local["Name"] == ref or any(i.startswith(ref) for i in ids)):
+                info = await backend.node.info()
+                whole = await backend.engine.get_json(info.engine, f"/networks/{local['Id']}", request[ASKED])
+                return json_response(_as_cluster(whole))
+    _require_known(request)
+    return await backend.forward(request)
+
+
+async def _containers(backend: Backend, network: Network) -> dict[str, Any] | None:
+    """Containers of this host on the network; None when the host has not joined it."""
+    info = await backend.node.info()
+    wanted = quote(f'{{"label":["{NETWORK_LABEL}={network.id}"]}}')
+    try:
+        for local in await local_networks(backend, f"?filters={wanted}"):
+            if standing_for(local) != network.id:
+                continue
+            whole = await backend.engine.get_json(info.engine, f"/networks/{local['Id']}")
+            return dict(whole.get("Containers") or {})
+    except PyswarmError:
+        # Without the engine, the containers are missing from the answer, but the network is still shown.
+        return None
+    return None
+
+
+def _peers(tasks: Sequence[Task], nodes: Sequence[Node]) -> list[dict[str, Any]]:
+    """The nodes with a task or a user's container on the network."""
+    ids = {task.node_id for task in tasks if task.node_id and task.is_wanted}
+    return [
+        {"Name": node.id[:12], "IP": node.underlay_addr or node.status.addr} for node in nodes if node.id in ids
+    ]
+
+
+async def remove(request: web.Request) -> web.StreamResponse:
+    """Removes a network."""
+    backend = request.app[BACKEND]
+    control = await control_if_any(backend)
+    network = await find_network(backend, request.match_info["ref"], control)
+    if network is None or control is None:
+        _require_known(request)
+        await _refuse_bridge(backend, request.match_info["ref"])
+        return await backend.forward(request)
+    await control.remove_network(network.id)
+    return web.Response(status=204)
+
+
+def _require_known(request: web.Request) -> None:
+    """Raises NotFound for a network that is not the cluster's, if the caller may not use the engine's."""
+    if not may_use_engine(request):
+        raise NotFound(f"network {request.match_info['ref']} not found")
+
+
+async def _refuse_bridge(backend: Backend, ref: str) -> None:
+    """Refuses to remove a bridge that stands for a cluster network, as the agent manages those."""
+    for local in await local_networks(backend):
+        if standing_for(local) and (local["Name"] == ref or local["Id"].startswith(ref)):
+            # Reached on a worker, or for a bridge that remains of a removed cluster network.
+            await backend.control()
+            raise PermissionDenied(f"network {ref} belongs to this node's part of a cluster network")
+
+
+ROUTES = (
+    Route("GET", "/networks", listing, "viewer"),
+    Route("GET", "/networks/", listing, "viewer"),
+    Route("POST", "/networks/create", create, "operator"),
+    Route("GET", "/networks/{ref}", inspect, "viewer"),
+    Route("DELETE", "/networks/{ref}", remove, "operator"),
+)

@@ -1,0 +1,51 @@
+"""``/nodes``."""
+
+from aiohttp import web
+
+from pyswarm.gateway.backend import BACKEND, Route, flag, json_response, version_of
+from pyswarm.gateway.docker_json import filters, views
+from pyswarm.gateway.docker_json.certificates import ShownCertificates
+from pyswarm.gateway.docker_json.fields import decode_json
+from pyswarm.gateway.docker_json.specs import EXTRAS, has_key, node_spec
+
+
+async def listing(request: web.Request) -> web.Response:
+    """Lists all nodes."""
+    wanted = filters.parse(request.query.get("filters"), filters.NODES)
+    control = await request.app[BACKEND].reader(request)
+    certificates = ShownCertificates(await control.get_cluster())
+    nodes = await control.list_nodes(wanted)
+    return json_response([views.node(node, certificates.of_node(node)) for node in nodes])
+
+
+async def inspect(request: web.Request) -> web.Response:
+    """Shows a node."""
+    control = await request.app[BACKEND].control()
+    node = await control.get_node(request.match_info["ref"])
+    certificates = ShownCertificates(await control.get_cluster())
+    return json_response(views.node(node, certificates.of_node(node)))
+
+
+async def update(request: web.Request) -> web.Response:
+    """Changes availability, labels or role."""
+    control = await request.app[BACKEND].control()
+    ref, version = request.match_info["ref"], version_of(request)
+    raw = decode_json(await request.read())
+    present = None if has_key(raw, EXTRAS) else (await control.get_node(ref)).spec
+    await control.update_node(ref, version, node_spec(raw, present))
+    return web.Response()
+
+
+async def remove(request: web.Request) -> web.Response:
+    """Removes a node from the cluster; its certificate is refused from then on."""
+    control = await request.app[BACKEND].control()
+    warnings = await control.remove_node(request.match_info["ref"], flag(request, "force"))
+    return json_response({"Warnings": warnings}) if warnings else web.Response()
+
+
+ROUTES = (
+    Route("GET", "/nodes", listing, "viewer"),
+    Route("GET", "/nodes/{ref}", inspect, "viewer"),
+    Route("DELETE", "/nodes/{ref}", remove),
+    Route("POST", "/nodes/{ref}/update", update),
+)

@@ -1,0 +1,112 @@
+"""``/pyswarm/registries``: the registries that the swarm is logged in to. Also what registries say of images."""
+
+import asyncio
+
+import msgspec
+from aiohttp import web
+from multidict import CIMultiDict
+
+from pyswarm.common.errors import InvalidArgument, PyswarmError, Unavailable
+from pyswarm.common.security.registry_auth import AUTH_HEADER, address_of, encoded_auth, is_blank, registry_named
+from pyswarm.gateway.backend import BACKEND, Backend, Route, json_response
+from pyswarm.gateway.docker_json.fields import convert, decode_json
+from pyswarm.gateway.docker_json.image_requests import note_lookup
+from pyswarm.gateway.engine import NotAnswered
+
+#: An engine tries several ways to reach a registry, and waits 15 s for each.
+ANSWER_LIMIT_S = 30.0
+#: Clients wait 5 s for what a registry says.
+_LOGIN_LIMIT_S = 2.0
+
+
+class _Credentials(msgspec.Struct, rename="pascal"):
+    """The same as for the engine's ``POST /auth``, but for the names."""
+
+    registry: str = ""
+    username: str = ""
+    password: str = ""
+
+
+async def listing(request: web.Request) -> web.Response:
+    """Lists the registries, with the name of the user for each."""
+    control = await request.app[BACKEND].control()
+    return json_response(
+        [
+            {"Registry": login.registry, "Username": login.username, "UpdatedAt": login.updated_at}
+            for login in await control.list_registries()
+        ]
+    )
+
+
+async def login(request: web.Request) -> web.Response:
+    """Has a registry check credentials, and gives them to the swarm."""
+    given = convert(decode_json(await request.read()), _Credentials, "credentials")
+    registry = registry_named(given.registry)
+    if not given.username or not given.password:
+        raise InvalidArgument("a user name and a password are needed")
+    backend = request.app[BACKEND]
+    control = await backend.control()
+    token = await _checked(backend, registry, given)
+    auth = encoded_auth(
+        username=given.username,
+        password="" if token else given.password,
+        identitytoken=token,
+        serveraddress=address_of(registry),
+    )
+    await control.login_registry(registry, given.username, auth)
+    return json_response({"Status": "Login Succeeded"})
+
+
+async def _checked(backend: Backend, registry: str, given: _Credentials) -> str:
+    """Returns the token that the registry gave in exchange for the password, if any. Raises the reason for
+    which it refuses the credentials."""
+    asked = {"username": given.username, "password": given.password, "serveraddress": address_of(registry)}
+    engine = (await backend.node.info()).engine
+    try:
+        async with asyncio.timeout(ANSWER_LIMIT_S):
+            answer = await backend.engine.ask_json(engine, "POST", "/auth", asked, timeout_s=2 * ANSWER_LIMIT_S)
+    except TimeoutError as exc:
+        raise Unavailable(f"the registry {registry} has not answered for {ANSWER_LIMIT_S:g} s") from exc
+    except NotAnswered as exc:
+        if "x509: " not in str(exc):
+            raise
+        advice = f"every host needs the registry's CA in /etc/docker/certs.d/{registry}/ca.crt"
+        raise NotAnswered(exc.http_status, f"{exc}; {advice}") from exc
+    return str((answer or {}).get("IdentityToken") or "")
+
+
+async def logout(request: web.Request) -> web.Response:
+    """Makes the swarm forget its credentials for a registry."""
+    control = await request.app[BACKEND].control()
+    await control.logout_registry(registry_named(request.match_info["registry"]))
+    return web.Response(status=204)
+
+
+async def distribution(request: web.Request) -> web.StreamResponse:
+    """Has the engine ask a registry which version of an image a tag means. Without credentials in the request, it
+    uses the swarm's."""
+    backend = request.app[BACKEND]
+    note_lookup(request, request.match_info["image"])
+    if is_blank(request.headers.get(AUTH_HEADER, "")):
+        auth = await _login_for(backend, request.match_info["image"])
+        if auth:
+            headers = CIMultiDict(request.headers)
+            headers[AUTH_HEADER] = auth
+            request = request.clone(headers=headers)
+    return await backend.forward(request)
+
+
+async def _login_for(backend: Backend, image: str) -> str:
+    try:
+        control = await backend.control()
+        return await control.reading(timeout_s=_LOGIN_LIMIT_S).registry_auth(image)
+    except PyswarmError:
+        return ""  # on workers, and without a leader, images of public registries are found all the same
+
+
+ROUTES = (
+    Route("GET", "/pyswarm/registries", listing),
+    Route("POST", "/pyswarm/registries/login", login),
+    Route("DELETE", "/pyswarm/registries/{registry}", logout),
+    Route("GET", "/distribution/{image:.+}/json", distribution, "operator"),
+)

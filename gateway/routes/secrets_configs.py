@@ -1,0 +1,120 @@
+"""``/secrets`` and ``/configs``. The content of a secret cannot be shown here, as managers never send it."""
+
+from aiohttp import web
+
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.secret_versions import split_name
+from pyswarm.common.docker.secrets_configs import FileKind, wrong_size
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.types import Config, ConfigSpec, FileHistory, Secret, SecretSpec
+from pyswarm.gateway.backend import BACKEND, Route, flag, json_response, version_of
+from pyswarm.gateway.docker_json import filters, views
+from pyswarm.gateway.docker_json.fields import decode_json
+from pyswarm.gateway.docker_json.specs import config_spec, secret_spec
+
+
+async def _body(request: web.Request, kind: FileKind) -> object:
+    """Decodes the body. One that is too large for any request gets the error for a content that is too large."""
+    try:
+        return decode_json(await request.read())
+    except web.HTTPRequestEntityTooLarge as exc:
+        raise InvalidArgument(wrong_size(kind)) from exc
+
+
+def _stack_of(request: web.Request, spec: SecretSpec | ConfigSpec) -> str:
+    """The stack whose services the client updates next: stock clients change contents only when they deploy one.
+    ``now`` in the query says that nothing follows."""
+    return "" if flag(request, "now") else spec.labels.get(STACK_LABEL, "")
+
+
+async def _history(request: web.Request, kind: FileKind, found: Secret | Config) -> FileHistory:
+    """The versions of a secret or config, if it ever got a second one and is not a version itself."""
+    if found.number < 2 or split_name(found.spec.name)[1]:
+        return FileHistory()
+    return await (await request.app[BACKEND].control()).file_history(kind, found.id)
+
+
+async def list_secrets(request: web.Request) -> web.Response:
+    """Lists all secrets."""
+    wanted = filters.parse(request.query.get("filters"), filters.FILES)
+    control = await request.app[BACKEND].reader(request)
+    return json_response([views.secret(secret) for secret in await control.list_secrets(wanted)])
+
+
+async def create_secret(request: web.Request) -> web.Response:
+    """Creates a secret."""
+    control = await request.app[BACKEND].control()
+    secret = await control.create_secret(secret_spec(await _body(request, "secret")))
+    return json_response({"ID": secret.id}, 201)
+
+
+async def inspect_secret(request: web.Request) -> web.Response:
+    """Shows a secret."""
+    control = await request.app[BACKEND].control()
+    found = await control.get_secret(request.match_info["ref"])
+    return json_response(views.secret(found, await _history(request, "secret", found)))
+
+
+async def update_secret(request: web.Request) -> web.Response:
+    """Changes a secret's labels or content."""
+    control = await request.app[BACKEND].control()
+    spec = secret_spec(await _body(request, "secret"))
+    await control.update_secret(request.match_info["ref"], version_of(request), spec, _stack_of(request, spec))
+    return web.Response()
+
+
+async def remove_secret(request: web.Request) -> web.Response:
+    """Removes a secret."""
+    control = await request.app[BACKEND].control()
+    await control.remove_secret(request.match_info["ref"])
+    return web.Response(status=204)
+
+
+async def list_configs(request: web.Request) -> web.Response:
+    """Lists all configs."""
+    wanted = filters.parse(request.query.get("filters"), filters.FILES)
+    control = await request.app[BACKEND].reader(request)
+    return json_response([views.config(config) for config in await control.list_configs(wanted)])
+
+
+async def create_config(request: web.Request) -> web.Response:
+    """Creates a config."""
+    control = await request.app[BACKEND].control()
+    config = await control.create_config(config_spec(await _body(request, "config")))
+    return json_response({"ID": config.id}, 201)
+
+
+async def inspect_config(request: web.Request) -> web.Response:
+    """Shows a config."""
+    control = await request.app[BACKEND].control()
+    found = await control.get_config(request.match_info["ref"])
+    return json_response(views.config(found, await _history(request, "config", found)))
+
+
+async def update_config(request: web.Request) -> web.Response:
+    """Changes a config's labels or content."""
+    control = await request.app[BACKEND].control()
+    spec = config_spec(await _body(request, "config"))
+    await control.update_config(request.match_info["ref"], version_of(request), spec, _stack_of(request, spec))
+    return web.Response()
+
+
+async def remove_config(request: web.Request) -> web.Response:
+    """Removes a config."""
+    control = await request.app[BACKEND].control()
+    await control.remove_config(request.match_info["ref"])
+    return web.Response(status=204)
+
+
+ROUTES = (
+    Route("GET", "/secrets", list_secrets, "viewer"),
+    Route("POST", "/secrets/create", create_secret, "operator"),
+    Route("GET", "/secrets/{ref}", inspect_secret, "viewer"),
+    Route("DELETE", "/secrets/{ref}", remove_secret, "operator"),
+    Route("POST", "/secrets/{ref}/update", update_secret, "operator"),
+    Route("GET", "/configs", list_configs, "viewer"),
+    Route("POST", "/configs/create", create_config, "operator"),
+    Route("GET", "/configs/{ref}", inspect_config, "viewer"),
+    Route("DELETE", "/configs/{ref}", remove_config, "operator"),
+    Route("POST", "/configs/{ref}/update", update_config, "operator"),
+)

@@ -1,0 +1,156 @@
+"""``/services`` and ``/tasks``."""
+
+from collections.abc import Iterable
+from contextlib import aclosing
+from functools import partial
+
+from aiohttp import web
+
+from pyswarm.common.errors import FailedPrecondition, InvalidArgument
+from pyswarm.common.security.registry_auth import AUTH_HEADER
+from pyswarm.common.text import excerpt
+from pyswarm.common.types import Network, Service, ServiceSpec, ServiceStatus, Task
+from pyswarm.gateway.backend import ASKED, BACKEND, Route, flag, json_response, version_of
+from pyswarm.gateway.docker_json import filters
+from pyswarm.gateway.docker_json import service_views as views
+from pyswarm.gateway.docker_json.bridge_ids import on_engine_networks
+from pyswarm.gateway.docker_json.fields import decode_json
+from pyswarm.gateway.docker_json.image_requests import names_image
+from pyswarm.gateway.docker_json.long_lists import Parts, list_response
+from pyswarm.gateway.docker_json.specs import EXTRAS, needs_present, service_spec
+from pyswarm.gateway.docker_json.views import Json
+from pyswarm.proto.control.client import ControlClient, Filters
+
+#: The first version of Docker's API with a service's networks in its task template.
+_TEMPLATE_API = (1, 25)
+
+
+def _shown(request: web.Request, view: Json) -> Json:
+    """A service in the form of the client's API version."""
+    return view if request[ASKED] >= _TEMPLATE_API else views.with_networks_beside(view)
+
+
+async def listing(request: web.Request) -> web.Response:
+    """Lists all services; with ``status`` also how many of their tasks run."""
+    wanted = filters.parse(request.query.get("filters"), filters.SERVICES)
+    control = await request.app[BACKEND].reader(request)
+    services = await control.list_services(wanted)
+    if not flag(request, "status"):
+        return json_response([_shown(request, views.service(service)) for service in services])
+    found = {status.service_id: status for status in await control.service_statuses(wanted)}
+    # A service that was created between the two requests has no task yet.
+    statuses = {s.id: views.service_status(found.get(s.id, ServiceStatus())) for s in services}
+    return json_response([_shown(request, views.service(s, statuses[s.id])) for s in services])
+
+
+async def create(request: web.Request) -> web.Response:
+    """Creates a service."""
+    backend = request.app[BACKEND]
+    control = await backend.control()
+    given = service_spec(decode_json(await request.read()))
+    warnings: list[str] = []
+
+    async def store(spec: ServiceSpec) -> Service:
+        return await control.create_service(spec, request.headers.get(AUTH_HEADER, ""), warnings.append)
+
+    service = await on_engine_networks(backend, given, store)
+    return json_response({"ID": service.id, "Warnings": warnings or None, **_about_image(service)}, 201)
+
+
+async def inspect(request: web.Request) -> web.Response:
+    """Shows a service."""
+    control = await request.app[BACKEND].control()
+    service = await control.get_service(request.match_info["ref"])
+    return json_response(_shown(request, views.service(service, defaults=flag(request, "insertDefaults"))))
+
+
+async def update(request: web.Request) -> web.Response:
+    """Replaces a service's spec, or goes back to the previous one."""
+    backend = request.app[BACKEND]
+    control = await backend.control()
+    option = request.query.get("rollback", "")
+    if option not in ("", "none", "previous"):
+        raise InvalidArgument(f"unrecognized rollback option {excerpt(option)}")
+    rollback = option == "previous"
+    auth_from = request.query.get("registryAuthFrom", "")
+    if auth_from not in ("", "spec", "previous-spec"):
+        raise InvalidArgument(f"invalid registryAuthFrom '{excerpt(auth_from)}'")
+    version = version_of(request)
+    ref, raw = request.match_info["ref"], decode_json(await request.read())
+    present = await control.get_service(ref) if rollback or needs_present(raw) else None
+    given = service_spec(raw, present.spec if present is not None else None)
+    if rollback and present is not None and present.previous_spec is None:
+        raise FailedPrecondition(f"service {present.spec.name} does not have a previous spec")
+    resolve_image = not rollback and names_image(
+        request, raw, given, present.spec if present is not None else None
+    )
+    warnings: list[str] = []
+
+    async def store(spec: ServiceSpec) -> Service:
+        return await control.update_service(
+            ref,
+            version,
+            spec,
+            rollback=rollback,
+            registry_auth=request.headers.get(AUTH_HEADER, ""),
+            registry_auth_from=auth_from,
+            warn=warnings.append,
+            resolve_image=resolve_image,
+        )
+
+    service = await on_engine_networks(backend, given, store)
+    return json_response({"Warnings": warnings or None, **_about_image(service)})
+
+
+def _about_image(service: Service) -> Json:
+    """Tells the client if the swarm spreads the service's image itself."""
+    return {EXTRAS: {"ImageFromSwarm": True}} if service.spec.pyswarm.image_key else {}
+
+
+async def remove(request: web.Request) -> web.Response:
+    """Removes a service and its tasks."""
+    control = await request.app[BACKEND].control()
+    await control.remove_service(request.match_info["ref"])
+    return web.Response()
+
+
+async def tasks(request: web.Request) -> web.StreamResponse:
+    """Lists tasks; the filter ``node`` accepts ``self`` for this node."""
+    backend = request.app[BACKEND]
+    wanted = filters.parse(request.query.get("filters"), filters.TASKS)
+    info = await backend.node.info()
+    control = await backend.reader(request, info)
+    if "node" in wanted:
+        wanted["node"] = [info.node_id if ref == "self" else ref for ref in wanted["node"]]
+    async with aclosing(_task_views(control, wanted)) as parts:
+        return await list_response(request, parts)
+
+
+async def _task_views(control: ControlClient, wanted: Filters) -> Parts:
+    async with aclosing(control.tasks_in_parts(wanted)) as parts:
+        async for found in parts:
+            yield map(partial(views.task, networks=await _networks(control, found)), found)
+
+
+async def task(request: web.Request) -> web.Response:
+    """Shows a task."""
+    control = await request.app[BACKEND].control()
+    found = await control.get_task(request.match_info["ref"])
+    return json_response(views.task(found, await _networks(control, [found])))
+
+
+async def _networks(control: ControlClient, found: Iterable[Task]) -> dict[str, Network]:
+    if not any(task.networks for task in found):
+        return {}
+    return {network.id: network for network in await control.list_networks()}
+
+
+ROUTES = (
+    Route("GET", "/services", listing, "viewer"),
+    Route("POST", "/services/create", create, "operator"),
+    Route("GET", "/services/{ref}", inspect, "viewer"),
+    Route("POST", "/services/{ref}/update", update, "operator"),
+    Route("DELETE", "/services/{ref}", remove, "operator"),
+    Route("GET", "/tasks", tasks, "viewer"),
+    Route("GET", "/tasks/{ref}", task, "viewer"),
+)

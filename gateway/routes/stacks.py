@@ -1,0 +1,80 @@
+"""``/pyswarm/stacks``: checks the parts of a stack together, before a client creates them one by one."""
+
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar
+
+from aiohttp import web
+
+from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError
+from pyswarm.common.types import NetworkSpec, ServiceSpec
+from pyswarm.gateway.backend import BACKEND, Backend, Route, json_response
+from pyswarm.gateway.docker_json.fields import decode_json
+from pyswarm.gateway.docker_json.specs import needs_present, network_spec, service_spec
+from pyswarm.gateway.routes.networks import is_engines, taken
+
+T = TypeVar("T")
+
+
+class _PartRefused(Exception):
+    """A part of the stack would be refused."""
+
+    def __init__(self, kind: str, name: str, why: str) -> None:
+        super().__init__(why)
+        self.answer = {"Kind": kind, "Name": name, "Message": why}
+
+
+async def check(request: web.Request) -> web.Response:
+    """Returns the first part that would be refused, or an empty object. The body has ``Networks`` and
+    ``Services``, specs as they are to be sent, and in ``Removed`` the names of services that will be removed
+    first."""
+    backend = request.app[BACKEND]
+    raw = decode_json(await request.read())
+    control = await backend.control()
+
+    async def network(given: Any) -> NetworkSpec:
+        spec = network_spec(given)
+        if await is_engines(backend, spec.name):
+            raise taken(spec.name)
+        return spec
+
+    async def service(given: Any) -> ServiceSpec:
+        return service_spec(given, await _present(backend, given) if needs_present(given) else None)
+
+    try:
+        networks = [await _read("network", given, network) for given in _listed(raw, "Networks")]
+        services = [await _read("service", given, service) for given in _listed(raw, "Services")]
+    except _PartRefused as exc:
+        return json_response(exc.answer)
+    removed = [str(name) for name in _listed(raw, "Removed")]
+    kind, name, error = await control.check_stack(removed, networks, services)
+    return json_response({"Kind": kind, "Name": name, "Message": error} if kind else {})
+
+
+def _listed(raw: Any, name: str) -> list[Any]:
+    found = raw.get(name) if isinstance(raw, dict) else None
+    if not isinstance(found, list | None):
+        raise InvalidArgument(f"invalid stack: {name} must be a list")
+    return found or []
+
+
+async def _read(kind: str, given: Any, read: Callable[[Any], Awaitable[T]]) -> T:
+    try:
+        return await read(given)
+    except PyswarmError as exc:
+        if exc.retryable or not 400 <= exc.http_status < 500:
+            raise
+        name = str(given.get("Name", "")) if isinstance(given, dict) else ""
+        raise _PartRefused(kind, name, str(exc)) from exc
+
+
+async def _present(backend: Backend, given: Any) -> ServiceSpec | None:
+    """The present spec of the service with that name."""
+    name = str(given.get("Name", "")) if isinstance(given, dict) else ""
+    try:
+        found = await (await backend.control()).get_service(name)
+    except NotFound:
+        return None
+    return found.spec if found.spec.name == name else None
+
+
+ROUTES = (Route("POST", "/pyswarm/stacks/check", check, "operator"),)

@@ -1,0 +1,168 @@
+"""``/swarm``: this node's membership and the cluster's settings and tokens."""
+
+import asyncio
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from pyswarm.common.errors import InvalidArgument, PyswarmError
+from pyswarm.common.node_control import InitOptions, JoinOptions
+from pyswarm.common.security.unlock_key import unlock_key_text
+from pyswarm.gateway.backend import BACKEND, Backend, Route, error_response, flag, json_response, version_of
+from pyswarm.gateway.docker_json import views
+from pyswarm.gateway.docker_json.certificates import ShownCertificates
+from pyswarm.gateway.docker_json.fields import convert, decode_json
+from pyswarm.gateway.docker_json.specs import (
+    EXTRAS,
+    SwarmInitRequest,
+    SwarmJoinRequest,
+    SwarmUnlockRequest,
+    cluster_spec,
+    first_cluster_spec,
+    given_settings,
+    has_key,
+    member,
+    new_root,
+)
+
+_LISTEN_ADDR = "0.0.0.0:2377"
+#: A manager that just started finds its leader within this time; if not, later calls report what is wrong.
+_SETTLE_S = 10.0
+
+
+async def inspect(request: web.Request) -> web.Response:
+    """Shows the cluster, with its join tokens."""
+    control = await request.app[BACKEND].control()
+    cluster = await control.get_cluster()
+    return json_response(views.swarm(cluster, ShownCertificates(cluster).of_swarm()))
+
+
+async def init(request: web.Request) -> web.Response:
+    """Starts a cluster on this node."""
+    backend = request.app[BACKEND]
+    raw = decode_json(await request.read())
+    given = convert(raw, SwarmInitRequest, "swarm init request")
+    spec = first_cluster_spec(member(raw, "Spec"), given.spec)
+    if given.auto_lock_managers:
+        spec = replace(spec, auto_lock_managers=True)
+    options = InitOptions(
+        advertise_addr=given.advertise_addr,
+        listen_addr=given.listen_addr or _LISTEN_ADDR,
+        data_path_addr=given.data_path_addr,
+        default_addr_pool=given.default_addr_pool,
+        subnet_size=given.subnet_size,
+        data_path_port=given.data_path_port,
+        availability=given.availability or "active",
+        force_new_cluster=given.force_new_cluster,
+        spec=spec,
+        given_settings=given_settings(given.spec),
+        etcd_endpoints=given.etcd_endpoints,
+    )
+
+    async def run() -> str:
+        node_id = await backend.node.init(options)
+        await settled(backend)
+        return node_id
+
+    return json_response(await backend.to_the_end(run(), "swarm-init"))
+
+
+async def join(request: web.Request) -> web.Response:
+    """Makes this node a member of a cluster."""
+    backend = request.app[BACKEND]
+    given = convert(decode_json(await request.read()), SwarmJoinRequest, "swarm join request")
+    if not given.remote_addrs:
+        raise InvalidArgument("invalid swarm join request: RemoteAddrs must name at least one manager")
+    options = JoinOptions(
+        remote_addrs=given.remote_addrs,
+        token=given.join_token,
+        advertise_addr=given.advertise_addr,
+        listen_addr=given.listen_addr or _LISTEN_ADDR,
+        data_path_addr=given.data_path_addr,
+        availability=given.availability or "active",
+    )
+
+    async def run() -> None:
+        await backend.node.join(options)
+        await settled(backend)
+
+    await backend.to_the_end(run(), "swarm-join")
+    return web.Response()
+
+
+async def settled(backend: Backend) -> None:
+    """Waits, within limits, until this node's manager answers, so that the client's next request succeeds."""
+    info = await backend.node.info()
+    if not info.is_manager:
+        return
+    try:
+        async with asyncio.timeout(_SETTLE_S):
+            while True:
+                try:
+                    await (await backend.control(info)).get_cluster()
+                    return
+                except PyswarmError as exc:
+                    if not exc.retryable:
+                        return
+                await asyncio.sleep(0.1)
+    except TimeoutError:
+        return
+
+
+async def leave(request: web.Request) -> web.Response:
+    """Takes this node out of its cluster."""
+    backend = request.app[BACKEND]
+    warnings = await backend.to_the_end(backend.leave(flag(request, "force")), "swarm-leave")
+    return json_response({"Warnings": warnings}) if warnings else web.Response()
+
+
+async def update(request: web.Request) -> web.Response:
+    """Changes the cluster's settings, makes new join tokens or a new unlock key, or begins to replace the root."""
+    control = await request.app[BACKEND].control()
+    raw = decode_json(await request.read())
+    present = None if has_key(raw, EXTRAS) else (await control.get_cluster()).spec
+    spec = cluster_spec(raw, present)
+    ca_cert, ca_key = new_root(raw)
+    await control.update_cluster(
+        version=version_of(request),
+        spec=spec,
+        rotate_worker_token=flag(request, "rotateWorkerToken"),
+        rotate_manager_token=flag(request, "rotateManagerToken"),
+        rotate_unlock_key=flag(request, "rotateManagerUnlockKey"),
+        ca_cert=ca_cert,
+        ca_key=ca_key,
+    )
+    return web.Response()
+
+
+async def unlock_key(request: web.Request) -> web.Response:
+    """Shows the unlock key, which is empty unless managers are locked."""
+    control = await request.app[BACKEND].control()
+    return json_response({"UnlockKey": unlock_key_text((await control.get_cluster()).unlock_key)})
+
+
+async def unlock(request: web.Request) -> web.Response:
+    """Unlocks this host's manager."""
+    backend = request.app[BACKEND]
+    given = convert(decode_json(await request.read()), SwarmUnlockRequest, "swarm unlock request")
+    if (await backend.node.info()).local_state != "locked":
+        await backend.control()  # raises an error if this node is no manager
+        return error_response(409, "swarm is not locked")
+
+    async def run() -> None:
+        await backend.node.unlock(given.unlock_key)
+        await settled(backend)
+
+    await backend.to_the_end(run(), "swarm-unlock")
+    return web.Response()
+
+
+ROUTES = (
+    Route("GET", "/swarm", inspect),
+    Route("POST", "/swarm/init", init),
+    Route("POST", "/swarm/join", join),
+    Route("POST", "/swarm/leave", leave),
+    Route("POST", "/swarm/update", update),
+    Route("GET", "/swarm/unlockkey", unlock_key),
+    Route("POST", "/swarm/unlock", unlock),
+)

@@ -1,0 +1,101 @@
+"""``/pyswarm/users``: who may use the API over TCP."""
+
+from typing import Any
+
+import msgspec
+from aiohttp import web
+from msgspec.structs import replace
+
+from pyswarm.common.errors import NotFound
+from pyswarm.common.security.csr import new_key_and_request
+from pyswarm.common.types import User, UserCertificate
+from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
+from pyswarm.gateway.docker_json.fields import convert, decode_json
+
+
+class _Rights(msgspec.Struct, rename="pascal"):
+    """What an update may change; None leaves it."""
+
+    role: str | None = None
+    stacks: tuple[str, ...] | None = None
+    allowed: tuple[str, ...] | None = None
+
+
+async def listing(request: web.Request) -> web.Response:
+    """Lists all users."""
+    control = await request.app[BACKEND].reader(request)
+    return json_response([_shown(user) for user in await control.list_users()])
+
+
+async def create(request: web.Request) -> web.Response:
+    """Creates a user. The answer has the certificate and its key, which is kept nowhere."""
+    wanted = convert(decode_json(await request.read()), User, "user")
+    key_pem, csr_pem = new_key_and_request()
+    control = await request.app[BACKEND].control()
+    return _bundle(request, await control.create_user(wanted, csr_pem), key_pem, 201)
+
+
+async def update(request: web.Request) -> web.Response:
+    """Changes a user's rights. With ``renew`` in the query, the answer has a new certificate, and the former one
+    is not valid any more."""
+    name = request.match_info["name"]
+    wanted = convert(decode_json(await request.read()), _Rights, "user")
+    control = await request.app[BACKEND].control()
+    present = next((user for user in await control.list_users() if user.name == name), None)
+    if present is None:
+        raise NotFound(f"user {name} not found")
+    given = {field: value for field, value in msgspec.structs.asdict(wanted).items() if value is not None}
+    changed = replace(present, **given)
+    if not flag(request, "renew"):
+        await control.update_user(changed)
+        return web.Response(status=200)
+    key_pem, csr_pem = new_key_and_request()
+    return _bundle(request, await control.update_user(changed, csr_pem), key_pem, 200)
+
+
+async def remove(request: web.Request) -> web.Response:
+    """Removes a user."""
+    control = await request.app[BACKEND].control()
+    await control.remove_user(request.match_info["name"])
+    return web.Response(status=204)
+
+
+async def ca(request: web.Request) -> web.Response:
+    """The certificate of the users' CA."""
+    control = await request.app[BACKEND].control()
+    return json_response({"Certificate": (await control.user_ca()).decode()})
+
+
+async def rotate_ca(request: web.Request) -> web.Response:
+    """Replaces the users' CA, which revokes all their certificates."""
+    control = await request.app[BACKEND].control()
+    await control.rotate_user_ca()
+    return web.Response(status=200)
+
+
+def _shown(user: User) -> dict[str, Any]:
+    return {
+        "Name": user.name,
+        "Role": user.role,
+        "Stacks": user.stacks,
+        "Allowed": user.allowed,
+        "CreatedAt": user.created_at,
+        "ExpiresAt": user.expires_at,
+        "Revoked": not user.certificate,
+    }
+
+
+def _bundle(request: web.Request, made: UserCertificate, key_pem: bytes, status: int) -> web.Response:
+    """The files that Docker's clients want, by their names there, and the port at which this host serves users."""
+    files = {"ca.pem": made.ca.decode(), "cert.pem": made.certificate.decode(), "key.pem": key_pem.decode()}
+    return json_response({"Files": files, "Port": request.app[BACKEND].users_port}, status)
+
+
+ROUTES = (
+    Route("GET", "/pyswarm/users", listing),
+    Route("POST", "/pyswarm/users/create", create),
+    Route("POST", "/pyswarm/users/{name}/update", update),
+    Route("GET", "/pyswarm/users/ca", ca),
+    Route("POST", "/pyswarm/users/ca/rotate", rotate_ca),
+    Route("DELETE", "/pyswarm/users/{name}", remove),
+)

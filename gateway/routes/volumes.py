@@ -1,0 +1,324 @@
+"""``/volumes``: this host's, as its engine has them. Below ``/pyswarm``, those of all hosts, with their nodes.
+
+A manager still asks the cluster, which knows the volumes in which services keep data: those are neither dangling
+nor pruned. While the cluster cannot answer, the engine does, except where that could remove such data. Volumes of
+other hosts can be named as ``HOST/NAME``, or selected with the filter ``node``.
+"""
+
+import contextlib
+import functools
+import json
+import re
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any
+from urllib.parse import quote
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from pyswarm.common.errors import InvalidArgument, Leaderless, NotAManager, NotFound, Unavailable
+from pyswarm.common.types import VolumeInfo
+from pyswarm.common.types.volume import is_anonymous
+from pyswarm.gateway.backend import ASKED, BACKEND, Backend, Route, flag, json_response
+from pyswarm.gateway.docker_json import filters
+from pyswarm.gateway.docker_json.fields import decode_json, is_empty, not_supported
+from pyswarm.proto.control.client import ControlClient
+
+#: The first version of Docker's API in which pruning removes only anonymous volumes, unless the filter ``all`` is
+#: set.
+_ANONYMOUS_API = (1, 42)
+_PRUNE_TIMEOUT_S = 120.0
+
+OnManager = Callable[[web.Request, ControlClient, str], Awaitable[web.StreamResponse]]
+
+
+def _or_engine(answer: OnManager) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:
+    """Calls ``answer`` with the manager and this node's id; without a manager, the engine answers."""
+
+    @functools.wraps(answer)
+    async def handler(request: web.Request) -> web.StreamResponse:
+        backend = request.app[BACKEND]
+        info = await backend.node.info()
+        try:
+            control = await backend.control(info)
+        except NotAManager:
+            return await backend.forward(request)
+        return await answer(request, control, info.node_id)
+
+    return handler
+
+
+@_or_engine
+async def listing(request: web.Request, control: ControlClient, own: str) -> web.StreamResponse:
+    """Lists the volumes of this host or, with the filter ``node``, of that one."""
+    wanted = filters.parse(request.query.get("filters"), filters.VOLUMES)
+    if "node" in wanted:
+        warnings: list[str] = []
+        volumes = await control.list_volumes(wanted, warn=warnings.append)
+        return json_response({"Volumes": [_shown(volume, own) for volume in volumes], "Warnings": warnings})
+    names = wanted.pop("name", [])
+    here = await _of_host(control, own, wanted)
+    if here is None:
+        return await request.app[BACKEND].forward(request)
+    shown = [_shown(volume, own) for volume in here if _is_named(volume.name, names)]
+    return json_response({"Volumes": shown, "Warnings": []})
+
+
+async def _of_host(
+    control: ControlClient, own: str, wanted: dict[str, list[str]] | None = None, name: str = ""
+) -> list[VolumeInfo] | None:
+    """This host's volumes, or None while the cluster cannot tell, as there is no leader or it does not hear from
+    this host."""
+    missing: list[str] = []
+    try:
+        volumes = await control.list_volumes(wanted, own, name, missing.append)
+    except Unavailable:
+        return None
+    return None if missing else volumes
+
+
+def _is_named(name: str, patterns: Sequence[str]) -> bool:
+    """Whether the name matches as in the engine's filter: by a part of it, or by a regular expression."""
+    for pattern in patterns:
+        with contextlib.suppress(re.error):
+            if re.search(pattern, name):
+                return True
+    return not patterns
+
+
+async def create(request: web.Request) -> web.StreamResponse:
+    """Lets the engine create a volume. Cluster volumes are refused: it would ignore that, or need Docker's own
+    swarm."""
+    body = await request.read()
+    raw = decode_json(body)
+    if isinstance(raw, dict) and not is_empty(raw.get("ClusterVolumeSpec")):
+        raise not_supported("ClusterVolumeSpec")
+    return await request.app[BACKEND].forward(request, body)
+
+
+async def update(_request: web.Request) -> web.StreamResponse:
+    """Refuses, as Docker has this only for cluster volumes."""
+    raise not_supported("an update of a volume")
+
+
+@_or_engine
+async def inspect(request: web.Request, control: ControlClient, own: str) -> web.StreamResponse:
+    """Shows a volume of this host, or of another as ``HOST/NAME``."""
+    ref = request.match_info["ref"]
+    node, name = _node_and_name(ref, own)
+    volumes = await (_of_host(control, own, name=name) if node == own else control.list_volumes(None, node, name))
+    if volumes is None:
+        return await request.app[BACKEND].forward(request)
+    if not volumes:
+        raise NotFound(f"get {ref}: no such volume")
+    return json_response(_shown(volumes[0], own))
+
+
+@_or_engine
+async def remove(request: web.Request, control: ControlClient, own: str) -> web.StreamResponse:
+    """Removes a volume of this host, or of another as ``HOST/NAME``."""
+    node, name = _node_and_name(request.match_info["ref"], own)
+    try:
+        await control.remove_volume(name, node, flag(request, "force"))
+    except Leaderless:
+        if node != own or await _is_kept(control, node=[own], name=[name]):
+            raise
+        return await request.app[BACKEND].forward(request)
+    return web.Response(status=204)
+
+
+async def prune(request: web.Request) -> web.StreamResponse:
+    """Removes this host's volumes that no container uses and, on a manager, in which no service keeps data.
+
+    Named volumes are included if the filter ``all`` says so, or if the client uses an API version without that
+    filter. But clients that know the filter tell their users that only anonymous volumes go, whatever version they
+    use.
+    """
+    backend = request.app[BACKEND]
+    wanted = filters.parse(request.query.get("filters"), filters.VOLUMES_PRUNE)
+    newer = request[ASKED] >= _ANONYMOUS_API or _asks_of_anonymous(request.headers.get("User-Agent", ""))
+    if "all" not in wanted:
+        wanted["all"] = ["false" if newer else "true"]
+    info = await backend.node.info()
+    try:
+        control = await backend.control(info)
+    except NotAManager:
+        return json_response(await _prune_engine(backend, info.engine, wanted))
+    missing: list[str] = []
+    try:
+        gone = await control.prune_volumes(wanted, info.node_id, missing.append)
+    except Leaderless:
+        # The engine would also remove volumes of services that are not running.
+        if await _is_kept(control, node=[info.node_id]):
+            raise
+        return json_response(await _prune_engine(backend, info.engine, wanted))
+    if missing:
+        raise Unavailable(f"nothing was pruned: {'; '.join(missing)}")
+    return json_response(_pruned(gone, [volume.name for volume in gone]))
+
+
+async def _prune_engine(backend: Backend, engine: str, wanted: dict[str, list[str]]) -> Any:
+    """Has the engine prune by itself. One that does not know the filter ``all`` also removes named volumes."""
+    spoken = await backend.engine.spoken(engine)
+    named = wanted["all"][-1].lower() in ("1", "t", "true")
+    if spoken.newest >= _ANONYMOUS_API or named:
+        known = {k: v for k, v in wanted.items() if k != "all" or spoken.newest >= _ANONYMOUS_API}
+        path = f"/volumes/prune?filters={_quoted(known)}"
+        return await backend.engine.ask_json(
+            engine, "POST", path, timeout_s=_PRUNE_TIMEOUT_S, api=spoken.nearest(_ANONYMOUS_API)
+        )
+    return await _prune_anonymous(backend, engine, wanted)
+
+
+async def _prune_anonymous(backend: Backend, engine: str, wanted: dict[str, list[str]]) -> Any:
+    if "label!" in wanted:
+        raise InvalidArgument("the filter label! needs Docker Engine 23 or later on this node")
+    labels = {k: v for k, v in wanted.items() if k == "label"}
+    unused = {**labels, "dangling": ["true"], "driver": ["local"]}
+    found = (await backend.engine.ask_json(engine, "GET", f"/volumes?filters={_quoted(unused)}"))["Volumes"] or ()
+    gone = [
+        volume["Name"]
+        for volume in found
+        if is_anonymous(volume["Name"], volume.get("Labels") or {}) and not volume.get("Options")
+    ]
+    for name in gone:
+        await backend.engine.ask_json(engine, "DELETE", f"/volumes/{name}")
+    return {"VolumesDeleted": gone, "SpaceReclaimed": 0}
+
+
+def _quoted(wanted: dict[str, list[str]]) -> str:
+    return quote(json.dumps(wanted))
+
+
+def _asks_of_anonymous(agent: str) -> bool:
+    """Whether this is Docker's client from 23 on, whose ``system prune --volumes`` says that anonymous volumes
+    go."""
+    found = re.match(r"Docker-Client/(\d+)\.", agent)
+    return found is not None and int(found[1]) >= 23
+
+
+async def _is_kept(control: ControlClient, **wanted: list[str]) -> bool:
+    """Whether services keep data in such volumes, as far as this manager knows without a leader."""
+    return bool(await control.reading(stale=True).kept_volumes(wanted))
+
+
+def _pruned(gone: Sequence[VolumeInfo], names: Sequence[str]) -> dict[str, Any]:
+    return {"VolumesDeleted": names, "SpaceReclaimed": sum(volume.size_bytes for volume in gone)}
+
+
+def _node_and_name(ref: str, own: str) -> tuple[str, str]:
+    """The node and the name of the volume that ``ref`` means."""
+    host, slash, name = ref.partition("/")
+    return (host, name) if slash else (own, ref)
+
+
+def _name(volume: VolumeInfo, own: str) -> str:
+    return volume.name if volume.node_id == own else f"{volume.hostname}/{volume.name}"
+
+
+def _shown(volume: VolumeInfo, own: str = "") -> dict[str, Any]:
+    """A volume in Docker's JSON; without ``own`` under its plain name."""
+    return {
+        "CreatedAt": volume.created_at,
+        "Driver": volume.driver,
+        "Labels": volume.labels or None,
+        "Mountpoint": volume.mountpoint,
+        "Name": _name(volume, own) if own else volume.name,
+        "Options": volume.options or None,
+        "Scope": volume.scope,
+        "Pyswarm": {
+            "NodeID": volume.node_id,
+            "Hostname": volume.hostname,
+            "UsedBy": volume.used_by,
+            "Claims": [
+                {"ServiceID": claim.service_id, "ServiceName": claim.service_name, "Slot": claim.slot}
+                for claim in volume.claims
+            ],
+        },
+    }
+
+
+# --- volumes of all hosts ---
+
+
+async def cluster_listing(request: web.Request) -> web.Response:
+    """Lists the volumes of all nodes; ``node`` and ``name`` in the query select some."""
+    control = await request.app[BACKEND].reader(request)
+    wanted = filters.parse(request.query.get("filters"), filters.VOLUMES)
+    if flag(request, "stale"):
+        if wanted or request.query.get("node") or request.query.get("name"):
+            raise InvalidArgument("a stale list of volumes cannot be filtered: leave out the filter or --stale")
+        return await _stale_listing(control)
+    warnings: list[str] = []
+    volumes = await control.list_volumes(
+        wanted, request.query.get("node", ""), request.query.get("name", ""), warnings.append
+    )
+    return json_response({"Volumes": [_shown(volume) for volume in volumes], "Warnings": warnings})
+
+
+async def _stale_listing(control: ControlClient) -> web.Response:
+    """Lists the volumes that this manager has stored, as only the leader can query nodes."""
+    hostnames = {node.id: node.description.hostname for node in await control.list_nodes()}
+    services = {service.id: service for service in await control.list_services()}
+    volumes = [
+        VolumeInfo(
+            node_id=volume.node_id,
+            hostname=hostnames.get(volume.node_id) or volume.node_id,
+            name=volume.spec.name,
+            driver=volume.spec.driver,
+            scope="local",
+            labels=volume.spec.labels,
+            options=volume.spec.options,
+            claims=tuple(
+                # Users see the slots of jobs numbered from 0.
+                replace(claim, slot=max(claim.slot - service.spec.mode.is_job, 0))
+                for claim in volume.claims
+                if (service := services.get(claim.service_id))
+            ),
+        )
+        for volume in await control.kept_volumes()
+    ]
+    warning = "only volumes in which services keep data are listed"
+    return json_response({"Volumes": [_shown(volume) for volume in volumes], "Warnings": [warning]})
+
+
+async def cluster_remove(request: web.Request) -> web.Response:
+    """Removes the volume of that name from the only node that has it, from ``node``, or with ``all`` from all
+    nodes."""
+    control = await request.app[BACKEND].control()
+    await control.remove_volume(
+        request.match_info["name"], request.query.get("node", ""), flag(request, "force"), flag(request, "all")
+    )
+    return web.Response(status=204)
+
+
+async def cluster_adopt(request: web.Request) -> web.Response:
+    """Makes the ``slot`` of a service keep its data in the volume of that name on ``node``."""
+    control = await request.app[BACKEND].control()
+    node, slot = request.query.get("node", ""), request.query.get("slot", "")
+    return json_response({"Warnings": await control.adopt_volume(request.match_info["name"], node, slot)})
+
+
+async def cluster_prune(request: web.Request) -> web.Response:
+    """Removes the volumes, on all hosts or on ``node``, that no container uses and in which no service keeps
+    data."""
+    control = await request.app[BACKEND].control()
+    wanted = filters.parse(request.query.get("filters"), filters.VOLUMES_PRUNE)
+    warnings: list[str] = []
+    gone = await control.prune_volumes(wanted, request.query.get("node", ""), warnings.append)
+    names = [f"{volume.hostname}/{volume.name}" for volume in gone]
+    return json_response({**_pruned(gone, names), "Warnings": warnings})
+
+
+ROUTES = (
+    Route("GET", "/volumes", listing),
+    Route("POST", "/volumes/create", create),
+    Route("PUT", "/volumes/{ref:.+}", update),
+    Route("POST", "/volumes/prune", prune),
+    Route("GET", "/volumes/{ref:.+}", inspect),
+    Route("DELETE", "/volumes/{ref:.+}", remove),
+    Route("GET", "/pyswarm/volumes", cluster_listing),
+    Route("POST", "/pyswarm/volumes/prune", cluster_prune),
+    Route("POST", "/pyswarm/volumes/{name}/adopt", cluster_adopt),
+    Route("DELETE", "/pyswarm/volumes/{name:.+}", cluster_remove),
+)

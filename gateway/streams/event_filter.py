@@ -1,0 +1,62 @@
+"""Docker's event filters for events of the cluster; the engine filters its own. Pure."""
+
+from collections.abc import Mapping, Sequence
+
+from pyswarm.common.docker.labels import has_label
+from pyswarm.common.types import ClusterEvent
+
+#: The kinds of objects of which the cluster has events. Networks are also the engine's.
+_CLUSTER_KINDS = ("config", "network", "node", "secret", "service")
+_ENGINE_KINDS = ("container", "daemon", "image", "plugin", "volume")
+KNOWN = frozenset({*_CLUSTER_KINDS, *_ENGINE_KINDS, "event", "label", "name", "scope", "type"})
+
+
+class EventFilter:
+    """``filters`` as parsed: values of one filter are alternatives, and all filters must match. Without
+    ``with_engine``, only events of the cluster pass."""
+
+    def __init__(self, filters: Mapping[str, Sequence[str]], *, with_engine: bool = True) -> None:
+        self._filters = filters
+        types, scopes = filters.get("type", ()), filters.get("scope", ())
+        #: Whether events of the cluster, or of the engine, can pass at all.
+        self.wants_cluster = (
+            not any(kind in filters for kind in _ENGINE_KINDS)
+            and (not types or any(kind in types for kind in _CLUSTER_KINDS))
+            and (not scopes or "swarm" in scopes)
+        )
+        self.wants_engine = (
+            with_engine
+            and (not scopes or "local" in scopes)
+            and (not types or any(kind in types for kind in (*_ENGINE_KINDS, "network", "builder")))
+        )
+        #: The filters for the engine, which does not have ``name``.
+        self.for_engine = {name: list(values) for name, values in filters.items() if name != "name"}
+
+    def passes(self, event: ClusterEvent) -> bool:
+        """Whether an event of the cluster matches."""
+        if not self.wants_cluster:
+            return False
+        for name, values in self._filters.items():
+            if name == "type":
+                passes = event.type in values
+            elif name == "event":
+                passes = event.action in values
+            elif name == "scope":
+                passes = "swarm" in values
+            elif name == "label":
+                labels = {**event.labels, **event.attributes}
+                passes = all(has_label(labels, value) for value in values)
+            elif name == "name":
+                passes = self.passes_name(event.attributes.get("name", ""))
+            else:
+                begins = tuple(values)
+                passes = event.type == name and (
+                    event.id.startswith(begins) or event.attributes.get("name", "").startswith(begins)
+                )
+            if not passes:
+                return False
+        return True
+
+    def passes_name(self, name: str) -> bool:
+        """Whether an object of this name matches the filter ``name``."""
+        return "name" not in self._filters or name.startswith(tuple(self._filters["name"]))

@@ -1,0 +1,206 @@
+"""Merges the events of the cluster and of the engine into one stream.
+
+When one of the two is away, the events of the other go on. What was missed follows when it is back, as far as it
+remembers.
+"""
+
+import asyncio
+import json
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import aclosing
+from typing import Any
+from urllib.parse import urlencode
+
+import msgspec
+
+from pyswarm.common.errors import NotAManager, PyswarmError, Unavailable
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.types import ClusterEvent
+from pyswarm.gateway.engine import EngineProxy
+from pyswarm.gateway.streams.event_filter import EventFilter
+from pyswarm.gateway.versions import Api
+from pyswarm.proto.control.client import ControlClient
+
+log = get_logger("gateway")
+
+RETRY_S = 1.0
+#: A client that watches does not wait longer for a manager, as events can still follow later. One that only asks
+#: for past events waits longer.
+OPEN_TIMEOUT_S = 1.0
+HISTORY_TIMEOUT_S = 10.0
+MAX_WAITING = 256
+
+
+class _EngineEvent(msgspec.Struct):
+    """The fields that are needed of an engine's event; the rest is passed on unread."""
+
+    time_ns: int = msgspec.field(name="timeNano", default=0)
+    actor: dict[str, Any] = msgspec.field(name="Actor", default={})
+
+
+def shown(event: ClusterEvent) -> bytes:
+    """The event as a line of Docker's JSON."""
+    body = {
+        "Type": event.type,
+        "Action": event.action,
+        "Actor": {"ID": event.id, "Attributes": event.attributes},
+        "scope": "swarm",
+        "time": event.time_ns // 10**9,
+        "timeNano": event.time_ns,
+    }
+    return json.dumps(body, separators=(",", ":"), ensure_ascii=False).encode() + b"\n"
+
+
+class EventStream:
+    """The events that one client asked for, in version ``api``. ``control`` returns a client of the local manager;
+    times are in nanoseconds since 1970."""
+
+    def __init__(
+        self,
+        wanted: EventFilter,
+        *,
+        control: Callable[[], Awaitable[ControlClient]],
+        engine: EngineProxy,
+        engine_url: str,
+        api: Api,
+        clock: Clock,
+    ) -> None:
+        self._wanted = wanted
+        self._control = control
+        self._engine = engine
+        self._engine_url = engine_url
+        self._api = api
+        self._clock = clock
+        self._opened: AsyncGenerator[list[ClusterEvent], None] | None = None
+        self._remembered: list[ClusterEvent] = []
+        self._unheard_since_ns = 0
+
+    async def open(self, since_ns: int, *, more_comes: bool) -> None:
+        """Starts to watch the cluster, so that no event from now on is missed. If ``since_ns`` is not 0, events
+        that the cluster remembers since then are kept for ``past``. If no manager answers, ``live`` tries again
+        and includes them. Without ``more_comes`` they would be lost, so this raises Unavailable."""
+        refusal = "no answer"
+        try:
+            async with asyncio.timeout(OPEN_TIMEOUT_S if more_comes else HISTORY_TIMEOUT_S):
+                while True:
+                    try:
+                        self._opened = (await self._control()).watch_events(since_ns)
+                        self._remembered = await anext(self._opened)
+                        return
+                    except PyswarmError as exc:
+                        refusal = str(exc)
+                        await self.close()
+                    if more_comes:
+                        break
+                    await self._clock.sleep(RETRY_S)
+        except TimeoutError:
+            await self.close()
+        if not more_comes:
+            raise Unavailable(f"cannot read the cluster's events: {refusal}")
+        log.warning("cannot read the cluster's events yet", reason=refusal)
+        self._unheard_since_ns = since_ns
+
+    async def close(self) -> None:
+        """Stops watching."""
+        if self._opened is not None:
+            opened, self._opened = self._opened, None
+            await opened.aclose()
+
+    # --- past events ---
+
+    async def past(self, since_ns: int, until_ns: int, now_ns: int) -> list[bytes]:
+        """Remembered events of that time (``until_ns`` 0: up to now) from cluster and engine, sorted by time."""
+        found = [
+            (event.time_ns, shown(event))
+            for event in self._remembered
+            if (not until_ns or event.time_ns <= until_ns) and self._wanted.passes(event)
+        ]
+        found += await self._engine_past(since_ns, min(until_ns or now_ns, now_ns))
+        return [line for _, line in sorted(found, key=lambda item: item[0])]
+
+    async def _engine_past(self, since_ns: int, until_ns: int) -> list[tuple[int, bytes]]:
+        found: list[tuple[int, bytes]] = []
+        if not self._wanted.wants_engine:
+            return found
+        try:
+            async with asyncio.timeout(HISTORY_TIMEOUT_S):
+                async with aclosing(self._of_engine(since=_seconds(since_ns), until=_seconds(until_ns))) as lines:
+                    async for event, line in lines:
+                        found.append((event.time_ns, line))
+        except (PyswarmError, TimeoutError) as exc:
+            log.warning("cannot read the engine's earlier events", reason=str(exc))
+        return found
+
+    # --- new events ---
+
+    async def live(self, since_ns: int) -> AsyncGenerator[bytes, None]:
+        """Events after ``since_ns``, until the caller stops."""
+        waiting: asyncio.Queue[bytes] = asyncio.Queue(MAX_WAITING)
+        owner = TaskGroupOwner("events")
+        told_ns = max([since_ns, *(event.time_ns for event in self._remembered)])
+        if self._unheard_since_ns:
+            told_ns = self._unheard_since_ns - 1
+        owner.spawn(self._keep(self._cluster_live, waiting, told_ns), "cluster")
+        if self._wanted.wants_engine:
+            owner.spawn(self._keep(self._engine_live, waiting, since_ns), "engine")
+        try:
+            while True:
+                lines = [await waiting.get()]
+                while not waiting.empty():
+                    lines.append(waiting.get_nowait())
+                yield b"".join(lines)
+        finally:
+            await owner.stop()
+
+    async def _keep(
+        self,
+        side: Callable[[int], AsyncGenerator[tuple[int, bytes], None]],
+        waiting: asyncio.Queue[bytes],
+        last: int,
+    ) -> None:
+        """Passes on the events of the cluster or of the engine, and asks again from the last one when they break
+        off."""
+        reason = ""
+        while True:
+            try:
+                async with aclosing(side(last)) as events:
+                    async for time_ns, line in events:
+                        await waiting.put(line)
+                        last, reason = max(last, time_ns), ""
+                new_reason = "the stream ended"
+            except NotAManager:
+                return
+            except PyswarmError as exc:
+                new_reason = str(exc)
+            if not reason:
+                log.info("events are asked for again", reason=new_reason)
+            reason = new_reason
+            await self._clock.sleep(RETRY_S)
+
+    async def _cluster_live(self, last_ns: int) -> AsyncGenerator[tuple[int, bytes], None]:
+        opened, self._opened = self._opened, None
+        async with aclosing(opened or (await self._control()).watch_events(last_ns + 1)) as batches:
+            async for events in batches:
+                for event in events:
+                    if self._wanted.passes(event):
+                        yield event.time_ns, shown(event)
+
+    async def _engine_live(self, last_ns: int) -> AsyncGenerator[tuple[int, bytes], None]:
+        async with aclosing(self._of_engine(since=_seconds(last_ns + 1))) as lines:
+            async for event, line in lines:
+                yield event.time_ns, line
+
+    async def _of_engine(self, **query: str) -> AsyncGenerator[tuple[_EngineEvent, bytes], None]:
+        filters = self._wanted.for_engine
+        asked = urlencode({**query, **({"filters": json.dumps(filters)} if filters else {})})
+        async with aclosing(self._engine.lines(self._engine_url, f"/events?{asked}", self._api)) as lines:
+            async for line in lines:
+                event = msgspec.json.decode(line, type=_EngineEvent)
+                if self._wanted.passes_name((event.actor.get("Attributes") or {}).get("name", "")):
+                    yield event, line
+
+
+def _seconds(time_ns: int) -> str:
+    return f"{time_ns // 10**9}.{time_ns % 10**9:09d}"

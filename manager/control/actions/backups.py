@@ -1,0 +1,114 @@
+"""Makes backups of the swarm: on the leader while it runs, or from the folder of a manager that is gone."""
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import aclosing
+from pathlib import Path
+from typing import Any, Protocol
+
+from pyswarm.common.backup_file import Backup, Head, encode_backup
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.security.origin import ORIGIN, origin_in, origin_metadata
+from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.common.version import VERSION
+from pyswarm.manager.audit import Auditor
+from pyswarm.manager.control.forward import FORWARDED_KEY, forwarded_by, leader_elsewhere, was_forwarded
+from pyswarm.manager.leading.leadership import RaftLeadership
+from pyswarm.manager.raft import RaftGeneration, UnlockKeys
+from pyswarm.manager.raft.saved import read_log
+from pyswarm.manager.state import Store
+from pyswarm.proto.control.streams import messages_of
+from pyswarm.proto.errors import errors_to_caller
+from pyswarm.proto.v1 import backup_pb2, backup_pb2_grpc
+
+PIECE_BYTES = 1024 * 1024
+
+
+class RaftPosition(RaftLeadership, Protocol):
+    """What a backup says about the log, in addition to who leads."""
+
+    @property
+    def term(self) -> int:
+        """The leader's term."""
+        ...
+
+    generation: RaftGeneration
+
+
+async def make_backup(store: Store, raft: RaftPosition, clock: Clock) -> Backup:
+    """A backup with everything that was acknowledged before the call. Raises NotLeader."""
+    await raft.read_barrier()
+    index, serialise = store.view.index, store.snapshot()
+    state = await asyncio.to_thread(serialise)
+    return _backup(store, state, clock, index=index, term=raft.term, generation=raft.generation.number)
+
+
+def backup_of_folder(folder: Path, clock: Clock, given: UnlockKeys | None = None) -> Backup:
+    """A backup from a manager's ``raft`` folder. Raises RaftStorageError for a damaged one, NewerRelease for one
+    that this release cannot read, SwarmLocked without its unlock key among those ``given``, and FailedPrecondition
+    if there is no swarm in it."""
+    log = read_log(folder, given)
+    store = Store(clock)
+    if log.state is not None:
+        store.restore(log.state, log.base)
+    for index, command in log.commands:
+        store.apply(index, command)
+    state = store.snapshot()()
+    return _backup(store, state, clock, index=log.last_index, term=log.term, generation=log.generation.number)
+
+
+def _backup(store: Store, state: bytes, clock: Clock, *, index: int, term: int, generation: int) -> Backup:
+    cluster = store.view.cluster
+    if cluster is None:
+        raise FailedPrecondition("there is no swarm in the managers' log")
+    head = Head(
+        cluster_id=cluster.id,
+        release=VERSION,
+        made_at_s=clock.now(),
+        index=index,
+        term=term,
+        generation=generation,
+        state_bytes=len(state),
+    )
+    return Backup(head, state)
+
+
+class BackupsServicer(backup_pb2_grpc.BackupsServicer):
+    """Only managers may call (``proto.roles``)."""
+
+    def __init__(
+        self, store: Store, raft: RaftPosition, identity: TLSIdentity, clock: Clock, auditor: Auditor
+    ) -> None:
+        self._auditor = auditor
+        self._store = store
+        self._raft = raft
+        self._identity = identity
+        self._clock = clock
+
+    async def Read(self, request: backup_pb2.ReadBackupRequest, context: Any) -> AsyncIterator[Any]:
+        """A new backup, in pieces. It is noted who got it, as it has all secrets."""
+
+        async def make() -> bytes:
+            return encode_backup(await make_backup(self._store, self._raft, self._clock))
+
+        async with errors_to_caller(context):
+            ORIGIN.set(origin_in(context.invocation_metadata() or ()))
+            if self._raft.is_leader:
+                entered = forwarded_by(context)
+                content = await self._auditor.run("ReadBackup", request, context, make, entered=entered)
+                for start in range(0, len(content), PIECE_BYTES):
+                    yield backup_pb2.BackupPiece(data=content[start : start + PIECE_BYTES])
+                return
+            async with aclosing(self._of_the_leader(request, was_forwarded(context))) as pieces:
+                async for piece in pieces:
+                    yield piece
+
+    def _of_the_leader(self, request: backup_pb2.ReadBackupRequest, forwarded: bool) -> AsyncGenerator[Any, None]:
+        leader = leader_elsewhere(self._raft, self._identity.node_id, forwarded=forwarded)
+        metadata = ((FORWARDED_KEY, self._identity.node_id), *origin_metadata())
+        return messages_of(
+            self._identity,
+            leader.addr,
+            lambda channel: backup_pb2_grpc.BackupsStub(channel).Read(request, metadata=metadata),
+        )

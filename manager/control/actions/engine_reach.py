@@ -1,0 +1,87 @@
+"""What users ask of a node whose containers they enter: that it listens to their manager, so that they reach its
+engine, and to pass signals on. And whether an operator may enter one."""
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from pyswarm.common.errors import NotLeader, PermissionDenied, PyswarmError, Unavailable
+from pyswarm.common.security.origin import ORIGIN
+from pyswarm.common.types import EndpointSpec, ExecSignal
+from pyswarm.manager.access import check_exec, require_caller, view_for
+from pyswarm.manager.control.actions.nodes import cluster_of
+from pyswarm.manager.control.task_names import find_task
+from pyswarm.manager.control.validate.specs import check_policy
+from pyswarm.manager.enginelinks import EngineSockets
+from pyswarm.manager.nodequery import QueryBroker
+from pyswarm.manager.state import Store
+
+
+class EngineReach:
+    """``reach`` is for the manager whose users need a node. The rest runs on the leader only, which all nodes
+    listen to, and may raise NotLeader."""
+
+    def __init__(self, store: Store, queries: QueryBroker, engines: EngineSockets) -> None:
+        self._store = store
+        self._queries = queries
+        self._engines = engines
+        self._linking: dict[str, asyncio.Future[Any]] = {}
+
+    async def reach(self, node_id: str, ask_leader: Callable[[], Coroutine[Any, Any, Any]]) -> str:
+        """The socket on this host that leads to the node's engine. ``ask_leader`` has the node listen here; all
+        who need that at the same time wait for one answer."""
+        if not self._engines.is_linked(node_id):
+            linking = self._linking.get(node_id)
+            if linking is None:
+                linking = self._linking[node_id] = asyncio.ensure_future(ask_leader())
+                linking.add_done_callback(lambda _: self._linking.pop(node_id))
+            await asyncio.shield(linking)
+        return self._engines.open(node_id)
+
+    async def link(self, node_id: str, manager_id: str) -> None:
+        """Returns when the node listens to the manager. Raises NotFound for an unknown node, and Unavailable."""
+        nodes = self._store.view.nodes
+        node, manager = nodes.find(node_id), nodes.find(manager_id)
+        if manager.manager_status is None:
+            raise Unavailable(f"the address of the manager {manager_id} is not known yet; try again")
+        try:
+            await self._queries.ask(node.id, "engine.link", msgspec.msgpack.encode(manager.manager_status.addr))
+        except NotLeader:
+            raise
+        except PyswarmError as exc:
+            name = node.description.hostname or node.id
+            raise Unavailable(f"node {name} cannot be reached: {exc}") from exc
+
+    def authorise_exec(self, ref: str) -> None:
+        """Raises NotFound for a task that the caller does not see, and PermissionDenied for one with rights that
+        they could not grant."""
+        view = self._store.view
+        user = require_caller(view, ORIGIN.get())
+        if user is None or user.role == "admin":
+            return
+        task = find_task(view_for(user, view), ref)
+        if task.is_attachment:
+            raise PermissionDenied("exec into a container that belongs to no service needs the role admin")
+        service = view.services.find(task.service_id)
+        # A container keeps what it was created with, whatever its service has by now.
+        running = replace(
+            service.spec,
+            task_template=task.spec,
+            labels=task.service_labels,
+            endpoint_spec=EndpointSpec(ports=task.ports),
+        )
+        try:
+            check_exec(user, service, running, view)
+            check_policy(running, cluster_of(view).spec.pyswarm.policy)
+        except PermissionDenied as exc:
+            raise PermissionDenied(f"no exec into service {service.spec.name}: {exc}") from exc
+
+    async def signal(self, node_id: str, exec_id: str, number: int) -> None:
+        """Sends a signal to a process in a container. Raises the node's error, or Unavailable."""
+        query = ExecSignal(exec_id=exec_id, signal=number)
+        await self._queries.ask(
+            self._store.view.nodes.find(node_id).id, "exec.signal", msgspec.msgpack.encode(query)
+        )

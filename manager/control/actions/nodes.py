@@ -1,0 +1,246 @@
+"""Updates, removes, promotes and demotes nodes, on the leader, and fills in how they are shown."""
+
+from collections.abc import Mapping, Sequence
+from datetime import datetime, timedelta
+from typing import Protocol
+
+from msgspec.structs import replace
+
+from pyswarm.common.errors import FailedPrecondition, NotFound, UpdateOutOfSequence
+from pyswarm.common.node_formats import read_by
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.types import (
+    SECOND_NS,
+    Cluster,
+    Node,
+    NodeRole,
+    NodeSpec,
+    NodeState,
+    Service,
+    timestamp,
+)
+from pyswarm.common.types.volume import RemovedNode
+from pyswarm.manager.ca.returning import READMISSION
+from pyswarm.manager.control.validate import specs
+from pyswarm.manager.leading.leadership import RaftLeadership
+from pyswarm.manager.state import Store, Transaction, View
+from pyswarm.manager.volumes import forget_node, kept_on
+from pyswarm.manager.volumes.stranded import down_since
+
+#: How many slots an error names.
+MAX_SLOTS_SHOWN = 5
+#: At least so many removals are remembered, however old they are. They take some 30 KB in the cluster object.
+REMOVALS_KEPT = 1000
+#: The format in which volumes outlast their node.
+_KEPT_VOLUMES_FORMAT = 3
+
+
+class Managers(Protocol):
+    """Raft's members, as ``manager.membership.group.ManagerGroup`` knows them."""
+
+    def is_reachable(self, node_id: str) -> bool:
+        """Whether this manager reaches that one."""
+        ...
+
+    def require_spare(self, node_id: str) -> None:
+        """Raises FailedPrecondition when the other managers would have no majority without it."""
+        ...
+
+    async def remove(self, node_id: str) -> None:
+        """Removes a manager from Raft's members. The leader itself hands over first and raises NotLeader."""
+        ...
+
+    def no_leader(self) -> str:
+        """Why there is no leader now."""
+        ...
+
+
+class NodeActions:
+    """Runs on the leader only, except for ``shown``; the other methods may raise NotLeader."""
+
+    def __init__(self, store: Store, raft: RaftLeadership, clock: Clock, managers: Managers | None = None) -> None:
+        self._store = store
+        self._raft = raft
+        self._clock = clock
+        self._managers = managers
+
+    def shown(self, node: Node) -> Node:
+        """The node with whether it leads and can be reached, which is not stored."""
+        if node.manager_status is None:
+            return node
+        leader = self._raft.leader
+        if leader is not None and self._managers is not None and not self._managers.is_reachable(leader.node_id):
+            leader = None
+        leads = leader is not None and leader.node_id == node.id
+        # A follower has a stream to the leader only. Without a leader it asks all managers for their votes.
+        knows = self._managers is not None and (self._raft.is_leader or leader is None)
+        connected = self._managers is None or not knows or self._managers.is_reachable(node.id)
+        reachable = leads or (connected and not node.status.is_away)
+        status = replace(
+            node.manager_status, leader=leads, reachability="reachable" if reachable else "unreachable"
+        )
+        return replace(node, manager_status=status)
+
+    async def update(self, ref: str, version: int, spec: NodeSpec) -> Node:
+        """Sets a node's availability, labels and role. A node that is demoted is removed from Raft's members.
+
+        A second call with the same arguments changes nothing, so that a call whose leader was lost can be sent to
+        the next one.
+        """
+        specs.check_node(spec)
+        demoted = await self._prepare_demotion(ref, version, spec)
+
+        def build(tx: Transaction) -> Node:
+            node = tx.view.nodes.find(ref)
+            if node.version.index != version and node.spec == spec:
+                return node
+            require_version(node, version)
+            if spec.role is NodeRole.MANAGER and node.spec.role is not NodeRole.MANAGER:
+                self._require_reader(node)
+            # A promoted node gets its manager status once it has joined Raft's members.
+            status = node.manager_status if spec.role is NodeRole.MANAGER else None
+            changed = replace(node, spec=spec, manager_status=status)
+            tx.update(changed)
+            return changed
+
+        built = await self._store.update(build, reason="node update")
+        if demoted and self._managers is not None:
+            await self._managers.remove(demoted)
+        return self.shown(self._store.view.nodes.get(built.id) or built)
+
+    def _require_reader(self, node: Node) -> None:
+        """Raises FailedPrecondition for a node whose release cannot read what managers store. If its agent has not
+        reported the release yet, the node itself notices when it becomes a manager."""
+        description = node.description
+        if description.engine.plugins and read_by(description) < self._store.log_format:
+            raise FailedPrecondition(
+                f"the release of pyswarm on {description.hostname} cannot read what the managers of this swarm "
+                "store: upgrade it there first"
+            )
+
+    async def _prepare_demotion(self, ref: str, version: int, spec: NodeSpec) -> str:
+        """The id of the manager that ``spec`` demotes, or an empty text. Refuses a demotion that would cost the
+        quorum. A leader that is itself demoted hands over and raises NotLeader, so that its successor goes on with
+        the call."""
+        await self._raft.read_barrier()
+        node = self._store.view.nodes.find(ref)
+        if self._managers is None or spec.role is NodeRole.MANAGER or node.spec.role is not NodeRole.MANAGER:
+            return ""
+        require_version(node, version)
+        self._managers.require_spare(node.id)
+        leader = self._raft.leader
+        if leader is not None and leader.node_id == node.id:
+            await self._managers.remove(node.id)
+        return node.id
+
+    async def remove(self, ref: str, *, force: bool) -> list[str]:
+        """Removes a node. Its certificate is refused from then on. Returns warnings for the user.
+
+        The leader's loops give up the node's tasks and replace them, as they may be too many for one change. A
+        node that is not down, or that has the data of services, is removed only with ``force``. The slots that
+        have data there keep waiting for it.
+        """
+        now = timestamp(self._clock.now())
+        counted_out = await self._count_out_lost_manager(ref, force=force)
+
+        def build(tx: Transaction) -> list[str]:
+            node = tx.view.nodes.find(ref)
+            if _is_manager(node) and node.id != counted_out:
+                raise FailedPrecondition(_still_a_manager(node))
+            if node.status.state is not NodeState.DOWN and not force:
+                raise FailedPrecondition(f"node {node.id} is not down and can't be removed")
+            slots = kept_on(tx.view, node.id)
+            keeps_data = bool(slots) and self._store.can_store(_KEPT_VOLUMES_FORMAT)
+            if slots and not force:
+                raise FailedPrecondition(f"{_has_data(node, slots)}. After --force, {_outlook(node, keeps_data)}")
+            cluster = cluster_of(tx.view)
+            tx.update(replace(cluster, removed_nodes={**removals_to_keep(cluster, now), node.id: now}))
+            seen_at = down_since(tx.view, node) if node.status.is_away else now
+            forget_node(tx, node.id, RemovedNode(node.description.hostname, seen_at) if keeps_data else None)
+            tx.delete(node)
+            return [f"{_has_data(node, slots)}: {_outlook(node, keeps_data)}"] if slots else []
+
+        return await self._store.update(build, reason="node remove")
+
+    async def readmit(self, ref: str) -> Node:
+        """Lets a node that is away back in for a while, although its certificate is no longer accepted."""
+
+        def build(tx: Transaction) -> Node:
+            node = tx.view.nodes.find(ref)
+            if node.status.state is NodeState.READY:
+                name = node.description.hostname or node.id
+                raise FailedPrecondition(f"node {name} is in the swarm: only one that is away can be readmitted")
+            changed = replace(node, readmit_until=tx.now + READMISSION)
+            tx.update(changed)
+            return changed
+
+        return self.shown(await self._store.update(build, reason="node readmit"))
+
+    async def _count_out_lost_manager(self, ref: str, *, force: bool) -> str:
+        """Removes a manager that is down from Raft's members before its node is removed. Returns its id, or an
+        empty text if there is nothing to do.
+
+        In this order an interrupted removal can be repeated. The other way round, a member without a node could be
+        left in the quorum.
+        """
+        await self._raft.read_barrier()
+        node = self._store.view.nodes.find(ref)
+        lost = _is_manager(node) and node.status.is_away
+        if not (force and lost) or self._managers is None:
+            return ""
+        self._managers.require_spare(node.id)
+        await self._managers.remove(node.id)
+        return node.id
+
+
+def removals_to_keep(cluster: Cluster, now: datetime) -> dict[str, datetime]:
+    """The removed nodes whose certificates may still be valid. The last ones are always kept, as this manager's
+    clock may be wrong, and a certificate that is forgotten too early would be accepted again."""
+    longest_ns = max(cluster.longest_cert_expiry_ns, cluster.spec.node_cert_expiry_ns)
+    oldest = now - timedelta(seconds=2 * longest_ns / SECOND_NS)
+    removed = list(cluster.removed_nodes.items())
+    return dict([entry for entry in removed[:-REMOVALS_KEPT] if entry[1] > oldest] + removed[-REMOVALS_KEPT:])
+
+
+def _still_a_manager(node: Node) -> str:
+    return (
+        f"node {node.id} is a cluster manager and is a member of the raft cluster. "
+        "It must be demoted to worker before removal; one that is down for good may also be removed with --force"
+    )
+
+
+def _has_data(node: Node, slots: Mapping[str, Sequence[str]]) -> str:
+    shown = [f"{slot} (volume {', '.join(names)})" for slot, names in list(slots.items())[:MAX_SLOTS_SHOWN]]
+    rest = len(slots) - len(shown)
+    return f"node {node.id} has the data of {', '.join(shown)}{f' and {rest} more' if rest else ''}"
+
+
+def _outlook(node: Node, keeps_data: bool) -> str:
+    """What becomes of the slots that have data on a node that is removed."""
+    if not keeps_data:
+        return "these slots start on other nodes without their data, as not all managers are known to be upgraded"
+    return (
+        "these slots wait until its host joins again. To start them without their data, run "
+        f"'pyswarm volume rm --force {node.id}/VOLUME'"
+    )
+
+
+def _is_manager(node: Node) -> bool:
+    return node.spec.role is NodeRole.MANAGER or node.manager_status is not None
+
+
+def cluster_of(view: View) -> Cluster:
+    """The one cluster object; raises NotFound before there is one."""
+    if view.cluster is None:
+        raise NotFound("the swarm is not initialised yet")
+    return view.cluster
+
+
+def require_version(obj: Service | Node | Cluster, version: int) -> None:
+    """Raises UpdateOutOfSequence when the object has changed since the caller read it.
+
+    For a service or node only changes of the spec count, as the managers write its state all the time.
+    """
+    known_since = obj.version.index if isinstance(obj, Cluster) else obj.spec_after + 1
+    if not known_since <= version <= obj.version.index:
+        raise UpdateOutOfSequence

@@ -1,0 +1,210 @@
+"""Creates, changes and removes secrets and configs, on the leader."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from msgspec.structs import replace
+
+from pyswarm.common.docker.secret_versions import file_of, split_name, version_id, versioned
+from pyswarm.common.docker.secrets_configs import FileKind, file_keys, key_of
+from pyswarm.common.errors import AlreadyExists, InUse, InvalidArgument, NotFound, UpdateOutOfSequence
+from pyswarm.common.ids import new_id
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.types import Config, ConfigSpec, Secret, SecretSpec, Service, ServiceSpec, Version
+from pyswarm.manager.access import callers_view
+from pyswarm.manager.access.visibility import has_limited_operator, stack_of
+from pyswarm.manager.control.validate.secrets_configs import check_file_spec, check_file_update
+from pyswarm.manager.fileversions.deployed import last_deployed, would_undo_update
+from pyswarm.manager.fileversions.keeping import drop, drop_old, services_needing
+from pyswarm.manager.fileversions.present import find_file, newest_of
+from pyswarm.manager.orchestrator.plan_rollback import is_active
+from pyswarm.manager.state import Store, Transaction, View
+from pyswarm.manager.state.references import (
+    file_object,
+    file_versions,
+    missing_files,
+    users_of,
+)
+
+_UNTIL_UPDATED = "; a rollback needs it until the update is complete"
+#: How long a removal waits for an update of which only the monitor period is left.
+MONITOR_WAIT_S = 20.0
+_POLL_S = 0.25
+
+
+def require_files(view: View, spec: ServiceSpec) -> None:
+    """Raises InvalidArgument unless all secrets and configs that a spec refers to exist under the names it
+    gives."""
+    missing = missing_files(view, spec)
+    for kind in ("secret", "config"):
+        names = [use.name for use in missing if use.kind == kind]
+        if names:
+            raise InvalidArgument(f"{kind if len(names) == 1 else kind + 's'} not found: {', '.join(names)}")
+
+
+def _require_unused(view: View, obj: Secret | Config, users: list[Service], why: str = "") -> None:
+    """Raises InUse, with the names of the services that the caller sees, while any service uses the object."""
+    in_use = f"{key_of(obj)[0]} '{obj.spec.name}' is in use"
+    visible = callers_view(view).services
+    if names := sorted(service.spec.name for service in users if service.id in visible):
+        noun = "service" if len(names) == 1 else "services"
+        raise InUse(f"{in_use} by the following {noun}: {', '.join(names)}{why}")
+    if users:
+        raise InUse(f"{in_use} outside its stack")
+
+
+def _require_no_adoption(view: View, found: Secret | Config, stack: str) -> None:
+    """Raises AlreadyExists if a deployment of ``stack`` would give its content to another stack's secret or config
+    of the same name: the services of that stack would follow to it."""
+    owner = stack_of(found, view)
+    if (
+        stack
+        and owner not in ("", stack)
+        and (has_limited_operator(view, owner) or has_limited_operator(view, stack))
+    ):
+        raise AlreadyExists(
+            f"{key_of(found)[0]} {found.spec.name} belongs to the stack {owner}: remove it, choose another name, "
+            "or declare it as external"
+        )
+
+
+class FileActions:
+    """Runs on the leader only; every method may raise NotLeader. Returned objects have their payload."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+
+    async def create(self, spec: SecretSpec | ConfigSpec) -> Secret | Config:
+        """Stores a new secret or config; its name must be free."""
+        check_file_spec(spec)
+        file_id = new_id()
+        new: Secret | Config
+        new = Secret(id=file_id, spec=spec) if isinstance(spec, SecretSpec) else Config(id=file_id, spec=spec)
+        kind: FileKind = "secret" if isinstance(new, Secret) else "config"
+
+        def build(tx: Transaction) -> None:
+            tx.create(new)
+
+        await self._store.update(build, reason=f"{kind} create")
+        return file_object(self._store.view, kind, file_id) or new
+
+    async def update(
+        self, kind: FileKind, ref: str, version: int, spec: SecretSpec | ConfigSpec, stack: str = ""
+    ) -> Secret | Config:
+        """Changes labels, and makes a new version if the content differs. A spec without content keeps it.
+        ``stack`` is the one whose deployment this is part of (``Secret.deployed_with``). A deployment keeps
+        the content as well if its file has not changed since the last one."""
+
+        def build(tx: Transaction) -> str:
+            found = find_file(callers_view(tx.view), kind, ref)
+            _require_no_adoption(tx.view, found, stack)
+            newest = newest_of(tx.view, kind, found.id)
+            name, pinned = split_name(found.spec.name)
+            if newest is None or pinned:
+                raise InvalidArgument(f"a version never changes: update {kind} {name} instead")
+            check_file_update(found.spec, spec)
+            if found.version.index != version:
+                raise UpdateOutOfSequence
+            relabelled = _with_spec(newest, replace(newest.spec, labels=spec.labels))
+            if _has_same_content(newest.spec, spec):
+                if stack and spec.data and newest.number > 1:
+                    # The stack's file now has the content that `secret update` brought.
+                    relabelled = replace(relabelled, deployed_with=stack, deployed_digest=b"")
+                tx.update(relabelled)
+                return found.id
+            if stack and would_undo_update(tx.view, kind, found.id, stack, spec):
+                tx.update(relabelled)
+                return found.id
+            number = newest.number + 1
+            added = _with_spec(newest, replace(spec, name=versioned(found.spec.name, number)))
+            tx.create(
+                replace(
+                    added,
+                    id=version_id(found.id, number),
+                    version=Version(),
+                    number=number,
+                    deployed_with=stack,
+                    left=(),
+                    deployed_digest=b"",
+                )
+            )
+            with self._keeping_deployed(tx, kind, found.id):
+                drop_old(tx, kind, found.id)
+            return found.id
+
+        file_id = await self._store.update(build, reason=f"{kind} update")
+        return find_file(self._store.view, kind, file_id)
+
+    async def remove(self, kind: FileKind, ref: str) -> None:
+        """Removes a secret or config that no service needs, or one of its older versions."""
+
+        def build(tx: Transaction) -> None:
+            found = find_file(callers_view(tx.view), kind, ref)
+            if number := split_name(found.spec.name)[1]:
+                with self._keeping_deployed(tx, kind, file_of(found.id)):
+                    _remove_version(tx, found, number)
+                return
+            _require_unused(tx.view, found, users_of(tx.view, found))
+            _require_unused(tx.view, found, services_needing(tx.view, found, any_version=True), _UNTIL_UPDATED)
+            # The secret itself comes last, as versions are not left without it.
+            for version in reversed(file_versions(tx.view, kind, found.id)):
+                if version.id != found.id:
+                    tx.delete(version)
+            tx.delete(found)
+
+        await self._store.update(build, reason=f"{kind} remove")
+
+    async def wait_for_updates(self, kind: FileKind, ref: str, clock: Clock, limit_s: float) -> None:
+        """Waits briefly while a secret or config is needed only by updates that have replaced all their tasks.
+
+        Scripts remove the old secret as soon as the new tasks run, which is before the update is complete.
+        """
+        until_s = clock.monotonic() + min(MONITOR_WAIT_S, limit_s)
+        while clock.monotonic() < until_s and _is_almost_free(self._store.view, kind, ref):
+            await clock.sleep(_POLL_S)
+
+    @contextmanager
+    def _keeping_deployed(self, tx: Transaction, kind: FileKind, file_id: str) -> Iterator[None]:
+        """Surrounds the removal of versions, so that it stays known which content a stack last deployed."""
+        digest = last_deployed(tx.view, kind, file_id)
+        yield
+        if last_deployed(tx.view, kind, file_id) != digest and self._store.can_store(3):
+            tx.update(replace(file_versions(tx.view, kind, file_id)[-1], deployed_digest=digest))
+
+
+def _is_almost_free(view: View, kind: FileKind, ref: str) -> bool:
+    try:
+        file = find_file(callers_view(view), kind, ref)
+    except NotFound:
+        return False  # the removal reports it
+    services = services_needing(view, file, any_version=True)
+    if not services or users_of(view, file) or not all(is_active(service) for service in services):
+        return False
+    tasks = (task for service in services for task in view.tasks.by_service(service.id) if task.is_wanted)
+    return all(
+        task.is_serving and file.id not in {file_of(version) for _, version in file_keys(task.spec.container_spec)}
+        for task in tasks
+    )
+
+
+def _remove_version(tx: Transaction, file: Secret | Config, number: int) -> None:
+    kind = key_of(file)[0]
+    _require_unused(tx.view, file, services_needing(tx.view, file, any_version=False))
+    versions = file_versions(tx.view, kind, file_of(file.id))
+    if versions[-1].number == number:
+        name = split_name(file.spec.name)[0]
+        raise InUse(f"{file.spec.name} is the newest version, without which there is no {kind} {name}")
+    # As it is stored, since users know the first version by another name.
+    drop(tx, next(version for version in versions if version.number == number))
+
+
+def _has_same_content(present: SecretSpec | ConfigSpec, given: SecretSpec | ConfigSpec) -> bool:
+    return not given.data or (given.data, given.templating) == (present.data, present.templating)
+
+
+def _with_spec(file: Secret | Config, spec: SecretSpec | ConfigSpec) -> Secret | Config:
+    if isinstance(file, Secret) and isinstance(spec, SecretSpec):
+        return replace(file, spec=spec)
+    if isinstance(file, Config) and isinstance(spec, ConfigSpec):
+        return replace(file, spec=spec)
+    raise InvalidArgument(f"this is no spec of a {key_of(file)[0]}")

@@ -1,0 +1,316 @@
+"""Creates, changes and removes services, on the leader. The orchestrator then changes their tasks."""
+
+from collections.abc import Callable
+from datetime import datetime
+from functools import partial
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from pyswarm.common.docker.image import registry_of
+from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument
+from pyswarm.common.ids import new_id
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.security.origin import ORIGIN
+from pyswarm.common.security.registry_auth import is_blank
+from pyswarm.common.text import excerpt
+from pyswarm.common.types import (
+    ENGINE_NETWORKS,
+    ClusterSpec,
+    GivenAuth,
+    JobStatus,
+    NetworkAttachmentConfig,
+    Service,
+    ServiceSpec,
+    Version,
+    timestamp,
+)
+from pyswarm.manager.access import callers_view, may_use_logins, require_caller
+from pyswarm.manager.access.aliases import require_no_capture
+from pyswarm.manager.access.volumes import require_no_adoption
+from pyswarm.manager.allocator.endpoints import allocate_endpoint
+from pyswarm.manager.allocator.ingress import ensure_ingress
+from pyswarm.manager.allocator.names import ContainerHasName, require_no_container
+from pyswarm.manager.control.actions.nodes import require_version
+from pyswarm.manager.control.actions.secrets_configs import require_files
+from pyswarm.manager.control.names import new_service_name
+from pyswarm.manager.control.order import in_order_of
+from pyswarm.manager.control.validate import cluster as cluster_checks
+from pyswarm.manager.control.validate import specs
+from pyswarm.manager.control.validate.mode import check_same_mode, with_numbers
+from pyswarm.manager.control.validate.thread import run_check
+from pyswarm.manager.fileversions.following import followed
+from pyswarm.manager.fileversions.leaving import leave
+from pyswarm.manager.fileversions.present import with_newest
+from pyswarm.manager.orchestrator.plan_rollback import is_aside, replaced_spec, rolling_back, updated
+from pyswarm.manager.orchestrator.trial import is_on_trial
+from pyswarm.manager.orchestrator.version_watch import continues_watch
+from pyswarm.manager.registries import ANONYMOUS
+from pyswarm.manager.state import Store, Transaction, View
+from pyswarm.manager.volumes import release_service
+
+#: Most credentials for a registry have a few hundred bytes, but some contain long tokens.
+MAX_AUTH_CHARS = 64 * 1024
+#: How long a new service waits for names of containers, which users may just have removed.
+REMOVED_TIMEOUT_S = 1.5
+REMOVED_POLL_S = 0.25
+
+
+class StoredService(NamedTuple):
+    """A service as it is stored now, and warnings for its user."""
+
+    service: Service
+    warnings: list[str]
+
+
+class ServiceActions:
+    """Runs on the leader only; every method may raise NotLeader."""
+
+    def __init__(self, store: Store, clock: Clock) -> None:
+        self._store = store
+        self._clock = clock
+
+    async def create(self, spec: ServiceSpec, registry_auth: str = "") -> StoredService:
+        """Stores a new service. One without a name gets one."""
+        if not spec.name:
+            services = self._store.view.services
+            spec = replace(spec, name=new_service_name(lambda name: services.by_name(name) is not None))
+        await run_check(specs.check_service, spec)
+        auth = _auth(registry_auth)
+        service_id, ingress_id = new_id(), new_id()
+        now = timestamp(self._clock.now())
+
+        def build(tx: Transaction) -> Service:
+            own = _own_auth(tx.view, auth or "")
+            return add_service(tx, spec, NewService(service_id, ingress_id, now, own))
+
+        return await self._store_service(build, "service create")
+
+    async def update(
+        self, ref: str, version: int, spec: ServiceSpec, registry_auth: str = "", auth_from: str = ""
+    ) -> StoredService:
+        """Gives a service a new spec. Its present one becomes the previous one."""
+        present = callers_view(self._store.view).services.find(ref)
+        await run_check(specs.check_service, spec, present.spec)
+
+        return await self._change(ref, version, partial(changed_spec, spec), _auth(registry_auth), auth_from)
+
+    async def rollback(
+        self, ref: str, version: int, registry_auth: str = "", auth_from: str = ""
+    ) -> StoredService:
+        """Swaps the present and the previous spec, and with them the credentials."""
+
+        def change(view: View, service: Service) -> ServiceSpec:
+            if service.previous_spec is None:
+                raise FailedPrecondition(f"service {service.spec.name} does not have a previous spec")
+            _require_allowed(view, service.previous_spec)
+            cluster_checks.require_dependencies(view, service.previous_spec)
+            # This also checks that the networks of the previous spec still exist.
+            return in_order_of(service.spec, _stored_spec(view, service.previous_spec))
+
+        auth_from = auth_from or "previous-spec"
+        return await self._change(ref, version, change, _auth(registry_auth), auth_from, is_rollback=True)
+
+    async def _change(
+        self,
+        ref: str,
+        version: int,
+        change: Callable[[View, Service], ServiceSpec],
+        auth: str | None,
+        auth_from: str,
+        *,
+        is_rollback: bool = False,
+    ) -> StoredService:
+        if auth_from not in ("", "spec", "previous-spec"):
+            raise InvalidArgument(f"invalid registryAuthFrom '{excerpt(auth_from)}'")
+        ingress_id = new_id()
+        now = timestamp(self._clock.now())
+
+        def build(tx: Transaction) -> Service:
+            service = callers_view(tx.view).services.find(ref)
+            require_version(service, version)
+            spec = change(callers_view(tx.view, service), service)
+            require_free_names(tx.view, spec, service.spec)
+            ensure_ingress(tx, spec, ingress_id)
+            tasks = tx.view.tasks.by_service(service.id)
+            on_trial = is_on_trial(service, tasks, tx.view.nodes.get, now) or continues_watch(
+                service, spec, tasks, now
+            )
+            changed = replace(
+                replaced_spec(service, spec) if is_rollback else updated(service, spec, on_trial=on_trial),
+                job_status=_next_run(service, now) if spec.mode.is_job else None,
+                pull_auth=(
+                    _own_auth(tx.view, auth) if auth is not None else _kept_auth(tx.view, service, spec, auth_from)
+                ),
+            )
+            if is_rollback and not spec.mode.is_job:
+                leave(tx, service, spec.task_template)
+                changed = replace(changed, update_status=rolling_back(tx.now))
+            changed = allocate_endpoint(tx.view, changed, callers_view(tx.view))
+            tx.update(changed)
+            return changed
+
+        return await self._store_service(build, "service update")
+
+    async def _store_service(self, build: Callable[[Transaction], Service], reason: str) -> StoredService:
+        """Stores a service, and waits if a container still has one of its names. A script may just have removed
+        the container to replace it by the service."""
+        until_s = self._clock.monotonic() + REMOVED_TIMEOUT_S
+        while True:
+            try:
+                built = await self._store.update(build, reason=reason)
+                break
+            except ContainerHasName:
+                if self._clock.monotonic() >= until_s:
+                    raise
+            await self._clock.sleep(REMOVED_POLL_S)
+        view = callers_view(self._store.view, built)
+        return StoredService(view.services.get(built.id) or built, cluster_checks.warnings(view, built.spec))
+
+    async def remove(self, ref: str) -> None:
+        """Removes the service; the orchestrator ends its tasks."""
+
+        def build(tx: Transaction) -> None:
+            service = callers_view(tx.view).services.find(ref)
+            release_service(tx, service)
+            tx.delete(service)
+
+        await self._store.update(build, reason="service remove")
+
+
+def _own_auth(view: View, auth: str) -> GivenAuth:
+    """The credentials of a service whose image the caller has chosen. Without any, its tasks get the swarm's, so
+    it has ANONYMOUS if those are not for the caller."""
+    caller = require_caller(view, ORIGIN.get())
+    if auth:
+        return GivenAuth(value=auth, given_by=caller.name if caller is not None else "")
+    return GivenAuth(value="" if may_use_logins(caller) else ANONYMOUS.value)
+
+
+def _kept_auth(view: View, service: Service, spec: ServiceSpec, auth_from: str) -> GivenAuth:
+    """The credentials that the service has, if its image stays. Another image is pulled with them only if it is in
+    the registry that they are for, as another one would learn them, and if the caller gave them or may use those
+    of others."""
+    if auth_from == "previous-spec":
+        former, auth = service.previous_spec, service.previous_pull_auth
+    else:
+        former, auth = service.spec, service.pull_auth
+    if former is not None and former.image == spec.image:
+        return auth
+    caller = require_caller(view, ORIGIN.get())
+    goes_on = (
+        former is not None
+        and registry_of(former.image) == registry_of(spec.image)
+        and auth.value != ANONYMOUS.value
+        and (caller is None or caller.name == auth.given_by or may_use_logins(caller))
+    )
+    return auth if goes_on else _own_auth(view, "")
+
+
+class NewService(NamedTuple):
+    """What a new service gets in addition to its spec. ``ingress_id`` is the id for the ingress network, if that
+    has to be made too."""
+
+    service_id: str
+    ingress_id: str
+    now: datetime
+    auth: GivenAuth
+
+
+def add_service(tx: Transaction, spec: ServiceSpec, new: NewService) -> Service:
+    """Puts a new service into a transaction, with its ports and virtual IPs."""
+    if tx.view.services.by_name(spec.name) is not None:
+        raise AlreadyExists(
+            "rpc error: code = AlreadyExists desc = name conflicts with an existing object: "
+            f"service {spec.name} already exists"
+        )
+    _require_allowed(tx.view, spec)
+    visible = callers_view(tx.view)
+    cluster_checks.require_dependencies(visible, spec)
+    ensure_ingress(tx, spec, new.ingress_id)
+    stored = _stored_spec(visible, with_newest(visible, spec))
+    require_free_names(tx.view, stored)
+    service = Service(
+        id=new.service_id,
+        spec=stored,
+        job_status=JobStatus(last_execution=new.now) if spec.mode.is_job else None,
+        pull_auth=new.auth,
+    )
+    service = allocate_endpoint(tx.view, service, visible)
+    tx.create(service)
+    return service
+
+
+def require_free_names(view: View, spec: ServiceSpec, before: ServiceSpec | None = None) -> None:
+    """Raises AlreadyExists if a name that a stored spec newly has on a network, or for a volume, is taken."""
+    caller = require_caller(view, ORIGIN.get())
+    require_no_container(view, spec, before, callers_view(view))
+    require_no_capture(caller, view, spec, before)
+    # The error names the other stack. For a limited user, the check of rights refuses such a volume.
+    if caller is None or not caller.stacks:
+        require_no_adoption(view, spec, before)
+
+
+def changed_spec(spec: ServiceSpec, view: View, service: Service) -> ServiceSpec:
+    """The spec that is stored when a user gives a service another one.
+
+    It has the newest versions of secrets and configs. But scaling or relabelling a service does not bring back
+    those from which it went back.
+    """
+    if spec.name != service.spec.name:
+        raise InvalidArgument("renaming services is not supported")
+    check_same_mode(service.spec.mode, spec.mode)
+    as_present = with_newest(view, spec, followed(service.spec.task_template))
+    stored = in_order_of(service.spec, _stored_spec(view, as_present))
+    stored = with_newest(view, stored, follower=service.id if is_aside(stored, service.spec) else "")
+    # A service that a newer policy would refuse may still be scaled and relabelled.
+    if stored.task_template != service.spec.task_template:
+        _require_allowed(view, spec)
+    cluster_checks.require_dependencies(view, spec)
+    return stored
+
+
+def _auth(text: str) -> str | None:
+    """The credentials in a request, which may be empty; None if it has none."""
+    if len(text) > MAX_AUTH_CHARS:
+        raise InvalidArgument(
+            f"registry credentials have {len(text)} characters, at most {MAX_AUTH_CHARS} are allowed"
+        )
+    if not text:
+        return None
+    return "" if is_blank(text) else text
+
+
+def _require_allowed(view: View, spec: ServiceSpec) -> None:
+    cluster = view.cluster
+    specs.check_policy(spec, (cluster.spec if cluster is not None else ClusterSpec()).pyswarm.policy)
+
+
+def _next_run(service: Service, now: datetime) -> JobStatus:
+    """The status of a job's next run. Each update makes a job run again."""
+    former = service.job_status or JobStatus()
+    return JobStatus(job_iteration=Version(index=former.job_iteration.index + 1), last_execution=now)
+
+
+def _stored_spec(view: View, spec: ServiceSpec) -> ServiceSpec:
+    """The spec as it is stored, with the ids of networks and the mode's numbers filled in. Raises PyswarmError if
+    a secret, config or network does not exist."""
+    require_files(view, spec)
+    targets: dict[str, NetworkAttachmentConfig] = {}
+    for attachment in spec.task_template.networks:
+        if attachment.target in ENGINE_NETWORKS:
+            targets[attachment.target] = attachment
+            continue
+        network = view.networks.find(attachment.target)
+        if network.spec.ingress:
+            raise InvalidArgument(
+                f'Service cannot be explicitly attached to the ingress network "{network.spec.name}"'
+            )
+        if network.id in targets:
+            raise InvalidArgument(f"network {network.spec.name} is given more than once")
+        targets[network.id] = replace(attachment, target=network.id)
+    return replace(
+        spec,
+        task_template=replace(spec.task_template, networks=tuple(targets.values())),
+        mode=with_numbers(spec),
+    )

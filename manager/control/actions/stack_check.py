@@ -1,0 +1,162 @@
+"""Checks all parts of a stack before the first of them is made."""
+
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.secrets_configs import FileKey, FileUse
+from pyswarm.common.errors import PyswarmError
+from pyswarm.common.formats import format_of
+from pyswarm.common.ids import new_id
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.security.origin import ORIGIN
+from pyswarm.common.types import (
+    Config,
+    ConfigSpec,
+    GivenAuth,
+    Network,
+    NetworkSpec,
+    Secret,
+    SecretSpec,
+    Service,
+    ServiceSpec,
+    timestamp,
+)
+from pyswarm.manager.access import callers_view, check_object, require_caller
+from pyswarm.manager.allocator.endpoints import allocate_endpoint
+from pyswarm.manager.allocator.ingress import ensure_ingress
+from pyswarm.manager.allocator.names import ContainerHasName
+from pyswarm.manager.control.actions.networks_cluster import add_network
+from pyswarm.manager.control.actions.services import NewService, add_service, changed_spec, require_free_names
+from pyswarm.manager.control.actions.volumes.mounted import MountedVolumes
+from pyswarm.manager.control.validate import specs
+from pyswarm.manager.control.validate.secrets_configs import check_file_spec
+from pyswarm.manager.control.validate.thread import first_failure
+from pyswarm.manager.fileversions.present import with_newest
+from pyswarm.manager.leading.leadership import RaftLeadership
+from pyswarm.manager.state import Store, Transaction, View
+from pyswarm.manager.state.loop import Slices
+from pyswarm.manager.state.references import missing_files
+from pyswarm.manager.volumes import release_service
+
+
+class Refusal(NamedTuple):
+    """The first part of a stack that would be refused. ``kind`` is ``network`` or ``service``."""
+
+    kind: str
+    name: str
+    error: str
+
+
+class StackCheck:
+    """Runs on the leader only. It makes all parts in a transaction that is never proposed."""
+
+    def __init__(self, store: Store, raft: RaftLeadership, clock: Clock, mounted: MountedVolumes) -> None:
+        self._store = store
+        self._raft = raft
+        self._clock = clock
+        self._mounted = mounted
+
+    async def check(
+        self, removed: Iterable[str], networks: Sequence[NetworkSpec], services: Sequence[ServiceSpec]
+    ) -> Refusal | None:
+        """The first of these parts that would be refused once the services ``removed`` are gone."""
+        await self._raft.read_barrier()
+        failure = await first_failure(_spec_checks(callers_view(self._store.view), networks, services))
+        tx = Transaction(self._store.view, timestamp(self._clock.now()))
+        # A large stack takes seconds. Others get their turn meanwhile.
+        slices = Slices(self._clock)
+        for name in removed:
+            await slices.pause()
+            service = callers_view(tx.view).services.by_name(name)
+            if service is not None:
+                release_service(tx, service)
+                tx.delete(service)
+        made: dict[FileKey, str] = {}
+        steps: list[tuple[str, str, Callable[[], Network | Service]]] = [
+            *(("network", spec.name, lambda spec=spec: _add_network(tx, spec)) for spec in networks),
+            *(("service", spec.name, lambda spec=spec: _put_service(tx, spec, made)) for spec in services),
+        ]
+        newest = 1
+        for position, (kind, name, put) in enumerate(steps):
+            if failure is not None and position == failure[0]:
+                return Refusal(kind, name, str(failure[1]))
+            await slices.pause()
+            try:
+                needed = format_of(put())
+                if needed > newest:
+                    newest = needed
+                    await self._store.require_readers(newest)
+            except ContainerHasName:
+                # The container may just have been removed. The service will wait for its name.
+                continue
+            except PyswarmError as exc:
+                if exc.retryable:
+                    raise  # another manager leads by now, or will
+                return Refusal(kind, name, str(exc))
+        known = callers_view(self._store.view).services
+        refused = await self._mounted.refused((spec, known.by_name(spec.name)) for spec in services)
+        return Refusal("service", refused[0].name, str(refused[1])) if refused else None
+
+
+def _spec_checks(
+    view: View, networks: Sequence[NetworkSpec], services: Sequence[ServiceSpec]
+) -> list[Callable[[], None]]:
+    """The check of each part that does not look at the cluster."""
+    checks: list[Callable[[], None]] = [partial(specs.check_network, spec) for spec in networks]
+    for spec in services:
+        present = view.services.by_name(spec.name)
+        checks.append(partial(specs.check_service, spec, present.spec if present is not None else None))
+    return checks
+
+
+def _add_network(tx: Transaction, spec: NetworkSpec) -> Network:
+    network = add_network(tx, spec, new_id())
+    check_object(require_caller(tx.view, ORIGIN.get()), None, network, tx.view)
+    return network
+
+
+def _put_service(tx: Transaction, spec: ServiceSpec, made: dict[FileKey, str]) -> Service:
+    present = callers_view(tx.view).services.by_name(spec.name)
+    visible = callers_view(tx.view, present)
+    spec = with_newest(visible, spec)
+    for use in missing_files(visible, spec):
+        if use.key not in made:
+            made[use.key] = _add_file(tx, use, spec.labels.get(STACK_LABEL, ""))
+    spec = _with_file_ids(spec, made)
+    if present is None:
+        service = add_service(tx, spec, NewService(new_id(), new_id(), tx.now, GivenAuth()))
+    else:
+        stored = changed_spec(spec, visible, present)
+        require_free_names(tx.view, stored, present.spec)
+        ensure_ingress(tx, spec, new_id())
+        service = allocate_endpoint(tx.view, replace(present, spec=stored), callers_view(tx.view))
+        tx.update(service)
+    check_object(require_caller(tx.view, ORIGIN.get()), present, service, tx.view)
+    return service
+
+
+def _add_file(tx: Transaction, use: FileUse, stack: str) -> str:
+    """Adds a secret or config that will be made before the services. Its payload is checked then. Returns a new
+    id, as the one in the request may be that of an object which the caller does not see."""
+    file_id, labels = new_id(), {STACK_LABEL: stack}
+    if use.kind == "secret":
+        secret = SecretSpec(name=use.name, labels=labels, data=b"-")
+        check_file_spec(secret)
+        tx.create(Secret(id=file_id, spec=secret))
+    else:
+        config = ConfigSpec(name=use.name, labels=labels, data=b"-")
+        check_file_spec(config)
+        tx.create(Config(id=file_id, spec=config))
+    return file_id
+
+
+def _with_file_ids(spec: ServiceSpec, ids: dict[FileKey, str]) -> ServiceSpec:
+    container = spec.task_template.container_spec
+    secrets = (replace(s, secret_id=ids.get(("secret", s.secret_id), s.secret_id)) for s in container.secrets)
+    configs = (replace(c, config_id=ids.get(("config", c.config_id), c.config_id)) for c in container.configs)
+    container = replace(container, secrets=tuple(secrets), configs=tuple(configs))
+    return replace(spec, task_template=replace(spec.task_template, container_spec=container))

@@ -1,0 +1,234 @@
+"""Shows the copies of a slot's volumes, and lets an admin choose the one that the slot uses.
+
+A copy is a volume of the same name on another node in which no slot keeps data. Only the nodes know of them.
+"""
+
+from collections.abc import Collection, Iterator, Mapping
+
+import msgspec
+
+from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
+from pyswarm.common.text import excerpt
+from pyswarm.common.types import Node, Service, TaskState, Volume, VolumeClaim, VolumeQuery
+from pyswarm.common.types.why import VolumeCopy
+from pyswarm.manager.control.actions.volumes.listing_removal import decoded
+from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
+from pyswarm.manager.dispatcher.liveness import LEFT_MESSAGE
+from pyswarm.manager.leading.leadership import RaftLeadership
+from pyswarm.manager.nodequery import Answers, QueryBroker
+from pyswarm.manager.orchestrator.actions import VOLUME_ADOPTED, ChangeTask, CreateTask, Step
+from pyswarm.manager.orchestrator.commit import carry_out
+from pyswarm.manager.orchestrator.fitness import Fitness
+from pyswarm.manager.state import Store, Transaction, View
+from pyswarm.manager.volumes import move_claims, volume_id
+from pyswarm.manager.volumes.mounts import follows
+from pyswarm.manager.volumes.stranded import hostname_of, is_gone
+
+#: How long ``service why`` waits for nodes that do not list their volumes.
+LIST_TIMEOUT_S = 2.0
+#: How many volumes of a service are shown with their copies, and how many copies of each.
+MAX_VOLUMES, MAX_COPIES = 50, 10
+
+
+class VolumeCopies:
+    """Runs on the leader only; every method may raise NotLeader."""
+
+    def __init__(self, store: Store, raft: RaftLeadership, queries: QueryBroker) -> None:
+        self._store = store
+        self._raft = raft
+        self._queries = queries
+
+    async def of(self, service: Service, slot: int | None) -> list[VolumeCopy]:
+        """For each volume of the service, or of one slot, that has copies or whose node will not come back: that
+        volume, followed by its copies."""
+        if not follows(service.spec.pyswarm) or not _claimed(self._store.view, service):
+            return []
+        names, _ = await self._names_on(asked_nodes(self._store.view, ""), LIST_TIMEOUT_S)
+        view = self._store.view
+        claimed = [(claim, volume) for claim, volume in _claimed(view, service) if slot in (None, claim.slot)]
+        shown = (_with_copies(view, _slot_name(service, claim), volume, names) for claim, volume in claimed)
+        return [copy for copies in [each for each in shown if each][:MAX_VOLUMES] for copy in copies]
+
+    async def adopt(self, name: str, node_ref: str, slot_ref: str) -> list[str]:
+        """Makes a slot keep its data in the volume ``name`` of another node. Deletes no data. Returns notes for
+        the user about the copies that are no longer used."""
+        await self._raft.read_barrier()
+        nodes = asked_nodes(self._store.view, node_ref)
+        names, answers = await self._names_on(nodes)
+        holders = sorted(node_id for node_id, found in names.items() if name in found)
+        if not holders:
+            unheard = f" ({'; '.join(left_out(nodes, answers))})" if answers.failed else ""
+            raise NotFound(f"get {excerpt(name)}: no such volume{unheard}")
+        if len(holders) > 1:
+            example = _volume_ref(self._store.view, holders[0], name)
+            raise InvalidArgument(f"volume {name} is on {len(holders)} nodes: name one, as in {example}")
+        (target,) = holders
+        return await self._store.update(
+            lambda tx: _adopt(tx, slot_ref, name, target, names[target]), reason="volume adopt"
+        )
+
+    async def _names_on(
+        self, nodes: Mapping[str, Node], timeout_s: float = float("inf")
+    ) -> tuple[dict[str, set[str]], Answers]:
+        """The names of the volumes on each node that answers."""
+        requests = dict.fromkeys(nodes, msgspec.msgpack.encode(VolumeQuery()))
+        answers = await self._queries.ask_all("volume.list", requests, at_most_s=timeout_s)
+        bodies = answers.bodies.items()
+        return {node_id: {v.name for v in decoded(body, node_id, answers)} for node_id, body in bodies}, answers
+
+
+def _volume_ref(view: View, node_id: str, name: str) -> str:
+    """``HOST/NAME`` for a command line. The node's id stands in for a host name that may mean another node."""
+    node = view.nodes.get(node_id)
+    hostname = node.description.hostname if node is not None else ""
+    is_unique = [named.id for named in view.nodes.named(hostname)] == [node_id]
+    return f"{hostname if is_unique else node_id}/{name}"
+
+
+def _claimed(view: View, service: Service) -> list[tuple[VolumeClaim, Volume]]:
+    """The volumes of the service's slots, sorted by slot and name."""
+    found = [(c, v) for v in view.volumes.values() for c in v.claims if c.service_id == service.id and c.slot]
+    return sorted(found, key=lambda pair: (pair[0].slot, pair[1].spec.name))
+
+
+def _slot_name(service: Service, claim: VolumeClaim) -> str:
+    # Users see the slots of jobs numbered from 0.
+    return f"{service.spec.name}.{claim.slot - service.spec.mode.is_job}"
+
+
+def _users(view: View, node_id: str, name: str) -> list[str]:
+    """The slots that keep data in a node's volume."""
+    volume = view.volumes.get(volume_id(node_id, name))
+    claims = (claim for claim in (volume.claims if volume is not None else ()) if claim.slot)
+    return [_slot_name(service, c) for c in claims if (service := view.services.get(c.service_id)) is not None]
+
+
+def _with_copies(view: View, slot: str, volume: Volume, names: Mapping[str, Collection[str]]) -> list[VolumeCopy]:
+    name, node = volume.spec.name, view.nodes.get(volume.node_id)
+    holders = (view.nodes.get(node_id) for node_id, found in names.items() if name in found)
+    others = [other for other in holders if other is not None and not _users(view, other.id, name)]
+    if node is None:
+        state = "its node was removed"
+    elif node.status.is_away:
+        state = f"its node {LEFT_MESSAGE if node.status.message == LEFT_MESSAGE else 'is down'}"
+    else:
+        state = ""
+    if not others and node is not None and node.status.message != LEFT_MESSAGE:
+        return []
+    # By the time the command is typed, the host name may mean the node that has the data.
+    give_up = f"pyswarm volume rm --force {volume.node_id}/{name}"
+    current = VolumeCopy(
+        slot=slot,
+        name=name,
+        node_id=volume.node_id,
+        hostname=hostname_of(view, volume),
+        text=f"current, but {state}" if state else "current",
+        hint=f"to start without this data: {give_up}" if state else "",
+    )
+    copies = (
+        VolumeCopy(
+            slot=slot,
+            name=name,
+            node_id=other.id,
+            hostname=other.description.hostname,
+            text="not in use",
+            hint=f"to use this data: pyswarm volume adopt {_volume_ref(view, other.id, name)} {slot}",
+        )
+        # A host that has joined again is among the newest nodes.
+        for other in sorted(others, key=lambda other: other.created_at, reverse=True)[:MAX_COPIES]
+    )
+    return [current, *copies]
+
+
+def _adopt(tx: Transaction, slot_ref: str, name: str, target: str, names: Collection[str]) -> list[str]:
+    view = tx.view
+    node = view.nodes.find(target)
+    volumes = [v for v in _inseparable(view, _volume_of_slot(view, slot_ref, name)) if v.node_id != target]
+    for volume in volumes:
+        own, hostname = volume.spec.name, node.description.hostname
+        if own not in names:
+            raise FailedPrecondition(
+                f"{hostname} has no volume {own}, which is used together with {name}: copy it there, or give it "
+                f"up with 'pyswarm volume rm --force {volume.node_id}/{own}'"
+            )
+        if users := _users(view, target, own):
+            raise FailedPrecondition(f"{hostname}/{own} holds the data of {', '.join(users)}: choose another copy")
+        _require_open(view, volume, node)
+    notes = [
+        f"{hostname_of(view, volume)}/{volume.spec.name} is no longer used; 'pyswarm volume rm' deletes it"
+        for volume in volumes
+        if not is_gone(view, volume.node_id)
+    ]
+    for volume in volumes:
+        for claim in volume.claims:
+            _replace_task(tx, claim, volume.node_id)
+        move_claims(tx, volume, target)
+    return notes
+
+
+def _require_open(view: View, volume: Volume, node: Node) -> None:
+    """Refuses a node on which the volume's slots could not start: their tasks would stop for nothing."""
+    for service_id, _ in _slots_of(volume):
+        service = view.services.get(service_id)
+        if service is None or (fitness := Fitness(service, {node.id: node})).is_open(node):
+            continue
+        hostname, name = node.description.hostname, service.spec.name
+        if not fitness.matches(node):
+            raise FailedPrecondition(f"{hostname} does not meet the constraints of {name}: change them first")
+        raise FailedPrecondition(
+            f"{hostname} takes no new tasks, so {name} could not start there: "
+            f"run 'pyswarm node update --availability active {node.id}' first"
+        )
+
+
+def _volume_of_slot(view: View, slot_ref: str, name: str) -> Volume:
+    """The volume ``name`` of a slot, given as ``db.2``, or as ``db`` if only one slot has such a volume."""
+    service_ref, _, number = slot_ref.partition(".")
+    service = view.services.find(service_ref)
+    if service.spec.mode.is_global or not follows(service.spec.pyswarm):
+        raise FailedPrecondition(f"the tasks of service {service.spec.name} do not follow their volumes")
+    slots = {_slot_name(service, c): volume for c, volume in _claimed(view, service) if volume.spec.name == name}
+    found = [volume for slot, volume in slots.items() if number in ("", slot.rpartition(".")[2])]
+    if not found:
+        raise NotFound(f"{excerpt(slot_ref)} keeps no data in a volume called {name}")
+    if len(found) > 1:
+        raise InvalidArgument(f"{len(found)} slots have a volume {name}: name one, as in {next(iter(slots))}")
+    return found[0]
+
+
+def _inseparable(view: View, first: Volume) -> list[Volume]:
+    """The volumes that have to be on one node with ``first``: the others of its slots, and so on."""
+    found = {first.id: first}
+    while True:
+        slots = {slot for volume in found.values() for slot in _slots_of(volume)}
+        more = {v.id: v for v in view.volumes.values() if not slots.isdisjoint(_slots_of(v))}
+        if more.keys() <= found.keys():
+            return list(found.values())
+        found |= more
+
+
+def _slots_of(volume: Volume) -> Iterator[tuple[str, int]]:
+    return ((claim.service_id, claim.slot) for claim in volume.claims if claim.service_id and claim.slot)
+
+
+def _replace_task(tx: Transaction, claim: VolumeClaim, node_id: str) -> None:
+    """Stops the slot's tasks on the node. Their replacement is made at once, because the orchestrator would fill
+    the lowest free slot, which may be another one."""
+    service = tx.view.services.get(claim.service_id)
+    if service is None or not claim.slot:
+        return
+    wanted = [
+        task
+        for task in tx.view.tasks.by_slot(service.id, claim.slot)
+        if task.is_wanted and not task.status.state.ended
+    ]
+    stops = [ChangeTask(task, TaskState.SHUTDOWN, VOLUME_ADOPTED) for task in wanted if task.node_id == node_id]
+    if not stops:
+        return
+    held_for = f"task {stops[0].task.id}, which stops"
+    starts = (
+        [CreateTask(claim.slot, TaskState.READY, VOLUME_ADOPTED, held_for=held_for)]
+        if len(stops) == len(wanted)
+        else []
+    )
+    carry_out(tx, Step(service, (*stops, *starts)))

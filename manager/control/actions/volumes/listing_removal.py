@@ -1,0 +1,191 @@
+"""Lists and removes volumes. The nodes know which volumes exist, and the store knows which services need their
+data."""
+
+from collections.abc import Iterable, Mapping, Sequence
+
+import msgspec
+from msgspec.structs import replace
+
+from pyswarm.common.decoding import UNREADABLE_DATA
+from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError, Unavailable
+from pyswarm.common.types import Node, NodeDescription, Volume, VolumeClaim, VolumeInfo, VolumePrune, VolumeQuery
+from pyswarm.manager.control.actions.volumes.filters import Filters, check_filters, passes, prune_order
+from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
+from pyswarm.manager.leading.leadership import RaftLeadership
+from pyswarm.manager.nodequery import Answers, QueryBroker
+from pyswarm.manager.nodequery.broker import NodeUnreachable
+from pyswarm.manager.state import Store, Transaction, View
+from pyswarm.manager.volumes import give_up_volume, release_volume, volume_id
+from pyswarm.manager.volumes.stranded import stranded_volumes
+
+_MAX_SHOWN = 10
+#: The time for a removal in addition to that of a question. Callers wait longer.
+REMOVAL_EXTRA_S = 15.0
+
+
+class VolumeActions:
+    """Runs on the leader only; every method may raise NotLeader."""
+
+    def __init__(self, store: Store, raft: RaftLeadership, queries: QueryBroker) -> None:
+        self._store = store
+        self._raft = raft
+        self._queries = queries
+
+    async def find(
+        self, wanted: Filters, node_ref: str = "", name: str = ""
+    ) -> tuple[list[VolumeInfo], Sequence[str]]:
+        """The volumes that pass the filters, sorted by host and name, and a warning for each node that did not
+        answer.
+
+        For such a node, only the volumes are listed in which services keep data.
+        """
+        check_filters(wanted)
+        found, nodes, answers = await self._ask(node_ref, name)
+        return [volume for volume in found if passes(volume, wanted)], left_out(nodes, answers)
+
+    async def _ask(self, node_ref: str, name: str) -> tuple[list[VolumeInfo], Mapping[str, Node], Answers]:
+        await self._raft.read_barrier()
+        nodes = _with_removed_nodes(self._store.view, node_ref)
+        query = msgspec.msgpack.encode(VolumeQuery(name=name))
+        answers = await self._queries.ask_all("volume.list", dict.fromkeys(nodes, query))
+        found = self._shown(self._store.view, nodes, answers, name)
+        return sorted(found, key=lambda v: (v.hostname, v.node_id, v.name)), nodes, answers
+
+    def _shown(self, view: View, nodes: Mapping[str, Node], answers: Answers, name: str = "") -> list[VolumeInfo]:
+        found: list[VolumeInfo] = []
+        for node_id, node in nodes.items():
+            hostname = node.description.hostname or node_id
+            if node_id in answers.failed:
+                stored = (v for v in view.volumes.values() if v.node_id == node_id)
+                here: Iterable[VolumeInfo] = (_remembered(v) for v in stored)
+            else:
+                here = decoded(answers.bodies[node_id], node_id, answers)
+            for volume in (v for v in here if name in ("", v.name)):
+                claims = _claims(view, node_id, volume.name)
+                found.append(replace(volume, node_id=node_id, hostname=hostname, claims=claims))
+        return found
+
+    async def remove(self, name: str, node_ref: str, *, force: bool, all_nodes: bool) -> None:
+        """Removes a volume with its data, so that no task has to follow it any more. With ``force`` it is no error
+        if the volume does not exist, and if its node does not answer, the cluster stops counting on the data
+        there."""
+        if not name:
+            raise InvalidArgument("the volume's name is missing")
+        found, nodes, answers = await self._ask(node_ref, name)
+        if not found:
+            warnings = left_out(nodes, answers)
+            if force and not warnings:
+                return
+            heard = f" ({'; '.join(warnings)})" if warnings else ""
+            raise NotFound(f"get {name}: no such volume{heard}")
+        if len(found) > 1 and not all_nodes:
+            hosts = sorted(volume.hostname for volume in found)
+            shown = ", ".join(hosts[:_MAX_SHOWN]) + (", ..." if len(hosts) > _MAX_SHOWN else "")
+            raise InvalidArgument(
+                f"volume {name} is on {len(hosts)} nodes ({shown}): "
+                f"name one as {hosts[0] if hosts.count(hosts[0]) == 1 else 'NODE_ID'}/{name}, or say --all-nodes"
+            )
+        failures = []
+        for volume in found:
+            error = await self._remove_one(volume, answers.failed.get(volume.node_id), force=force)
+            if error is not None:
+                failures.append(error)
+        if failures:
+            raise failures[0]
+
+    async def _remove_one(
+        self, volume: VolumeInfo, failed: PyswarmError | None, *, force: bool
+    ) -> PyswarmError | None:
+        """Removes a volume from its node first and then from the store, so that its claims stay if the engine
+        refuses. ``failed`` is the node's error from when it was asked for its volumes."""
+        query = msgspec.msgpack.encode(VolumeQuery(name=volume.name, force=force))
+        forget = release_volume
+        try:
+            if failed is not None:
+                raise failed
+            await self._queries.ask(volume.node_id, "volume.remove", query, REMOVAL_EXTRA_S)
+        except NotFound:
+            pass  # it is removed already, perhaps by an earlier try
+        except NodeUnreachable as exc:
+            if not force:
+                return Unavailable(
+                    f"remove {volume.name}: {volume.hostname} does not answer ({exc}); "
+                    "with --force the cluster stops counting on the data there"
+                )
+            forget = give_up_volume
+        except PyswarmError as exc:
+            return exc
+        await self._store.update(lambda tx: forget(tx, volume.node_id, volume.name), reason="volume remove")
+        return None
+
+    async def prune(self, wanted: Filters, node_ref: str = "") -> tuple[list[VolumeInfo], Sequence[str]]:
+        """Removes the volumes that no container uses and in which no service keeps data; returns those that were
+        removed."""
+        order = prune_order(wanted)
+        await self._raft.read_barrier()
+        nodes = asked_nodes(self._store.view, node_ref)
+        bodies = {node_id: msgspec.msgpack.encode(self._order_for(node_id, order)) for node_id in nodes}
+        answers = await self._queries.ask_all("volume.prune", bodies, REMOVAL_EXTRA_S)
+        gone: list[VolumeInfo] = []
+        for node_id, node in nodes.items():
+            if node_id in answers.bodies:
+                hostname = node.description.hostname or node_id
+                removed = decoded(answers.bodies[node_id], node_id, answers)
+                gone += [replace(volume, node_id=node_id, hostname=hostname, claims=()) for volume in removed]
+        known = [v for v in gone if volume_id(v.node_id, v.name) in self._store.view.volumes]
+        if known:
+
+            def carry_out(tx: Transaction, volume: VolumeInfo) -> bool:
+                release_volume(tx, volume.node_id, volume.name)
+                return True
+
+            await self._store.update_each(known, carry_out, reason="volume prune")
+        return gone, left_out(nodes, answers)
+
+    def _order_for(self, node_id: str, order: VolumePrune) -> VolumePrune:
+        view = self._store.view
+        kept = (v for v in view.volumes.values() if v.node_id == node_id and _claims(view, node_id, v.spec.name))
+        # A host that has joined again may have the only copy of the data that a slot waits for.
+        awaited = (v for v in stranded_volumes(view) if _claims(view, v.node_id, v.spec.name))
+        return replace(order, keep=tuple(dict.fromkeys(v.spec.name for v in (*kept, *awaited))))
+
+
+def _with_removed_nodes(view: View, ref: str) -> dict[str, Node]:
+    """The nodes that ``ref`` means, including removed ones whose volumes slots still wait for."""
+    removed = {
+        volume.node_id: Node(id=volume.node_id, description=NodeDescription(hostname=former.hostname))
+        for volume in view.volumes.values()
+        if (former := volume.removed_node) is not None and ref in ("", volume.node_id, former.hostname)
+    }
+    try:
+        return asked_nodes(view, ref) | removed
+    except NotFound:
+        if not removed:
+            raise
+        return removed
+
+
+def _claims(view: View, node_id: str, name: str) -> tuple[VolumeClaim, ...]:
+    """The claims of services that exist, with the slots numbered as users see them."""
+    volume = view.volumes.get(volume_id(node_id, name))
+    found = []
+    for claim in volume.claims if volume is not None else ():
+        service = view.services.get(claim.service_id)
+        if service is not None:
+            # Users see the slots of jobs numbered from 0.
+            found.append(replace(claim, slot=claim.slot - 1) if service.spec.mode.is_job and claim.slot else claim)
+    return tuple(found)
+
+
+def _remembered(volume: Volume) -> VolumeInfo:
+    spec = volume.spec
+    return VolumeInfo(name=spec.name, driver=spec.driver, scope="local", labels=spec.labels, options=spec.options)
+
+
+def decoded(body: bytes, node_id: str, answers: Answers) -> list[VolumeInfo]:
+    """The volumes in a node's answer. If it cannot be read, the node is added to ``answers.failed``."""
+    try:
+        return msgspec.msgpack.decode(body, type=list[VolumeInfo])
+    except UNREADABLE_DATA:
+        answers.failed[node_id] = Unavailable("its answer cannot be read")
+        return []

@@ -1,0 +1,121 @@
+"""Compares the options of a service's mounts with the volumes that exist on the nodes where it may run.
+
+An engine uses an existing volume even if the mount has other options for it. The data would silently go to the old
+place. So a difference is refused when a service is created or its mounts change. Mounts that a service has already
+are not checked.
+
+Only the engines know some volumes that a removed stack left, so the mounts of a user who is limited to stacks are
+compared with their labels too.
+"""
+
+import re
+from collections.abc import Iterable, Mapping
+
+import msgspec
+
+from pyswarm.common.errors import InvalidArgument, PermissionDenied, PyswarmError
+from pyswarm.common.security.origin import ORIGIN
+from pyswarm.common.types import Service, ServiceSpec, VolumeQuery
+from pyswarm.common.types.container import Mount
+from pyswarm.manager.access import require_caller
+from pyswarm.manager.access.volumes import mounted_volumes, require_own_volumes
+from pyswarm.manager.control.actions.volumes.listing_removal import decoded
+from pyswarm.manager.control.validate.new_values import check_new_values
+from pyswarm.manager.control.validate.thread import run_check
+from pyswarm.manager.nodequery import QueryBroker
+from pyswarm.manager.scheduler.constraints import fits, readable
+from pyswarm.manager.state import Store
+
+#: The password in the options of a file server's mount.
+_PASSWORD = re.compile(r"(pass(?:word)?=)[^,]*")
+
+
+class MountedVolumes:
+    """Runs on the leader only. Nodes that do not answer are left out."""
+
+    def __init__(self, store: Store, queries: QueryBroker) -> None:
+        self._store = store
+        self._queries = queries
+
+    async def require(self, spec: ServiceSpec, present: Service | None) -> None:
+        """Raises InvalidArgument for a mount that the ``present`` service does not have yet, and whose volume
+        exists with other options; PermissionDenied if it is another stack's."""
+        caller = require_caller(self._store.view, ORIGIN.get())
+        if caller is not None and caller.stacks:
+            # The names' templates are filled in on the event loop below, so their limit is checked first.
+            await run_check(check_new_values, spec, present.spec if present is not None else None)
+        if refused := await self.refused([(spec, present)]):
+            raise refused[1]
+
+    async def refused(
+        self, changes: Iterable[tuple[ServiceSpec, Service | None]]
+    ) -> tuple[ServiceSpec, PyswarmError] | None:
+        """The first spec for which ``require`` would raise, and why. Each node is asked once for all specs, as one
+        that does not answer takes long."""
+        caller = require_caller(self._store.view, ORIGIN.get())
+        limited = caller if caller is not None and caller.stacks else None
+        wanted = [
+            (spec, present, readable(spec.task_template.placement.constraints), options)
+            for spec, present in changes
+            if (options := _new_options(spec, present)) or (limited and _has_new_volumes(spec, present))
+        ]
+        if not wanted:
+            return None
+        # A limited user could change the constraints later, so all nodes count.
+        nodes = [
+            node
+            for node in self._store.view.nodes.values()
+            if limited or any(fits(where, node) for _, _, where, _ in wanted)
+        ]
+        query = msgspec.msgpack.encode(VolumeQuery())
+        answers = await self._queries.ask_all("volume.list", {node.id: query for node in nodes})
+        bodies = ((node, answers.bodies[node.id]) for node in nodes if node.id in answers.bodies)
+        there = [(node, volume) for node, body in bodies for volume in decoded(body, node.id, answers)]
+        for spec, present, where, options in wanted:
+            if limited:
+                # First, as the difference would show the options of another stack's volume.
+                try:
+                    before = present.spec if present is not None else None
+                    require_own_volumes(limited, spec, before, self._store.view, (volume for _, volume in there))
+                except PermissionDenied as exc:
+                    return spec, exc
+            for node, volume in there:
+                asked = options.get(volume.name, volume.options)
+                if asked == volume.options or volume.driver not in ("", "local") or not fits(where, node):
+                    continue
+                return spec, InvalidArgument(
+                    f"volume {volume.name} is on {node.description.hostname or node.id} with other options: "
+                    f"{_difference(volume.options, asked)}; remove it, or give the new one another name"
+                )
+        return None
+
+
+def _has_new_volumes(spec: ServiceSpec, present: Service | None) -> bool:
+    known = {names for _, names in mounted_volumes(present.spec)} if present is not None else set()
+    return any(names not in known for _, names in mounted_volumes(spec))
+
+
+def _new_options(spec: ServiceSpec, present: Service | None) -> dict[str, dict[str, str]]:
+    """The options of each volume whose mount the ``present`` service does not have yet."""
+    known = present.spec.task_template.container_spec.mounts if present is not None else ()
+    new = (mount for mount in spec.task_template.container_spec.mounts if mount not in known)
+    return {mount.source: options for mount in new if (options := _local_options(mount))}
+
+
+def _local_options(mount: Mount) -> dict[str, str]:
+    """A mount's options for a new volume of the driver ``local``. Those with templates are left out, as only the
+    nodes can fill them in."""
+    driver = mount.volume_options.driver_config if mount.volume_options is not None else None
+    if mount.type != "volume" or not mount.source or driver is None:
+        return {}
+    if any("{{" in text for text in (mount.source, *driver.options.values())):
+        return {}
+    return dict(driver.options) if driver.name in ("", "local") else {}
+
+
+def _difference(present: Mapping[str, str], wanted: Mapping[str, str]) -> str:
+    def shown(options: Mapping[str, str], key: str) -> str:
+        return _PASSWORD.sub(r"\1***", options[key]) if key in options else "not set"
+
+    keys = sorted(key for key in {*present, *wanted} if present.get(key) != wanted.get(key))
+    return ", ".join(f"{key} is {shown(present, key)} instead of {shown(wanted, key)}" for key in keys)

@@ -1,0 +1,130 @@
+"""Warns where creating or updating a service harms its data, or leaves it behind. Docker does that silently."""
+
+import posixpath
+from collections.abc import Collection, Iterator
+
+import msgspec
+
+from pyswarm.common.decoding import UNREADABLE_DATA
+from pyswarm.common.docker.volume_drivers import lies_elsewhere
+from pyswarm.common.errors import PyswarmError
+from pyswarm.common.text import excerpt
+from pyswarm.common.types import ImageQuery, Service
+from pyswarm.common.types.container import Mount
+from pyswarm.manager.access import callers_view
+from pyswarm.manager.nodequery import QueryBroker
+from pyswarm.manager.orchestrator.fitness import Fitness
+from pyswarm.manager.state import Store, View
+from pyswarm.manager.volumes.mounts import keeps_data, outlives_task
+from pyswarm.manager.volumes.stranded import hostname_of
+
+#: How many nodes are asked for the volumes of an image, and how long a user waits for them.
+MAX_ASKED, ANSWER_TIMEOUT_S = 10, 0.5
+_MAX_SHOWN = 5
+
+
+class VolumeWarnings:
+    """Runs on the leader only."""
+
+    def __init__(self, store: Store, queries: QueryBroker) -> None:
+        self._store = store
+        self._queries = queries
+
+    async def of(self, service: Service, former: Service | None) -> list[str]:
+        """The warnings for a service that was just created, or updated from ``former``. Scaling has none."""
+        if service.spec.mode.is_job or (former is not None and _is_scaled(former, service)):
+            return []
+        left_behind = (
+            list(_left_behind_warnings(callers_view(self._store.view), service)) if former is None else []
+        )
+        return left_behind + volume_warnings(service, await self._image_volumes(service))
+
+    async def _image_volumes(self, service: Service) -> list[str]:
+        """The paths that the image declares with VOLUME; none if no node that is asked has the image."""
+        view = self._store.view
+        used = {task.node_id for task in view.tasks.by_service(service.id)}
+        nodes = [node for node_id in self._queries.listening() if (node := view.nodes.get(node_id)) is not None]
+        nodes.sort(key=lambda node: (node.manager_status is None, node.id not in used))
+        query = msgspec.msgpack.encode(ImageQuery(name=service.spec.image))
+        requests = {node.id: query for node in nodes[:MAX_ASKED]}
+        try:
+            answers = await self._queries.ask_all("image.volumes", requests, at_most_s=ANSWER_TIMEOUT_S)
+            bodies = (answers.bodies[node_id] for node_id in requests if node_id in answers.bodies)
+            declared = (msgspec.msgpack.decode(body, type=list[str] | None) for body in bodies)
+            return next((paths for paths in declared if paths is not None), [])
+        except (PyswarmError, *UNREADABLE_DATA):
+            # The service is stored already, so the request must not fail for the sake of a warning.
+            return []
+
+
+def volume_warnings(service: Service, image_volumes: Collection[str]) -> list[str]:
+    """The warnings for a service whose image declares the paths ``image_volumes``. Pure."""
+    mounts = service.spec.task_template.container_spec.mounts
+    writable = [mount for mount in mounts if mount.type == "volume" and not mount.read_only]
+    found = list(_start_first_warnings(service, [mount.source for mount in writable if outlives_task(mount)]))
+    mounted = {_path(mount.target) for mount in mounts}
+    anonymous = {
+        **{path: " (a VOLUME of the image)" for path in sorted(map(_path, image_volumes)) if path not in mounted},
+        **{_path(mount.target): "" for mount in writable if _is_anonymous(mount)},
+    }
+    found += [
+        f"service {service.spec.name} has an anonymous volume at {excerpt(path)}{origin}: every update and "
+        "restart replaces it with an empty one. To keep the data, mount a named volume at exactly that path"
+        for path, origin in list(anonymous.items())[:_MAX_SHOWN]
+    ]
+    return found
+
+
+def _start_first_warnings(service: Service, names: Collection[str]) -> Iterator[str]:
+    spec = service.spec
+    # With a fixed port of the host, the old task stops first whatever the order is.
+    if not names or any(port.publish_mode == "host" and port.published_port for port in service.endpoint.ports):
+        return
+    shown = ", ".join(map(excerpt, list(dict.fromkeys(names))[:_MAX_SHOWN]))
+    for change, config in (("update", spec.update_config), ("rollback", spec.rollback_config)):
+        if config is not None and config.order == "start-first":
+            yield (
+                f"service {spec.name} has the {change} order start-first: the old and the new task write to "
+                f"volume {shown} at the same time, which can corrupt a database. Use stop-first, or mount it "
+                "read-only"
+            )
+
+
+def _left_behind_warnings(view: View, service: Service) -> Iterator[str]:
+    """A new service only prefers the nodes on which an earlier one of its name kept data, and waits for none."""
+    spec = service.spec
+    if not keeps_data(spec.pyswarm, spec.task_template.container_spec):
+        return
+    fitness = Fitness(service, {})
+    closed = [
+        f"{hostname_of(view, volume)}/{volume.spec.name}"
+        for volume in view.volumes.values()
+        if any(
+            not c.service_id and c.service_name == spec.name and 0 < c.slot <= spec.replicas for c in volume.claims
+        )
+        and not fitness.is_open(view.nodes.get(volume.node_id))
+    ]
+    if closed:
+        yield (
+            f"an earlier service {spec.name} kept data in {', '.join(sorted(closed)[:_MAX_SHOWN])}, where its "
+            "tasks cannot run now: they start without that data. 'pyswarm volume adopt' returns to it later"
+        )
+
+
+def _is_scaled(former: Service, service: Service) -> bool:
+    """Whether an update changes the number of replicas, and neither the tasks nor their order."""
+    old, new = former.spec, service.spec
+    return old.mode != new.mode and all(
+        getattr(old, field) == getattr(new, field)
+        for field in ("task_template", "update_config", "rollback_config")
+    )
+
+
+def _is_anonymous(mount: Mount) -> bool:
+    """Whether the mount gets a new directory of the host for each task."""
+    driver = mount.volume_options.driver_config if mount.volume_options is not None else None
+    return not mount.source and not lies_elsewhere(driver) and not (driver and driver.options.get("device"))
+
+
+def _path(target: str) -> str:
+    return posixpath.normpath("/" + target.lstrip("/"))

@@ -1,0 +1,100 @@
+"""Explains why tasks of a service do not run."""
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.types import EPOCH, Service, ServiceDiagnosis, Task, TaskDiagnosis, timestamp
+from pyswarm.manager.access import callers_view
+from pyswarm.manager.control.actions.volumes.copies import VolumeCopies
+from pyswarm.manager.control.task_names import tasks_in
+from pyswarm.manager.leading.leadership import RaftLeadership
+from pyswarm.manager.orchestrator.why import last_failures, why_service, why_slot
+from pyswarm.manager.scheduler.nodes import ClusterLoad
+from pyswarm.manager.scheduler.plan import Snapshot
+from pyswarm.manager.scheduler.scheduler import policy_of, templated_in
+from pyswarm.manager.scheduler.why import waits, why_task
+from pyswarm.manager.state import Store
+from pyswarm.manager.state.loop import Slices
+from pyswarm.manager.volumes import VolumeIndex
+
+#: How many tasks are explained at most; the others are counted.
+MAX_EXPLAINED = 50
+
+
+class WhyActions:
+    """Rebuilds what the scheduler knows of the cluster for each question, as this is seldom asked."""
+
+    def __init__(self, store: Store, raft: RaftLeadership, clock: Clock, copies: VolumeCopies) -> None:
+        self._store = store
+        self._raft = raft
+        self._clock = clock
+        self._copies = copies
+
+    async def why(self, ref: str, slot: str = "") -> ServiceDiagnosis:
+        """Explains the slots of a service in which no task runs, or the newest does not. ``slot`` limits this to
+        one of them or, for a global service, to one node. Raises NotFound for a service, slot or node that does
+        not exist."""
+        await self._raft.read_barrier()
+        view = callers_view(self._store.view)
+        service = view.services.find(ref)
+        asked = tasks_in(view, service, slot) if slot else view.tasks.by_service(service.id)
+        slices, now = Slices(self._clock), timestamp(self._clock.now())
+        snapshot: Snapshot | None = None
+        found: list[TaskDiagnosis] = []
+        more = 0
+        for tasks in _by_slot(service, asked):
+            await slices.pause()
+            newest = tasks[-1]
+            own = why_slot(service, tasks, view.nodes.get, now)
+            if waits(newest):
+                if len(found) < MAX_EXPLAINED:
+                    snapshot = snapshot or await self._snapshot()
+                    own = _waiting(why_task(newest, snapshot), own, last_failures(tasks))
+                else:
+                    more += 1
+                    continue
+            if own is None:
+                continue
+            if len(found) < MAX_EXPLAINED:
+                found.append(own)
+            else:
+                more += 1
+        return ServiceDiagnosis(
+            service_id=service.id,
+            service_name=service.spec.name,
+            tasks=tuple(found),
+            more=more,
+            text=why_service(service, view.nodes.values()),
+            copies=tuple(await self._copies.of(service, asked[0].slot if slot else None)),
+        )
+
+    async def _snapshot(self) -> Snapshot:
+        view = self._store.view
+        policy, nodes, tasks = policy_of(view.cluster), list(view.nodes.values()), list(view.tasks.values())
+        slices = Slices(self._clock)
+        cluster = ClusterLoad(nodes)
+        for task in tasks:
+            cluster.observe_task(None, task)
+            await slices.pause()
+        view = self._store.view
+        volumes = VolumeIndex(view.volumes.values(), view.services.values())
+        return Snapshot(cluster, policy, volumes, templated=templated_in(view), visible=callers_view(view).tasks)
+
+
+def _waiting(placing: TaskDiagnosis, own: TaskDiagnosis | None, failures: str) -> TaskDiagnosis:
+    """Why a task without a node waits. If there are nodes for it, it only waits for its restart delay."""
+    if own is not None and own.due != EPOCH and not placing.rejections:
+        return own
+    return replace(placing, text=f"{placing.text}; before it: {failures}") if failures else placing
+
+
+def _by_slot(service: Service, tasks: Iterable[Task]) -> list[list[Task]]:
+    """The tasks of each slot, oldest first, with the slots in order. For a job, only those of its present run."""
+    run = service.job_status.job_iteration.index if service.job_status is not None else None
+    slots: dict[tuple[int, str], list[Task]] = {}
+    for task in sorted(tasks, key=lambda task: (task.created_at, task.id)):
+        if task.job_iteration == run:
+            slots.setdefault((task.slot, "" if task.slot else task.node_id), []).append(task)
+    return [slots[key] for key in sorted(slots)]

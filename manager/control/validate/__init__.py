@@ -1,0 +1,1 @@
+"""Checks specs before they are stored."""

@@ -1,0 +1,71 @@
+"""Checks a service's spec against what the cluster has. Pure."""
+
+from collections.abc import Callable, Iterator
+
+from pyswarm.common.text import excerpt
+from pyswarm.common.types import Node, Resources, ServiceSpec, TaskSpec
+from pyswarm.manager.control.validate.dependencies import check_dependencies
+from pyswarm.manager.control.validate.placement import idle_preferences, in_words
+from pyswarm.manager.scheduler import constraints
+from pyswarm.manager.state import View
+
+
+def require_dependencies(view: View, spec: ServiceSpec) -> None:
+    """Raises InvalidArgument when the service would wait for ever for one that it depends on."""
+
+    def spec_of(name: str) -> ServiceSpec | None:
+        service = view.services.by_name(name)
+        return service.spec if service is not None else None
+
+    check_dependencies(spec, spec_of)
+
+
+def warnings(view: View, spec: ServiceSpec) -> list[str]:
+    """Warnings about what is allowed but probably a mistake, mostly because tasks will wait in the present
+    cluster."""
+    template = spec.task_template
+    found = list(_reservation_warnings(template, list(view.nodes.values())))
+    required = constraints.readable(template.placement.constraints)
+    if required != () and not any(constraints.fits(required, node) for node in view.nodes.values()):
+        found.append("no node satisfies the constraints: tasks will wait")
+    found += [
+        f'the placement preference "spread={excerpt(over)}" changes nothing: tasks are spread over '
+        "node.labels.NAME or engine.labels.NAME"
+        for over in idle_preferences(template.placement)
+    ]
+    for dependency in spec.pyswarm.depends_on:
+        if view.services.by_name(dependency.service) is None:
+            found.append(f"there is no service {dependency.service} yet: tasks will wait for it")
+    return found
+
+
+def _reservation_warnings(template: TaskSpec, nodes: list[Node]) -> Iterator[str]:
+    reserved = template.resources.reservations
+
+    def most(read: Callable[[Resources], int]) -> int:
+        return max((read(node.description.resources) for node in nodes), default=0)
+
+    if reserved.nano_cpus > most(lambda r: r.nano_cpus):
+        yield f"no node has {reserved.nano_cpus / 1e9:g} CPUs: tasks will wait"
+    if reserved.memory_bytes > most(lambda r: r.memory_bytes):
+        yield f"no node has {in_words(reserved.memory_bytes)} of memory: tasks will wait"
+    for resource in reserved.generic_resources:
+        asked, thing = resource.discrete_resource_spec, resource.named_resource_spec
+        if asked is not None and asked.value > max((_amount(node, asked.kind) for node in nodes), default=0):
+            yield f"no node has {asked.value} of {asked.kind}: tasks will wait"
+        if thing is not None and not any(
+            resource in node.description.resources.generic_resources for node in nodes
+        ):
+            yield f"no node has {thing.kind}={thing.value}: tasks will wait"
+
+
+def _amount(node: Node, kind: str) -> int:
+    """How much of a generic resource a node has, whether it is in use or not."""
+    total = 0
+    for resource in node.description.resources.generic_resources:
+        named, discrete = resource.named_resource_spec, resource.discrete_resource_spec
+        if named is not None and named.kind == kind:
+            total += 1
+        if discrete is not None and discrete.kind == kind:
+            total += discrete.value
+    return total

@@ -1,0 +1,126 @@
+"""Checks that apply only to values which a service does not have yet. Pure.
+
+Earlier releases stored what these checks refuse, and such a service can still be scaled and changed otherwise.
+"""
+
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from pyswarm.common.docker.templates import expander, has_template, sample_values
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.gotemplate.parse import MAX_DEPTH
+from pyswarm.common.text import escaped, excerpt
+from pyswarm.common.types import Mount, ServiceSpec, TaskSpec
+from pyswarm.common.types.container import Driver
+from pyswarm.manager.control.validate.placement import too_many_values
+
+#: The leader fills in the templates of the host name and of volume names for each task, in its event loop.
+MAX_NAME_TEMPLATE_CHARS: Final = 4_096
+_LOOP = re.compile(r"\{\{-?\s*range\b")
+
+
+class _Violation(NamedTuple):
+    """``value`` tells apart violations whose messages are equal, as these quote little or nothing of it."""
+
+    message: str
+    value: object
+
+
+class _Text(NamedTuple):
+    """A text that the engine passes on to the kernel, or writes into a file of the container."""
+
+    where: str
+    text: str
+    #: Whether all control characters are refused, and not only NUL.
+    is_name: bool = False
+    may_have_template: bool = False
+
+
+def check_new_values(spec: ServiceSpec, present: ServiceSpec | None) -> None:
+    """Raises InvalidArgument for the first violation that the ``present`` spec does not have as well."""
+    tolerated: set[_Violation] | None = None
+    for violation in _violations(spec):
+        if tolerated is None:
+            tolerated = set(_violations(present)) if present is not None else set()
+        if violation not in tolerated:
+            raise InvalidArgument(violation.message)
+
+
+def _violations(spec: ServiceSpec) -> Iterator[_Violation]:
+    template = spec.task_template
+    if message := too_many_values(template.placement.constraints):
+        yield _Violation(message, frozenset(template.placement.constraints))
+    yield from _of_name_templates(spec)
+    expand = expander(sample_values(spec.name, spec.labels))
+    # The other checks report a template that cannot be filled in.
+    with suppress(InvalidArgument):
+        for where, text, is_name, may_have_template in _texts(template):
+            result = expand(text, where) if may_have_template else text
+            if is_name and escaped(result) != result:
+                yield _Violation(f'invalid {where} "{_start(result)}": it must not have control characters', text)
+            elif "\0" in result:
+                # The text is not quoted, as it may be a password.
+                yield _Violation(f"invalid {where}: it must not have a NUL character", text)
+
+
+def _start(name: str) -> str:
+    """Unlike ``excerpt``, shows line ends and tabs, as they are what is wrong."""
+    return excerpt(escaped(name))
+
+
+def _of_name_templates(spec: ServiceSpec) -> Iterator[_Violation]:
+    container = spec.task_template.container_spec
+    names = (container.hostname, *(mount.source for mount in container.mounts if mount.type == "volume"))
+    texts = tuple(sorted(filter(has_template, names)))
+    # Labels are all that a template can loop over.
+    rounds = max(len(spec.labels), 1)
+    if (
+        sum(len(text) * rounds ** min(len(_LOOP.findall(text)), MAX_DEPTH) for text in texts)
+        > MAX_NAME_TEMPLATE_CHARS
+    ):
+        yield _Violation(
+            f"the templates in the host name and in the names of volumes may have {MAX_NAME_TEMPLATE_CHARS} "
+            "characters together; one with a range counts once for each label",
+            texts,
+        )
+
+
+def _texts(template: TaskSpec) -> Iterator[_Text]:
+    container, host = template.container_spec, template.pyswarm
+    yield _Text("host name", container.hostname, is_name=True, may_have_template=True)
+    yield _Text("user", container.user, is_name=True)
+    yield from (_Text("group", group, is_name=True) for group in container.groups)
+    yield from (_Text("DNS option", option, is_name=True) for option in container.dns_config.options)
+    for variable in container.env:
+        name, _, value = variable.partition("=")
+        where = f"environment variable {excerpt(name)}"
+        yield _Text(where, name)
+        yield _Text(where, value, may_have_template=True)
+    yield from (_Text("command", word) for word in container.command)
+    yield from (_Text("argument", word) for word in container.args)
+    yield _Text("working directory", container.dir)
+    if container.healthcheck is not None:
+        yield from (_Text("health check", word) for word in container.healthcheck.test)
+    yield from (_Text(f"sysctl {excerpt(name)}", value) for name, value in container.sysctls.items())
+    for mount in container.mounts:
+        yield from _texts_of_mount(mount)
+    for device in host.devices:
+        yield _Text("device", device.path_on_host)
+        yield _Text("device", device.path_in_container)
+    rates = (*host.device_read_bps, *host.device_write_bps, *host.device_read_iops, *host.device_write_iops)
+    yield from (_Text("device", rate.path) for rate in rates)
+    yield from (_Text("security option", option) for option in host.security_opt)
+    if (label := container.privileges.selinux_context) is not None:
+        yield from (_Text("SELinux context", part) for part in (label.user, label.role, label.type, label.level))
+
+
+def _texts_of_mount(mount: Mount) -> Iterator[_Text]:
+    yield _Text("mount source", mount.source, may_have_template=True)
+    if (volume := mount.volume_options) is not None:
+        yield _Text("volume subpath", volume.subpath)
+        for name, value in (volume.driver_config or Driver()).options.items():
+            yield _Text(f"volume option {excerpt(name)}", value, may_have_template=True)
+    if mount.tmpfs_options is not None:
+        yield from (_Text("tmpfs option", word) for option in mount.tmpfs_options.options for word in option)

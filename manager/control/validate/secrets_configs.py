@@ -1,0 +1,99 @@
+"""Checks secrets, configs and the references to them. Pure; error texts are Docker's where Docker has one."""
+
+import re
+from collections.abc import Iterator
+from itertools import pairwise
+
+from msgspec.structs import replace
+
+from pyswarm.common.docker.secrets_configs import FileKind, FileUse, file_uses, max_bytes, wrong_size
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.text import excerpt
+from pyswarm.common.types import ConfigSpec, ContainerSpec, Driver, SecretSpec
+from pyswarm.manager.control.validate.labels import check_labels
+
+MAX_NAME_CHARS = 64
+#: The highest number of 32 bits stands for "no owner" in the kernel.
+MAX_OWNER = 2**32 - 2
+MAX_MODE = 0o777
+
+# Docker's ^[a-zA-Z0-9]+(?:[a-zA-Z0-9-_.]*[a-zA-Z0-9])?$.
+_NAME = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9_.-]*[a-zA-Z0-9])?")
+_OWNER = re.compile(r"[0-9]{1,10}")
+
+
+def check_file_spec(spec: SecretSpec | ConfigSpec) -> None:
+    """Checks a new secret or config. No error text contains any of the payload."""
+    kind: FileKind = "secret" if isinstance(spec, SecretSpec) else "config"
+    if not spec.name:
+        raise InvalidArgument("name must be provided")
+    if len(spec.name) > MAX_NAME_CHARS or not _NAME.fullmatch(spec.name):
+        raise InvalidArgument(
+            "invalid name, only 64 [a-zA-Z0-9-_.] characters allowed, and the start and end character must be "
+            "[a-zA-Z0-9]"
+        )
+    check_labels(spec.labels)
+    _check_templating(spec.templating)
+    if not 0 < len(spec.data) <= max_bytes(kind):
+        raise InvalidArgument(wrong_size(kind))
+
+
+def _check_templating(driver: Driver | None) -> None:
+    """Refuses unknown template drivers. Docker Swarm accepts them, and the tasks fail later."""
+    if driver is None:
+        return
+    if driver.name != "golang":
+        raise InvalidArgument(f'invalid template driver "{excerpt(driver.name)}": golang is the only one there is')
+    if driver.options:
+        raise InvalidArgument("the template driver golang takes no options")
+
+
+def check_file_update(old: SecretSpec | ConfigSpec, new: SecretSpec | ConfigSpec) -> None:
+    """Checks new labels and a new content, which may be left out. Nothing else can be changed."""
+    if new.name != old.name or (not new.data and new.templating not in (None, old.templating)):
+        raise InvalidArgument("only updates to Labels and Data are allowed")
+    check_file_spec(new if new.data else replace(new, data=b"-"))
+
+
+def check_references(spec: ContainerSpec) -> None:
+    """Checks the owners and permissions of files, and that no two files have conflicting paths."""
+    uses = file_uses(spec)
+    for use in uses:
+        _check_reference(use)
+    for one, other, path in _conflicts(uses):
+        if one.kind == other.kind:
+            names = f"{one.kind} references '{one.name}' and '{other.name}'"
+        else:
+            names = f"references to {one.kind} '{one.name}' and {other.kind} '{other.name}'"
+        raise InvalidArgument(f"{names} have a conflicting target: '{path}'")
+
+
+def _check_reference(use: FileUse) -> None:
+    if not use.id or not use.name:
+        raise InvalidArgument(f"malformed {use.kind} reference")
+    if not use.file.name:
+        raise InvalidArgument(f"malformed file {use.kind} reference, invalid target file name provided")
+    shown = ascii(use.file.name[:200])
+    try:
+        _ = use.path
+    except ValueError as exc:
+        raise InvalidArgument(f"invalid target {shown} of {use.kind} {use.name}: {exc}") from exc
+    for what, owner in (("uid", use.file.uid), ("gid", use.file.gid)):
+        if not _OWNER.fullmatch(owner) or int(owner) > MAX_OWNER:
+            raise InvalidArgument(
+                f"invalid {what} {owner[:40]!a} of {use.kind} {use.name}: "
+                f"it must be a number from 0 to {MAX_OWNER}"
+            )
+    if not 0 <= use.file.mode <= MAX_MODE:
+        raise InvalidArgument(
+            f"invalid mode {use.file.mode:#o} of {use.kind} {use.name}: it must be from 0000 to {MAX_MODE:04o}"
+        )
+
+
+def _conflicts(uses: tuple[FileUse, ...]) -> Iterator[tuple[FileUse, FileUse, str]]:
+    """Pairs of files with the same path, or of which one would be the other's folder."""
+    # Sorted by the parts of their paths, a folder comes right before what is in it.
+    placed = sorted(((tuple(use.path.split("/")), use) for use in uses), key=lambda pair: pair[0])
+    for (path, one), (other_path, other) in pairwise(placed):
+        if other_path[: len(path)] == path:
+            yield one, other, "/".join(path)

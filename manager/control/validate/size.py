@@ -1,0 +1,61 @@
+"""Limits how much a service's spec may hold, whatever it means. Pure.
+
+The spec is in the record of each change of each of its tasks, and a change of the service also stores the spec
+before it. So a service with a larger spec could be created, but not changed.
+"""
+
+from typing import Final
+
+import msgspec
+
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.types import ClusterSpec, Policy, ServiceSpec
+from pyswarm.manager.control.validate.placement import too_many_values
+
+MAX_SPEC_BYTES: Final = 640 * 1024
+#: The swarm's log driver, with its options, is in the record of each task as well.
+MAX_LOG_DRIVER_BYTES: Final = 64 * 1024
+MAX_NETWORKS: Final = 1_000
+#: All hosts are told of them, and each answers to every alias.
+MAX_ALIASES: Final = 1_000
+MAX_FILES: Final = 1_000
+MAX_DEPENDENCIES: Final = 1_000
+MAX_PREFERENCES: Final = 100
+#: For whatever else a spec lists, such as environment variables and arguments.
+MAX_ITEMS: Final = 10_000
+
+
+def check_amounts(spec: ServiceSpec) -> None:
+    """Raises InvalidArgument for more than a service may have, and says how much that is."""
+    size = len(msgspec.msgpack.encode(spec))
+    if size > MAX_SPEC_BYTES:
+        raise InvalidArgument(f"the service's spec has {size} bytes, at most {MAX_SPEC_BYTES} are allowed")
+    template = spec.task_template
+    container = template.container_spec
+    for what, given, most in (
+        ("networks", len(template.networks), MAX_NETWORKS),
+        ("network aliases", sum(len(attached.aliases) for attached in template.networks), MAX_ALIASES),
+        ("secrets and configs", len(container.secrets) + len(container.configs), MAX_FILES),
+        ("environment variables", len(container.env), MAX_ITEMS),
+        ("arguments", len(container.command) + len(container.args), MAX_ITEMS),
+        ("hosts", len(container.hosts), MAX_ITEMS),
+        ("placement preferences", len(template.placement.preferences), MAX_PREFERENCES),
+        ("dependencies", len(spec.pyswarm.depends_on), MAX_DEPENDENCIES),
+    ):
+        if given > most:
+            raise InvalidArgument(f"{given} {what} are given, at most {most} are allowed")
+
+
+def check_log_driver(spec: ClusterSpec) -> None:
+    """Raises InvalidArgument if the swarm's log driver has more options than a task can carry."""
+    size = len(msgspec.msgpack.encode(spec.log_driver))
+    if size > MAX_LOG_DRIVER_BYTES:
+        raise InvalidArgument(
+            f"the log driver and its options have {size} bytes, at most {MAX_LOG_DRIVER_BYTES} are allowed"
+        )
+
+
+def check_policy_size(policy: Policy) -> None:
+    """Raises InvalidArgument if the constraints of all permissions together have more values than a service's."""
+    if message := too_many_values(text for texts in policy.nodes.values() for text in texts):
+        raise InvalidArgument(message)

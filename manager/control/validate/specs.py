@@ -1,0 +1,194 @@
+"""Checks specs. Each function raises InvalidArgument with one line for the user, or returns. Pure.
+
+Error texts are Docker's where Docker has one. Settings that this version does not support are refused by name.
+"""
+
+import re
+
+import msgspec
+
+from pyswarm.common import policy
+from pyswarm.common.docker import templates
+from pyswarm.common.errors import InvalidArgument, PermissionDenied
+from pyswarm.common.text import excerpt, is_number
+from pyswarm.common.types import (
+    PERMISSIONS,
+    SECOND_NS,
+    ClusterSpec,
+    EndpointSpec,
+    NetworkSpec,
+    NodeSpec,
+    Policy,
+    ServiceSpec,
+)
+from pyswarm.common.types.base import docker_name
+from pyswarm.manager.allocator.subnets import MAX_MTU, MIN_MTU, MTU_OPTION, MTU_OPTIONS
+from pyswarm.manager.control.validate.container import check_container
+from pyswarm.manager.control.validate.host import check_host_options, check_networks
+from pyswarm.manager.control.validate.labels import check_labels, check_prefer_local
+from pyswarm.manager.control.validate.mode import (
+    check_extras,
+    check_mode,
+    check_restart_policy,
+    check_update_config,
+)
+from pyswarm.manager.control.validate.new_values import check_new_values
+from pyswarm.manager.control.validate.placement import (
+    check_number_of_constraints,
+    check_placement,
+    check_resources,
+)
+from pyswarm.manager.control.validate.ports import check_ports
+from pyswarm.manager.control.validate.refusals import unsupported
+from pyswarm.manager.control.validate.size import check_amounts
+from pyswarm.manager.scheduler import constraints
+
+# Matches the same as Docker's ^[a-zA-Z0-9](?:[-_]*[A-Za-z0-9]+)*$, but not in exponential time for a long wrong
+# name.
+_SERVICE_NAME = re.compile(r"[a-zA-Z0-9](?:[-_a-zA-Z0-9]*[a-zA-Z0-9])?")
+_ALIAS = re.compile(r"[a-zA-Z0-9_-]{1,63}(?:\.[a-zA-Z0-9_-]{1,63})*")
+_NETWORK_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
+MAX_NAME_CHARS = 63
+#: The limit for a name in the DNS.
+MAX_ALIAS_CHARS = 253
+# The last one is the engines' own bridge, through which containers of tasks reach other networks.
+_PREDEFINED_NETWORKS = ("bridge", "host", "none", "default", "ingress", "docker_gwbridge")
+
+
+def check_service(spec: ServiceSpec, present: ServiceSpec | None = None) -> None:
+    """Checks a spec for a new service, or for one with the ``present`` spec, without looking at the cluster. This
+    may take seconds: see ``check_thread``."""
+    check_amounts(spec)
+    check_service_name(spec.name)
+    check_labels(spec.labels)
+    check_prefer_local(spec.labels)
+    check_mode(spec)
+    check_new_values(spec, present)
+    _check_task(spec)
+    if spec.update_config is not None:
+        check_update_config(spec.update_config)
+    if spec.rollback_config is not None:
+        check_update_config(spec.rollback_config, rollback=True)
+    _check_endpoint(spec.endpoint_spec or EndpointSpec())
+    check_networks(spec.task_template, spec.endpoint_spec or EndpointSpec())
+    check_extras(spec.pyswarm, spec.name)
+
+
+def check_service_name(name: str) -> None:
+    """Checks a service's name, which becomes a part of host names."""
+    if not name:
+        raise InvalidArgument("meta: name must be provided")
+    if len(name) > MAX_NAME_CHARS:
+        raise InvalidArgument(f"name must be {MAX_NAME_CHARS} characters or fewer")
+    if not _SERVICE_NAME.fullmatch(name):
+        raise InvalidArgument("name must be valid as a DNS name component")
+
+
+def _check_task(spec: ServiceSpec) -> None:
+    template = spec.task_template
+    if template.network_attachment_spec is not None:
+        raise InvalidArgument("TaskSpec: a service is no network attachment")
+    if template.runtime not in ("", "container"):
+        raise unsupported(f"the runtime {template.runtime} is")
+    if template.force_update < 0:
+        raise InvalidArgument("TaskSpec: force-update cannot be negative")
+    check_container(template.container_spec, templates.expander(templates.sample_values(spec.name, spec.labels)))
+    check_resources(template.resources)
+    check_placement(template.placement, spec.mode)
+    for attachment in template.networks:
+        _check_aliases(attachment.aliases)
+    check_restart_policy(template.restart_policy)
+    check_host_options(template)
+
+
+def _check_aliases(aliases: tuple[str, ...]) -> None:
+    for alias in aliases:
+        if len(alias) > MAX_ALIAS_CHARS or not _ALIAS.fullmatch(alias):
+            raise InvalidArgument(
+                f'invalid network alias "{excerpt(alias)}": only [a-zA-Z0-9_.-] are allowed, '
+                f"{MAX_ALIAS_CHARS} characters at most, and no dot at either end"
+            )
+        if alias.lower().startswith("tasks."):
+            raise InvalidArgument(f'invalid network alias "{alias}": tasks.NAME are the tasks of service NAME')
+
+
+def _check_endpoint(spec: EndpointSpec) -> None:
+    check_ports(spec.ports, spec.mode)
+    if spec.mode not in ("", "vip", "dnsrr"):
+        raise InvalidArgument(f"unrecognized endpoint mode {excerpt(spec.mode)}")
+
+
+def check_network(spec: NetworkSpec) -> None:
+    """Checks a network's spec except for its subnet, which the allocator checks."""
+    if not spec.name:
+        raise InvalidArgument("meta: name must be provided")
+    if spec.name in _PREDEFINED_NETWORKS and not (spec.ingress and spec.name == "ingress"):
+        raise PermissionDenied(f"operation is not permitted on predefined {spec.name} network")
+    if len(spec.name) > MAX_NAME_CHARS or not _NETWORK_NAME.fullmatch(spec.name):
+        raise InvalidArgument(
+            f'invalid network name "{excerpt(spec.name)}": only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed, '
+            f"{MAX_NAME_CHARS} characters at most"
+        )
+    if spec.ingress and (spec.attachable or spec.internal):
+        raise InvalidArgument("the ingress network is neither attachable nor internal")
+    check_labels(spec.labels)
+    if spec.driver != "overlay":
+        raise unsupported(f'the network driver "{spec.driver}" is')
+    for key, value in spec.options.items():
+        if key not in MTU_OPTIONS:
+            raise unsupported(f"the network option {excerpt(key)} is", f": {MTU_OPTION} is")
+        if not is_number(value) or len(value) > 5 or not MIN_MTU <= int(value) <= MAX_MTU:
+            raise InvalidArgument(
+                f"invalid {key} {excerpt(value)}: it must be a number from {MIN_MTU} to {MAX_MTU}"
+            )
+
+
+def check_node(spec: NodeSpec) -> None:
+    """Checks a node's new spec. Whether its role may change is checked when it is stored."""
+    check_labels(spec.labels)
+    if spec.pyswarm.drain_order not in ("stop-first", "start-first"):
+        raise InvalidArgument(
+            f'invalid drain order "{excerpt(spec.pyswarm.drain_order)}": it must be stop-first or start-first'
+        )
+
+
+def check_cluster(spec: ClusterSpec) -> None:
+    """Checks the cluster's settings, with Docker's limits."""
+    if spec.name not in ("", "default"):
+        raise InvalidArgument('swarm spec must be named "default"')
+    if not SECOND_NS // 10 <= spec.heartbeat_period_ns <= 3600 * SECOND_NS:
+        raise InvalidArgument("invalid heartbeat period: it must be between 100ms and 1h")
+    if spec.node_cert_expiry_ns < 3600 * SECOND_NS:
+        raise InvalidArgument("invalid certificate expiry: minimum certificate expiry time is 1h0m0s")
+    check_labels(spec.labels)
+    if spec.task_history_limit < -1:
+        raise InvalidArgument(
+            f"invalid task history limit {spec.task_history_limit}: it must be 0 or more, or -1 to keep all"
+        )
+    for name, value in msgspec.structs.asdict(spec.raft).items():
+        if value < 0:
+            raise InvalidArgument(f"invalid Raft setting {docker_name(name)} {value}: it must be 0 or more")
+    if spec.log_driver is not None and spec.log_driver.options and not spec.log_driver.name:
+        raise InvalidArgument("log options need a log driver: give it a name")
+    _check_policy(spec.pyswarm.policy)
+
+
+def _check_policy(given: Policy) -> None:
+    for name in (*given.allowed, *given.nodes):
+        if name not in PERMISSIONS:
+            raise InvalidArgument(
+                f'there is no permission "{excerpt(name)}" in a policy; there are {", ".join(PERMISSIONS)}'
+            )
+    for texts in given.nodes.values():
+        check_number_of_constraints(texts)
+        constraints.parse(texts)
+
+
+def check_policy(spec: ServiceSpec, given: Policy) -> None:
+    """Raises PermissionDenied for the first permission that the spec needs and the swarm's policy does not
+    allow."""
+    for name in sorted(policy.permissions_of(spec.task_template) - set(given.allowed)):
+        raise PermissionDenied(
+            f"{policy.WORDS[name]} is not allowed by this swarm's policy; "
+            f"'pyswarm swarm update --allow {name}' allows it"
+        )

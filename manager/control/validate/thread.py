@@ -1,0 +1,50 @@
+"""Runs the checks of specs on a thread. A large spec takes seconds, and the event loop sends Raft's heartbeats."""
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import TypeVarTuple
+from weakref import WeakValueDictionary
+
+from pyswarm.common.errors import PyswarmError
+from pyswarm.common.security.origin import ORIGIN
+
+Args = TypeVarTuple("Args")
+
+_TURN_S = 0.05
+#: One thread, as each further one would only take the interpreter lock from the event loop more often.
+_THREAD = ThreadPoolExecutor(1, "spec-checks")
+#: By the certificate of a user. Each has one check at a time in the thread's queue, so that callers take turns.
+_LOCKS: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+
+
+async def run_check(check: Callable[[*Args], None], *args: *Args) -> None:
+    """Runs a pure function of immutable objects, and raises what it raises."""
+    await _in_turn(lambda: check(*args))
+
+
+async def first_failure(checks: Sequence[Callable[[], None]]) -> tuple[int, PyswarmError] | None:
+    """Runs pure functions until one raises, and returns its position and error. Many run in one turn, as each turn
+    waits for the processor twice."""
+    waiting = deque(checks)
+
+    def run_some() -> None:
+        until_s = time.thread_time() + _TURN_S
+        while waiting and time.thread_time() < until_s:
+            waiting[0]()
+            waiting.popleft()
+
+    try:
+        while waiting:
+            await _in_turn(run_some)
+    except PyswarmError as exc:
+        return len(checks) - len(waiting), exc
+    return None
+
+
+async def _in_turn(work: Callable[[], None]) -> None:
+    origin = ORIGIN.get()
+    async with _LOCKS.setdefault(origin.certificate if origin is not None else "", asyncio.Lock()):
+        await asyncio.get_running_loop().run_in_executor(_THREAD, work)
