@@ -2,9 +2,9 @@
 
 from safeguard import Mutant, safeguard
 
-_RESTART = "component/test_agent_restart.py"
-_QUERIES = "component/test_node_queries.py"
-_VIPS = "component/test_overlay_vip_updates.py"
+_RESTART = "component/agent/test_restart.py"
+_QUERIES = "component/proto/test_node_queries.py"
+_VIPS = "component/overlay/test_vip_updates.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -21,7 +21,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "agent/task_manager.py",
         "                await self._context.logs.until_read(self.task.id)\n",
         "",
-        "component/test_logs_service.py::test_a_container_is_kept_for_a_while_until_its_last_lines_are_read",
+        "component/manager/logs/test_logs_service.py::test_a_container_is_kept_for_a_while_until_its_last_lines_are_read",
     ),
     safeguard(
         "orphans-answer",
@@ -37,7 +37,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "agent/secrets_configs.py",
         "            if task_id in self._users:\n                return\n",
         "",
-        "component/test_agent_files.py::test_the_files_of_a_task_that_is_not_started_yet_are_not_swept_away",
+        "component/agent/test_files.py::test_the_files_of_a_task_that_is_not_started_yet_are_not_swept_away",
     ),
     safeguard(
         "redirected-without-a-pause",
@@ -45,7 +45,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "agent/session.py",
         " and redirects < _MAX_REDIRECTS:",
         ":",
-        "component/test_agent_session.py::test_managers_that_redirect_to_each_other_are_not_asked_without_a_pause",
+        "component/agent/test_session.py::test_managers_that_redirect_to_each_other_are_not_asked_without_a_pause",
     ),
     safeguard(
         "any-number-of-links",
@@ -53,7 +53,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "agent/enginelink.py",
         "if self._open > MAX_CONNECTIONS:",
         "if False:",
-        "component/test_engine_links.py::test_a_node_opens_a_limited_number_of_connections_to_its_engine",
+        "component/agent/test_engine_links.py::test_a_node_opens_a_limited_number_of_connections_to_its_engine",
     ),
     safeguard(
         "answers-too-large-to-send",
@@ -93,7 +93,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "daemon/certificates/renewal.py",
         "        self._taken.set()\n",
         "",
-        "component/test_daemon_renewal.py::"
+        "component/daemon/test_renewal.py::"
         "test_a_certificate_with_a_shorter_life_than_the_one_before_is_renewed_in_time",
     ),
     safeguard(
@@ -102,7 +102,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "manager/nodequery/broker.py",
         "if node.status.state in _HEARD_OF",
         "if False",
-        "component/test_images_choice.py::"
+        "component/manager/images/test_images_choice.py::"
         "test_a_new_leader_waits_for_the_node_that_has_the_image_of_a_new_service",
     ),
     safeguard(

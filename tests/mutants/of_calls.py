@@ -2,8 +2,8 @@
 
 from safeguard import Mutant, safeguard
 
-_FORWARDING, _LISTENER = "component/test_control_forwarding.py", "component/test_gateway_tls_listener.py"
-_TUNNEL, _AUDIT = "component/test_gateway_tunnel.py", "component/test_audit.py"
+_FORWARDING, _LISTENER = "component/manager/control/test_forwarding.py", "component/gateway/test_tls_listener.py"
+_TUNNEL, _AUDIT = "component/gateway/test_tunnel.py", "component/manager/access/test_audit.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     # -- once, and with the right outcome
@@ -37,7 +37,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "gateway/connector.py",
         "        await self._clock.sleep(RETIRE_S)\n",
         "",
-        "component/test_gateway_connector.py",
+        "component/gateway/test_connector.py",
     ),
     safeguard(
         "unknown-outcome-noted-as-refused",
@@ -53,7 +53,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "manager/dispatcher/withdrawals.py",
         "max(fence, self._applied.get(node_id, _NOTHING))",
         "fence",
-        "unit/test_dispatcher_withdrawals.py"
+        "unit/manager/dispatcher/test_withdrawals.py"
         "::test_a_late_confirmation_of_an_earlier_state_does_not_set_a_host_back",
     ),
     # -- limits of time
@@ -71,7 +71,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "gateway/streams/logs.py",
         "if not exc.retryable or self._clock.monotonic() - heard_s > timeout_s:",
         "if not exc.retryable:",
-        "component/test_gateway_logs.py::test_logs_are_asked_for_again_only_for_a_limited_time",
+        "component/gateway/test_logs.py::test_logs_are_asked_for_again_only_for_a_limited_time",
     ),
     safeguard(
         "silent-strangers-kept",
@@ -112,7 +112,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "gateway/streams/events.py",
         "asyncio.Queue(MAX_WAITING)",
         "asyncio.Queue()",
-        "component/test_gateway_events.py"
+        "component/gateway/test_events.py"
         "::test_a_client_that_reads_slowly_does_not_fill_the_gateways_memory_with_events",
     ),
     safeguard(
@@ -145,7 +145,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "proto/multiplex/peers.py",
         "stream.idle or self.charged_bytes",
         "self.charged_bytes",
-        "component/test_multiplex_limits.py::test_answers_that_nobody_reads_do_not_block_a_nodes_other_streams",
+        "component/proto/test_multiplex_limits.py::test_answers_that_nobody_reads_do_not_block_a_nodes_other_streams",
     ),
     safeguard(
         "trail-filled-with-refusals",

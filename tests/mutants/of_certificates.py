@@ -2,8 +2,8 @@
 
 from safeguard import Mutant, safeguard
 
-_ROTATION = "unit/test_ca_rotation.py"
-_RETURNING = "unit/test_ca_returning.py"
+_ROTATION = "unit/manager/ca/test_rotation.py"
+_RETURNING = "unit/manager/ca/test_returning.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -36,7 +36,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "daemon/certificates/recovery.py",
         "                    accepted = True\n                    continue\n",
         "                    return None\n",
-        "component/test_ca_returning.py::test_a_manager_that_was_away_does_not_rely_on_its_own_word",
+        "component/manager/ca/test_returning.py::test_a_manager_that_was_away_does_not_rely_on_its_own_word",
     ),
     safeguard(
         "life-extended",

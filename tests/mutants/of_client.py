@@ -2,9 +2,9 @@
 
 from safeguard import Mutant, safeguard
 
-_FILES = "unit/test_cli_input_files.py"
-_LINES = "unit/test_cli_forged_lines.py"
-_STACKS = "unit/test_compose_limits.py"
+_FILES = "unit/cli/test_input_files.py"
+_LINES = "unit/cli/test_forged_lines.py"
+_STACKS = "unit/cli/compose/test_limits.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(

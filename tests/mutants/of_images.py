@@ -2,8 +2,8 @@
 
 from safeguard import Mutant, safeguard
 
-_SERVICE, _UNIT = "component/test_images_service.py", "unit/test_images.py"
-_CHOICE = "component/test_images_choice.py"
+_SERVICE, _UNIT = "component/manager/images/test_images_service.py", "unit/agent/test_images.py"
+_CHOICE = "component/manager/images/test_images_choice.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -70,7 +70,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "agent/task_images.py",
         "            if named is not None and not is_own:\n",
         "            if True:\n",
-        "component/test_images_rebuilt.py::test_a_registry_is_believed_before_another_node",
+        "component/manager/images/test_images_rebuilt.py::test_a_registry_is_believed_before_another_node",
     ),
     safeguard(
         "all-remove-their-copies",
@@ -78,7 +78,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "manager/images/needs.py",
         " and (c.node_id, c.id) not in self._removing]",
         "]",
-        "component/test_image_removal.py::test_of_nodes_that_remove_an_image_at_the_same_time_one_has_to_keep_it",
+        "component/manager/images/test_image_removal.py::test_of_nodes_that_remove_an_image_at_the_same_time_one_has_to_keep_it",
     ),
     safeguard(
         "nobody-asked-before-leading",

@@ -2,8 +2,10 @@
 
 from safeguard import Mutant, safeguard
 
-_PROPERTY = "component/test_isolation_property.py::test_other_stacks_make_no_difference_to_an_operator"
-_EXAMPLES, _RULES = "component/test_isolation.py", "unit/test_stack_isolation.py"
+_PROPERTY = (
+    "component/manager/access/test_isolation_property.py::test_other_stacks_make_no_difference_to_an_operator"
+)
+_EXAMPLES, _RULES = "component/manager/access/test_isolation.py", "unit/manager/access/test_stack_isolation.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -132,7 +134,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "manager/control/actions/networks_cluster.py",
         "    require_owner(require_caller(view, ORIGIN.get()), network, view)\n",
         "",
-        "component/test_users.py::test_an_operator_changes_only_what_belongs_to_the_own_stacks",
+        "component/manager/access/test_users.py::test_an_operator_changes_only_what_belongs_to_the_own_stacks",
     ),
     safeguard(
         "hosts-resources",

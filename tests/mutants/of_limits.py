@@ -2,9 +2,9 @@
 
 from safeguard import Mutant, safeguard
 
-_CHECKS = "component/test_control_checks.py"
-_GATEWAY = "component/test_gateway_limits.py"
-_QUOTAS = "unit/test_quotas.py"
+_CHECKS = "component/manager/control/test_checks.py"
+_GATEWAY = "component/gateway/test_limits.py"
+_QUOTAS = "unit/common/test_quotas.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -37,7 +37,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "manager/logs/broker.py",
         "self._readers.slot(ORIGIN.get())",
         "self._readers.slot(None)",
-        "component/test_logs_service.py::test_a_user_gets_a_share_of_the_readers_through_any_manager",
+        "component/manager/logs/test_logs_service.py::test_a_user_gets_a_share_of_the_readers_through_any_manager",
     ),
     safeguard(
         "connections-without-shares",
@@ -69,6 +69,6 @@ MUTANTS: tuple[Mutant, ...] = (
         "manager/raft/applier.py",
         " or len(command) > _LARGE_ENTRY_BYTES",
         "",
-        "unit/test_raft_applier.py::test_the_loop_runs_between_large_entries",
+        "unit/manager/raft/test_applier.py::test_the_loop_runs_between_large_entries",
     ),
 )

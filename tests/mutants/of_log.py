@@ -27,7 +27,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "common/system/durable.py",
         "    with suppress(OSError):\n        _sync_folder(path.parent)\n",
         "",
-        "unit/test_durable.py",
+        "unit/common/test_durable.py",
     ),
     safeguard(
         "early-without-term",

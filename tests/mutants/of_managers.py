@@ -41,7 +41,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "manager/manager.py",
         'self._owner.spawn(self._membership.make_known(raft), "address")',
         "pass",
-        "component/test_manager_moves.py",
+        "component/manager/test_moves.py",
     ),
     safeguard(
         "quorum-given-away",

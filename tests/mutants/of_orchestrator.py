@@ -104,7 +104,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "manager/orchestrator/plan_slots.py",
         "        if not (successor.status.state is TaskState.READY or needs_address) or ",
         "        if ",
-        "component/test_update_preparation.py::test_an_image_that_is_missing_stops_no_task",
+        "component/manager/orchestrator/test_update_preparation.py::test_an_image_that_is_missing_stops_no_task",
     ),
     safeguard(
         "successor-beside-the-old-task",
@@ -112,7 +112,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "manager/orchestrator/plan_slots.py",
         "        if self.successor is not None:\n",
         "        if False:\n",
-        "component/test_update_preparation.py::test_tasks_that_are_tried_again_never_run_beside_the_old_ones",
+        "component/manager/orchestrator/test_update_preparation.py::test_tasks_that_are_tried_again_never_run_beside_the_old_ones",
     ),
     safeguard(
         "host-port-start-first",
@@ -506,7 +506,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "manager/orchestrator/plan_update.py",
         "    if task.desired_state is TaskState.REMOVE:\n        return False\n",
         "",
-        "unit/test_orchestrator_update.py::test_a_slot_that_is_filled_again_does_not_count_as_failing",
+        "unit/manager/orchestrator/test_update.py::test_a_slot_that_is_filled_again_does_not_count_as_failing",
     ),
     safeguard(
         "late-crash-unseen",
@@ -514,7 +514,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "manager/orchestrator/plan.py",
         "    if has_new_crash(planning, tasks):\n",
         "    if False:\n",
-        "component/test_version_watch.py::test_a_crash_after_the_update_rolls_the_version_back",
+        "component/manager/orchestrator/test_version_watch.py::test_a_crash_after_the_update_rolls_the_version_back",
     ),
     safeguard(
         "any-restart-is-watched",
@@ -522,7 +522,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "manager/orchestrator/version_watch.py",
         "(in_time or task.reason == act.UPDATE) and ",
         "",
-        "component/test_version_watch.py::test_crashes_after_the_first_minute_roll_nothing_back",
+        "component/manager/orchestrator/test_version_watch.py::test_crashes_after_the_first_minute_roll_nothing_back",
     ),
     safeguard(
         "versions-in-any-order",
@@ -530,7 +530,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "manager/orchestrator/loop.py",
         "waiting = waits_for_versions(view, service)",
         "pass",
-        "component/test_version_watch.py::test_services_get_a_version_in_the_order_of_their_dependencies",
+        "component/manager/orchestrator/test_version_watch.py::test_services_get_a_version_in_the_order_of_their_dependencies",
     ),
     safeguard(
         "secret-of-a-rollback-removed",
@@ -538,6 +538,6 @@ MUTANTS: tuple[Mutant, ...] = (
         "manager/fileversions/keeping.py",
         "to_go_back=is_updating",
         "to_go_back=False",
-        "component/test_versions.py::test_a_secret_stays_while_an_update_that_drops_it_can_be_rolled_back",
+        "component/manager/orchestrator/test_versions.py::test_a_secret_stays_while_an_update_that_drops_it_can_be_rolled_back",
     ),
 )

@@ -2,8 +2,8 @@
 
 from safeguard import Mutant, safeguard
 
-_TLS = "component/test_cli_tls.py"
-_ENDPOINT = "unit/test_cli_endpoint.py"
+_TLS = "component/cli/test_tls.py"
+_ENDPOINT = "unit/cli/test_endpoint.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(

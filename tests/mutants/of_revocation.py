@@ -2,8 +2,8 @@
 
 from safeguard import Mutant, safeguard
 
-_OPERATORS = "component/test_operator_containers.py"
-_REVOCATION = "component/test_revocation.py"
+_OPERATORS = "component/gateway/test_operator_containers.py"
+_REVOCATION = "component/gateway/test_revocation.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -28,7 +28,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "manager/state/notes.py",
         "self._refusals if _notes_refusal(note) else self._changes",
         "self._changes",
-        "component/test_audit.py::test_refusals_never_push_a_change_out_of_the_trail",
+        "component/manager/access/test_audit.py::test_refusals_never_push_a_change_out_of_the_trail",
     ),
     safeguard(
         "certificates-outlast-their-ca",

@@ -2,7 +2,7 @@
 
 from safeguard import CONTROL, FILTERS, PLACES, TREE, VOLUMES, Mutant, safeguard
 
-REJOIN = "component/test_volumes_rejoin.py"
+REJOIN = "component/manager/volumes/test_volumes_rejoin.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -228,7 +228,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "manager/control/actions/nodes.py",
         "    if not known_since <= version <= obj.version.index:\n",
         "    if False:\n",
-        "component/test_control_service.py::test_a_service_is_created_read_updated_rolled_back_and_removed",
+        "component/manager/control/test_service.py::test_a_service_is_created_read_updated_rolled_back_and_removed",
     ),
     safeguard(
         "waits-for-itself",
@@ -236,6 +236,6 @@ MUTANTS: tuple[Mutant, ...] = (
         "manager/control/validate/dependencies.py",
         "    if cycle:\n",
         "    if False:\n",
-        "component/test_control_service.py::test_a_service_that_could_never_start_is_refused",
+        "component/manager/control/test_service.py::test_a_service_that_could_never_start_is_refused",
     ),
 )

@@ -2,10 +2,10 @@
 
 from safeguard import Mutant, safeguard
 
-_USERS = "component/test_users.py"
-_WHO = "component/test_who_may_what.py"
-_REGISTRIES = "component/test_registries.py"
-_RIGHTS = "unit/test_user_rights.py"
+_USERS = "component/manager/access/test_users.py"
+_WHO = "component/proto/test_who_may_what.py"
+_REGISTRIES = "component/manager/test_registries.py"
+_RIGHTS = "unit/manager/access/test_user_rights.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -70,6 +70,6 @@ MUTANTS: tuple[Mutant, ...] = (
         "proto/roles.py",
         "for role in (peer.role, known_as or peer.role):",
         "for role in (peer.role,):",
-        "unit/test_proto_roles.py::test_who_was_a_manager_or_only_just_became_one_has_no_managers_rights",
+        "unit/proto/test_roles.py::test_who_was_a_manager_or_only_just_became_one_has_no_managers_rights",
     ),
 )

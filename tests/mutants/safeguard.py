@@ -6,46 +6,62 @@ node ids below ``tests``, a file alone standing for all of it.
 
 from typing import NamedTuple
 
-FOLLOWING, LEADING = "unit/test_raft_following.py", "unit/test_raft_leading.py"
-VOTING, LAST_SEEN = "unit/test_raft_voting.py", "unit/test_raft_last_seen.py"
-CORE = "unit/test_raft_core.py"
-JOURNAL, SNAPSHOTS, DISK = "unit/test_raft_journal.py", "unit/test_raft_snapshots.py", "unit/test_raft_disk.py"
-KEYS, SIM_DISK = "unit/test_raft_keys.py", "sim/test_disk.py"
-CLUSTER, ROLLBACK = "component/test_raft_cluster.py", "component/test_raft_rollback.py"
-RAFT_DISKS = "component/test_raft_disks.py"
-STORE, APPLYING = "unit/test_state_store.py", "unit/test_state_apply.py"
-ROLES, BACKUP = "component/test_daemon_roles.py", "component/test_backup.py"
-FORMATS = "component/test_manager_formats.py"
-ORDERS = "component/test_manager_rescue.py"
+FOLLOWING, LEADING = "unit/manager/raft/test_following.py", "unit/manager/raft/test_leading.py"
+VOTING, LAST_SEEN = "unit/manager/raft/test_voting.py", "unit/manager/raft/test_last_seen.py"
+CORE = "unit/manager/raft/test_core.py"
+JOURNAL, SNAPSHOTS, DISK = (
+    "unit/manager/raft/test_journal.py",
+    "unit/manager/raft/test_snapshots.py",
+    "unit/manager/raft/test_disk.py",
+)
+KEYS, SIM_DISK = "unit/manager/raft/test_keys.py", "sim/test_disk.py"
+CLUSTER, ROLLBACK = "component/manager/raft/test_cluster.py", "component/manager/raft/test_rollback.py"
+RAFT_DISKS = "component/manager/raft/test_disks.py"
+STORE, APPLYING = "unit/manager/state/test_store.py", "unit/manager/state/test_apply.py"
+ROLES, BACKUP = "component/daemon/test_roles.py", "component/manager/test_backup.py"
+FORMATS = "component/manager/test_formats.py"
+ORDERS = "component/manager/test_rescue.py"
 RESCUE, PEERS, GROUP = (
-    "unit/test_raft_rescue.py",
-    "component/test_manager_peers.py",
-    "component/test_manager_group.py",
+    "unit/manager/raft/test_rescue.py",
+    "component/manager/test_peers.py",
+    "component/manager/test_group.py",
 )
 
-PLANS, UPDATE_PLANS = "unit/test_orchestrator_plan.py", "unit/test_orchestrator_update.py"
+PLANS, UPDATE_PLANS = "unit/manager/orchestrator/test_plan.py", "unit/manager/orchestrator/test_update.py"
 GLOBAL, JOBS, DEPENDS, NODE_PLANS, REAPER = (
-    "unit/test_orchestrator_global.py",
-    "unit/test_orchestrator_jobs.py",
-    "unit/test_orchestrator_depends.py",
-    "unit/test_orchestrator_nodes.py",
-    "unit/test_orchestrator_reaper.py",
+    "unit/manager/orchestrator/test_global.py",
+    "unit/manager/orchestrator/test_jobs.py",
+    "unit/manager/orchestrator/test_depends.py",
+    "unit/manager/orchestrator/test_nodes.py",
+    "unit/manager/orchestrator/test_reaper.py",
 )
-UPDATES, FLAPPING = "component/test_updates.py", "component/test_flapping.py"
-VERSIONS, FILE_VERSIONS = "component/test_versions.py", "unit/test_file_versions.py"
-UPDATE_WALKS, LOST_NODES = "component/test_update_walks.py", "component/test_lost_nodes.py"
-PLANNED_WORLD = "unit/test_orchestrator_world.py"
-STATUSES, WAKES = "unit/test_dispatcher_assignments.py", "unit/test_orchestrator_timers.py"
-LOOPS, LARGE_SPECS = "component/test_manager_loops.py", "component/test_large_specs.py"
-SERVICE_ROLLBACKS, DEPENDENCIES = "component/test_rollbacks.py", "component/test_dependencies.py"
-LEADERS = "component/test_clocks_and_leaders.py"
+UPDATES, FLAPPING = (
+    "component/manager/orchestrator/test_updates.py",
+    "component/manager/orchestrator/test_flapping.py",
+)
+VERSIONS, FILE_VERSIONS = (
+    "component/manager/orchestrator/test_versions.py",
+    "unit/manager/orchestrator/test_file_versions.py",
+)
+UPDATE_WALKS, LOST_NODES = (
+    "component/manager/orchestrator/test_update_walks.py",
+    "component/manager/orchestrator/test_lost_nodes.py",
+)
+PLANNED_WORLD = "unit/manager/orchestrator/test_world.py"
+STATUSES, WAKES = "unit/manager/dispatcher/test_assignments.py", "unit/manager/orchestrator/test_timers.py"
+LOOPS, LARGE_SPECS = "component/manager/test_loops.py", "component/manager/test_large_specs.py"
+SERVICE_ROLLBACKS, DEPENDENCIES = (
+    "component/manager/orchestrator/test_rollbacks.py",
+    "component/manager/orchestrator/test_dependencies.py",
+)
+LEADERS = "component/manager/test_clocks_and_leaders.py"
 PLACES, FILTERS, TREE = (
-    "unit/test_scheduler_plan.py",
-    "unit/test_scheduler_filters.py",
-    "unit/test_scheduler_index.py",
+    "unit/manager/scheduler/test_plan.py",
+    "unit/manager/scheduler/test_filters.py",
+    "unit/manager/scheduler/test_index.py",
 )
-VOLUMES = "unit/test_volumes_mounts.py"
-CONTROL = "component/test_control_model.py"
+VOLUMES = "unit/manager/volumes/test_volumes_mounts.py"
+CONTROL = "component/manager/control/test_model.py"
 
 
 class Edit(NamedTuple):

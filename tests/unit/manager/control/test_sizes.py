@@ -28,7 +28,7 @@ from pyswarm.manager.control.validate import size
 from pyswarm.manager.control.validate import specs as validate
 from pyswarm.manager.control.validate.size import MAX_SPEC_BYTES, check_amounts
 
-TESTS = Path(__file__).parent.parent
+TESTS = Path(__file__).parents[3]
 #: The largest body that the API takes.
 BODY_BYTES = 4 * 1024 * 1024
 #: Ten times what the worst takes on a quiet machine; what grows with the square of the size takes minutes.
@@ -156,7 +156,7 @@ def test_the_worst_bodies_are_judged_quickly(name: str) -> None:
 def test_the_worst_bodies_take_little_memory() -> None:
     code = (
         "import resource, sys; sys.path.insert(0, sys.argv[1])\n"
-        "from unit import test_control_sizes as t\n"
+        "from unit.manager.control import test_sizes as t\n"
         "t.cap()\n"
         "for data in t.WORST.values(): t.create(data)\n"
     )

@@ -38,7 +38,7 @@ def snapshot(storage: Storage, state: bytes) -> None:
 
 def first_release(folder: Path) -> None:
     """Puts a folder in place that the first release has written."""
-    for path in (Path(__file__).parent.parent / "golden" / "raft_v1").iterdir():
+    for path in (Path(__file__).parents[3] / "golden" / "raft_v1").iterdir():
         (folder / path.stem).write_bytes(bytes.fromhex(path.read_text()))
 
 

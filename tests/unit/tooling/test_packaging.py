@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from support.repository import git
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 COMPONENTS = ("cli", "gateway", "manager", "agent", "overlay", "daemon", "proto", "common")
 
 

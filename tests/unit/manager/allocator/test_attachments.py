@@ -35,7 +35,7 @@ from pyswarm.manager.allocator.names import ContainerHasName, require_no_contain
 from pyswarm.manager.state import entry
 from pyswarm.manager.state.view import LiveView
 
-GOLDEN = Path(__file__).parent.parent / "golden" / "state"
+GOLDEN = Path(__file__).parents[3] / "golden" / "state"
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 
 

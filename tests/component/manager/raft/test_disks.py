@@ -171,7 +171,7 @@ WRITER = textwrap.dedent(
 
 
 async def test_kill_9_loses_nothing_that_was_acknowledged(tmp_path: Path) -> None:
-    support = str(Path(__file__).parent.parent)
+    support = str(Path(__file__).parents[3])
     acknowledged: set[str] = set()
     for kills in range(4):
         process = await asyncio.create_subprocess_exec(

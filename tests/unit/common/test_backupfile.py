@@ -10,7 +10,7 @@ from pyswarm.common.backup_file import Backup, Head, decode_backup, encode_backu
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.manager.state.machine import Machine
 
-GOLDEN = Path(__file__).parent.parent / "golden" / "state"
+GOLDEN = Path(__file__).parents[2] / "golden" / "state"
 STATE = bytes.fromhex((GOLDEN / "snapshot_v1.hex").read_text())
 HEAD = Head(
     cluster_id="c1",

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-sys.path.append(str(Path(__file__).resolve().parents[2] / "benchmarks"))
+sys.path.append(str(Path(__file__).resolve().parents[3] / "benchmarks"))
 
 from netbench.generated import HOSTS, TASKS, generated
 from netbench.report import Comparison, Ratio, Spread, percentile, table

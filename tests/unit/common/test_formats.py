@@ -52,7 +52,7 @@ from pyswarm.manager.state import Store, entry
 from pyswarm.manager.state.machine import Machine
 from pyswarm.manager.state.tables import LiveTaskTable
 
-GOLDEN = Path(__file__).parent.parent / "golden" / "state"
+GOLDEN = Path(__file__).parents[2] / "golden" / "state"
 GO = Driver(name="golang")
 TEMPLATED = Config(id="con", spec=ConfigSpec(name="conf", data=b"{{.Node.Hostname}}", templating=GO))
 SECOND_VERSION = Secret(

@@ -25,7 +25,7 @@ from pyswarm.common.types import (
 from pyswarm.manager.allocator.meshindex import free_mesh_index
 from pyswarm.manager.state import Store, entry
 
-GOLDEN = Path(__file__).parent.parent / "golden" / "state"
+GOLDEN = Path(__file__).parents[3] / "golden" / "state"
 replace = msgspec.structs.replace
 
 

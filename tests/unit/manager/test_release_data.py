@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from support.stored_data import contents
 
-GOLDEN = Path(__file__).parent.parent / "golden"
+GOLDEN = Path(__file__).parents[2] / "golden"
 
 
 @pytest.mark.parametrize("version", ["0.2"])

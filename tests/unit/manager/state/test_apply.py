@@ -33,7 +33,7 @@ from pyswarm.common.types import (
 from pyswarm.manager.state import Event, StateDamaged, Store, entry
 from pyswarm.manager.state.machine import DEDUPE_WINDOW, Machine
 
-GOLDEN = Path(__file__).parent.parent / "golden" / "state"
+GOLDEN = Path(__file__).parents[3] / "golden" / "state"
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ import struct
 import tracemalloc
 from collections.abc import Iterator
 
-from component.test_overlay_dns import ADDR, CLIENT, STRANGER, Bench, addrs, bench
+from component.overlay.test_dns import ADDR, CLIENT, STRANGER, Bench, addrs, bench
 from dnslib import EDNS0, DNSRecord
 
 from pyswarm.overlay.dns.handler import MAX_CONNECTIONS_EACH, MAX_OPEN

@@ -45,6 +45,6 @@ def test_child_processes_cannot_notify_systemd(monkeypatch: pytest.MonkeyPatch) 
 def test_systemd_starts_the_daemon_again_however_often_it_fails() -> None:
     """Without this setting it gives up after five starts within ten seconds, as while a disk is full."""
     unit = ConfigParser(strict=False, interpolation=None)
-    unit.read(Path(__file__).resolve().parents[2] / "deploy" / "pyswarmd.service")
+    unit.read(Path(__file__).resolve().parents[3] / "deploy" / "pyswarmd.service")
     assert unit["Service"]["Restart"] == "always"
     assert unit["Unit"]["StartLimitIntervalSec"] == "0"
