@@ -1,7 +1,7 @@
 # `make demo` and `make test` install what is missing first (apt for system tools, pip into .venv).
 PY := .venv/bin/python
 # With this variable, which many containers set, each of the hundreds of processes of a run would compile its
-# modules anew: half of what a start takes.
+# modules again: half of what a start takes.
 unexport PYTHONDONTWRITEBYTECODE
 COMPONENTS := cli gateway manager agent overlay daemon proto common
 .PHONY: demo demo-down test test-long test-quick test-explore test-systemd test-vm test-names test-upgrade fuzz sim mutants chaos check bench bench-growth bench-network bench-scheduler bench-services bench-store proto setup format
@@ -20,10 +20,11 @@ WORKERS ?= 4
 test: setup
 	@$(PY) -m pytest tests -m "not long" -n $(WORKERS) --dist loadgroup
 
-# make test-long [PART=tests/e2e/test_ports.py]: the tests that `make test` leaves out.
-PART ?= tests
+# make test-long [PART=tests/e2e/test_ports.py]: the tests that `make test` leaves out. Without PART, the upgrades,
+# systemd and the virtual machines follow, one after the other because each needs a quiet machine.
 test-long: setup
-	@$(PY) -m pytest $(PART) -m long -n $(WORKERS) --dist loadgroup
+	@$(PY) -m pytest $(or $(PART),tests) -m long -n $(WORKERS) --dist loadgroup
+	@$(if $(PART),,$(MAKE) --no-print-directory -j1 test-upgrade test-systemd test-vm)
 
 # Those that need neither root nor a server.
 test-quick:
