@@ -119,10 +119,9 @@ class MemberServices:
         await self.agent.start()
 
     async def stop(self) -> None:
-        """Stops everything except the containers and the data plane."""
+        """Stops the agent and etcd. The overlay goes on answering DNS queries until the caller stops it."""
         await self.agent.stop()
         await self._watcher.stop()
-        await self.overlay.stop()
         await self._etcd.stop()
 
     async def move(self, addr: str) -> None:

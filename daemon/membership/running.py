@@ -261,13 +261,19 @@ class RunningMembership:
             await renewal.stop()
         await self._recovery_tasks.stop()
         self._address = self._recovery = None
-        if self._member is not None:
-            await self._member.stop()
+        member = self._member
+        if member is not None:
+            await member.stop()
             self._member = None
             self._figures.collectors = None
-        if self._manager is not None:
-            await self._manager.stop()
-            self._manager = None
+        try:
+            if self._manager is not None:
+                await self._manager.stop()
+                self._manager = None
+        finally:
+            # Last, as etcd and the manager take seconds to stop, and containers' DNS queries time out after eight.
+            if member is not None:
+                await member.overlay.stop()
 
     def forget(self) -> None:
         """Forgets the cluster. Nothing may run."""
