@@ -9,6 +9,7 @@ import msgspec
 from pyswarm.agent import transitions
 from pyswarm.agent.binds import with_swarm_socket
 from pyswarm.agent.context import NodeContext
+from pyswarm.agent.disk_limit import EVICTION_GRACE_S, DiskLimit
 from pyswarm.agent.engine import (
     ContainerInfo,
     EngineError,
@@ -50,6 +51,8 @@ class TaskManager(TaskDriver):
         self._retry = Backoff(RETRY_FIRST_S, RETRY_MAX_S)
         self._complaint = ""
         self._deferred_until_s: float | None = None
+        limit_bytes = record.task.spec.pyswarm.disk_limit_bytes
+        self._disk = DiskLimit(context.engine, context.clock, record.task.container_name, limit_bytes)
         if self.uses_networks:
             context.networks.use(record.task)
         if not record.status.state.ended:
@@ -91,7 +94,7 @@ class TaskManager(TaskDriver):
                 self._context.on_forgotten(self.task.id)
                 return
             if step.kind is StepKind.WAIT:
-                await self._changed.wait()
+                await self._wait()
             elif step.kind is StepKind.DEFER:
                 await self._defer()
             else:
@@ -109,7 +112,20 @@ class TaskManager(TaskDriver):
             unhealthy=self.record.status.unhealthy
             or (seen is not None and seen.running and seen.health == UNHEALTHY),
             overdue=until_s is not None and self._context.clock.monotonic() >= until_s,
+            evicted=self._disk.exceeded_bytes > 0 or transitions.was_evicted(self.record.status),
         )
+
+    async def _wait(self) -> None:
+        """Waits until something changes, or the container exceeds its disk limit."""
+        running = self._seen is not None and self._seen.running and not self.state.ended
+        if not (running and self._disk.limit_bytes) or self._disk.exceeded_bytes:
+            await self._changed.wait()
+            return
+        exceeded = asyncio.ensure_future(self._disk.until_exceeded())
+        try:
+            await self._done_or_changed(exceeded)
+        finally:
+            exceeded.cancel()
 
     async def _defer(self) -> None:
         """Waits until something changes, or the managers' time to act is over."""
@@ -191,6 +207,8 @@ class TaskManager(TaskDriver):
                 await self._start()
             case StepKind.STOP:
                 await self._stop()
+            case StepKind.EVICT:
+                await self._evict()
             case StepKind.REMOVE:
                 await self._context.logs.until_read(self.task.id)
                 await self._context.engine.remove(self.task.container_name)
@@ -308,6 +326,13 @@ class TaskManager(TaskDriver):
             complaint = before.complaint if before is not None else ""
             sick = msgspec.structs.replace(container, health=UNHEALTHY, complaint=complaint)
             self._set(transitions.finished(self.record.status, sick, self._now()))
+
+    async def _evict(self) -> None:
+        if (container := await self._container()) is not None:
+            await self._context.networks.prepare_stop(self.task, container)
+            await self._context.engine.stop(container.name, min(EVICTION_GRACE_S, self.task.spec.stop_grace_s))
+        disk = self._disk
+        self._set(transitions.evicted(self.record.status, disk.exceeded_bytes, disk.limit_bytes, self._now()))
 
     async def _container(self) -> ContainerInfo | None:
         try:

@@ -10,6 +10,7 @@ from enum import StrEnum
 import msgspec
 
 from pyswarm.agent.engine import ContainerInfo
+from pyswarm.common.sizes import human_bytes
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import ContainerStatus, TaskState, TaskStatus
 
@@ -29,6 +30,7 @@ STARTING = "starting"
 UNHEALTHY = "unhealthy"
 _UNHEALTHY = "dockerexec: unhealthy container"
 _OUT_OF_MEMORY = "the container was out of memory"
+_EVICTED = "evicted"
 _PAUSED = "the container is paused"
 _ADVANCES = {
     TaskState.ACCEPTED: TaskState.PREPARING,
@@ -45,6 +47,7 @@ class StepKind(StrEnum):
     START = "start"
     DEFER = "defer"  # give the managers time to take the task out of service and then tell it to end
     STOP = "stop"
+    EVICT = "evict"  # stop it, as it is above its disk limit
     REMOVE = "remove"  # the container
     FORGET = "forget"  # the task itself
 
@@ -55,7 +58,7 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
     ``allowed`` is false until the current leader has said what this node shall run: until then containers are only
     watched. ``dropped``: the managers no longer know the task. ``removed``: its container is gone. ``started``:
     its container was seen to run. ``unhealthy``: the container was found unhealthy. ``overdue``: the managers had
-    their time to end it for that.
+    their time to end it for that. ``evicted``: it was found above its disk limit.
     """
 
     state: TaskState
@@ -66,6 +69,7 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
     started: bool = False
     unhealthy: bool = False
     overdue: bool = False
+    evicted: bool = False
 
 
 class TaskStep(msgspec.Struct, frozen=True):
@@ -85,9 +89,13 @@ def next_step(situation: Situation) -> TaskStep:
     if not situation.allowed:
         return TaskStep(StepKind.WAIT)
     if situation.state.ended:
-        if (situation.dropped or situation.desired is TaskState.REMOVE) and not situation.removed:
+        # Only its removal frees the disk space of an evicted container.
+        unwanted = situation.dropped or situation.desired is TaskState.REMOVE or situation.evicted
+        if unwanted and not situation.removed:
             return TaskStep(StepKind.REMOVE)
         return TaskStep(StepKind.FORGET if situation.dropped else StepKind.WAIT)
+    if situation.evicted:
+        return TaskStep(StepKind.EVICT)
     if must_end(situation.desired, dropped=situation.dropped):
         if situation.state.rank < TaskState.STARTING.rank:
             return TaskStep(StepKind.MARK, TaskState.SHUTDOWN)
@@ -225,6 +233,17 @@ def interrupted(status: TaskStatus, container: ContainerInfo, cause: str, now: d
     error = container.error or (f"task: non-zero exit ({container.exit_code})" if container.exit_code else cause)
     ended = failed(status, error, now, detail=TaskStatus.INTERRUPTED + cause)
     return msgspec.structs.replace(ended, container_status=_container_status(container))
+
+
+def evicted(status: TaskStatus, used_bytes: int, limit_bytes: int, now: datetime) -> TaskStatus:
+    """The status after the container was stopped for exceeding its disk limit."""
+    error = f"{_EVICTED}: {human_bytes(used_bytes)} on disk exceeds --limit-disk {human_bytes(limit_bytes)}"
+    return failed(status, error, now, detail=_EVICTED)
+
+
+def was_evicted(status: TaskStatus) -> bool:
+    """Whether the task failed because it exceeded its disk limit."""
+    return status.message == _EVICTED
 
 
 def stopped(status: TaskStatus, container: ContainerInfo | None, now: datetime) -> TaskStatus:

@@ -29,7 +29,7 @@ class PlainOption(NamedTuple):
     heading: str
     #: The part of the API's ``TaskTemplate``, and the field in it.
     api_path: tuple[Literal["ContainerSpec", "Pyswarm"], str]
-    #: The field of ``HostConfig``.
+    #: The field of ``HostConfig``; empty if the agent applies the option itself.
     engine_field: str
     compose: ComposeKey | None = None
     #: The lowest and the highest number. A size is only required to be positive.
@@ -116,6 +116,11 @@ PLAIN_OPTIONS = (
         "memory-reservation", "bytes", "Memory soft limit", "Resources",
         ("Pyswarm", "MemoryReservationBytes"), "MemoryReservation",
         noun="memory reservation", permission="memory-reservation", title="Memory Reservation",
+    ),
+    PlainOption(
+        "limit-disk", "bytes", "Limit the container's writable layer; a task above it is evicted", "Resources",
+        ("Pyswarm", "DiskLimitBytes"), "",
+        noun="disk limit", title="Disk Limit",
     ),
     PlainOption(
         "oom-score-adj", "int", "Tune the host's OOM preferences (-1000 to 1000)", "Resources",

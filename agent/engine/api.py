@@ -162,6 +162,10 @@ class Engine(Protocol):
         """Says what stopped a container that has ended; empty if it ended by itself. Raises NoSuchContainer."""
         ...
 
+    async def disk_usage(self, name: str) -> int:
+        """The bytes in a container's writable layer."""
+        ...
+
     async def cut_off(self, name: str) -> None:
         """Disconnects a container, if it exists, from all cluster networks while it goes on running."""
         ...

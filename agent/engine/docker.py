@@ -6,6 +6,7 @@ import math
 import os
 import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 from urllib.parse import quote
 
@@ -31,6 +32,7 @@ from pyswarm.agent.engine.client import EngineClient, EngineRefusal, Observe
 from pyswarm.agent.engine.config import container_config
 from pyswarm.agent.engine.description import description
 from pyswarm.agent.engine.discarded import can_be_discarded, discarded, unsupported_message
+from pyswarm.agent.engine.disk_usage import upper_dir_bytes
 from pyswarm.agent.engine.endpoints import EGRESS, endpoint, endpoints, host_ports
 from pyswarm.agent.engine.errors import (
     EngineError,
@@ -43,6 +45,7 @@ from pyswarm.agent.engine.errors import (
 )
 from pyswarm.agent.engine.firewall import containers_of
 from pyswarm.agent.engine.healthcheck import failure_output, health_status
+from pyswarm.agent.engine.hostconfig import with_disk_quota
 from pyswarm.agent.engine.images import EngineImages
 from pyswarm.agent.engine.imagestore import ImageStore, LocalImage, Otherwise
 from pyswarm.agent.engine.interruptions import Interruptions
@@ -58,6 +61,7 @@ from pyswarm.overlay.api import EngineView, LocalNetwork
 
 #: More starts at once only compete for the host's cores, and each of them takes longer.
 PARALLEL_STARTS = 4
+PARALLEL_MEASUREMENTS = 2
 PING_TIMEOUT_S = 5.0
 START_TIMEOUT_S = 120.0
 STOP_EXTRA_S = 30.0
@@ -78,6 +82,7 @@ class DockerEngine:
         self.image_store: ImageStore = LocalImages(self._client)
         self._starting = asyncio.Semaphore(PARALLEL_STARTS)
         self._creating = asyncio.Semaphore(PARALLEL_STARTS)
+        self._measuring = asyncio.Semaphore(PARALLEL_MEASUREMENTS)
         self._networks = networks.LocalNetworks(self._client)
         self._volumes = EngineVolumes(self._client)
         self._interruptions = Interruptions(self._client)
@@ -159,7 +164,7 @@ class DockerEngine:
         async with self._creating:
             if attachments and egress:
                 await self._networks.ensure_egress()
-            made = await self._create(name, config, image)
+            made = await self._create_with_quota(name, config, image, task.spec.pyswarm.disk_limit_bytes)
             if made and image is None and not can_be_discarded(config["HostConfig"]):
                 info, host = ContainerInfo(id=made, name=name, task_id=task.id), config["HostConfig"]
                 networks = set(endpoints(attachments, self._client.api, egress=egress))
@@ -185,6 +190,16 @@ class DockerEngine:
                 await self.remove(name)
                 raise
             return info
+
+    async def _create_with_quota(
+        self, name: str, config: Mapping[str, Any], found: LocalImage | None, limit_bytes: int
+    ) -> str:
+        """Like ``_create``, with a disk quota if the engine's file system supports one. Each storage driver
+        refuses in other words, so any refusal counts; one with another cause recurs."""
+        if limit_bytes:
+            with suppress(EngineRefusal):
+                return await self._create(name, with_disk_quota(config, limit_bytes), found)
+        return await self._create(name, config, found)
 
     async def _create(self, name: str, config: Mapping[str, Any], found: LocalImage | None) -> str:
         """The id of the new container; empty if there is one of that name. Raises ImageGone when the image was
@@ -243,6 +258,15 @@ class DockerEngine:
     async def interruption(self, name: str) -> str:
         """Says what stopped a container that has ended; empty if it ended by itself."""
         return await self._interruptions.of(await self._show(name))
+
+    async def disk_usage(self, name: str) -> int:
+        """The bytes in a container's writable layer."""
+        async with self._measuring:
+            used_bytes = await upper_dir_bytes(await self._show(name))
+            if used_bytes is not None:
+                return used_bytes
+            async with self._client.call("container_size"):
+                return int((await self._container(name).show(size="1")).get("SizeRw") or 0)
 
     async def cut_off(self, name: str) -> None:
         """Disconnects a container from every local network that stands for a cluster network, known to us or

@@ -1,6 +1,6 @@
 """A container's limits, its confinement and its access to the host, as parts of ``HostConfig``. Pure."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from pyswarm.common.plain_options import PLAIN_OPTIONS
@@ -72,7 +72,13 @@ def _label_options(given: SELinuxContext) -> list[str]:
 
 def plain_options(spec: TaskSpec) -> dict[str, Any]:
     """The options of ``common.plain_options`` that are set."""
-    return {option.engine_field: value for option in PLAIN_OPTIONS if (value := option.value_in(spec))}
+    values = {option.engine_field: option.value_in(spec) for option in PLAIN_OPTIONS if option.engine_field}
+    return {field: value for field, value in values.items() if value}
+
+
+def with_disk_quota(config: Mapping[str, Any], limit_bytes: int) -> dict[str, Any]:
+    """A container's configuration with a hard quota for its writable layer."""
+    return {**config, "HostConfig": {**config["HostConfig"], "StorageOpt": {"size": str(limit_bytes)}}}
 
 
 def devices(given: HostOptions) -> dict[str, Any]:

@@ -53,7 +53,6 @@ _KEYS: dict[str, dict[str, str]] = {
         "newer image",
         "runtime": "choose it in the settings of the engines, as default-runtime",
         "scale": "use deploy.replicas",
-        "storage_opt": _LEAVE_OUT,
         "use_api_socket": "mount the socket under volumes",
         "uts": _LEAVE_OUT,
         "volume_driver": "name the driver of a volume at the top level, in volumes",

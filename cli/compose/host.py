@@ -24,6 +24,7 @@ PLAIN_KEYS = {option.compose.name: option for option in PLAIN_OPTIONS if option.
 _OPTIONS: dict[str, tuple[str, Callable[[Any], Any]]] = {
     "devices": ("Devices", lambda given: [parse_device(text) for text in given]),
     "security_opt": ("SecurityOpt", list),
+    "storage_opt": ("DiskLimitBytes", lambda given: parse_size(given.get("size", "0"))),
 }
 
 

@@ -280,6 +280,7 @@ _SERVICE_KEYS: dict[str, Field | Shape] = {
     "stdin_open": BOOLEAN,
     "stop_grace_period": Field(DURATION, keep=True),
     "stop_signal": STRING,
+    "storage_opt": Fields({"size": _PLAIN_SHAPES["bytes"]}),
     "sysctls": LABELS,
     "tmpfs": STRING_LIST,
     "tty": BOOLEAN,

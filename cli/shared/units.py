@@ -1,30 +1,20 @@
 """Sizes, durations and numbers of CPUs: parsed and shown as Docker does."""
 
 import re
-from collections.abc import Sequence
 from datetime import UTC, datetime
 
 from pyswarm.common.durations import go_duration as go_duration
 from pyswarm.common.durations import parse_duration as parse_duration
+from pyswarm.common.sizes import human_bytes as human_bytes
+from pyswarm.common.sizes import human_size as human_size
+from pyswarm.common.sizes import parse_size as parse_size
 from pyswarm.common.text import is_number
 
-_SIZE = re.compile(r"([0-9]+(?:\.[0-9]+)?)(?: ?(?:([kmgtp])(?:i?b)?|i?b))?", re.IGNORECASE | re.ASCII)
 _BIT_RATE = re.compile(r"([0-9]{1,12}(?:\.[0-9]{1,9})?)([kmgt]?)bit", re.IGNORECASE | re.ASCII)
 _FLOAT = re.compile(r"[+-]?(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][+-]?[0-9]+)?")
 _POWERS = {"": 0, "k": 1, "m": 2, "g": 3, "t": 4, "p": 5}
 _MAX_INT64 = 2**63 - 1
 _ZERO_TIME = datetime(1, 1, 1, tzinfo=UTC)
-
-
-def parse_size(text: str) -> int:
-    """``64m`` -> bytes, in powers of 1024; raises ValueError with Docker's message."""
-    match = _SIZE.fullmatch(text)
-    if match is None:
-        raise ValueError(f"invalid size: '{text}'")
-    size = float(match[1]) * 1024 ** _POWERS[(match[2] or "").lower()]
-    if size > _MAX_INT64:  # also true for infinity
-        raise ValueError(f"invalid size: '{text[:40]}' is too large")
-    return int(size)
 
 
 def parse_bit_rate(text: str) -> int:
@@ -123,23 +113,3 @@ def shown_time(text: str) -> str:
 def ago(text: str, now: datetime) -> str:
     """How long before ``now`` a time of the API was."""
     return f"{human_duration((now - parse_time(text)).total_seconds())} ago"
-
-
-def human_size(size: int) -> str:
-    """The size of an image, as docker shows it: ``7230000`` -> ``7.23MB``."""
-    value, unit = _scaled(size, 1000, ("B", "kB", "MB", "GB", "TB", "PB"))
-    return f"{value:.3g}{unit}"
-
-
-def human_bytes(size: int) -> str:
-    """``67108864`` -> ``64MiB``."""
-    value, unit = _scaled(size, 1024, ("B", "KiB", "MiB", "GiB", "TiB", "PiB"))
-    return f"{value:.4g}{unit}"
-
-
-def _scaled(size: int, base: int, units: Sequence[str]) -> tuple[float, str]:
-    """The size in the largest unit of which there is at least one."""
-    value, unit = float(size), 0
-    while value >= base and unit < len(units) - 1:
-        value, unit = value / base, unit + 1
-    return value, units[unit]

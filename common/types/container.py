@@ -1,8 +1,10 @@
 """What runs in a task's container, named as in Docker's API."""
 
+from typing import Annotated
+
 import msgspec
 
-from pyswarm.common.types.base import Object
+from pyswarm.common.types.base import Object, Since
 
 
 class FileTarget(Object, frozen=True):
@@ -218,3 +220,5 @@ class HostOptions(Object, frozen=True):
     #: ``host``, ``private``, ``shareable`` or empty.
     ipc_mode: str = ""
     bandwidth: Bandwidth = Bandwidth()
+    #: The limit of the container's writable layer.
+    disk_limit_bytes: Annotated[int, Since(3)] = 0

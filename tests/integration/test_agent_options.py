@@ -117,6 +117,14 @@ async def test_shared_memory_has_the_size_asked_for(engine: DockerEngine, docker
     assert running.sh("df -k /dev/shm | tail -1").split()[1] == "8192"
 
 
+async def test_a_disk_limit_needs_no_quota_support_and_holes_do_not_count(
+    engine: DockerEngine, dockerd: Dockerd
+) -> None:
+    running = await start(engine, dockerd, with_spec(a_task(NODE), pyswarm=HostOptions(disk_limit_bytes=64 << 20)))
+    running.sh("dd if=/dev/urandom of=/full bs=1M count=8; dd if=/dev/zero of=/sparse bs=1M count=0 seek=5000")
+    assert 8 << 20 <= await engine.disk_usage(running.name) < 9 << 20
+
+
 async def test_seccomp_and_other_security_options_take_effect(engine: DockerEngine, dockerd: Dockerd) -> None:
     plain = await start(engine, dockerd, a_task(NODE))
     assert plain.sh("awk '/^Seccomp:/ {print $2}' /proc/1/status") == "2"

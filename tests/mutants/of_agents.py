@@ -16,6 +16,14 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{_RESTART}::test_a_container_is_not_started_before_that_is_stored",
     ),
     safeguard(
+        "evicted-container-kept",
+        "the disk space of an evicted task is freed",
+        "agent/transitions.py",
+        "TaskState.REMOVE or situation.evicted",
+        "TaskState.REMOVE",
+        "component/agent/test_disk_limit.py::test_a_task_above_its_limit_is_evicted_and_its_container_removed",
+    ),
+    safeguard(
         "last-lines-removed",
         "whoever follows a log gets the last lines of a container that is removed",
         "agent/task_manager.py",

@@ -72,6 +72,8 @@ class FakeEngine:
         self.calls: list[str] = []
         self.stored: dict[str, VolumeInfo] = {}
         self.sizes: dict[str, int] = {}
+        #: The size of every container's writable layer.
+        self.layer_bytes = 0
         self.up = True
         #: What users started in containers.
         self.processes: dict[str, ExecProcess | None] = {}
@@ -275,6 +277,10 @@ class FakeEngine:
     async def interruption(self, name: str) -> str:
         await self._asked("interruption", name)
         return self.interruptions.get(self._name(name), "")
+
+    async def disk_usage(self, name: str) -> int:
+        await self._asked("disk-usage", name)
+        return self.layer_bytes
 
     async def cut_off(self, name: str) -> None:
         await self._asked("cut-off", name)

@@ -37,7 +37,8 @@ def test_a_flag_reaches_the_engine_and_needs_its_permission(option: PlainOption)
     value = valid_value(option)
     spec = from_flags(f"--{option.flag}" if option.kind == "switch" else f"--{option.flag}={value}")
     check_host_options(spec)
-    assert plain_options(spec) == {option.engine_field: value}
+    assert option.value_in(spec) == value
+    assert plain_options(spec) == ({option.engine_field: value} if option.engine_field else {})
     assert permissions_of(spec) == {option.permission} - {""}
 
 

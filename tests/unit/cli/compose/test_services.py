@@ -189,6 +189,10 @@ HOST = (
 )
 
 
+def test_the_size_in_storage_opt_is_the_disk_limit() -> None:
+    assert service("storage_opt: {size: 2G}")["TaskTemplate"]["Pyswarm"] == {"DiskLimitBytes": 2 << 30}
+
+
 def test_options_that_need_permissions_on_hosts_are_converted() -> None:
     assert service(HOST)["TaskTemplate"]["Pyswarm"] == {
         "Devices": [{"PathOnHost": "/dev/fuse", "PathInContainer": "/dev/fuse", "CgroupPermissions": "r"}],

@@ -1,0 +1,38 @@
+"""Watches the writable layer of a task that has a disk limit."""
+
+from pyswarm.agent.engine import Engine, EngineError
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+
+log = get_logger("agent")
+
+MEASURE_INTERVAL_S = 10.0
+#: The task goes on writing while it stops, so its own grace period does not apply.
+EVICTION_GRACE_S = 2.0
+
+
+class DiskLimit:
+    """The limit of one container."""
+
+    def __init__(self, engine: Engine, clock: Clock, container_name: str, limit_bytes: int) -> None:
+        self._engine = engine
+        self._clock = clock
+        self._container_name = container_name
+        self.limit_bytes = limit_bytes
+        self._due_s = clock.monotonic() + MEASURE_INTERVAL_S
+        #: The usage that was found above the limit, or 0.
+        self.exceeded_bytes = 0
+
+    async def until_exceeded(self) -> None:
+        """Measures until the usage is above the limit. Cancelling does not postpone the next measurement."""
+        while True:
+            await self._clock.sleep(max(0.0, self._due_s - self._clock.monotonic()))
+            try:
+                used_bytes = await self._engine.disk_usage(self._container_name)
+            except EngineError as exc:
+                log.debug("cannot measure a container", container=self._container_name, reason=str(exc))
+                used_bytes = 0
+            self._due_s = self._clock.monotonic() + MEASURE_INTERVAL_S
+            if used_bytes > self.limit_bytes:
+                self.exceeded_bytes = used_bytes
+                return
