@@ -18,6 +18,7 @@ from pyswarm.common.ids import new_id
 from pyswarm.common.node_control import InitOptions
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.tcp_probe import TcpProbeResult, tcp_probe
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.system.durable import write_durably
 from pyswarm.common.types import (
@@ -46,7 +47,6 @@ from pyswarm.daemon.membership.preflight import (
 from pyswarm.daemon.membership.state import Folders, Membership
 from pyswarm.manager.control.actions.backups import backup_of_folder
 from pyswarm.manager.membership.rescue import RescueOrder
-from pyswarm.manager.membership.tcp_probe import TcpProbeResult, tcp_probe
 from pyswarm.manager.raft import Keyring, RaftGeneration
 from pyswarm.manager.raft.disk import Disk
 from pyswarm.manager.raft.entries import SnapshotInfo

@@ -1,7 +1,7 @@
 """Decides which address each task gets on each of its networks.
 
 The planner keeps its own record of the addresses in use, change by change, so that giving out an address costs the
-same in a network of ten thousand tasks as in one of ten.
+same in a network of ten thousand tasks as in one of ten. Pure.
 """
 
 import itertools

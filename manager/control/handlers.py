@@ -43,11 +43,11 @@ from pyswarm.manager.control.actions.volumes.mounted import MountedVolumes
 from pyswarm.manager.control.actions.volumes.warnings import VolumeWarnings
 from pyswarm.manager.control.actions.why import WhyActions
 from pyswarm.manager.control.filters import decode_filters
-from pyswarm.manager.control.forward import UNREADABLE, LeaderCalls
 from pyswarm.manager.control.reads import Reads
 from pyswarm.manager.control.replies import encoded
 from pyswarm.manager.enginelinks import EngineSockets
 from pyswarm.manager.images import ImageCopies
+from pyswarm.manager.leading.forward import UNREADABLE, LeaderCalls
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.nodequery import QueryBroker
 from pyswarm.manager.registries import RegistryActions

@@ -13,9 +13,9 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN, origin_in
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.manager.control.actions.nodes import Managers
-from pyswarm.manager.control.forward import NO_LEADER, LeaderCalls, forwarded_by
 from pyswarm.manager.control.handlers import HANDLERS, Context, Handler, Handlers
 from pyswarm.manager.enginelinks import EngineSockets
+from pyswarm.manager.leading.forward import NO_LEADER, LeaderCalls, forwarded_by
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.nodequery import QueryBroker
 from pyswarm.manager.state import Store

@@ -9,8 +9,8 @@ from collections.abc import Awaitable, Callable
 
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.tcp_probe import TcpProbeResult, tcp_probe
 from pyswarm.manager.dispatcher.liveness import Liveness
-from pyswarm.manager.membership.tcp_probe import TcpProbeResult, tcp_probe
 from pyswarm.manager.state import Store
 
 log = get_logger("dispatcher")

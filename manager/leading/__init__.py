@@ -1,1 +1,1 @@
-"""Leadership as the manager's services see it, and the components that run only on the leader."""
+"""Leadership as the manager's services see it, forwarding to the leader, and the components that only it runs."""

@@ -14,7 +14,7 @@ import grpc.aio
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.security.origin import ORIGIN, origin_in, origin_metadata
 from pyswarm.common.security.tls import TLSIdentity, peer_identity
-from pyswarm.manager.control.forward import FORWARDED_KEY, WATCH_LEADER_S, leader_elsewhere, was_forwarded
+from pyswarm.manager.leading.forward import FORWARDED_KEY, WATCH_LEADER_S, leader_elsewhere, was_forwarded
 from pyswarm.manager.leading.leadership import LeaderRef, RaftLeadership
 from pyswarm.manager.logs.broker import LogBroker
 from pyswarm.proto.errors import error_from_rpc, errors_to_caller

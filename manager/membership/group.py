@@ -9,7 +9,7 @@ from pyswarm.common.errors import FailedPrecondition, PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import ManagerStatus, Node, NodeRole
-from pyswarm.manager.control.forward import NO_LEADER
+from pyswarm.manager.leading.forward import NO_LEADER
 from pyswarm.manager.raft import RaftNode
 from pyswarm.manager.state import Store, Transaction, View
 

@@ -17,9 +17,9 @@ from pyswarm.common.errors import FailedPrecondition, LeftBehind
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.loop_calls import LoopCalls
+from pyswarm.common.runtime.tcp_probe import TcpProbeResult, tcp_probe
 from pyswarm.common.security.tls import TLSIdentity, peer_identity
 from pyswarm.common.text import is_number
-from pyswarm.manager.membership.tcp_probe import TcpProbeResult, tcp_probe
 from pyswarm.manager.raft import RaftGeneration, parse_raft_generation
 from pyswarm.manager.state.entry import SCHEMA
 from pyswarm.proto.errors import answered, error_from_rpc

@@ -10,7 +10,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "change-sent-to-the-next-leader",
         "a change that the lost leader may have stored is not made again by the next one",
-        "manager/control/forward.py",
+        "manager/leading/forward.py",
         "if call.effect is not Effect.IDEMPOTENT or forwarded:",
         "if forwarded:",
         f"{_FORWARDING}::test_a_change_that_may_have_arrived_is_not_sent_again",
@@ -26,7 +26,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "late-change-taken-for-refused",
         "nobody is told that a change failed which the leader may still store",
-        "manager/control/forward.py",
+        "manager/leading/forward.py",
         "exc.code() is grpc.StatusCode.DEADLINE_EXCEEDED and call.effect is Effect.READ:",
         "exc.code() is grpc.StatusCode.DEADLINE_EXCEEDED:",
         f"{_FORWARDING}::test_a_change_that_the_leader_does_not_answer_in_time_may_have_been_stored",
@@ -134,7 +134,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "former-leaders-kept",
         "a manager does not keep its connections to all former leaders",
-        "manager/control/forward.py",
+        "manager/leading/forward.py",
         "if len(self._leaders) > MAX_CHANNELS:",
         "if False:",
         f"{_FORWARDING}::test_connections_to_former_leaders_are_closed",

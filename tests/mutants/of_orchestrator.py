@@ -535,7 +535,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "secret-of-a-rollback-removed",
         "a secret stays while an update may be rolled back to it",
-        "manager/fileversions/keeping.py",
+        "manager/orchestrator/version_retention.py",
         "to_go_back=is_updating",
         "to_go_back=False",
         "component/manager/orchestrator/test_versions.py::test_a_secret_stays_while_an_update_that_drops_it_can_be_rolled_back",

@@ -13,7 +13,7 @@ from pyswarm.common.security.origin import ORIGIN, origin_in, origin_metadata
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.version import VERSION
 from pyswarm.manager.audit import Auditor
-from pyswarm.manager.control.forward import FORWARDED_KEY, forwarded_by, leader_elsewhere, was_forwarded
+from pyswarm.manager.leading.forward import FORWARDED_KEY, forwarded_by, leader_elsewhere, was_forwarded
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.raft import RaftGeneration, UnlockKeys
 from pyswarm.manager.raft.saved import read_log

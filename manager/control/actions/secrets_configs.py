@@ -15,9 +15,9 @@ from pyswarm.manager.access import callers_view
 from pyswarm.manager.access.visibility import has_limited_operator, stack_of
 from pyswarm.manager.control.validate.secrets_configs import check_file_spec, check_file_update
 from pyswarm.manager.fileversions.deployed import last_deployed, would_undo_update
-from pyswarm.manager.fileversions.keeping import drop, drop_old, services_needing
 from pyswarm.manager.fileversions.present import find_file, newest_of
 from pyswarm.manager.orchestrator.plan_rollback import is_active
+from pyswarm.manager.orchestrator.version_retention import drop, drop_old, services_needing
 from pyswarm.manager.state import Store, Transaction, View
 from pyswarm.manager.state.references import (
     file_object,

@@ -8,8 +8,8 @@ from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import Secret
 from pyswarm.manager.control.replies import encoded
 from pyswarm.manager.dispatcher.assignments import AssignmentSet
-from pyswarm.manager.fileversions.keeping import KEPT_VERSIONS
 from pyswarm.manager.fileversions.present import find_file
+from pyswarm.manager.orchestrator.version_retention import KEPT_VERSIONS
 
 
 @pytest.fixture

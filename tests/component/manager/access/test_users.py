@@ -12,7 +12,7 @@ from docker.types import ConfigReference, ContainerSpec, EndpointSpec, Mount, Se
 from requests.exceptions import ConnectionError as NoConnection
 from support.user_api import UserApi, serving_users
 
-from pyswarm.manager.fileversions.keeping import KEPT_VERSIONS
+from pyswarm.manager.orchestrator.version_retention import KEPT_VERSIONS
 
 SHOP = {"com.docker.stack.namespace": "shop"}
 BLOG = {"com.docker.stack.namespace": "blog"}

@@ -33,8 +33,9 @@ from pyswarm.common.types import (
     PortConfig,
     RaftSettings,
 )
-from pyswarm.manager.control import forward, handlers
-from pyswarm.manager.control.forward import LeaderCalls
+from pyswarm.manager.control import handlers
+from pyswarm.manager.leading import forward
+from pyswarm.manager.leading.forward import LeaderCalls
 from pyswarm.proto.control.calls import CREATE_SERVICE, GET
 from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.errors import error_from_rpc

@@ -23,9 +23,9 @@ from pyswarm.common.types import (
     ServiceSpec,
     UpdateConfig,
 )
-from pyswarm.manager.fileversions.keeping import KEPT_VERSIONS
 from pyswarm.manager.fileversions.present import find_file, history_of
 from pyswarm.manager.orchestrator.follower import DEPLOYMENT_TIMEOUT_S
+from pyswarm.manager.orchestrator.version_retention import KEPT_VERSIONS
 
 
 @pytest.fixture
