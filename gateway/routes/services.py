@@ -19,7 +19,8 @@ from pyswarm.gateway.docker_json.image_requests import names_image
 from pyswarm.gateway.docker_json.long_lists import Parts, list_response
 from pyswarm.gateway.docker_json.specs import EXTRAS, needs_present, service_spec
 from pyswarm.gateway.docker_json.views import Json
-from pyswarm.proto.control.client import ControlClient, Filters
+from pyswarm.proto.control.base_client import Filters
+from pyswarm.proto.control.client import ControlClient
 
 #: The first version of Docker's API with a service's networks in its task template.
 _TEMPLATE_API = (1, 25)

@@ -1,18 +1,11 @@
-"""The client of the Control service. ``call`` makes any call of the table; the other methods also convert
-between its messages and the objects of ``common.types``."""
+"""The client of the Control service. Its methods convert between messages and the objects of ``common.types``."""
 
-import copy
-from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
-from contextlib import aclosing
-from typing import TypeVar
+from collections.abc import AsyncGenerator, Sequence
 
 import msgspec
 
 from pyswarm.common.docker.secrets_configs import FileKind
 from pyswarm.common.formats import encode_spec
-from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.security.origin import origin_metadata
-from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import (
     Cluster,
     ClusterEvent,
@@ -46,59 +39,20 @@ from pyswarm.common.types import (
     VolumeInfo,
 )
 from pyswarm.proto.control import calls
-from pyswarm.proto.control.calls import Call, Reply, Request
-from pyswarm.proto.control.failover import RESTART_TIMEOUT_S, ManagerCalls
-from pyswarm.proto.control.streams import messages_of
-from pyswarm.proto.v1 import (
-    backup_pb2,
-    backup_pb2_grpc,
-    events_pb2,
-    events_pb2_grpc,
-    logs_pb2,
-    logs_pb2_grpc,
+from pyswarm.proto.control.base_client import (
+    BaseClient,
+    Filters,
+    Warn,
+    decode,
+    decode_list,
+    filter_values,
+    ignore_warning,
 )
 from pyswarm.proto.v1 import control_pb2 as pb
 
-T = TypeVar("T", bound=Object)
-Filters = Mapping[str, Sequence[str]]
-#: Called with each warning of an answer.
-Warn = Callable[[str], None]
 
-
-def _ignore(_warning: str) -> None:
-    """Drops warnings, for callers that have nobody to show them to."""
-
-
-class ControlClient:
-    """Calls the managers at ``addrs``, as `ManagerCalls` does. Streams come from the first one."""
-
-    def __init__(
-        self,
-        identity: TLSIdentity,
-        *addrs: str,
-        clock: Clock | None = None,
-        retry_timeout_s: float = RESTART_TIMEOUT_S,
-    ) -> None:
-        self._identity = identity
-        self._addrs = addrs
-        self._managers = ManagerCalls(identity, addrs, clock, retry_timeout_s)
-        self._stale = False
-        self._timeout_s: float | None = None
-
-    def reading(self, *, stale: bool = False, timeout_s: float | None = None) -> "ControlClient":
-        """The same client with another timeout, for reads. With ``stale`` any manager answers from its own
-        store, without asking the leader."""
-        reader = copy.copy(self)
-        reader._stale, reader._timeout_s = stale, timeout_s
-        return reader
-
-    async def close(self) -> None:
-        """Closes all connections; the next call opens new ones."""
-        await self._managers.close()
-
-    async def call(self, call: Call[Request, Reply], request: Request, *, timeout_s: float | None = None) -> Reply:
-        """Makes a call, by default with the timeout that the table gives it. Raises a PyswarmError."""
-        return await self._managers.call(call, request, timeout_s or self._timeout_s or call.timeout_s)
+class ControlClient(BaseClient):
+    """A method for each call that several callers need."""
 
     async def get_service(self, ref: str) -> Service:
         """One service, by id, name or id prefix, as in all the other ``get`` methods."""
@@ -112,7 +66,9 @@ class ControlClient:
         """How many tasks of each service run. Takes the same filters as for services."""
         return await self._list("service_status", filters, ServiceStatus)
 
-    async def create_service(self, spec: ServiceSpec, registry_auth: str = "", warn: Warn = _ignore) -> Service:
+    async def create_service(
+        self, spec: ServiceSpec, registry_auth: str = "", warn: Warn = ignore_warning
+    ) -> Service:
         """Creates a service, whose networks may be given by name. ``warn`` is called for what is allowed but
         probably a mistake."""
         request = pb.CreateRequest(spec=encode_spec(spec), registry_auth=registry_auth)
@@ -126,7 +82,7 @@ class ControlClient:
         rollback: bool = False,
         registry_auth: str = "",
         registry_auth_from: str = "",
-        warn: Warn = _ignore,
+        warn: Warn = ignore_warning,
         resolve_image: bool = False,
     ) -> Service:
         """``version`` is the one that the spec was read with. With ``rollback`` the service gets its previous
@@ -151,7 +107,7 @@ class ControlClient:
         """Why tasks of a service do not run. ``slot`` limits this to one of them or, for a global service, to a
         node."""
         request = pb.WhyRequest(ref=ref, slot=slot)
-        return _decode(await self.call(calls.WHY, request), ServiceDiagnosis)
+        return decode(await self.call(calls.WHY, request), ServiceDiagnosis)
 
     async def check_stack(
         self, removed: Sequence[str], networks: Sequence[NetworkSpec], services: Sequence[ServiceSpec]
@@ -170,7 +126,7 @@ class ControlClient:
         """What all hosts find of their parts of these networks, or of all, and have repaired."""
         request = pb.CheckNetworksRequest(networks=refs)
         reply = await self.call(calls.CHECK_NETWORKS, request)
-        return _decode(reply, NetworkCheck)
+        return decode(reply, NetworkCheck)
 
     async def reach_engine(self, node_id: str) -> str:
         """The URL of a unix socket on the first manager's host that leads to a node's engine."""
@@ -179,7 +135,7 @@ class ControlClient:
         return f"unix://{reply.socket}"
 
     async def create_exec(self, container: str) -> None:
-        """Raises PermissionDenied unless the present caller may start a process in a task's container. The answer
+        """Raises PermissionDenied unless the current caller may start a process in a task's container. The answer
         is audited."""
         await self.call(calls.CREATE_EXEC, pb.CreateExecRequest(ref=container))
 
@@ -189,20 +145,20 @@ class ControlClient:
         await self.call(calls.SIGNAL_EXEC, request)
 
     async def list_images(
-        self, filters: Filters | None = None, node: str = "", warn: Warn = _ignore
+        self, filters: Filters | None = None, node: str = "", warn: Warn = ignore_warning
     ) -> list[ImageInfo]:
         """Images of all nodes or of one. ``warn`` is called for nodes that do not answer."""
-        request = pb.ImagesRequest(node=node, filters=_values(filters))
+        request = pb.ImagesRequest(node=node, filters=filter_values(filters))
         reply = await self.call(calls.LIST_IMAGES, request)
-        return _objects(reply, ImageInfo, warn)
+        return decode_list(reply, ImageInfo, warn)
 
     async def prune_images(
-        self, filters: Filters | None = None, node: str = "", warn: Warn = _ignore
+        self, filters: Filters | None = None, node: str = "", warn: Warn = ignore_warning
     ) -> list[ImagesPruned]:
         """Removes images that no container needs; returns what each node removed."""
-        request = pb.ImagesRequest(node=node, filters=_values(filters))
+        request = pb.ImagesRequest(node=node, filters=filter_values(filters))
         reply = await self.call(calls.PRUNE_IMAGES, request)
-        return _objects(reply, ImagesPruned, warn)
+        return decode_list(reply, ImagesPruned, warn)
 
     async def push_image(self, name: str, node: str = "", key: str = "", push_id: str = "") -> ImagePush:
         """Has all nodes or one get an image. With the key and id of an earlier answer, says how far they are."""
@@ -215,7 +171,7 @@ class ControlClient:
         """The nodes with an image of that name; ``key`` is that of the content that is looked for."""
         request = pb.FindImageRequest(name=name, key=key)
         reply = await self.call(calls.FIND_IMAGE, request)
-        return _objects(reply, ImageCopy)
+        return decode_list(reply, ImageCopy)
 
     async def give_image(self, node_id: str, name: str, key: str, manager_id: str, order_id: str) -> None:
         """Has a node send an image to a manager."""
@@ -225,12 +181,12 @@ class ControlClient:
         await self.call(calls.GIVE_IMAGE, request)
 
     async def list_volumes(
-        self, filters: Filters | None = None, node: str = "", name: str = "", warn: Warn = _ignore
+        self, filters: Filters | None = None, node: str = "", name: str = "", warn: Warn = ignore_warning
     ) -> list[VolumeInfo]:
         """Volumes of all nodes or of one. ``warn`` is called for nodes that do not answer."""
-        request = pb.VolumesRequest(name=name, node=node, filters=_values(filters))
+        request = pb.VolumesRequest(name=name, node=node, filters=filter_values(filters))
         reply = await self.call(calls.LIST_VOLUMES, request)
-        return _objects(reply, VolumeInfo, warn)
+        return decode_list(reply, VolumeInfo, warn)
 
     async def remove_volume(self, name: str, node: str = "", force: bool = False, all_nodes: bool = False) -> None:
         """Removes a volume with its data. Without ``node`` it must be on one node only, unless ``all_nodes`` is
@@ -244,11 +200,11 @@ class ControlClient:
         return list((await self.call(calls.ADOPT_VOLUME, request)).warnings)
 
     async def prune_volumes(
-        self, filters: Filters | None = None, node: str = "", warn: Warn = _ignore
+        self, filters: Filters | None = None, node: str = "", warn: Warn = ignore_warning
     ) -> list[VolumeInfo]:
         """Removes volumes that neither a container nor a service needs; returns those that were removed."""
-        request = pb.VolumesRequest(node=node, filters=_values(filters))
-        return _objects(await self.call(calls.PRUNE_VOLUMES, request), VolumeInfo, warn)
+        request = pb.VolumesRequest(node=node, filters=filter_values(filters))
+        return decode_list(await self.call(calls.PRUNE_VOLUMES, request), VolumeInfo, warn)
 
     async def kept_volumes(self, filters: Filters | None = None) -> list[Volume]:
         """Volumes in which services keep data, filtered by ``node`` and ``name``. No node is asked."""
@@ -276,7 +232,7 @@ class ControlClient:
 
     async def create_network(self, spec: NetworkSpec) -> Network:
         """Creates a network; returns it with its subnet, gateway and VNI."""
-        return _decode(await self.call(calls.CREATE_NETWORK, _create(spec)), Network)
+        return decode(await self.call(calls.CREATE_NETWORK, _create(spec)), Network)
 
     async def remove_network(self, ref: str) -> None:
         """Removes a network; waits for tasks that are stopping. Raises InUse while a service uses it."""
@@ -284,7 +240,7 @@ class ControlClient:
         await self.call(calls.REMOVE_NETWORK, request)
 
     async def get_node(self, ref: str) -> Node:
-        """One node, with its present reachability and whether it leads."""
+        """One node, with its current reachability and whether it leads."""
         return await self._get("node", ref, Node)
 
     async def list_nodes(self, filters: Filters | None = None) -> list[Node]:
@@ -293,11 +249,11 @@ class ControlClient:
 
     async def update_node(self, ref: str, version: int, spec: NodeSpec) -> Node:
         """Changes a node's availability, labels or role."""
-        return _decode(await self.call(calls.UPDATE_NODE, _update(ref, version, spec)), Node)
+        return decode(await self.call(calls.UPDATE_NODE, _update(ref, version, spec)), Node)
 
     async def readmit_node(self, ref: str) -> Node:
         """Lets a node back in whose certificate is no longer accepted."""
-        return _decode(await self.call(calls.READMIT_NODE, pb.ReadmitRequest(ref=ref)), Node)
+        return decode(await self.call(calls.READMIT_NODE, pb.ReadmitRequest(ref=ref)), Node)
 
     async def remove_node(self, ref: str, force: bool = False) -> list[str]:
         """Removes a node, which must be down unless ``force`` is set. Returns warnings."""
@@ -313,14 +269,14 @@ class ControlClient:
 
     async def create_secret(self, spec: SecretSpec) -> Secret:
         """Creates a secret; returns it without its payload."""
-        return _decode(await self.call(calls.CREATE_SECRET, _create(spec)), Secret)
+        return decode(await self.call(calls.CREATE_SECRET, _create(spec)), Secret)
 
     async def update_secret(self, ref: str, version: int, spec: SecretSpec, stack: str = "") -> Secret:
         """Changes labels and content. A spec without content keeps it; another content makes a new version.
 
         Services that follow it are updated at once, or later if the caller updates those of ``stack`` next.
         """
-        return _decode(await self.call(calls.UPDATE_SECRET, _update(ref, version, spec, stack)), Secret)
+        return decode(await self.call(calls.UPDATE_SECRET, _update(ref, version, spec, stack)), Secret)
 
     async def remove_secret(self, ref: str) -> None:
         """Removes a secret. Raises InUse while a service refers to it."""
@@ -336,11 +292,11 @@ class ControlClient:
 
     async def create_config(self, spec: ConfigSpec) -> Config:
         """Creates a config."""
-        return _decode(await self.call(calls.CREATE_CONFIG, _create(spec)), Config)
+        return decode(await self.call(calls.CREATE_CONFIG, _create(spec)), Config)
 
     async def update_config(self, ref: str, version: int, spec: ConfigSpec, stack: str = "") -> Config:
         """Changes labels and content, as for a secret."""
-        return _decode(await self.call(calls.UPDATE_CONFIG, _update(ref, version, spec, stack)), Config)
+        return decode(await self.call(calls.UPDATE_CONFIG, _update(ref, version, spec, stack)), Config)
 
     async def remove_config(self, ref: str) -> None:
         """Removes a config. Raises InUse while a service refers to it."""
@@ -364,7 +320,7 @@ class ControlClient:
         ca_cert: bytes = b"",
         ca_key: bytes = b"",
     ) -> Cluster:
-        """``version`` 0 stands for the present one. Without ``spec`` the settings stay."""
+        """``version`` 0 stands for the current one. Without ``spec`` the settings stay."""
         request = pb.UpdateClusterRequest(
             version=version,
             spec=encode_spec(spec) if spec else b"",
@@ -374,13 +330,13 @@ class ControlClient:
             ca_cert=ca_cert,
             ca_key=ca_key,
         )
-        return _decode(await self.call(calls.UPDATE_CLUSTER, request), Cluster)
+        return decode(await self.call(calls.UPDATE_CLUSTER, request), Cluster)
 
     async def caller(self) -> User:
         """The user on whose behalf this request is made, as this manager knows them now. Raises PermissionDenied
         for a certificate that is not valid any more."""
         request = pb.GetRequest(kind="caller", stale=True)
-        return _decode(await self.call(calls.GET, request), User)
+        return decode(await self.call(calls.GET, request), User)
 
     async def list_users(self) -> list[User]:
         """The users of the API over TCP."""
@@ -388,11 +344,11 @@ class ControlClient:
 
     async def create_user(self, user: User, csr_pem: bytes) -> UserCertificate:
         """Creates a user with a certificate for the key of the request."""
-        return _decode(await self.call(calls.CREATE_USER, _user_request(user, csr_pem)), UserCertificate)
+        return decode(await self.call(calls.CREATE_USER, _user_request(user, csr_pem)), UserCertificate)
 
     async def update_user(self, user: User, csr_pem: bytes = b"") -> UserCertificate:
         """Changes a user's role, stacks and permissions. With a request also the certificate."""
-        return _decode(await self.call(calls.UPDATE_USER, _user_request(user, csr_pem)), UserCertificate)
+        return decode(await self.call(calls.UPDATE_USER, _user_request(user, csr_pem)), UserCertificate)
 
     async def remove_user(self, name: str) -> None:
         """Removes a user, whose certificate is refused from then on."""
@@ -421,17 +377,17 @@ class ControlClient:
 
     async def registry_auth(self, image: str) -> str:
         """The swarm's credentials for the registry of an image, empty if there are none, or if they are not
-        for the present caller."""
+        for the current caller."""
         return (await self._get("registry_auth", image, RegistryAuth)).value
 
     async def certify_server(self, csr_pem: bytes, served_at: Sequence[str]) -> UserCertificate:
         """A certificate with which this host can serve the API to users at these names and addresses, and that of
         the authority which signs the users' certificates."""
         request = pb.CertifyServerRequest(csr_pem=csr_pem, served_at=served_at)
-        return _decode(await self.call(calls.CERTIFY_SERVER, request), UserCertificate)
+        return decode(await self.call(calls.CERTIFY_SERVER, request), UserCertificate)
 
     async def audit_refusal(self, event: ClusterEvent, timeout_s: float) -> None:
-        """Puts a request of the present caller, which was refused on this host, into the audit trail."""
+        """Puts a request of the current caller, which was refused on this host, into the audit trail."""
         request = pb.AuditRefusalRequest(event=encode_spec(event))
         await self.call(calls.AUDIT_REFUSAL, request, timeout_s=timeout_s)
 
@@ -439,71 +395,11 @@ class ControlClient:
         """Who changed what, the oldest first; ``manager.audit`` says what can be filtered."""
         return await self._list("audit", filters, ClusterEvent)
 
-    def read_logs(self, request: logs_pb2.ReadLogsRequest) -> AsyncGenerator[logs_pb2.ReadLogsMessage, None]:
-        """The logs of a service or a task, from the first manager. A stream that breaks is not opened again
-        here."""
-        origin = origin_metadata()
-        return messages_of(
-            self._identity, self._addrs[0], lambda c: logs_pb2_grpc.LogsStub(c).Read(request, metadata=origin)
-        )
-
-    async def watch_events(self, since_ns: int) -> AsyncGenerator[list[ClusterEvent], None]:
-        """Events as the first manager sees them. The first list, which may be empty, has those since
-        ``since_ns``."""
-        request = events_pb2.WatchEventsRequest(since_ns=since_ns)
-        origin = origin_metadata()
-        messages = messages_of(
-            self._identity, self._addrs[0], lambda c: events_pb2_grpc.EventsStub(c).Watch(request, metadata=origin)
-        )
-        async with aclosing(messages):
-            async for message in messages:
-                yield [msgspec.msgpack.decode(event, type=ClusterEvent) for event in message.events]
-
-    async def read_backup(self) -> AsyncGenerator[bytes, None]:
-        """A backup of the swarm, in pieces."""
-        messages = messages_of(
-            self._identity,
-            self._addrs[0],
-            lambda c: backup_pb2_grpc.BackupsStub(c).Read(
-                backup_pb2.ReadBackupRequest(), metadata=origin_metadata()
-            ),
-        )
-        async with aclosing(messages):
-            async for message in messages:
-                yield message.data
-
-    async def _get(self, kind: str, ref: str, of: type[T]) -> T:
-        reply = await self.call(calls.GET, pb.GetRequest(kind=kind, ref=ref, stale=self._stale))
-        return _decode(reply, of)
-
-    async def _list(self, kind: str, filters: Filters | None, of: type[T]) -> list[T]:
-        async with aclosing(self._parts(kind, filters, of)) as parts:
-            return [obj async for part in parts for obj in part]
-
-    async def _parts(self, kind: str, filters: Filters | None, of: type[T]) -> AsyncGenerator[list[T], None]:
-        request = pb.ListRequest(kind=kind, filters=_values(filters), stale=self._stale)
-        while True:
-            reply = await self.call(calls.LIST, request)
-            yield _objects(reply, of)
-            if not reply.next:
-                return
-            request.after = reply.next
-
-
-def _values(filters: Filters | None) -> dict[str, pb.Values]:
-    return {name: pb.Values(values=values) for name, values in (filters or {}).items()}
-
 
 def _service(reply: pb.ObjectReply, warn: Warn) -> Service:
     for warning in reply.warnings:
         warn(warning)
-    return _decode(reply, Service)
-
-
-def _objects(reply: pb.ListReply, of: type[T], warn: Warn = _ignore) -> list[T]:
-    for warning in reply.warnings:
-        warn(warning)
-    return [msgspec.msgpack.decode(data, type=of) for data in reply.objects]
+    return decode(reply, Service)
 
 
 def _create(spec: Object) -> pb.CreateRequest:
@@ -516,7 +412,3 @@ def _update(ref: str, version: int, spec: Object, stack: str = "") -> pb.UpdateR
 
 def _user_request(user: User, csr_pem: bytes) -> pb.UserRequest:
     return pb.UserRequest(spec=encode_spec(user), csr_pem=csr_pem)
-
-
-def _decode(reply: pb.ObjectReply, of: type[T]) -> T:
-    return msgspec.msgpack.decode(reply.object, type=of)

@@ -20,6 +20,7 @@ import of_replication
 import of_revocation
 import of_scheduler
 import of_store
+import of_updates
 import of_users
 from safeguard import Mutant
 
@@ -32,6 +33,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_daemon.MUTANTS,
     *of_certificates.MUTANTS,
     *of_orchestrator.MUTANTS,
+    *of_updates.MUTANTS,
     *of_scheduler.MUTANTS,
     *of_users.MUTANTS,
     *of_isolation.MUTANTS,

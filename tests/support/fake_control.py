@@ -27,7 +27,7 @@ from pyswarm.common.types import (
     Resources,
     User,
 )
-from pyswarm.proto.control.client import Filters
+from pyswarm.proto.control.base_client import Filters
 from pyswarm.proto.v1 import logs_pb2 as pb
 from support.fake_files import NOW, find, matches
 from support.fake_services import FakeServices

@@ -33,7 +33,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.manager.control.validate.mode import with_numbers
 from pyswarm.manager.control.validate.specs import check_service
-from pyswarm.proto.control.client import Warn
+from pyswarm.proto.control.base_client import Warn
 from support.fake_files import NOW, FakeFiles, find, labelled, matches
 
 

@@ -4,7 +4,7 @@ from typing import Any
 
 from pyswarm.common.errors import InUse, NotFound
 from pyswarm.common.types import Volume, VolumeInfo
-from pyswarm.proto.control.client import Warn
+from pyswarm.proto.control.base_client import Warn
 from support.fake_files import labelled, matches
 
 

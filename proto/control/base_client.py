@@ -1,0 +1,137 @@
+"""The connection of a client to the managers: any call of the table, paged reads, and streams."""
+
+import copy
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from contextlib import aclosing
+from typing import Self, TypeVar
+
+import msgspec
+
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.security.origin import origin_metadata
+from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.common.types import (
+    ClusterEvent,
+    Object,
+)
+from pyswarm.proto.control import calls
+from pyswarm.proto.control.calls import Call, Reply, Request
+from pyswarm.proto.control.failover import RESTART_TIMEOUT_S, ManagerCalls
+from pyswarm.proto.control.streams import messages_of
+from pyswarm.proto.v1 import (
+    backup_pb2,
+    backup_pb2_grpc,
+    events_pb2,
+    events_pb2_grpc,
+    logs_pb2,
+    logs_pb2_grpc,
+)
+from pyswarm.proto.v1 import control_pb2 as pb
+
+T = TypeVar("T", bound=Object)
+Filters = Mapping[str, Sequence[str]]
+#: Called with each warning of a reply.
+Warn = Callable[[str], None]
+
+
+def ignore_warning(_warning: str) -> None:
+    """Drops warnings, for callers that have nobody to show them to."""
+
+
+class BaseClient:
+    """Calls the managers at ``addrs``, as `ManagerCalls` does. Streams come from the first one."""
+
+    def __init__(
+        self,
+        identity: TLSIdentity,
+        *addrs: str,
+        clock: Clock | None = None,
+        retry_timeout_s: float = RESTART_TIMEOUT_S,
+    ) -> None:
+        self._identity = identity
+        self._addrs = addrs
+        self._managers = ManagerCalls(identity, addrs, clock, retry_timeout_s)
+        self._stale = False
+        self._timeout_s: float | None = None
+
+    def reading(self, *, stale: bool = False, timeout_s: float | None = None) -> Self:
+        """The same client with another timeout, for reads. With ``stale`` any manager answers from its own
+        store, without asking the leader."""
+        reader = copy.copy(self)
+        reader._stale, reader._timeout_s = stale, timeout_s
+        return reader
+
+    async def close(self) -> None:
+        """Closes all connections; the next call opens new ones."""
+        await self._managers.close()
+
+    async def call(self, call: Call[Request, Reply], request: Request, *, timeout_s: float | None = None) -> Reply:
+        """Makes a call, by default with the timeout that the table gives it. Raises a PyswarmError."""
+        return await self._managers.call(call, request, timeout_s or self._timeout_s or call.timeout_s)
+
+    def read_logs(self, request: logs_pb2.ReadLogsRequest) -> AsyncGenerator[logs_pb2.ReadLogsMessage, None]:
+        """The logs of a service or a task, from the first manager. A stream that breaks is not opened again
+        here."""
+        origin = origin_metadata()
+        return messages_of(
+            self._identity, self._addrs[0], lambda c: logs_pb2_grpc.LogsStub(c).Read(request, metadata=origin)
+        )
+
+    async def watch_events(self, since_ns: int) -> AsyncGenerator[list[ClusterEvent], None]:
+        """Events as the first manager sees them. The first list, which may be empty, has those since
+        ``since_ns``."""
+        request = events_pb2.WatchEventsRequest(since_ns=since_ns)
+        origin = origin_metadata()
+        messages = messages_of(
+            self._identity, self._addrs[0], lambda c: events_pb2_grpc.EventsStub(c).Watch(request, metadata=origin)
+        )
+        async with aclosing(messages):
+            async for message in messages:
+                yield [msgspec.msgpack.decode(event, type=ClusterEvent) for event in message.events]
+
+    async def read_backup(self) -> AsyncGenerator[bytes, None]:
+        """A backup of the swarm, in chunks."""
+        messages = messages_of(
+            self._identity,
+            self._addrs[0],
+            lambda c: backup_pb2_grpc.BackupsStub(c).Read(
+                backup_pb2.ReadBackupRequest(), metadata=origin_metadata()
+            ),
+        )
+        async with aclosing(messages):
+            async for message in messages:
+                yield message.data
+
+    async def _get(self, kind: str, ref: str, of: type[T]) -> T:
+        reply = await self.call(calls.GET, pb.GetRequest(kind=kind, ref=ref, stale=self._stale))
+        return decode(reply, of)
+
+    async def _list(self, kind: str, filters: Filters | None, of: type[T]) -> list[T]:
+        async with aclosing(self._parts(kind, filters, of)) as parts:
+            return [obj async for part in parts for obj in part]
+
+    async def _parts(self, kind: str, filters: Filters | None, of: type[T]) -> AsyncGenerator[list[T], None]:
+        request = pb.ListRequest(kind=kind, filters=filter_values(filters), stale=self._stale)
+        while True:
+            reply = await self.call(calls.LIST, request)
+            yield decode_list(reply, of)
+            if not reply.next:
+                return
+            request.after = reply.next
+
+
+def filter_values(filters: Filters | None) -> dict[str, pb.Values]:
+    """Docker's filters as a request carries them."""
+    return {name: pb.Values(values=values) for name, values in (filters or {}).items()}
+
+
+def decode_list(reply: pb.ListReply, of: type[T], warn: Warn = ignore_warning) -> list[T]:
+    """The objects of a reply. ``warn`` is called for each of its warnings."""
+    for warning in reply.warnings:
+        warn(warning)
+    return [msgspec.msgpack.decode(data, type=of) for data in reply.objects]
+
+
+def decode(reply: pb.ObjectReply, of: type[T]) -> T:
+    """The object of a reply."""
+    return msgspec.msgpack.decode(reply.object, type=of)
