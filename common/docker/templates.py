@@ -9,16 +9,21 @@ from typing import Any
 import msgspec
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.gotemplate import Record, RenderResult, TemplateError, execute, parse
+from pyswarm.common.gotemplate import Budget, Record, RenderResult, TemplateError, execute, parse
+from pyswarm.common.gotemplate.budget import PARSED_CHARS_PER_STEP
+from pyswarm.common.gotemplate.parse import Block
 from pyswarm.common.text import MAX_EXCERPT_CHARS, excerpt, one_line
 from pyswarm.common.types import NodeDescription, Task
 
-#: The templates of one service together may take this many steps, and make this many characters.
-MAX_STEPS_IN_ALL = 20_000
+#: The templates of one service together may make this many characters.
 MAX_CHARS_IN_ALL = 4_000_000
 #: Linux starts no process with a longer variable or argument.
 MAX_TEMPLATE_CHARS = 128 * 1024
 _SOME_ID = "0" * 25
+
+
+class TooManySteps(InvalidArgument):
+    """The templates of a service exceed their budget."""
 
 
 class TemplateValues(msgspec.Struct, frozen=True):
@@ -35,6 +40,10 @@ class TemplateValues(msgspec.Struct, frozen=True):
     task_name: str = ""
     #: The slot's number or, for a global service, the node's id.
     task_slot: str = ""
+
+    def __hash__(self) -> int:
+        """Leaves out the labels, as a dict has no hash."""
+        return hash((self.service_id, self.service_name, self.node_id, self.task_id, self.task_slot))
 
     def record(self) -> Record:
         """The values as fields of a template's data."""
@@ -101,33 +110,54 @@ def expand(text: str, values: TemplateValues, where: str) -> str:
 
 def expander(values: TemplateValues) -> Callable[[str, str], str]:
     """A function like ``expand`` for all texts of one service, which limits what they take together."""
-    steps = chars = 0
+    budget, chars = Budget(), 0
 
     def expand_one(text: str, where: str) -> str:
-        nonlocal steps, chars
+        nonlocal chars
         if len(text) > MAX_TEMPLATE_CHARS and has_template(text):
             raise InvalidArgument(
                 f"the template in {where} has {len(text)} characters, at most {MAX_TEMPLATE_CHARS} are allowed"
             )
-        found = filled(text, values, where)
-        if found.steps:
-            steps, chars = steps + found.steps, chars + len(found.text)
-        if steps > MAX_STEPS_IN_ALL or chars > MAX_CHARS_IN_ALL:
-            raise InvalidArgument(
-                f"the templates of this service take more than {MAX_STEPS_IN_ALL} steps, "
-                f"or make more than {MAX_CHARS_IN_ALL} characters"
-            )
-        return found.text
+        try:
+            result = filled(text, values, where, budget).text
+        except InvalidArgument as exc:
+            if budget.is_exceeded:
+                raise TooManySteps(
+                    f"the templates of this service take more than {budget.max_steps} steps"
+                ) from exc
+            raise
+        chars += len(result) if has_template(text) else 0
+        if chars > MAX_CHARS_IN_ALL:
+            raise InvalidArgument(f"the templates of this service make more than {MAX_CHARS_IN_ALL} characters")
+        return result
 
     return expand_one
 
 
-def filled(text: str, values: TemplateValues, where: str) -> RenderResult:
-    """The same as ``expand``, with the fields that the result depends on."""
+def try_expand(text: str, values: TemplateValues, budget: Budget) -> RenderResult | None:
+    """None if the template is invalid or exceeds the budget."""
+    try:
+        return _render(text, values, budget)
+    except TemplateError:
+        return None
+
+
+def _render(text: str, values: TemplateValues, budget: Budget) -> RenderResult:
     if not has_template(text):
         return RenderResult(text, frozenset())
+    return execute(parse_within(text, budget), values.record(), budget=budget)
+
+
+def parse_within(text: str, budget: Budget) -> tuple[Block, ...]:
+    """Pays before parsing. Raises TemplateError."""
+    budget.spend(len(text) // PARSED_CHARS_PER_STEP)
+    return parse(text)
+
+
+def filled(text: str, values: TemplateValues, where: str, budget: Budget | None = None) -> RenderResult:
+    """The same as ``expand``, with the fields that the result depends on."""
     try:
-        return execute(parse(text), values.record())
+        return _render(text, values, budget or Budget())
     except TemplateError as exc:
         hint = f"; there are {', '.join(FIELDS)}" if "evaluate field" in str(exc) else ""
         reason = one_line(str(exc), 2 * MAX_EXCERPT_CHARS) + hint

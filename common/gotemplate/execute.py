@@ -4,18 +4,15 @@ from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from typing import Any, NamedTuple
 
+from pyswarm.common.gotemplate.budget import CHARS_PER_STEP, Budget
 from pyswarm.common.gotemplate.functions import FUNCTIONS, SHORT_CIRCUITS, is_true
 from pyswarm.common.gotemplate.lex import TemplateError
 from pyswarm.common.gotemplate.parse import Block, Operand, Pipeline
 from pyswarm.common.gotemplate.printf import text_of
 
-#: Nested loops can take long, and each may write much.
-MAX_STEPS = 10_000
 MAX_CHARS = 1_000_000
 #: The most variables at one time. Each use of one looks through them.
 MAX_VARIABLES = 100
-#: All results of functions together may be this many times as long as the text.
-_MADE_IN_ALL = 2
 
 
 class Record:
@@ -32,12 +29,10 @@ class Record:
 
 
 class RenderResult(NamedTuple):
-    """The filled-in text, the paths of the fields it was made from, such as ``.Node.ID``, and how many steps that
-    took."""
+    """The filled-in text, and the paths of the fields it was made from, such as ``.Node.ID``."""
 
     text: str
     read: frozenset[str]
-    steps: int = 0
 
 
 def execute(
@@ -46,16 +41,16 @@ def execute(
     functions: Mapping[str, Callable[..., Any]] = MappingProxyType({}),
     max_chars: int = MAX_CHARS,
     *,
-    max_steps: int = MAX_STEPS,
+    budget: Budget | None = None,
     missing_allowed: bool = False,
 ) -> RenderResult:
     """Fills in the blocks, with ``functions`` in addition to Go's; raises TemplateError.
 
     A key that a map does not have is an error, or with ``missing_allowed`` has no value.
     """
-    run = _Run(data, {**FUNCTIONS, **functions}, max_chars, max_steps, missing_allowed)
+    run = _Run(data, {**FUNCTIONS, **functions}, max_chars, budget or Budget(), missing_allowed)
     run.all(blocks, data)
-    return RenderResult("".join(run.written), frozenset(run.read), run.steps)
+    return RenderResult("".join(run.written), frozenset(run.read))
 
 
 class _Break(Exception):
@@ -72,19 +67,17 @@ class _Run:
         data: Any,
         functions: Mapping[str, Callable[..., Any]],
         max_chars: int,
-        max_steps: int,
+        budget: Budget,
         missing_allowed: bool,
     ) -> None:
         self._functions = functions
         self._max_chars = max_chars
-        self._max_steps = max_steps
+        self._spend = budget.spend
         self._missing_allowed = missing_allowed
         self.written: list[str] = []
         self.read: set[str] = set()
-        self.steps = 0
         self._variables: list[tuple[str, Any]] = [("$", data)]
         self._chars = 0
-        self._made = 0
 
     def all(self, blocks: tuple[Block, ...], dot: Any) -> None:
         """Writes the output of the blocks. The variables that they declare end with them."""
@@ -96,7 +89,7 @@ class _Run:
             del self._variables[known:]
 
     def _block(self, block: Block, dot: Any) -> None:
-        self._step()
+        self._spend(1)
         match block.kind:
             case "text":
                 self._write(block.text)
@@ -113,15 +106,11 @@ class _Run:
                 self._branch(block, dot)
                 del self._variables[known:]
 
-    def _step(self) -> None:
-        self.steps += 1
-        if self.steps > self._max_steps:
-            raise TemplateError(f"it takes more than {self._max_steps} steps")
-
     def _write(self, text: str) -> None:
         self._chars += len(text)
         if self._chars > self._max_chars:
             raise TemplateError(f"it makes more than {self._max_chars} characters")
+        self._spend(len(text) // CHARS_PER_STEP)
         self.written.append(text)
 
     def _branch(self, block: Block, dot: Any) -> None:
@@ -139,8 +128,9 @@ class _Run:
         if not value:
             self.all(block.other, dot)
             return
+        # All rounds are paid for at once, as the keys are sorted even if the first round breaks.
+        self._spend(len(value))
         for key in sorted(value) if isinstance(value, Mapping) else range(len(value)):
-            self._step()
             given = (value[key],) if len(block.pipeline.names) < 2 else (key, value[key])
             for name, item in zip(block.pipeline.names, given, strict=False):
                 self._set(name, item)
@@ -179,25 +169,28 @@ class _Run:
             if rest or piped:
                 raise TemplateError("can't give argument to non-function")
             return self._operand(first, dot)
+        self._spend(1)
         if first.value in SHORT_CIRCUITS:
             return self._short(first.value, rest, piped, dot)
         values = [self._operand(operand, dot) for operand in rest]
         values += piped
-        for value in values:
-            self._note(value)
+        return self._call(first.value, values)
+
+    def _call(self, name: str, values: list[Any]) -> Any:
+        """Pays for the arguments beforehand, so that no single call can take long."""
+        for value in values[1:] if _only_looks_up(name, values) else values:
+            self._read_whole(value)
+        if name == "join" and values and isinstance(values[0], str):
+            self._spend(len(values[0]) * len(values) // CHARS_PER_STEP)
         try:
-            result = self._functions[first.value](*values)
-            if isinstance(result, str):
-                # Counted, as a variable can double in length with each step, and a few steps can read a long one
-                # many times.
-                self._made += len(result)
-                if self._made > _MADE_IN_ALL * self._max_chars:
-                    raise TemplateError(f"it makes more than {self._max_chars} characters")
-            return result
+            result = self._functions[name](*values)
         except TypeError as exc:
-            raise TemplateError(f"wrong number of args for {first.value}: got {len(values)}") from exc
+            raise TemplateError(f"wrong number of args for {name}: got {len(values)}") from exc
         except TemplateError as exc:
-            raise TemplateError(f"error calling {first.value}: {exc}") from exc
+            raise TemplateError(f"error calling {name}: {exc}") from exc
+        if isinstance(result, str):
+            self._spend(len(result) // CHARS_PER_STEP)
+        return result
 
     def _short(self, name: str, rest: list[Operand], piped: tuple[Any, ...], dot: Any) -> Any:
         if not rest and not piped:
@@ -210,6 +203,7 @@ class _Run:
         return piped[0] if piped else value
 
     def _operand(self, operand: Operand, dot: Any) -> Any:
+        self._spend(1)
         match operand.kind:
             case "constant":
                 return operand.value
@@ -242,11 +236,29 @@ class _Run:
         raise TemplateError(f"can't evaluate field {name} in {self._shown(value)}")
 
     def _shown(self, value: Any) -> str:
-        self._note(value)
+        self._read_whole(value)
         return text_of(value)
 
-    def _note(self, value: Any) -> None:
-        """Notes all fields of a record as read when it is shown as a whole."""
-        if isinstance(value, Record):
+    def _read_whole(self, value: Any) -> None:
+        """Pays for the size of a value, and notes all fields of a record as read."""
+        if isinstance(value, str):
+            self._spend(len(value) // CHARS_PER_STEP)
+        elif isinstance(value, Record):
+            self._spend(len(value.fields))
             for name in value.fields:
-                self._note(self._field(value, name))
+                self._read_whole(self._field(value, name))
+        elif isinstance(value, dict):
+            self._spend(len(value))
+            for key, item in value.items():
+                self._read_whole(key)
+                self._read_whole(item)
+
+
+def _only_looks_up(function: str, values: list[Any]) -> bool:
+    """Whether the first argument is a map whose size does not matter to the call."""
+    return (
+        function in ("index", "len", "not")
+        and bool(values)
+        and isinstance(values[0], dict)
+        and all(isinstance(key, str) for key in values[1:])
+    )

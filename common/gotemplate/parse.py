@@ -11,7 +11,7 @@ from pyswarm.common.gotemplate.lex import TemplateError, Token, pieces
 
 MAX_DEPTH = 50
 #: The results for longer texts are not kept, as they would fill the memory.
-MAX_KEPT_CHARS = 4096
+MAX_KEPT_CHARS = 8192
 _ESCAPED = re.compile(r'"(?:[^"\\]|\\(?:[abfnrtv\\"]|x[0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8}|[0-7]{3}))*"')
 
 
@@ -48,7 +48,7 @@ def parse(text: str) -> tuple[Block, ...]:
     return _kept(text) if len(text) <= MAX_KEPT_CHARS else parse_once(text)
 
 
-@lru_cache(maxsize=1024)
+@lru_cache(maxsize=512)
 def _kept(text: str) -> tuple[Block, ...]:
     return parse_once(text)
 

@@ -147,7 +147,7 @@ def _changes_tasks(before: ServiceSpec, spec: ServiceSpec, view: View) -> bool:
         if (options := mount.volume_options) is not None:
             texts += options.labels.values()
             texts += options.driver_config.options.values() if options.driver_config is not None else ()
-    return any(reads_labels(text, spec) for text in texts) or any(file and file.spec.templating for file in files)
+    return reads_labels(texts, spec) or any(file and file.spec.templating for file in files)
 
 
 def _check_tasks(user: User, spec: ServiceSpec, before: ServiceSpec | None, view: View) -> None:

@@ -11,7 +11,7 @@ from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import AlreadyExists, PermissionDenied
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Mount, ServiceSpec, User, VolumeInfo
-from pyswarm.manager.access.patterns import Pattern, pattern_of
+from pyswarm.manager.access.patterns import Pattern, patterns_of
 from pyswarm.manager.access.visibility import has_limited_operator, stacks_in_words
 from pyswarm.manager.state import View
 
@@ -30,8 +30,10 @@ class _Use(NamedTuple):
 
 def mounted_volumes(spec: ServiceSpec) -> list[tuple[Mount, Pattern]]:
     """The mounts of named volumes, each with the names that it can expand to."""
-    mounts = spec.task_template.container_spec.mounts
-    return [(mount, pattern_of(mount.source, spec)) for mount in mounts if mount.type == "volume" and mount.source]
+    mounts = [
+        mount for mount in spec.task_template.container_spec.mounts if mount.type == "volume" and mount.source
+    ]
+    return list(zip(mounts, patterns_of(tuple(mount.source for mount in mounts), spec), strict=True))
 
 
 def require_own_volumes(

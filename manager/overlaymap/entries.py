@@ -5,8 +5,8 @@ from collections.abc import Iterable
 import msgspec
 
 from pyswarm.common.docker.hostname import MAX_BYTES
-from pyswarm.common.docker.templates import expand, has_template, template_values
-from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.docker.name_templates import expand_names
+from pyswarm.common.docker.templates import has_template, template_values
 from pyswarm.common.types import PREFER_LOCAL_LABEL, Network, Node, PortConfig, Service, Task, TaskState
 from pyswarm.common.types.task import SHORT_ID_CHARS
 from pyswarm.overlay.etcd.model import (
@@ -89,10 +89,8 @@ def _hostnames(task: Task, node: Node) -> tuple[str, ...]:
     """The container's hostname and short id. The id is left out before the start, which saves a write to etcd."""
     hostname = task.spec.container_spec.hostname
     if has_template(hostname):
-        try:
-            hostname = expand(hostname, template_values(task, node.description), "the host name")
-        except InvalidArgument:
-            hostname = ""  # the agent rejects the task
+        (expanded,) = expand_names((hostname,), template_values(task, node.description))
+        hostname = expanded.text if expanded is not None else ""
     container = task.status.container_status if task.status.state.rank >= TaskState.STARTING.rank else None
     short_id = container.container_id[:SHORT_ID_CHARS] if container is not None else ""
     return tuple(name for name in dict.fromkeys((hostname, short_id)) if 0 < len(name) <= MAX_BYTES)

@@ -11,9 +11,9 @@ from functools import lru_cache
 from msgspec.structs import replace
 
 from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.docker.templates import TemplateValues, filled, has_template
+from pyswarm.common.docker.name_templates import expand_names
+from pyswarm.common.docker.templates import TemplateValues, has_template
 from pyswarm.common.docker.volume_drivers import lies_elsewhere
-from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.ids import ID_LENGTH, base36
 from pyswarm.common.types import ServiceExtras, Task, TaskSpec, VolumeClaim, VolumeSpec
 from pyswarm.common.types.container import ContainerSpec, Mount
@@ -61,11 +61,11 @@ def named_volumes(task: Task) -> tuple[VolumeSpec, ...]:
     mounts = task.spec.container_spec.mounts
     if not mounts:
         return ()
+    mounts = tuple(filter(holds_data, mounts))
     found: dict[str, VolumeSpec] = {}
-    for mount in mounts:
-        spec = _volume_of(mount, task)
-        if spec is not None:
-            found.setdefault(spec.name, spec)
+    for mount, name in zip(mounts, _names(mounts, task), strict=True):
+        if name is not None:
+            found.setdefault(name, _volume_of(mount, name, task))
     return tuple(found.values())
 
 
@@ -90,10 +90,8 @@ def outlives_task(mount: Mount) -> bool:
 @lru_cache(maxsize=1024)
 def _fields_in(source: str) -> frozenset[str]:
     """The fields that the template in a volume's name reads."""
-    try:
-        return frozenset(filled(source, _SOMEWHERE, "a mount's source").read)
-    except InvalidArgument:
-        return frozenset()
+    (name,) = expand_names((source,), _SOMEWHERE)
+    return name.read if name is not None else frozenset()
 
 
 def _is_fleeting(fields: Iterable[str]) -> bool:
@@ -102,25 +100,25 @@ def _is_fleeting(fields: Iterable[str]) -> bool:
     return any(field.startswith(".Node.") or field in _OF_ONE_TASK for field in fields)
 
 
-def _volume_of(mount: Mount, task: Task) -> VolumeSpec | None:
-    if not holds_data(mount):
-        return None
-    try:
-        name = filled(mount.source, _surroundings(task), "a mount's source")
-    except InvalidArgument:
-        # The node refuses the task with the same error, so it has no data anywhere.
-        return None
-    if _is_fleeting(name.read):
-        return None
+def _names(mounts: tuple[Mount, ...], task: Task) -> Iterable[str | None]:
+    """The name of each mount's volume. None if it never leads to earlier data, or cannot be expanded."""
+    sources = tuple(mount.source for mount in mounts)
+    if not any(map(has_template, sources)):
+        return sources
+    names = expand_names(sources, _surroundings(task))
+    return [None if name is None or _is_fleeting(name.read) else name.text for name in names]
+
+
+def _volume_of(mount: Mount, name: str, task: Task) -> VolumeSpec:
     options = mount.volume_options
     driver = options.driver_config if options is not None else None
     labels = options.labels if options is not None else {}
     stack = task.service_labels.get(STACK_LABEL, "")
-    if stack and name.text.startswith(f"{stack}_"):
+    if stack and name.startswith(f"{stack}_"):
         # The data stays that stack's when the service is gone.
         labels = {STACK_LABEL: stack, **labels}
     return VolumeSpec(
-        name=name.text,
+        name=name,
         options=driver.options if driver is not None else {},
         labels=labels,
     )

@@ -60,8 +60,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "volume-templates",
         "a volume is checked by what its name can expand to",
         "manager/access/volumes.py",
-        "pattern_of(mount.source, spec)",
-        "Pattern(mount.source)",
+        "patterns_of(tuple(mount.source for mount in mounts), spec)",
+        "[Pattern(mount.source) for mount in mounts]",
         _PROPERTY,
     ),
     safeguard(

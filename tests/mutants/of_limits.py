@@ -4,6 +4,7 @@ from safeguard import Mutant, safeguard
 
 _CHECKS = "component/manager/control/test_checks.py"
 _GATEWAY = "component/gateway/test_limits.py"
+_NAMES = "unit/manager/control/test_name_templates.py"
 _QUOTAS = "unit/common/test_quotas.py"
 
 MUTANTS: tuple[Mutant, ...] = (
@@ -62,6 +63,22 @@ MUTANTS: tuple[Mutant, ...] = (
         "if violation not in tolerated:",
         "if True:",
         f"{_CHECKS}::test_a_service_with_values_of_an_earlier_release_can_be_changed",
+    ),
+    safeguard(
+        "names-without-a-budget",
+        "the event loop expands a task's names within a budget, whatever the check of the spec saw",
+        "common/docker/name_templates.py",
+        "budget = Budget(MAX_TASK_STEPS)",
+        "budget = Budget()",
+        f"{_NAMES}::test_work_that_the_check_did_not_see_is_not_done_for_a_task",
+    ),
+    safeguard(
+        "template-arguments-are-free",
+        "a template pays for the size of a function's arguments",
+        "common/gotemplate/execute.py",
+        "self._spend(len(value) // CHARS_PER_STEP)",
+        "pass",
+        f"{_NAMES}::test_every_kind_of_work_counts",
     ),
     safeguard(
         "large-entries-without-a-pause",

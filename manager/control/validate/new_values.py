@@ -3,22 +3,24 @@
 Earlier releases stored what these checks refuse, and such a service can still be scaled and changed otherwise.
 """
 
-import re
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
+from pyswarm.common.docker.name_templates import MAX_NAME_STEPS, MAX_TASK_STEPS, exceeded_limit
 from pyswarm.common.docker.templates import expander, has_template, sample_values
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.gotemplate.parse import MAX_DEPTH
 from pyswarm.common.text import escaped, excerpt
 from pyswarm.common.types import Mount, ServiceSpec, TaskSpec
 from pyswarm.common.types.container import Driver
 from pyswarm.manager.control.validate.placement import too_many_values
 
-#: The leader fills in the templates of the host name and of volume names for each task, in its event loop.
-MAX_NAME_TEMPLATE_CHARS: Final = 4_096
-_LOOP = re.compile(r"\{\{-?\s*range\b")
+_NAME_LIMITS = {
+    MAX_NAME_STEPS: f"take more than {MAX_NAME_STEPS} steps together: "
+    "shorten them, or read labels with index instead of range",
+    MAX_TASK_STEPS: f"take more than {MAX_TASK_STEPS} steps for each task: "
+    "print fields such as .Task.Slot instead of passing them to functions",
+}
 
 
 class _Violation(NamedTuple):
@@ -74,16 +76,9 @@ def _of_name_templates(spec: ServiceSpec) -> Iterator[_Violation]:
     container = spec.task_template.container_spec
     names = (container.hostname, *(mount.source for mount in container.mounts if mount.type == "volume"))
     texts = tuple(sorted(filter(has_template, names)))
-    # Labels are all that a template can loop over.
-    rounds = max(len(spec.labels), 1)
-    if (
-        sum(len(text) * rounds ** min(len(_LOOP.findall(text)), MAX_DEPTH) for text in texts)
-        > MAX_NAME_TEMPLATE_CHARS
-    ):
+    if limit := exceeded_limit(texts, sample_values(spec.name, spec.labels)):
         yield _Violation(
-            f"the templates in the host name and in the names of volumes may have {MAX_NAME_TEMPLATE_CHARS} "
-            "characters together; one with a range counts once for each label",
-            texts,
+            f"the templates in the host name and in the names of volumes {_NAME_LIMITS[limit]}", texts
         )
 
 

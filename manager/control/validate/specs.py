@@ -15,6 +15,7 @@ from pyswarm.common.types import (
     PERMISSIONS,
     SECOND_NS,
     ClusterSpec,
+    ContainerSpec,
     EndpointSpec,
     NetworkSpec,
     NodeSpec,
@@ -64,7 +65,7 @@ def check_service(spec: ServiceSpec, present: ServiceSpec | None = None) -> None
     check_prefer_local(spec.labels)
     check_mode(spec)
     check_new_values(spec, present)
-    _check_task(spec)
+    _check_task(spec, present)
     if spec.update_config is not None:
         check_update_config(spec.update_config)
     if spec.rollback_config is not None:
@@ -84,7 +85,7 @@ def check_service_name(name: str) -> None:
         raise InvalidArgument("name must be valid as a DNS name component")
 
 
-def _check_task(spec: ServiceSpec) -> None:
+def _check_task(spec: ServiceSpec, present: ServiceSpec | None) -> None:
     template = spec.task_template
     if template.network_attachment_spec is not None:
         raise InvalidArgument("TaskSpec: a service is no network attachment")
@@ -92,13 +93,35 @@ def _check_task(spec: ServiceSpec) -> None:
         raise unsupported(f"the runtime {template.runtime} is")
     if template.force_update < 0:
         raise InvalidArgument("TaskSpec: force-update cannot be negative")
-    check_container(template.container_spec, templates.expander(templates.sample_values(spec.name, spec.labels)))
+    _check_container(spec, present)
     check_resources(template.resources)
     check_placement(template.placement, spec.mode)
     for attachment in template.networks:
         _check_aliases(attachment.aliases)
     check_restart_policy(template.restart_policy)
     check_host_options(template)
+
+
+def _check_container(spec: ServiceSpec, present: ServiceSpec | None) -> None:
+    container, values = spec.task_template.container_spec, templates.sample_values(spec.name, spec.labels)
+    try:
+        check_container(container, templates.expander(values))
+    except templates.TooManySteps:
+        if present is None or not _has_costly_templates_of(container, present):
+            raise
+        check_container(container, lambda text, where: templates.expand(text, values, where))
+
+
+def _has_costly_templates_of(container: ContainerSpec, present: ServiceSpec) -> bool:
+    """Whether an earlier release stored the same templates, although they exceed the budget."""
+    stored = present.task_template.container_spec
+    if (container.hostname, container.env, container.mounts) != (stored.hostname, stored.env, stored.mounts):
+        return False
+    try:
+        check_container(stored, templates.expander(templates.sample_values(present.name, present.labels)))
+    except InvalidArgument as exc:
+        return isinstance(exc, templates.TooManySteps)
+    return False
 
 
 def _check_aliases(aliases: tuple[str, ...]) -> None:

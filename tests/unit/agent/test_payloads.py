@@ -59,5 +59,5 @@ def test_a_payload_of_the_largest_size_may_be_a_template() -> None:
 def test_a_template_that_keeps_processing_a_long_text_is_refused() -> None:
     """Otherwise it would use all processor time of its host, and then of the next one."""
     text = b"{{$a := .Service.Name}}" + b"{{$a = print $a $a}}" * 18 + b"{{$b := html $a}}" * 4000
-    with pytest.raises(InvalidArgument, match="it makes more than"):
+    with pytest.raises(InvalidArgument, match="it takes more than 500000 steps"):
         filled(templated(a_config("conf", text)))

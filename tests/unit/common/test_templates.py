@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from pyswarm.common.docker.templates import MAX_STEPS_IN_ALL, TemplateValues, expand, expander, filled
+from pyswarm.common.docker.templates import TemplateValues, expand, expander, filled
 from pyswarm.common.errors import InvalidArgument
 
 AROUND = TemplateValues(
@@ -96,7 +96,7 @@ def test_invalid_templates_are_refused(text: str, why: str) -> None:
 
 def test_a_template_that_keeps_doubling_its_text_is_refused() -> None:
     doubling = '{{$a := "12345678"}}' + "{{$a = print $a $a}}" * 40
-    with pytest.raises(InvalidArgument, match="it makes more than"):
+    with pytest.raises(InvalidArgument, match="it takes more than 500000 steps"):
         expand(doubling, TemplateValues(), "env A")
 
 
@@ -129,7 +129,9 @@ def test_what_parsing_and_filling_in_would_take_long_for_is_refused() -> None:
 
 def test_all_templates_of_a_service_together_are_limited() -> None:
     expand_one = expander(AROUND)
-    assert {expand_one("{{.Task.Slot}}", "env A") for _ in range(MAX_STEPS_IN_ALL)} == {"3"}
-    with pytest.raises(InvalidArgument, match="the templates of this service take more than 20000 steps"):
-        expand_one("{{.Task.Slot}}", "env A")
+    assert {expand_one("{{.Task.Slot}}", "env A") for _ in range(20_000)} == {"3"}
+    costly = '{{$a := "12345678"}}' + "{{$a = print $a $a}}" * 17
+    assert expand_one(costly, "env A") == ""
+    with pytest.raises(InvalidArgument, match="the templates of this service take more than 500000 steps"):
+        expand_one(costly, "env B")
     assert expander(AROUND)("x" * 5_000_000, "env A"), "a text without templates costs nothing"

@@ -12,8 +12,8 @@ from pyswarm.manager.control.validate.specs import check_service
 NUL = "it must not have a NUL character"
 CONTROL = "it must not have control characters"
 NAME_TEMPLATES = (
-    "the templates in the host name and in the names of volumes may have 4096 characters together; "
-    "one with a range counts once for each label"
+    "the templates in the host name and in the names of volumes take more than 2000 steps together: "
+    "shorten them, or read labels with index instead of range"
 )
 
 
@@ -52,7 +52,8 @@ REFUSED = [
     (spec(DNSConfig={"Options": ["ndots:1\x07"]}), f'invalid DNS option "ndots:1\\u0007": {CONTROL}'),
     (on_hosts(5001), "the constraints have 5001 values, at most 5000 are allowed"),
     (volume("v" + '{{""}}' * 700), NAME_TEMPLATES),
-    (spec(Hostname="h" + "{{range $.Service.Labels}}" * 4 + "{{end}}" * 4), NAME_TEMPLATES),
+    (spec(Hostname="h" + "{{range $.Service.Labels}}" * 7 + "{{end}}" * 7), NAME_TEMPLATES),
+    (volume('v{{$a := printf "%1000s" "x"}}' + "{{$a = js $a $a}}" * 5), NAME_TEMPLATES),
 ]
 
 
