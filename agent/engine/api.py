@@ -219,6 +219,10 @@ class Engine(Protocol):
         """The volumes of this host, or the one called ``name``, each with the containers that use it."""
         ...
 
+    async def create_volume(self, name: str, options: Mapping[str, str], labels: Mapping[str, str]) -> VolumeInfo:
+        """Creates a volume of the driver ``local``, unless one has the name, and returns it."""
+        ...
+
     async def remove_volume(self, name: str, *, force: bool) -> None:
         """Removes a volume with its data. Raises NotFound, unless ``force``, and VolumeInUse."""
         ...

@@ -399,6 +399,10 @@ class DockerEngine:
         """The volumes of this host, with the containers that use them."""
         return await self._volumes.all(name)
 
+    async def create_volume(self, name: str, options: Mapping[str, str], labels: Mapping[str, str]) -> VolumeInfo:
+        """Creates a volume of the driver ``local``."""
+        return await self._volumes.create(name, options, labels)
+
     async def remove_volume(self, name: str, *, force: bool) -> None:
         """Removes a volume with its data."""
         await self._volumes.remove(name, force=force)

@@ -7,6 +7,7 @@ from urllib.parse import quote
 from aiodocker.volumes import DockerVolume
 
 from pyswarm.agent.engine.client import EngineClient, EngineRefusal
+from pyswarm.agent.engine.mounts import VOLUME_LABEL
 from pyswarm.common.errors import NotFound, VolumeInUse
 from pyswarm.common.types import VolumeInfo
 
@@ -15,7 +16,7 @@ SIZES_TIMEOUT_S = 2.0
 
 
 class EngineVolumes:
-    """Lists and removes volumes; the engine creates them for containers."""
+    """Lists, creates and removes volumes."""
 
     def __init__(self, client: EngineClient) -> None:
         self._client = client
@@ -40,6 +41,13 @@ class EngineVolumes:
                 if mount.get("Type") == "volume":
                     used.setdefault(str(mount.get("Name", "")), []).append(container.id)
         return used
+
+    async def create(self, name: str, options: Mapping[str, str], labels: Mapping[str, str]) -> VolumeInfo:
+        """Creates a volume of the driver ``local``, unless one has the name, and returns it."""
+        config = {"Name": name, "DriverOpts": dict(options), "Labels": {**labels, VOLUME_LABEL: ""}}
+        async with self._client.call("volume_create"):
+            shown: Any = await self._client.docker._query_json("volumes/create", method="POST", data=config)
+        return _info(shown, {})
 
     async def remove(self, name: str, *, force: bool) -> None:
         """Removes a volume. Raises NotFound, unless ``force``, and VolumeInUse, with the engine's message."""

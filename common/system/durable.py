@@ -60,6 +60,13 @@ def link_durably(path: Path, target: str) -> None:
     _sync_folder(path.parent)
 
 
+def rename_durably(source: Path, target: Path) -> None:
+    """Renames a file or directory, so that a crash does not undo it."""
+    source.rename(target)
+    _sync_folder(target.parent)
+    _sync_folder(source.parent)
+
+
 def remove_durably(path: Path) -> None:
     """Removes a file, if it exists, so that a crash does not bring it back."""
     path.unlink(missing_ok=True)

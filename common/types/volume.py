@@ -29,6 +29,15 @@ class VolumeSpec(Object, frozen=True):
     labels: dict[str, str] = {}
 
 
+class VolumeSettings(Object, frozen=True):
+    """What pyswarm does for a volume. ``common/volume_settings.py`` has the option for each field."""
+
+    #: 0 for a plain volume, which is a directory of the engine.
+    size_bytes: int = 0
+    #: Of a volume with a size: ``btrfs`` or ``xfs``.
+    file_system: str = "btrfs"
+
+
 class RemovedNode(Object, frozen=True):
     """What is remembered of a node that was removed while slots had data on it."""
 
@@ -49,6 +58,21 @@ class Volume(Object, frozen=True):
     claims: tuple[VolumeClaim, ...] = ()
     #: Set once the node was removed. The slots keep waiting, as its host may join again with the data.
     removed_node: Annotated[RemovedNode | None, Since(3)] = None
+    #: Stays the same when the volume gets to another node, unlike ``id``. Empty until something refers to it.
+    uid: Annotated[str, Since(3)] = ""
+    settings: Annotated[VolumeSettings, Since(3)] = VolumeSettings()
+    #: The volume is known to exist on its node. If it is missing there, it was lost and is not made again.
+    has_data: Annotated[bool, Since(3)] = False
+
+
+class VolumeUsage(Object, frozen=True):
+    """How full a volume with a size is. Snapshots and the file system's own structures count as used."""
+
+    size_bytes: int = 0
+    used_bytes: int = 0
+    file_system: str = ""
+    #: Why the volume cannot be used, or else a warning.
+    problem: str = ""
 
 
 class VolumeInfo(Object, frozen=True):
@@ -67,6 +91,17 @@ class VolumeInfo(Object, frozen=True):
     used_by: tuple[str, ...] = ()
     claims: tuple[VolumeClaim, ...] = ()
     #: The bytes that pruning the volume freed; 0 if the engine does not report them.
+    size_bytes: int = 0
+    #: None for a plain volume.
+    usage: VolumeUsage | None = None
+    #: What the swarm has stored about it, if anything.
+    stored: Volume | None = None
+
+
+class VolumeResize(Object, frozen=True):
+    """An order to grow a volume."""
+
+    name: str = ""
     size_bytes: int = 0
 
 

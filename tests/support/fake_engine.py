@@ -373,6 +373,12 @@ class FakeEngine:
         await self._asked("volumes", name)
         return [volume for volume in self.stored.values() if name in ("", volume.name)]
 
+    async def create_volume(self, name: str, options: Mapping[str, str], labels: Mapping[str, str]) -> VolumeInfo:
+        """Adds a volume to ``stored``."""
+        await self._asked("create_volume", name)
+        volume = VolumeInfo(name=name, driver="local", options=dict(options), labels=dict(labels))
+        return self.stored.setdefault(name, volume)
+
     async def remove_volume(self, name: str, *, force: bool) -> None:
         """Removes a volume, with the errors of a real engine."""
         await self._asked("remove_volume", name)

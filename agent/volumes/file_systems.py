@@ -1,0 +1,63 @@
+"""How each file system is made, mounted and grown."""
+
+from pathlib import Path
+from typing import NamedTuple
+
+from pyswarm.agent.volumes.loop import SECTOR_BYTES
+from pyswarm.common.volume_settings import BTRFS, XFS
+
+
+class FileSystem(NamedTuple):
+    """Each command is a program with its arguments, to which a path is added."""
+
+    make: tuple[str, ...]
+    grow: tuple[str, ...]
+    mount_options: str
+
+
+# -K: no discard, which would give up the file's reserved space. btrfs writes less for each fsync with small nodes,
+# one copy of its metadata, and files that are overwritten in place unless a snapshot shares them.
+FILE_SYSTEMS = {
+    BTRFS: FileSystem(
+        make=("mkfs.btrfs", "-q", "-K", "-m", "single", "-n", "4096"),
+        grow=("btrfs", "filesystem", "resize", "max"),
+        mount_options="noatime,nodev,nodiscard,nodatacow",
+    ),
+    XFS: FileSystem(
+        make=("mkfs.xfs", "-q", "-K", "-s", f"size={SECTOR_BYTES}"),
+        grow=("xfs_growfs", "-d"),
+        mount_options="noatime,nodev,nodiscard",
+    ),
+}
+
+
+class VolumePaths(NamedTuple):
+    """The files of a volume with a size, all in one directory."""
+
+    directory: Path
+
+    @property
+    def record(self) -> Path:
+        """What the volume is, as JSON."""
+        return self.directory / "volume.json"
+
+    @property
+    def image(self) -> Path:
+        """The file that holds the file system."""
+        return self.directory / "disk.img"
+
+    @property
+    def mount_point(self) -> Path:
+        """Where the file system is mounted."""
+        return self.directory / "mnt"
+
+    @property
+    def live(self) -> Path:
+        """What containers see; on btrfs a subvolume. Unlike the mount point, it does not exist without the
+        mount."""
+        return self.mount_point / "live"
+
+    @property
+    def snapshots(self) -> Path:
+        """The directory of the snapshots, on btrfs."""
+        return self.mount_point / "snapshots"

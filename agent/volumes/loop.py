@@ -1,0 +1,49 @@
+"""Mounts a file system that is in a file, through a loop device."""
+
+import os
+from contextlib import suppress
+from pathlib import Path
+
+from pyswarm.common.system.programs import ProgramFailed, run_program
+
+SECTOR_BYTES = 4096
+
+
+async def mount(image: Path, target: Path, file_system: str, options: str) -> None:
+    """Mounts the file. The kernel frees the device when the file system is unmounted."""
+    # Two devices on one file would both mount it. Direct I/O keeps the data from being cached twice.
+    attach = ("--find", "--show", "--nooverlap", f"--sector-size={SECTOR_BYTES}")
+    device = (await run_program("losetup", *attach, image)).strip()
+    try:
+        with suppress(ProgramFailed):  # not all file systems of hosts have it
+            await run_program("losetup", "--direct-io=on", device)
+        # A discard, such as by the weekly fstrim, would give the reserved space back to the host.
+        _queue(device, "discard_max_bytes").write_text("0")
+        await run_program("mount", "-t", file_system, "-o", options, device, target)
+    finally:
+        # A device that is in use is only marked to be freed later.
+        await run_program("losetup", "--detach", device)
+
+
+async def unmount(image: Path, target: Path) -> None:
+    """Unmounts the file if it is mounted, and frees its device. Raises ProgramFailed while it is in use."""
+    while os.path.ismount(target):
+        await run_program("umount", target)
+    # A daemon that was killed between attaching and mounting leaves a device.
+    for device in await _devices(image):
+        with suppress(ProgramFailed):  # it was freed meanwhile
+            await run_program("losetup", "--detach", device)
+
+
+async def refresh_size(image: Path) -> None:
+    """Tells the file's device that the file has grown."""
+    for device in await _devices(image):
+        await run_program("losetup", "--set-capacity", device)
+
+
+async def _devices(image: Path) -> list[str]:
+    return (await run_program("losetup", "--noheadings", "--output=NAME", "--associated", image)).split()
+
+
+def _queue(device: str, name: str) -> Path:
+    return Path("/sys/block", Path(device).name, "queue", name)

@@ -1,0 +1,85 @@
+"""The settings of volumes as users write them. Pure.
+
+Each has one name: as an option of a mount (``volume-opt=size=10G``), in a stack file's ``driver_opts``, as a flag
+of ``volume update`` and in the API. All of these follow from its row in ``SETTINGS``.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.sizes import human_bytes, parse_size
+from pyswarm.common.text import excerpt
+from pyswarm.common.types.volume import VolumeSettings
+
+MIB, GIB = 1024**2, 1024**3
+BTRFS, XFS = "btrfs", "xfs"
+#: The smallest volume of each file system that can be made and grown.
+MIN_SIZE_BYTES = {BTRFS: 256 * MIB, XFS: 300 * MIB}
+MAX_SIZE_BYTES = 1024 * 1024 * GIB
+
+
+class Setting(NamedTuple):
+    """``parse`` turns a text into the value of ``field``, or raises ValueError with what the text must be."""
+
+    name: str
+    field: str
+    parse: Callable[[str], Any]
+    metavar: str
+    help: str
+
+
+def _size(text: str) -> int:
+    try:
+        size_bytes = parse_size(text)
+    except ValueError:
+        raise ValueError("a size, such as 500M or 10G") from None
+    if not MIN_SIZE_BYTES[BTRFS] <= size_bytes <= MAX_SIZE_BYTES:
+        raise ValueError(f"from {human_bytes(MIN_SIZE_BYTES[BTRFS])} to {human_bytes(MAX_SIZE_BYTES)}")
+    return -(-size_bytes // MIB) * MIB
+
+
+def _file_system(text: str) -> str:
+    if text.lower() not in MIN_SIZE_BYTES:
+        raise ValueError(" or ".join(MIN_SIZE_BYTES))
+    return text.lower()
+
+
+SETTINGS = (
+    Setting("size", "size_bytes", _size, "BYTES", "Grow the volume, or give a plain volume a size"),
+    Setting("fs", "file_system", _file_system, "NAME", 'File system for a plain volume ("btrfs", "xfs")'),
+)
+_BY_NAME = {setting.name: setting for setting in SETTINGS}
+
+
+def with_options(settings: VolumeSettings, options: Mapping[str, str]) -> VolumeSettings:
+    """``settings`` with the given ones changed. Raises InvalidArgument for an unknown name or an invalid value."""
+    values = {}
+    for name, text in options.items():
+        if (setting := _BY_NAME.get(name)) is None:
+            raise InvalidArgument(f'a volume has no setting "{excerpt(name)}": it has {", ".join(_BY_NAME)}')
+        try:
+            values[setting.field] = setting.parse(text.strip())
+        except ValueError as exc:
+            raise InvalidArgument(f'invalid volume {name} "{excerpt(text)}": it must be {exc}') from exc
+    return replace(settings, **values)
+
+
+def own_options(options: Mapping[str, str]) -> dict[str, str]:
+    """Those of a mount's volume options that are settings."""
+    return {name: text for name, text in options.items() if name in _BY_NAME}
+
+
+def engine_options(options: Mapping[str, str]) -> dict[str, str]:
+    """Those of a mount's volume options that are for the engine."""
+    return {name: text for name, text in options.items() if name not in _BY_NAME}
+
+
+def check_size(size_bytes: int, file_system: str) -> None:
+    """Raises InvalidArgument if the file system cannot have that size."""
+    if size_bytes < MIN_SIZE_BYTES[file_system]:
+        raise InvalidArgument(
+            f"a volume with {file_system} needs a size of at least {human_bytes(MIN_SIZE_BYTES[file_system])}"
+        )
