@@ -96,6 +96,7 @@ _VOLUME = {
     "ls": Entry("volume.commands", "ls", "List volumes of all nodes", "list"),
     "prune": Entry("volume.commands", "prune", "Remove unused volumes"),
     "rm": Entry("volume.commands", "rm", "Remove one or more volumes", "remove"),
+    "update": Entry("volume.commands", "update", "Change the size or other settings of a volume"),
 }
 _IMAGE = {
     "ls": Entry("image", "ls", "List images of all nodes", "list"),

@@ -1,6 +1,6 @@
 """Keeps this host's volumes with a size. Each is a file system in a file whose space is reserved.
 
-A volume is made in the directory ``tmp`` and renamed when it is whole, and is renamed to there before it is deleted.
+A volume is made in the directory ``tmp`` and renamed when it is whole, and goes back there to be deleted.
 So whenever a daemon is killed, the volume exists with all its parts or not at all.
 """
 

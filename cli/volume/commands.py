@@ -1,6 +1,7 @@
 """``pyswarm volume``: the volumes of all nodes. ``NODE/NAME`` names one where several nodes have the name."""
 
 import json
+from collections.abc import Callable
 from typing import Any
 from urllib.parse import quote
 
@@ -12,12 +13,13 @@ from pyswarm.cli.shared.errors import DaemonError, UsageError
 from pyswarm.cli.shared.output import Row, each, emit, list_rows, natural, parse_filters, warn
 from pyswarm.cli.shared.output import inspect as print_inspected
 from pyswarm.cli.shared.units import human_bytes
+from pyswarm.common.volume_settings import SETTINGS
 
 _COLUMNS = {
     "Driver": "DRIVER", "Name": "VOLUME NAME", "Node": "NODE", "UsedBy": "USED BY", "Scope": "SCOPE",
-    "Mountpoint": "MOUNTPOINT", "Labels": "LABELS",
+    "Mountpoint": "MOUNTPOINT", "Labels": "LABELS", "Size": "USED / SIZE",
 }  # fmt: skip
-_DEFAULT = ("Driver", "Name", "Node", "UsedBy")
+_DEFAULT = ("Driver", "Name", "Node", "UsedBy", "Size")
 
 
 def _found(client: Client, **query: str) -> list[Any]:
@@ -46,6 +48,16 @@ def _used_by(volume: Any) -> str:
     return f"{containers} container{'s' if containers > 1 else ''}" if containers else ""
 
 
+def _size(volume: Any) -> str:
+    """How full a volume with a size is; empty for any other."""
+    usage = volume["Pyswarm"].get("Usage", {})
+    if "SizeBytes" not in usage:
+        return ""
+    return (
+        f"{human_bytes(usage['UsedBytes']) if 'UsedBytes' in usage else '?'} / {human_bytes(usage['SizeBytes'])}"
+    )
+
+
 @command(
     "ls",
     "pyswarm volume ls\npyswarm volume ls --filter node=h2 --filter dangling=true -q",
@@ -68,11 +80,13 @@ def ls(client: Client, filters: tuple[str, ...], form: str | None, quiet: bool) 
         for volume in found:
             emit(f"{volume['Pyswarm']['Hostname']}/{volume['Name']}")
         return
+    warn({"Warnings": [problem for v in found if (problem := v["Pyswarm"].get("Usage", {}).get("Problem"))]})
     rows: list[Row] = [
         {
             "Driver": volume["Driver"],
             "Name": volume["Name"],
             "Node": volume["Pyswarm"]["Hostname"],
+            "Size": _size(volume),
             "UsedBy": _used_by(volume),
             "Scope": volume["Scope"],
             "Mountpoint": volume["Mountpoint"],
@@ -127,6 +141,26 @@ def rm(client: Client, refs: tuple[str, ...], force: bool, all_nodes: bool) -> N
         client.delete(f"/pyswarm/volumes/{quote(name, safe='')}", node=node, **flags)
 
     each(refs, remove)
+
+
+def _with_setting_flags(function: Callable[..., None]) -> Callable[..., None]:
+    for setting in reversed(SETTINGS):
+        function = click.option(f"--{setting.name}", metavar=setting.metavar, help=setting.help)(function)
+    return function
+
+
+@command("update", "pyswarm volume update data --size 20G")
+@click.argument("ref", metavar="[NODE/]VOLUME")
+@_with_setting_flags
+@pass_client
+def update(client: Client, ref: str, **flags: str | None) -> None:
+    """Change the size or other settings of a volume."""
+    node, name = _node_and_name(ref)
+    settings = {flag.replace("_", "-"): text for flag, text in flags.items() if text is not None}
+    if not name or not settings:
+        raise UsageError("a volume and a setting are needed, as in 'pyswarm volume update data --size 20G'")
+    warn(client.post(f"/pyswarm/volumes/{quote(name, safe='')}/update", settings, node=node))
+    emit(ref)
 
 
 @command("adopt", "pyswarm volume adopt h3/data db.1")

@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 from urllib.parse import quote
 
+import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
@@ -21,8 +22,10 @@ from pyswarm.common.types import VolumeInfo
 from pyswarm.common.types.volume import is_anonymous
 from pyswarm.gateway.backend import ASKED, BACKEND, Backend, Route, flag, json_response
 from pyswarm.gateway.docker_json import filters
-from pyswarm.gateway.docker_json.fields import decode_json, is_empty, not_supported
+from pyswarm.gateway.docker_json.fields import convert, decode_json, is_empty, not_supported
+from pyswarm.proto.control import calls
 from pyswarm.proto.control.client import ControlClient
+from pyswarm.proto.v1 import control_pb2 as pb
 
 #: The first version of Docker's API in which pruning removes only anonymous volumes, unless the filter ``all`` is
 #: set.
@@ -234,6 +237,12 @@ def _shown(volume: VolumeInfo, own: str = "") -> dict[str, Any]:
                 {"ServiceID": claim.service_id, "ServiceName": claim.service_name, "Slot": claim.slot}
                 for claim in volume.claims
             ],
+            **({"Usage": msgspec.to_builtins(volume.usage)} if volume.usage is not None else {}),
+            **(
+                {"Settings": msgspec.to_builtins(stored.settings)}
+                if (stored := volume.stored) and stored.uid
+                else {}
+            ),
         },
     }
 
@@ -292,6 +301,15 @@ async def cluster_remove(request: web.Request) -> web.Response:
     return web.Response(status=204)
 
 
+async def cluster_update(request: web.Request) -> web.Response:
+    """Changes the settings in the body, of the volume of that name on ``node`` or on the only node that has it."""
+    settings = convert(decode_json(await request.read()), dict[str, str], "the volume's settings")
+    ref = f"{request.query.get('node', '')}/{request.match_info['name']}".removeprefix("/")
+    control = await request.app[BACKEND].control()
+    reply = await control.call(calls.UPDATE_VOLUME, pb.UpdateVolumeRequest(ref=ref, settings=settings))
+    return json_response({"Warnings": list(reply.warnings)})
+
+
 async def cluster_adopt(request: web.Request) -> web.Response:
     """Makes the ``slot`` of a service keep its data in the volume of that name on ``node``."""
     control = await request.app[BACKEND].control()
@@ -319,6 +337,7 @@ ROUTES = (
     Route("DELETE", "/volumes/{ref:.+}", remove),
     Route("GET", "/pyswarm/volumes", cluster_listing),
     Route("POST", "/pyswarm/volumes/prune", cluster_prune),
+    Route("POST", "/pyswarm/volumes/{name}/update", cluster_update, "operator"),
     Route("POST", "/pyswarm/volumes/{name}/adopt", cluster_adopt),
     Route("DELETE", "/pyswarm/volumes/{name:.+}", cluster_remove),
 )

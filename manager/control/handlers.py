@@ -40,6 +40,7 @@ from pyswarm.manager.control.actions.stack_check import StackCheck
 from pyswarm.manager.control.actions.volumes.copies import VolumeCopies
 from pyswarm.manager.control.actions.volumes.listing_removal import VolumeActions
 from pyswarm.manager.control.actions.volumes.mounted import MountedVolumes
+from pyswarm.manager.control.actions.volumes.update import VolumeUpdates
 from pyswarm.manager.control.actions.volumes.warnings import VolumeWarnings
 from pyswarm.manager.control.actions.why import WhyActions
 from pyswarm.manager.control.filters import decode_filters
@@ -118,6 +119,7 @@ class Handlers:
         self._clock = clock
         self._files = FileActions(store)
         self._volumes = VolumeActions(store, raft, queries)
+        self._volume_updates = VolumeUpdates(store, queries, self._volumes)
         self._checks = NetworkCheckActions(store, raft, queries)
         self._reach = EngineReach(store, queries, engines)
         self._copies = ImageCopies(store, queries)
@@ -286,6 +288,11 @@ class Handlers:
         """Removes a volume and its data."""
         await self._volumes.remove(request.name, request.node, force=request.force, all_nodes=request.all_nodes)
         return pb.Empty()
+
+    @_handles(calls.UPDATE_VOLUME)
+    async def _update_volume(self, request: pb.UpdateVolumeRequest, _context: Context) -> pb.ObjectReply:
+        """Changes settings of a volume."""
+        return pb.ObjectReply(object=encoded(await self._volume_updates.update(request.ref, request.settings)))
 
     @_handles(calls.ADOPT_VOLUME)
     async def _adopt_volume(self, request: pb.AdoptVolumeRequest, _context: Context) -> pb.WarningsReply:

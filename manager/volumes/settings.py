@@ -4,9 +4,10 @@ from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.sizes import human_bytes
 from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.volume_settings import check_size
+from pyswarm.manager.state import View
 
 
-def check_settings(name: str, settings: VolumeSettings, present: VolumeSettings) -> None:
+def check_settings(_view: View, name: str, settings: VolumeSettings, present: VolumeSettings) -> None:
     """Raises InvalidArgument if the volume cannot go from the ``present`` settings to these."""
     if not settings.size_bytes:
         if settings.file_system != present.file_system:

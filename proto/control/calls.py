@@ -89,6 +89,9 @@ REMOVE_CONFIG = Call("RemoveConfig", pb.RemoveRequest, pb.Empty, WRITE, "operato
 WHY = Call("Why", pb.WhyRequest, pb.ObjectReply, READ, None)
 LIST_VOLUMES = Call("ListVolumes", pb.VolumesRequest, pb.ListReply, READ, None, _ALL_NODES_TIMEOUT_S)
 REMOVE_VOLUME = Call("RemoveVolume", pb.VolumesRequest, pb.Empty, WRITE, "admin", _ALL_NODES_TIMEOUT_S)
+UPDATE_VOLUME = Call(
+    "UpdateVolume", pb.UpdateVolumeRequest, pb.ObjectReply, WRITE, "operator", _ALL_NODES_TIMEOUT_S
+)
 PRUNE_VOLUMES = Call("PruneVolumes", pb.VolumesRequest, pb.ListReply, WRITE, "admin", _ALL_NODES_TIMEOUT_S)
 ADOPT_VOLUME = Call(
     "AdoptVolume", pb.AdoptVolumeRequest, pb.WarningsReply, IDEMPOTENT, "admin", _ALL_NODES_TIMEOUT_S

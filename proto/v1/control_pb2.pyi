@@ -189,6 +189,21 @@ class VolumesRequest(_message.Message):
     filters: _containers.MessageMap[str, Values]
     def __init__(self, name: _Optional[str] = ..., node: _Optional[str] = ..., force: _Optional[bool] = ..., all_nodes: _Optional[bool] = ..., filters: _Optional[_Mapping[str, Values]] = ...) -> None: ...
 
+class UpdateVolumeRequest(_message.Message):
+    __slots__ = ("ref", "settings")
+    class SettingsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    REF_FIELD_NUMBER: _ClassVar[int]
+    SETTINGS_FIELD_NUMBER: _ClassVar[int]
+    ref: str
+    settings: _containers.ScalarMap[str, str]
+    def __init__(self, ref: _Optional[str] = ..., settings: _Optional[_Mapping[str, str]] = ...) -> None: ...
+
 class AdoptVolumeRequest(_message.Message):
     __slots__ = ("name", "node", "slot")
     NAME_FIELD_NUMBER: _ClassVar[int]

@@ -138,6 +138,11 @@ class ControlStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.VolumesRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
                 _registered_method=True)
+        self.UpdateVolume = channel.unary_unary(
+                '/pyswarm.v1.Control/UpdateVolume',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.UpdateVolumeRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+                _registered_method=True)
         self.PruneVolumes = channel.unary_unary(
                 '/pyswarm.v1.Control/PruneVolumes',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.VolumesRequest.SerializeToString,
@@ -377,6 +382,13 @@ class ControlServicer:
 
     def RemoveVolume(self, request, context):
         """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def UpdateVolume(self, request, context):
+        """Changes settings of a volume, such as its size.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -630,6 +642,11 @@ def add_ControlServicer_to_server(servicer, server):
                     servicer.RemoveVolume,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.VolumesRequest.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+            ),
+            'UpdateVolume': grpc.unary_unary_rpc_method_handler(
+                    servicer.UpdateVolume,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.UpdateVolumeRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.SerializeToString,
             ),
             'PruneVolumes': grpc.unary_unary_rpc_method_handler(
                     servicer.PruneVolumes,
@@ -1285,6 +1302,33 @@ class Control:
             '/pyswarm.v1.Control/RemoveVolume',
             pyswarm_dot_proto_dot_v1_dot_control__pb2.VolumesRequest.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def UpdateVolume(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/UpdateVolume',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.UpdateVolumeRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
             options,
             channel_credentials,
             insecure,

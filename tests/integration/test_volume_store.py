@@ -35,7 +35,8 @@ def _fill(directory: Path) -> int:
             try:
                 os.posix_fallocate(file.fileno(), 0, MIB)
             except OSError as exc:
-                assert exc.errno == errno.ENOSPC
+                if exc.errno != errno.ENOSPC:
+                    raise
                 return count * MIB
     raise AssertionError("the volume has no limit")
 
@@ -58,7 +59,7 @@ async def test_the_size_is_hard_and_grows_while_in_use(store: VolumeStore, file_
 
     for filler in paths.live.glob("filler-*"):
         filler.unlink()
-    subprocess.run(["fstrim", paths.mount_point], check=False, capture_output=True)
+    await asyncio.to_thread(subprocess.run, ["fstrim", paths.mount_point], check=False, capture_output=True)
     assert paths.image.stat().st_blocks * 512 >= size + 100 * MIB
     await loop.unmount(paths.image, paths.mount_point)
     assert ((await store.mount("data")).live / "open").read_text() == "kept"

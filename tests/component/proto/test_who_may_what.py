@@ -271,6 +271,7 @@ FOR_VIEWERS = (
     *("GET /containers/{ref}/json", "GET /containers/{ref}/stats"),
 )
 FOR_OPERATORS = (
+    "POST /pyswarm/volumes/{name}/update",
     *("POST /services/create", "POST /services/{ref}/update", "DELETE /services/{ref}"),
     *("POST /networks/create", "DELETE /networks/{ref}"),
     *("POST /secrets/create", "POST /secrets/{ref}/update", "DELETE /secrets/{ref}"),

@@ -7,8 +7,23 @@ import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.decoding import UNREADABLE_DATA
+from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError, Unavailable
-from pyswarm.common.types import Node, NodeDescription, Volume, VolumeClaim, VolumeInfo, VolumePrune, VolumeQuery
+from pyswarm.common.ids import new_id
+from pyswarm.common.security.origin import ORIGIN
+from pyswarm.common.text import excerpt
+from pyswarm.common.types import (
+    Node,
+    NodeDescription,
+    Volume,
+    VolumeClaim,
+    VolumeInfo,
+    VolumePrune,
+    VolumeQuery,
+    VolumeSpec,
+)
+from pyswarm.common.volume_settings import BTRFS, MAX_SIZE_BYTES, MIN_SIZE_BYTES
+from pyswarm.manager.access import require_caller
 from pyswarm.manager.control.actions.volumes.filters import Filters, check_filters, passes, prune_order
 from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
 from pyswarm.manager.leading.leadership import RaftLeadership
@@ -56,14 +71,44 @@ class VolumeActions:
         for node_id, node in nodes.items():
             hostname = node.description.hostname or node_id
             if node_id in answers.failed:
-                stored = (v for v in view.volumes.values() if v.node_id == node_id)
-                here: Iterable[VolumeInfo] = (_remembered(v) for v in stored)
+                known = (v for v in view.volumes.values() if v.node_id == node_id)
+                here: Iterable[VolumeInfo] = (_remembered(v) for v in known)
             else:
                 here = decoded(answers.bodies[node_id], node_id, answers)
             for volume in (v for v in here if name in ("", v.name)):
                 claims = _claims(view, node_id, volume.name)
-                found.append(replace(volume, node_id=node_id, hostname=hostname, claims=claims))
+                stored = view.volumes.get(volume_id(node_id, volume.name))
+                found.append(replace(volume, node_id=node_id, hostname=hostname, claims=claims, stored=stored))
+        caller = require_caller(view, ORIGIN.get())
+        if caller is not None and caller.stacks:
+            return [volume for volume in found if _labels(volume).get(STACK_LABEL) in caller.stacks]
         return found
+
+    async def resolve(self, ref: str) -> Volume:
+        """The one volume that ``NAME`` or ``HOST/NAME`` means among those that the caller sees. It is stored, with
+        a ``uid``, even if no service keeps data in it. Its node need not answer if it is stored already."""
+        node_ref, _, name = ref.rpartition("/")
+        if not name:
+            raise InvalidArgument("the volume's name is missing")
+        found, nodes, answers = await self._ask(node_ref, name)
+        if not found:
+            raise _not_found(ref, left_out(nodes, answers))
+        if len(found) > 1:
+            raise InvalidArgument(_ambiguous(found))
+        (info,) = found
+        if info.driver != "local" or "device" in info.options:
+            raise InvalidArgument(f"the files of volume {name} are kept by its driver, not by {info.hostname}")
+        uid = new_id()
+
+        def build(tx: Transaction) -> Volume:
+            stored = tx.view.volumes.get(volume_id(info.node_id, name))
+            volume = _as_found(stored, info) if info.node_id in answers.bodies or stored is None else stored
+            volume = replace(volume, uid=volume.uid or uid)
+            if volume != stored:
+                (tx.create if stored is None else tx.update)(volume)
+            return volume
+
+        return await self._store.update(build, reason="volume identity")
 
     async def remove(self, name: str, node_ref: str, *, force: bool, all_nodes: bool) -> None:
         """Removes a volume with its data, so that no task has to follow it any more. With ``force`` it is no error
@@ -76,15 +121,9 @@ class VolumeActions:
             warnings = left_out(nodes, answers)
             if force and not warnings:
                 return
-            heard = f" ({'; '.join(warnings)})" if warnings else ""
-            raise NotFound(f"get {name}: no such volume{heard}")
+            raise _not_found(name, warnings)
         if len(found) > 1 and not all_nodes:
-            hosts = sorted(volume.hostname for volume in found)
-            shown = ", ".join(hosts[:_MAX_SHOWN]) + (", ..." if len(hosts) > _MAX_SHOWN else "")
-            raise InvalidArgument(
-                f"volume {name} is on {len(hosts)} nodes ({shown}): "
-                f"name one as {hosts[0] if hosts.count(hosts[0]) == 1 else 'NODE_ID'}/{name}, or say --all-nodes"
-            )
+            raise InvalidArgument(f"{_ambiguous(found)}, or say --all-nodes")
         failures = []
         for volume in found:
             error = await self._remove_one(volume, answers.failed.get(volume.node_id), force=force)
@@ -148,6 +187,37 @@ class VolumeActions:
         # A host that has joined again may have the only copy of the data that a slot waits for.
         awaited = (v for v in stranded_volumes(view) if _claims(view, v.node_id, v.spec.name))
         return replace(order, keep=tuple(dict.fromkeys(v.spec.name for v in (*kept, *awaited))))
+
+
+def _not_found(ref: str, warnings: Sequence[str]) -> NotFound:
+    heard = f" ({'; '.join(warnings)})" if warnings else ""
+    return NotFound(f"get {excerpt(ref)}: no such volume{heard}")
+
+
+def _ambiguous(found: Sequence[VolumeInfo]) -> str:
+    name, hosts = found[0].name, sorted(volume.hostname for volume in found)
+    shown = ", ".join(hosts[:_MAX_SHOWN]) + (", ..." if len(hosts) > _MAX_SHOWN else "")
+    return (
+        f"volume {name} is on {len(hosts)} nodes ({shown}): "
+        f"name one as {hosts[0] if hosts.count(hosts[0]) == 1 else 'NODE_ID'}/{name}"
+    )
+
+
+def _labels(volume: VolumeInfo) -> dict[str, str]:
+    """The stored labels take precedence, as a node could claim any."""
+    return volume.stored.spec.labels if volume.stored is not None else volume.labels
+
+
+def _as_found(stored: Volume | None, info: VolumeInfo) -> Volume:
+    """The volume with the size and the file system that its node reports."""
+    spec = VolumeSpec(name=info.name, options=info.options, labels=info.labels)
+    volume = stored or Volume(id=volume_id(info.node_id, info.name), spec=spec, node_id=info.node_id)
+    usage, settings = info.usage, volume.settings
+    if usage is None:
+        settings = replace(settings, size_bytes=0, file_system=BTRFS)
+    elif usage.file_system in MIN_SIZE_BYTES and 0 < usage.size_bytes <= MAX_SIZE_BYTES:
+        settings = replace(settings, size_bytes=usage.size_bytes, file_system=usage.file_system)
+    return replace(volume, settings=settings, has_data=True)
 
 
 def _with_removed_nodes(view: View, ref: str) -> dict[str, Node]:

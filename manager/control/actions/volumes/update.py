@@ -1,0 +1,63 @@
+"""Changes the settings of a volume."""
+
+from collections.abc import Mapping
+
+import msgspec
+from msgspec.structs import replace
+
+from pyswarm.common.errors import FailedPrecondition, InvalidArgument, Unavailable
+from pyswarm.common.types import Volume
+from pyswarm.common.types.volume import VolumeResize, VolumeSettings
+from pyswarm.common.volume_settings import SETTINGS, with_options
+from pyswarm.manager.control.actions.volumes.listing_removal import VolumeActions
+from pyswarm.manager.nodequery import QueryBroker
+from pyswarm.manager.nodequery.broker import NodeUnreachable
+from pyswarm.manager.state import Store, Transaction, View
+from pyswarm.manager.volumes.settings import check_settings
+from pyswarm.manager.volumes.stranded import hostname_of
+
+#: The time for growing a volume in addition to that of a question. Callers wait longer.
+GROW_EXTRA_S = 15.0
+
+
+class VolumeUpdates:
+    """Runs on the leader only; every method may raise NotLeader."""
+
+    def __init__(self, store: Store, queries: QueryBroker, volumes: VolumeActions) -> None:
+        self._store = store
+        self._queries = queries
+        self._volumes = volumes
+
+    async def update(self, ref: str, options: Mapping[str, str]) -> Volume:
+        """Changes the settings that ``options`` names."""
+        if not options:
+            raise InvalidArgument(f"no setting is given: a volume has {', '.join(s.name for s in SETTINGS)}")
+        with_options(VolumeSettings(), options)  # before any node is asked
+        volume = await self._volumes.resolve(ref)
+        size_bytes = _changed(self._store.view, volume, options).settings.size_bytes
+        if size_bytes > volume.settings.size_bytes:
+            await self._grow(volume, size_bytes)
+
+        def build(tx: Transaction) -> Volume:
+            changed = _changed(tx.view, tx.view.volumes.find(volume.id), options)
+            tx.update(changed)
+            return changed
+
+        return await self._store.update(build, reason="volume update")
+
+    async def _grow(self, volume: Volume, size_bytes: int) -> None:
+        name = volume.spec.name
+        if not volume.settings.size_bytes:
+            raise FailedPrecondition(f"volume {name} is a plain volume, which has no size")
+        order = msgspec.msgpack.encode(VolumeResize(name=name, size_bytes=size_bytes))
+        try:
+            await self._queries.ask(volume.node_id, "volume.grow", order, GROW_EXTRA_S)
+        except NodeUnreachable as exc:
+            hostname = hostname_of(self._store.view, volume)
+            raise Unavailable(f"volume {name} cannot grow, as {hostname} does not answer ({exc})") from exc
+
+
+def _changed(view: View, volume: Volume, options: Mapping[str, str]) -> Volume:
+    settings = with_options(volume.settings, options)
+    check_settings(view, volume.spec.name, settings, volume.settings)
+    return replace(volume, settings=settings)
