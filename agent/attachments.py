@@ -99,7 +99,7 @@ class AttachmentManager(TaskDriver):
         if self._in_place.done() or self._container_id:  # a container that has the place keeps it
             if not isinstance(exc, EngineUnavailable):
                 log.warning(
-                    "a container's place on a network is not ready yet", task=self.task.id, reason=str(exc)
+                    "a container's network attachment is not ready yet", task=self.task.id, reason=str(exc)
                 )
         elif not exc.retryable:
             self._refuse(exc)
@@ -155,7 +155,7 @@ class AttachmentManager(TaskDriver):
     # --- status ---
 
     def _end(self, state: TaskState) -> None:
-        self._refuse(Unavailable("the place on the network was given back"))
+        self._refuse(Unavailable("the network attachment was released"))
         self._set(transitions.entered(self.record.status, state, self._now()))
 
     def _ended(self) -> None:

@@ -98,7 +98,7 @@ class EngineMonitor:
             except EngineError as exc:
                 self._absent(str(exc))
             except Exception as exc:
-                log.exception("cannot follow the engine")
+                log.exception("cannot watch the engine's events")
                 self._absent(f"internal error of the agent: {exc!r}")
             if self._clock.monotonic() - began_s > RETRY_MAX_S:
                 retry.reset()

@@ -63,7 +63,7 @@ async def remove_leftovers(engine: LeftoverEngine, run_dir: Path) -> None:
     await asyncio.to_thread(remove_leftover_files, run_dir)
     for network_id in await engine.network_ids():
         await _tried(partial(engine.remove_network, network_id), network_id)
-    await _tried(engine.remove_egress, "the network that leads out of the host")
+    await _tried(engine.remove_egress, "the egress network")
 
 
 async def _end(engine: LeftoverEngine, container: ContainerInfo) -> None:

@@ -109,7 +109,7 @@ class TaskFiles:
                 try:
                     await asyncio.to_thread(self._folders.build, task.id, files)
                 except OSError as exc:
-                    raise EngineError(f"cannot put secrets and configs in place: {exc.strerror or exc}") from exc
+                    raise EngineError(f"cannot write secrets and configs: {exc.strerror or exc}") from exc
         folder = self._folders.path(task.id)
         return [FileMount(str(folder / file.path), file.target) for file in planned]
 

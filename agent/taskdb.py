@@ -95,7 +95,7 @@ class TaskDB:
         except (sqlite3.DatabaseError, msgspec.DecodeError, UnicodeDecodeError) as exc:
             self.close()
             aside = self._move_aside()
-            log.error("the task database was damaged and is moved aside", moved_to=str(aside), reason=str(exc))
+            log.error("the task database is corrupt; moving it aside", moved_to=str(aside), reason=str(exc))
             return self._open_or_read()
 
     def _open_or_read(self) -> Contents:

@@ -137,7 +137,7 @@ def _prepared(path: str) -> Path:
     try:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     except OSError as exc:
-        raise CliError(f"cannot create the folder {folder}: {exc.strerror}") from exc
+        raise CliError(f"cannot create the directory {folder}: {exc.strerror}") from exc
     return folder
 
 

@@ -30,7 +30,7 @@ usage: deploy/install.sh [--with-packages] [--upgrade] [SOURCE]
 
 Installs pyswarm on this host, and starts its daemon where systemd runs.
 
-  SOURCE           a clone's folder, a wheel, or a git repository's URL, also URL@BRANCH [the clone this is in]
+  SOURCE           a clone's directory, a wheel, or a git repository's URL, also URL@BRANCH [the clone this is in]
   --with-packages  install what is missing (Docker Engine, etcd, nftables, ...) with apt
   --upgrade        replace the pyswarm that is installed; containers and the cluster go on
   --uninstall      leave the swarm, and remove pyswarm and all that it made on this host

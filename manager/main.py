@@ -41,7 +41,7 @@ def parse_args(argv: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--advertise", required=True, help="ip:port under which other managers reach this one")
     parser.add_argument("--metrics-socket", required=True)
     parser.add_argument("--peer", action="append", default=[], help="ip:port of a manager known to the daemon")
-    parser.add_argument("--run-dir", required=True, help="a folder in memory")
+    parser.add_argument("--run-dir", required=True, help="a directory in memory")
     parser.add_argument("--unlock-keys-fd", type=int, required=True, help="file in memory with the unlock keys")
     parser.add_argument("--failure-file", required=True, help="where to say why this process cannot run")
     parser.add_argument("--log-level", default="info")

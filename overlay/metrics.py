@@ -19,10 +19,10 @@ class OverlayMetrics:
             "pyswarm_overlay_networks", "Cluster networks this host takes part in.", registry=collectors
         )
         self.fdb_entries = Gauge(
-            "pyswarm_overlay_fdb_entries", "MACs of containers on other hosts, in place.", registry=collectors
+            "pyswarm_overlay_fdb_entries", "MACs of remote containers in the kernel.", registry=collectors
         )
         self.neighbours = Gauge(
-            "pyswarm_overlay_neighbours", "Addresses of containers on other hosts, in place.", registry=collectors
+            "pyswarm_overlay_neighbours", "Addresses of remote containers in the kernel.", registry=collectors
         )
         self.repairs = Counter(
             "pyswarm_overlay_repairs_total", "Outside changes that were undone.", registry=collectors
@@ -58,13 +58,15 @@ class OverlayMetrics:
             registry=collectors,
         )
         self.containers_silent = Gauge(
-            "pyswarm_overlay_containers_silent", "Those of them that did not answer.", registry=collectors
+            "pyswarm_overlay_containers_silent",
+            "Probed tasks on other hosts that did not respond.",
+            registry=collectors,
         )
         self.failures = Counter(
             "pyswarm_overlay_failures_total", "Reconciles of a network that did not succeed.", registry=collectors
         )
         self._published = Gauge(
-            "pyswarm_mesh_published_ports", "Published ports, in place on this host.", registry=collectors
+            "pyswarm_mesh_published_ports", "Published ports applied on this host.", registry=collectors
         )
         self._backends = Gauge(
             "pyswarm_mesh_backends",

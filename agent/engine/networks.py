@@ -110,7 +110,7 @@ class LocalNetworks:
                     try:
                         await self._delete(shown["Id"])
                     except NetworkBusy:
-                        log.info("the network that leads out stays, as containers use it", network=shown["Name"])
+                        log.info("keeping the egress network, as containers use it", network=shown["Name"])
 
     async def names(self) -> Sequence[str]:
         """The engine's names of the networks that stand for cluster networks."""

@@ -141,7 +141,7 @@ class Reply:
     def _status(self) -> tuple[str, int]:
         version, _, rest = self._line().partition(" ")
         if not version.startswith("HTTP/1.") or not rest[:3].isdecimal():
-            raise NotHTTP("the answer is not HTTP")
+            raise NotHTTP("the response is not HTTP")
         return version, int(rest[:3])
 
     def _header(self) -> dict[str, str]:
@@ -154,7 +154,7 @@ class Reply:
     def _line(self) -> str:
         line = self._answers.readline(_LONGEST_LINE_BYTES)
         if len(line) == _LONGEST_LINE_BYTES:
-            raise NotHTTP("the answer is not HTTP")
+            raise NotHTTP("the response is not HTTP")
         if not line.endswith(b"\n"):
             raise HungUp
         return line.decode("latin-1").rstrip("\r\n")
@@ -196,7 +196,7 @@ class Reply:
         try:
             length = int(self._line().partition(";")[0], 16)
         except ValueError as exc:
-            raise NotHTTP("the answer is not HTTP") from exc
+            raise NotHTTP("the response is not HTTP") from exc
         while not length and self._line():
             pass  # headers may follow the last chunk
         return length

@@ -145,7 +145,7 @@ def _not_yaml(exc: yaml.MarkedYAMLError, file: str) -> CliError:
         problem += "; there is a no-break space (U+00A0), as on web pages: write a plain one"
     begin = exc.context_mark.line + 1 if exc.context_mark is not None else line
     if problem.startswith("expected <block end>"):
-        problem = f"this line does not fit into what begins in line {begin}; look at its indentation"
+        problem = f"this line does not fit into what begins in line {begin}; check its indentation"
     elif begin != line and re.search("flow|quoted", exc.context or ""):
         # PyYAML notices only where the next quote or bracket stands.
         problem += f"; a quote or bracket may be missing from line {begin} on"

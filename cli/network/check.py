@@ -163,6 +163,6 @@ def verdict(found: Any) -> str:
     repaired = sum(1 for node in nodes for finding in node["Findings"] if finding["Repaired"])
     return (
         f"{good} of {len(nodes) * (len(nodes) - 1)} ways between {len(nodes)} hosts work, "
-        f"{asked} questions to containers of other hosts, {compared} entries compared, "
+        f"{asked} probes of containers on other hosts, {compared} entries compared, "
         f"{repaired} repaired in the last five minutes"
     )

@@ -86,7 +86,7 @@ def _into(client: Client, source: str, ref: str, target: str, *, keep_owner: boo
     if source == "-" and len(tasks) > 1:
         raise CliError(f"STDIN can be copied into one task only; name one, such as {tasks[0].name}:{target}")
     if source != "-" and not os.path.lexists(source):
-        raise CliError(f"no such file or folder: {source}")
+        raise CliError(f"no such file or directory: {source}")
 
     def copy(own: Client, task: RunningTask) -> None:
         is_folder, mounts = files.there(own, task), files.tmpfs_mounts(own, task)
@@ -94,7 +94,7 @@ def _into(client: Client, source: str, ref: str, target: str, *, keep_owner: boo
         mounts.check_write(files.resolved(own, task, target))
         if source == "-":
             if not is_folder(target):
-                raise CliError(f"an archive needs a folder to be unpacked in: {target}")
+                raise CliError(f"an archive needs a directory to be unpacked in: {target}")
             destination = files.Target(target, "")
         else:
             _, content_only = files.split_name(source)

@@ -41,10 +41,10 @@ def outdated(names: Iterable[str], made: str, keep: int) -> list[str]:
     "pyswarm swarm backup swarm.backup\npyswarm swarm backup --keep 7 backups/\n"
     "pyswarm swarm backup - | gpg --encrypt -r ops > swarm.backup.gpg",
 )
-@click.argument("path", metavar="FILE|FOLDER|-")
+@click.argument("path", metavar="FILE|DIRECTORY|-")
 @_PASSPHRASE
 @click.option(
-    "--keep", type=click.IntRange(min=1), metavar="N", help="In a FOLDER, remove all but the newest N backups"
+    "--keep", type=click.IntRange(min=1), metavar="N", help="In a DIRECTORY, remove all but the newest N backups"
 )
 @pass_client
 def backup(client: Client, path: str, passphrase_file: str | None, keep: int | None) -> None:
@@ -57,7 +57,7 @@ def backup(client: Client, path: str, passphrase_file: str | None, keep: int | N
     target = Path(path)
     in_folder = path != "-" and target.is_dir()
     if keep is not None and not in_folder:
-        raise UsageError(f"--keep needs a folder, and {path} is not one")
+        raise UsageError(f"--keep needs a directory, and {path} is not one")
     if path == "-" and sys.stdout.isatty():
         raise UsageError("a backup cannot be written to a terminal: give a file, or use '|'")
     client.host.announce()
@@ -170,7 +170,7 @@ def restore(
     chosen = {name: value for name, value in given.items() if value}
     node_id = client.post("/pyswarm/swarm/restore", content, **chosen)
     emit(f"Swarm restored: current node ({node_id}) is its only manager.\n")
-    emit("Nodes that knew a manager at this host's address rejoin by themselves. On others:\n")
+    emit("Nodes that knew a manager at this host's address rejoin automatically. On others:\n")
     print_join_command(client, "worker")
     if client.get("/swarm")["Spec"]["EncryptionConfig"]["AutoLockManagers"]:
         print_unlock_command(client)

@@ -172,4 +172,4 @@ def _show(wanted: Any, nodes: list[Any], goes_on: bool, display: Display) -> Non
     display.set("rotated CA certificates", f"{0 if goes_on else len(nodes) - len(behind)}/{len(nodes)} nodes")
     if behind and not goes_on:
         names = ", ".join(sorted(node["Description"]["Hostname"] for node in behind))
-        display.say(f"Nodes that are away follow when they come back: {names}")
+        display.say(f"Nodes that are down follow when they return: {names}")

@@ -77,13 +77,13 @@ def container_path(kind: FileKind, target: str) -> str:
     if ".." in target.split("/"):
         raise ValueError('".." is not allowed in it')
     if target.endswith(("/", "/.")):
-        raise ValueError("it names a folder, not a file")
+        raise ValueError("it names a directory, not a file")
     folder = SECRETS_FOLDER if kind == "secret" else "/"
     path = posixpath.normpath(posixpath.join(folder, target))
     # POSIX lets normpath() keep two slashes at the beginning.
     path = "/" + path.lstrip("/")
     if path in ("/", SECRETS_FOLDER):
-        raise ValueError("it names a folder, not a file")
+        raise ValueError("it names a directory, not a file")
     names = path.encode().split(b"/")
     if len(path.encode()) > MAX_PATH_BYTES or any(len(name) > MAX_NAME_BYTES for name in names):
         raise ValueError(f"it is too long: {MAX_PATH_BYTES} bytes at most, {MAX_NAME_BYTES} for each name in it")

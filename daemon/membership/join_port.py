@@ -93,7 +93,7 @@ class JoinPort:
                 try:
                     return msgspec.json.decode(text, type=answer)
                 except UNREADABLE_DATA as exc:
-                    raise Unavailable(f"the manager at {self.shown} sent an answer that cannot be read") from exc
+                    raise Unavailable(f"the manager at {self.shown} sent a response that cannot be read") from exc
             refusal = _error_reply(text)
             waiting = refusal is not None and refusal.code in ("not_leader", "unavailable", "outcome_unknown")
             if refusal is None or not waiting or asyncio.get_running_loop().time() > deadline:

@@ -17,10 +17,10 @@ usage: lab [--name PREFIX] VERB
                           Links that were cut are healed; a larger lab keeps its hosts. Engine labels of hN:
                           host=hN, zone=a or b in turn; generic resources: gpu=gN-1, gpu=gN-2, slots=4
      [--engine VERSION[,VERSION...]]   the engines of the hosts that are new, in turn: own (the machine's), 26, 28,
-                          or a folder with dockerd and containerd. Debian's packages of newer releases are unpacked
+                          or a directory with dockerd and containerd. Newer releases' Debian packages are unpacked
                           below .lab/packages in the checkout, once; remove that to have the latest
      [--containerd-store]   new hosts with engine 24 or later use containerd's image store, the default from 29 on
-     [--etcd VERSION[,VERSION...]]     likewise their etcd: own, 3.5 or a folder
+     [--etcd VERSION[,VERSION...]]     likewise their etcd: own, 3.5 or a directory
      [--disks]            new hosts have pyswarmd's data directory on a loop device, so that 'off' loses what
                           was not flushed
   down                    stop and remove everything of the lab
@@ -53,7 +53,7 @@ def main() -> int:
             print(exc.details, file=sys.stderr)
         return 1
     except KeyboardInterrupt:
-        print("lab: interrupted; 'up' goes on from here, 'down' removes everything", file=sys.stderr)
+        print("lab: interrupted; 'up' continues from here, 'down' removes everything", file=sys.stderr)
         return 130
 
 

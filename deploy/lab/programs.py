@@ -60,13 +60,13 @@ def _folder_of(program: Program, version: str) -> Path | None:
         return None
     if version.startswith("/"):
         if not os.access(Path(version, program.executable), os.X_OK):
-            raise LabError(f"--{program.name} {version}: the folder does not contain {program.executable!r}")
+            raise LabError(f"--{program.name} {version}: the directory does not contain {program.executable!r}")
         return Path(version)
     suite = program.suites.get(version)
     if suite is None:
         known = ", ".join([OWN, *program.suites])
         raise LabError(
-            f"--{program.name} {version!r}: choose one of {known}, or give the absolute path of a folder"
+            f"--{program.name} {version!r}: choose one of {known}, or give the absolute path of a directory"
         )
     return _unpacked(program, version, suite)
 

@@ -24,7 +24,7 @@ def _refuse_foreign(lab: Lab) -> None:
     if not lab.datadir.exists():
         return
     if lab.datadir.is_symlink() or lab.datadir.stat().st_uid != 0:
-        raise LabError(f"{lab.datadir} is not a folder of root's: remove it, or choose another --name")
+        raise LabError(f"{lab.datadir} is not a directory owned by root: remove it, or choose another --name")
     ours = {lab.marker.name, lab.marker.with_suffix(".new").name}
     found = set(os.listdir(lab.datadir))
     if found and not found & ours:
@@ -46,7 +46,7 @@ def host_count(lab: Lab) -> int:
     except (FileNotFoundError, NotADirectoryError):
         return 0
     except (ValueError, KeyError, TypeError) as exc:
-        raise LabError(f"{lab.marker} is damaged: run 'down', then 'up'") from exc
+        raise LabError(f"{lab.marker} is corrupt: run 'down', then 'up'") from exc
 
 
 def known_hosts(lab: Lab) -> list[LabHost]:
@@ -68,7 +68,7 @@ def find_host(lab: Lab, name: str) -> LabHost:
 def locked(lab: Lab) -> Iterator[None]:
     """Lets one verb at a time change the lab. The lock's file is removed with the lab."""
     if lab.root.exists() and lab.root.stat().st_uid != 0:
-        raise LabError(f"{lab.root} is not root's: set PYSWARM_LAB_ROOT to a folder of root's")
+        raise LabError(f"{lab.root} is not owned by root: set PYSWARM_LAB_ROOT to a directory that is")
     while True:
         lab.root.mkdir(mode=0o755, parents=True, exist_ok=True)
         try:

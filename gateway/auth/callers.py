@@ -45,7 +45,7 @@ def _local(transport: asyncio.BaseTransport) -> Origin:
     path = transport.get_extra_info("sockname")
     if not path:
         # Only the pairs of ``let_in`` have no name.
-        raise PermissionDenied("nobody knows whose connection this is")
+        raise PermissionDenied("cannot identify the user of this connection")
     _, uid, _ = _CREDENTIALS.unpack(
         transport.get_extra_info("socket").getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
     )

@@ -20,7 +20,7 @@ from pyswarm.gateway.versions import Api
 #: People look at ``/info`` when something is wrong, so it does not wait long for a part that hangs.
 _CLUSTER_TIMEOUT_S = 3.0
 _TWO_MANAGERS = (
-    "WARNING: with two managers nothing can be changed while either is away: have one, or three as soon as you can"
+    "WARNING: with two managers nothing can be changed while either is down: use one manager, or add a third"
 )
 #: Exists if the kernel module is loaded. A node then turns these settings off for all bridges, and on for each one
 #: that is not an overlay's. The engine does not know that, and warns.

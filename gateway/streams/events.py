@@ -175,7 +175,7 @@ class EventStream:
             except PyswarmError as exc:
                 new_reason = str(exc)
             if not reason:
-                log.info("events are asked for again", reason=new_reason)
+                log.info("reconnecting to the event stream", reason=new_reason)
             reason = new_reason
             await self._clock.sleep(RETRY_S)
 

@@ -202,7 +202,7 @@ class _EngineEnd(_End):
 
     async def _more(self) -> None:
         if self.ended or len(self._kept) >= _MAX_ANSWER_BYTES:
-            raise Unavailable("the Docker Engine of this node broke its answer off")
+            raise Unavailable("the Docker Engine of this node closed the connection during its response")
         self._news.clear()
         await self._news.wait()
 
@@ -288,7 +288,7 @@ def _as_response(request: web.Request, said: bytes) -> web.Response:
         answer.begin()
         body = answer.read()
     except http.client.HTTPException as exc:
-        raise Unavailable("the Docker Engine of this node broke its answer off") from exc
+        raise Unavailable("the Docker Engine of this node closed the connection during its response") from exc
     response = web.Response(status=answer.status, reason=answer.reason, body=body)
     if kind := answer.getheader("Content-Type"):
         response.headers["Content-Type"] = kind

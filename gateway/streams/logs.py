@@ -97,7 +97,7 @@ class LogStream:
                 if not exc.retryable or self._clock.monotonic() - heard_s > timeout_s:
                     raise
                 if not broken:
-                    log.info("logs are asked for again", reason=str(exc))
+                    log.info("reconnecting to the log stream", reason=str(exc))
                 broken = True
             await self._clock.sleep(RETRY_S)
 

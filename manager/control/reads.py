@@ -96,7 +96,7 @@ class Reads:
         elif self._store.view.cluster is None:
             # After a start, a manager learns from a leader which entries of its log are committed.
             raise Unavailable(
-                "this manager was started while nobody leads, and cannot tell yet what was agreed upon: "
+                "this manager restarted without a leader and has no committed state yet: "
                 "ask one that was not restarted"
             )
 

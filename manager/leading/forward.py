@@ -114,7 +114,7 @@ class LeaderCalls:
             if UNREADABLE in str(error) and is_marked(getattr(request, "spec", b"")):
                 raise FailedPrecondition(
                     "this needs a newer release of pyswarm on every manager: "
-                    f"upgrade the one that leads, at {leader.addr}, first"
+                    f"upgrade the leader, at {leader.addr}, first"
                 ) from exc
             if str(error).startswith(UNKNOWN_CALLER):
                 # The leader was restarted, and will notice that it does not lead any more.
@@ -180,5 +180,5 @@ def _lost(leader: LeaderRef, effect: Effect) -> PyswarmError:
         return _NotSent(f"the connection to {leader.addr} broke")
     return OutcomeUnknown(
         f"the connection to the leader at {leader.addr} broke while the change was on its way: "
-        "it may or may not have been stored; look before trying again"
+        "it may or may not have been stored; check before trying again"
     )

@@ -90,7 +90,7 @@ def _ended(newest: Task, tasks: Sequence[Task], due: datetime) -> TaskDiagnosis 
     if gave_up:
         text = f"{text}; {newest.stop_reason}"
         if any(task.is_wanted and task.status.state is TaskState.RUNNING for task in tasks):
-            text += "; the task before it goes on"
+            text += "; the previous task keeps running"
     return _about(newest, text, due=due)
 
 

@@ -63,7 +63,7 @@ class PathCheck:
         try:
             asked, silent = await self._ask(self._attached(), hosts, MAX_WATCHED, own=False)
         except OverlayError as exc:
-            log.warning("containers of other hosts cannot be asked", reason=str(exc))
+            log.warning("cannot probe containers on other hosts", reason=str(exc))
             return
         for each in set(silent) - self._lost:
             log.warning(

@@ -13,22 +13,22 @@ class DnsMetrics:
         )
         self.answers = Counter("pyswarm_dns_answers_total", "Answers given.", ["rcode"], registry=collectors)
         self.forwarded = Counter(
-            "pyswarm_dns_forwarded_total", "Questions passed on to the host's name servers.", registry=collectors
+            "pyswarm_dns_forwarded_total", "Queries forwarded to the host's name servers.", registry=collectors
         )
         self.unanswered = Counter(
             "pyswarm_dns_unanswered_total",
-            "Questions that no name server of the host answered.",
+            "Queries that no name server of the host answered.",
             registry=collectors,
         )
         self.held = Counter(
             "pyswarm_dns_held_total",
-            "Questions that waited until the asking container was known.",
+            "Queries that waited until their container was known.",
             registry=collectors,
         )
         self.refused = Counter(
-            "pyswarm_dns_refused_total", "Questions refused because too many were open.", registry=collectors
+            "pyswarm_dns_refused_total", "Queries refused because too many were open.", registry=collectors
         )
         self.malformed = Counter(
-            "pyswarm_dns_malformed_total", "Packets that were not a valid question.", registry=collectors
+            "pyswarm_dns_malformed_total", "Packets that were not a valid query.", registry=collectors
         )
         self.up = Gauge("pyswarm_dns_up", "Whether the resolver listens.", registry=collectors)

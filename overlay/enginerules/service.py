@@ -49,7 +49,7 @@ _FAILURES = 3
 REVIEW_S = 5.0
 #: If the host has one of these bridges, the engine has made rules for it.
 _BRIDGES = frozenset({"docker0", EGRESS_DEVICE})
-_REMEDY = "restart the engine ('systemctl restart docker'), which makes them anew"
+_REMEDY = "restart the engine ('systemctl restart docker'), which recreates them"
 
 
 class EngineView(msgspec.Struct, frozen=True):

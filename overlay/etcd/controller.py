@@ -58,7 +58,7 @@ class ControllerMetrics:
     def __init__(self, collectors: CollectorRegistry) -> None:
         self.reachable = Gauge("pyswarm_etcd_reachable", "1 while etcd has a quorum", registry=collectors)
         self.members = Gauge("pyswarm_etcd_members", "Members that vote", registry=collectors)
-        self.etcd_generation = Gauge("pyswarm_etcd_generation", "Times etcd was founded", registry=collectors)
+        self.etcd_generation = Gauge("pyswarm_etcd_generation", "Times etcd was bootstrapped", registry=collectors)
         self.steps = Counter(
             "pyswarm_etcd_steps", "Changes made to etcd's membership", ["step"], registry=collectors
         )
@@ -230,7 +230,7 @@ class EtcdController:
                     # Any node may raise this alarm in etcd 3.4, so it counts only if the size agrees.
                     no_space = status.db_size_bytes > QUOTA_BYTES // 2
                     if not no_space:
-                        log.warning("etcd's alarm of missing space is false; clearing it", node=planned.node_id)
+                        log.warning("disarming a stale NOSPACE alarm of etcd", node=planned.node_id)
                         await self._clear_alarm()
             except EtcdError:
                 healthy = False
@@ -252,9 +252,9 @@ class EtcdController:
         match step:
             case Bootstrap(new, reason):
                 if plan.members:
-                    log.warning("founding etcd anew", reason=reason)
+                    log.warning("bootstrapping etcd again", reason=reason)
                 else:
-                    log.info("founding etcd", reason=reason)
+                    log.info("bootstrapping etcd", reason=reason)
                 await self._persist(new)
                 self._failed_bootstraps += 1
                 return new

@@ -61,7 +61,7 @@ async def follow(
                 # A node that just joined is refused until the leader has given it an etcd user, a second or so.
                 log.info("etcd does not admit this node yet", reason=str(exc))
             if connected:
-                log.warning("connection to etcd lost; the last state stays in force", reason=str(exc))
+                log.warning("connection to etcd lost; keeping the last known state", reason=str(exc))
                 connected = False
                 on_link(False)
         await clock.sleep(backoff.next_s())

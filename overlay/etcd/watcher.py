@@ -87,7 +87,7 @@ class EtcdWatcher:
         await self._client.close()
 
     def set_endpoints(self, endpoints: Sequence[str]) -> None:
-        """Uses these endpoints from now on; without any, the last state stays in force."""
+        """Uses these endpoints from now on; without any, keeping the last known state."""
         self._tasks.spawn(self._client.set_endpoints(endpoints), "endpoints")
 
     def set_identity(self, identity: Identity) -> None:
@@ -116,7 +116,7 @@ class EtcdWatcher:
             await self._clock.sleep(_COALESCE_S)
             self._dirty.clear()
             if not self._mirror.complete:
-                log.info("etcd is being filled; the last state stays in force")
+                log.info("etcd is being filled; keeping the last known state")
                 continue
             state = self._mirror.snapshot()
             if state == self._delivered:

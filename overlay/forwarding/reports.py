@@ -38,7 +38,7 @@ class Reports:
                 reason = "the network's MTU does not fit into packets between hosts; large packets will be lost"
                 self._say(network.network_id, reason, network=network.name)
             elif self._reported.pop(network.network_id, None) is not None:
-                log.info("network is in order again", network=network.name)
+                log.info("network has recovered", network=network.name)
 
     @property
     def mesh_trouble(self) -> str:
@@ -54,9 +54,9 @@ class Reports:
         if repairs:
             log.warning("undid outside changes to published ports", changes=repairs)
         if self._reported.pop(_MESH, None) is not None:
-            log.info("published ports are in order again")
+            log.info("published ports have recovered")
 
     def _say(self, key: str, reason: str, **fields: Any) -> None:
         if self._reported.get(key) != reason:
             self._reported[key] = reason
-            log.warning("overlay is not as it should be", reason=reason, **fields)
+            log.warning("overlay differs from the desired state", reason=reason, **fields)

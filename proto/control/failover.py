@@ -67,7 +67,7 @@ class ManagerCalls:
                         raise failure from exc
                     if not was_never_sent(exc) and not call.fails_over:
                         raise OutcomeUnknown(
-                            f"{failure}; the change may or may not have been stored: look before trying again"
+                            f"{failure}; the change may or may not have been stored: check before trying again"
                         ) from exc
             if self._clock.monotonic() >= deadline_s:
                 raise failure

@@ -254,12 +254,12 @@ class _Session:
         one.answered = True
 
     def _own_up(self, call: pb.Call, one: _ActiveCall, task: "asyncio.Task[None]") -> None:
-        """Answers with an error if a call ended without an answer while somebody waits for one: because it was
+        """Answers with an error if a call ended without a response while somebody waits for one: because it was
         cancelled by mistake, or because its answer cannot be sent."""
         error = None if task.cancelled() else task.exception()
         if one.answered or one.given_up:
             return
-        log.error("call ended without an answer", method=call.method, exc_info=error)
+        log.error("call ended without a response", method=call.method, exc_info=error)
         unknown = OutcomeUnknown(
             f"the manager broke {call.method} off: it may or may not have been done; check before trying again"
         )

@@ -337,7 +337,7 @@ BAD = [
         "duplicate secret target",
     ),
     ("service create --name x --secret source=tok,target=../../etc/shadow busybox:latest", '".." is not allowed'),
-    ("service create --name x --secret source=tok,target=dir/ busybox:latest", "names a folder"),
+    ("service create --name x --secret source=tok,target=dir/ busybox:latest", "names a directory"),
     ("service create --name x --secret source=tok,uid=root busybox:latest", "invalid uid 'root' of secret tok"),
     ("service create --name x --secret source=tok,gid=-1 busybox:latest", "invalid gid '-1' of secret tok"),
     ("service create --name x --secret source=tok,mode=07777 busybox:latest", "invalid mode 0o7777 of secret tok"),

@@ -95,7 +95,7 @@ BAD_SERVICES: list[tuple[dict[str, Any], str]] = [
         (
             _mount("volume", name),
             f'invalid volume name "{name[:200]}": it must have 2 to 255 of the characters a-z, A-Z, 0-9, '
-            "_, . and -, the first a letter or a digit; the path of a folder of the host begins with /",
+            "_, . and -, the first a letter or a digit; the path of a host directory begins with /",
         )
         for name in ("a/../b", "..", "x", "dätä", "v" * 256)
     ),

@@ -51,15 +51,15 @@ def target_of(
         return Target(path, "." if content_only else "")
     if found is False:
         if source_is_folder:
-            raise CliError(f"cannot copy a folder onto the file {path}")
+            raise CliError(f"cannot copy a directory onto the file {path}")
         if path.endswith("/"):
-            raise CliError(f"not a folder: {path}")
+            raise CliError(f"not a directory: {path}")
     parent, name = posixpath.split(posixpath.normpath(path))
     parent = parent or "."
     if found is None and path.endswith("/") and not source_is_folder:
-        raise CliError(f"no such folder: {path}")
+        raise CliError(f"no such directory: {path}")
     if not is_folder(parent):
-        raise CliError(f"no such folder: {parent}")
+        raise CliError(f"no such directory: {parent}")
     return Target(parent, name)
 
 

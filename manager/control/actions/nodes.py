@@ -169,7 +169,7 @@ class NodeActions:
             node = tx.view.nodes.find(ref)
             if node.status.state is NodeState.READY:
                 name = node.description.hostname or node.id
-                raise FailedPrecondition(f"node {name} is in the swarm: only one that is away can be readmitted")
+                raise FailedPrecondition(f"node {name} is in the swarm: only one that is down can be readmitted")
             changed = replace(node, readmit_until=tx.now + READMISSION)
             tx.update(changed)
             return changed

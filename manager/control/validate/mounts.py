@@ -114,7 +114,7 @@ def _check_name(name: str) -> None:
         raise InvalidArgument(
             f'invalid volume name "{excerpt(name)}": it must have 2 to {_MAX_NAME} of the characters '
             "a-z, A-Z, 0-9, _, . and -, the first a letter or a digit; "
-            "the path of a folder of the host begins with /"
+            "the path of a host directory begins with /"
         )
 
 

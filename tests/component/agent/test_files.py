@@ -119,7 +119,7 @@ async def test_a_task_with_secrets_is_rejected_if_its_host_cannot_mount_them(tmp
     folders.failure = OSError(1, "Operation not permitted")
     async with bench(tmp_path, folders=folders, assigned=[secret, task]) as b:
         await b.reaches(task, S.REJECTED)
-        assert b.err(task) == "cannot put secrets and configs in place: Operation not permitted"
+        assert b.err(task) == "cannot write secrets and configs: Operation not permitted"
 
 
 async def test_after_a_restart_running_tasks_go_on_and_new_ones_wait_for_the_full_set(tmp_path: Path) -> None:

@@ -98,7 +98,7 @@ async def test_a_task_runs_and_each_step_is_reported_in_order(node: Node, leader
 
 async def test_the_egress_network_exists_before_the_first_task(node: Node, leader: FakeDispatcher) -> None:
     async with node.running(leader):
-        await until(lambda: node.engine.count("egress") == 1, "the network that leads out of the host")
+        await until(lambda: node.engine.count("egress") == 1, "the egress network")
 
 
 async def test_the_leader_gets_the_description_of_a_host_and_its_changes(

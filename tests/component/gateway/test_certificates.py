@@ -85,7 +85,7 @@ async def test_nodes_that_are_away_are_named_and_not_waited_for(swarm: Swarm) ->
     swarm.control.nodes[away.id] = replace(away, status=NodeStatus(state=NodeState.DOWN))
     out, _ = await asyncio.gather(pyswarm(swarm.rig, "swarm", "ca", "--rotate"), swarm.rotate(away="h2"))
     assert "rotated TLS certificates: 1/2 nodes\n" in out
-    assert "Nodes that are away follow when they come back: h2\n" in out
+    assert "Nodes that are down follow when they return: h2\n" in out
     shown = "{{.Hostname}}: {{.TLSStatus}}"
     assert await pyswarm(swarm.rig, "node", "ls", "--format", shown) == "h1: Ready\nh2: Needs Rotation\n"
     assert await docker(swarm.rig, "node", "ls", "--format", shown) == "h1: Ready\nh2: Needs Rotation\n"

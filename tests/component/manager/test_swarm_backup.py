@@ -82,7 +82,7 @@ async def test_a_backup_waits_for_an_election_and_leaves_no_incomplete_file(rig:
 @pytest.mark.parametrize(
     ("argv", "said"),
     [
-        (["backup", "--keep", "7", "nowhere"], "--keep needs a folder, and nowhere is not one"),
+        (["backup", "--keep", "7", "nowhere"], "--keep needs a directory, and nowhere is not one"),
         (["backup", "/nowhere/file"], "cannot write /nowhere/file"),
         (["restore", "/nowhere/file"], "cannot read /nowhere/file: No such file or directory"),
         (["restore", "/etc/hostname"], "/etc/hostname is not a backup of a swarm"),

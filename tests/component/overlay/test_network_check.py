@@ -81,7 +81,7 @@ async def test_the_command_fails_only_for_problems_that_were_not_repaired(tmp_pa
         status, out, err = await pyswarm()
         assert (status, err) == (0, "")
         assert out.splitlines()[-1] == (
-            "2 of 2 ways between 2 hosts work, 0 questions to containers of other hosts, 7 entries compared, "
+            "2 of 2 ways between 2 hosts work, 0 probes of containers on other hosts, 7 entries compared, "
             "1 repaired in the last five minutes"
         )
         assert await pyswarm("--quiet") == (0, "", "")

@@ -91,10 +91,10 @@ FOUND = {"/": True, "/dir": True, "/file": False}
         ("/new/", True, False, Target("/", "new")),
         ("/new", True, True, Target("/", "new")),
         ("/file", False, False, Target("/", "file")),
-        ("/file", True, False, "cannot copy a folder onto the file /file"),
-        ("/file/", False, False, "not a folder: /file/"),
-        ("/new/", False, False, "no such folder: /new/"),
-        ("/no/new", False, False, "no such folder: /no"),
+        ("/file", True, False, "cannot copy a directory onto the file /file"),
+        ("/file/", False, False, "not a directory: /file/"),
+        ("/new/", False, False, "no such directory: /new/"),
+        ("/no/new", False, False, "no such directory: /no"),
     ],
 )
 def test_copies_go_where_cp_puts_them(path: str, folder: bool, content_only: bool, expected: Target | str) -> None:

@@ -220,7 +220,7 @@ def test_a_network_check_that_found_only_repaired_damage_reports_no_trouble() ->
     assert troubles(found) == []
     found["Nodes"][0]["Asked"] = 5  # missing from the other, as with a manager of the first release
     assert verdict(found) == (
-        "2 of 2 ways between 2 hosts work, 5 questions to containers of other hosts, 20 entries compared, "
+        "2 of 2 ways between 2 hosts work, 5 probes of containers on other hosts, 20 entries compared, "
         "2 repaired in the last five minutes"
     )
 

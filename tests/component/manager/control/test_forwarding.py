@@ -98,7 +98,7 @@ async def test_a_stale_read_is_answered_by_any_manager_without_a_leader(three: T
 async def test_a_manager_that_has_no_state_yet_refuses_stale_reads(three: TestCluster) -> None:
     late = await three.add_manager()
     client = three.client(manager=three.managers.index(late)).reading(stale=True)
-    with pytest.raises(Unavailable, match="started while nobody leads"):
+    with pytest.raises(Unavailable, match="restarted without a leader"):
         await client.list_services()
 
 
@@ -353,8 +353,8 @@ async def test_a_leader_of_the_first_release_gets_no_spec_that_it_cannot_read_co
     )
     client = three.client(manager=1)
     plain = ConfigSpec(name="conf", data=b"x")
-    with pytest.raises(FailedPrecondition, match=r"on every manager: upgrade the one that leads, at .*, first$"):
+    with pytest.raises(FailedPrecondition, match=r"on every manager: upgrade the leader, at .*, first$"):
         await client.create_config(replace(plain, templating=Driver(name="golang")))
-    with pytest.raises(FailedPrecondition, match="upgrade the one that leads"):
+    with pytest.raises(FailedPrecondition, match="upgrade the leader"):
         await client.update_cluster(spec=ClusterSpec(raft=RaftSettings(snapshot_interval=7)))
     assert (await client.create_config(plain)).spec == plain

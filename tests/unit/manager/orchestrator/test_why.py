@@ -113,7 +113,7 @@ def test_why_says_when_no_restarts_are_left() -> None:
     end = "non-zero exit (3); not restarted: restarted twice already"
     assert said(task("failed", "x", ago_s=40), *tasks, last).endswith(f"failed 4 times: {end}")
     former = task("running", ago_s=90)
-    assert said(former, last).endswith(f"{end}; the task before it goes on")
+    assert said(former, last).endswith(f"{end}; the previous task keeps running")
     done = task("complete", message="finished", stop_reason=act.NOT_RESTARTED + "it completed")
     assert said(done) == "complete: finished; not restarted: it completed"
 
