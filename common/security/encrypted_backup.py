@@ -2,8 +2,8 @@
 
     file = magic, length, head, encrypted backup
 
-The passphrase is one that an operator chose or, if the swarm locks its managers, their unlock key. ``head`` says
-which, as a file may be needed years later.
+The passphrase is one that an operator chose, the unlock key of a swarm that locks its managers, or in a backup
+store the recovery key. ``head`` says which, as a file may be needed years later.
 """
 
 import os
@@ -23,7 +23,7 @@ _SCRYPT_COST = 2**16
 #: The year 3000, beyond which not every system can show a date.
 _LATEST_DATE_S = 32_503_680_000
 
-OpenedBy = Literal["passphrase", "unlock key"]
+OpenedBy = Literal["passphrase", "unlock key", "recovery key"]
 
 
 class Lock(msgspec.Struct, frozen=True):

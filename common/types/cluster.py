@@ -4,6 +4,7 @@ from datetime import datetime
 from typing import Annotated
 
 from pyswarm.common.plain_options import PLAIN_OPTIONS
+from pyswarm.common.types.backup_store import BackupStores
 from pyswarm.common.types.base import EPOCH, Object, Since, Version
 from pyswarm.common.types.ca import CASettings, RootRotation
 from pyswarm.common.types.container import Driver
@@ -119,6 +120,8 @@ class Cluster(Object, frozen=True):
     #: The newest format that every manager was seen to read, from format 3 on. Storing it raises the store's
     #: format, so that a manager that is down later blocks no change.
     manager_format: Annotated[int, Since(3)] = 0
+    #: The S3 stores of backups, and the recovery key.
+    backup_stores: Annotated[BackupStores, Since(3)] = BackupStores()
 
     def __repr__(self) -> str:
         return f"Cluster(id={self.id!r}, version={self.version.index})"

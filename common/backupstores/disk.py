@@ -1,0 +1,98 @@
+"""A store in a directory of a node's disk."""
+
+import errno
+import os
+import shutil
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from pyswarm.common.errors import FailedPrecondition, NotFound
+
+#: Files are written here and then renamed, so that restic never sees a part of one.
+_INCOMING = ".incoming"
+
+
+class DiskStore:
+    """An ``ObjectStore`` that takes at most what ``free_bytes`` returns. ``host`` is for messages."""
+
+    def __init__(self, directory: Path, host: str, free_bytes: Callable[[], int]) -> None:
+        self._directory = directory
+        self._name = f"the backup store on {host} ({directory})"
+        self._free_bytes = free_bytes
+
+    def remove_unfinished(self) -> None:
+        """Removes what a crash left of files that were being written."""
+        shutil.rmtree(self._directory / _INCOMING, ignore_errors=True)
+
+    def put(self, key: str, data: bytes) -> None:
+        path, incoming = self._directory / key, self._directory / _INCOMING
+        with self._errors():
+            self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+            # Deleting backups needs a lock, so it has to fit into a store that takes nothing else.
+            if "/locks/" not in key and len(data) > self._free_bytes():
+                raise OSError(errno.ENOSPC, "")
+            _make_directory(incoming)
+            _make_directory(path.parent)
+            descriptor, temporary = tempfile.mkstemp(dir=incoming)
+            try:
+                with open(descriptor, "wb") as file:
+                    file.write(data)
+                    file.flush()
+                    os.fsync(descriptor)
+                os.replace(temporary, path)
+            finally:
+                Path(temporary).unlink(missing_ok=True)
+            _sync(path.parent)
+
+    def get(self, key: str, offset: int = 0, length: int = 0) -> bytes:
+        with self._errors(missing=key), (self._directory / key).open("rb") as file:
+            file.seek(offset)
+            return file.read(length or -1)
+
+    def size(self, key: str) -> int:
+        with self._errors(missing=key):
+            return (self._directory / key).stat().st_size
+
+    def sizes(self, directory: str) -> dict[str, int]:
+        found = {}
+        with self._errors():
+            for path in (self._directory / directory).rglob("*"):
+                with suppress(FileNotFoundError):  # a lock that was just released
+                    if path.is_file():
+                        found[str(path.relative_to(self._directory))] = path.stat().st_size
+        return found
+
+    def delete(self, key: str) -> None:
+        with self._errors():
+            (self._directory / key).unlink(missing_ok=True)
+
+    @contextmanager
+    def _errors(self, missing: str = "") -> Iterator[None]:
+        try:
+            yield
+        except OSError as exc:
+            if missing and exc.errno == errno.ENOENT:
+                raise NotFound(f"{self._name} has no {missing}") from exc
+            if exc.errno in (errno.ENOSPC, errno.EDQUOT):
+                raise FailedPrecondition(
+                    f"{self._name} is full: free space there, remove backups, or add an S3 store"
+                ) from exc
+            raise FailedPrecondition(f"cannot use {self._name}: {exc.strerror}") from exc
+
+
+def _make_directory(path: Path) -> None:
+    """Makes a directory and its parents, so that they survive a power cut."""
+    if not path.is_dir():
+        _make_directory(path.parent)
+        path.mkdir(mode=0o700, exist_ok=True)
+        _sync(path.parent)
+
+
+def _sync(directory: Path) -> None:
+    descriptor = os.open(directory, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

@@ -1,0 +1,119 @@
+"""The requests that restic makes of a repository: which are allowed, and what each does to a store."""
+
+import hashlib
+import re
+from collections.abc import AsyncIterable
+from contextlib import suppress
+from typing import Annotated, Literal
+
+import msgspec
+
+from pyswarm.common.backupstores.keys import repository_path
+from pyswarm.common.backupstores.objects import ObjectStore
+from pyswarm.common.errors import InvalidArgument, NotFound, PermissionDenied
+from pyswarm.common.types.backup_store import RepositoryAccess, RepositoryGrant
+
+#: A file is in memory while it is checked and passed on. restic's packs have about 16 MiB.
+MAX_FILE_BYTES = 128 * 1024**2
+
+#: The managers' stream services: for nodes that make requests, and for the node whose disk has the repository.
+RELAY_SERVICE, DISK_SERVICE = "repository.relay", "repository.disk"
+#: The query that has a node carry out a ``DiskRequest``.
+DISK_QUERY = "repository.request"
+
+Verb = Literal["list", "size", "get", "put", "delete"]
+FileType = Literal["config", "data", "index", "keys", "locks", "snapshots"]
+_Position = Annotated[int, msgspec.Meta(ge=0, le=MAX_FILE_BYTES)]
+_NAME = re.compile("[0-9a-f]{64}")
+_VOLUME_ID = re.compile("[A-Za-z0-9][A-Za-z0-9_.-]*")
+
+
+class Request(msgspec.Struct, frozen=True):
+    """``name`` is the SHA-256 of the file's content; lists and the config have none. ``offset`` and ``length``
+    are the range to get."""
+
+    verb: Verb
+    type: FileType
+    name: str = ""
+    offset: _Position = 0
+    length: _Position = 0
+
+
+class RelayRequest(msgspec.Struct, frozen=True):
+    """Opens a stream to a manager. The node sends the request's body, and then reads the result."""
+
+    grant: RepositoryGrant
+    request: Request
+
+
+class DiskRequest(msgspec.Struct, frozen=True):
+    """A request that the leader has authorized. The node opens a stream with ``id`` to the manager at ``addr``,
+    reads the body, and sends the result."""
+
+    id: str
+    addr: str
+    volume_id: str
+    request: Request
+
+
+def authorize(request: Request, access: RepositoryAccess) -> None:
+    """Raises PermissionDenied unless ``access`` allows the request, and InvalidArgument for a malformed one."""
+    is_named = request.verb != "list" and request.type != "config"
+    if not (_NAME.fullmatch(request.name) if is_named else not request.name):
+        raise InvalidArgument("this is not the name of a file in a restic repository")
+    if request.verb in ("list", "size", "get") or request.type == "locks" or access is RepositoryAccess.DELETE:
+        return
+    if request.verb == "delete":
+        raise PermissionDenied("this node may not delete backups")
+    if access is RepositoryAccess.READ:
+        raise PermissionDenied("this node may only read the backups of this volume")
+
+
+def execute(store: ObjectStore, volume_id: str, request: Request, body: bytes) -> bytes:
+    """Carries out a request that ``authorize`` has allowed, in the repository of a volume. Blocks.
+
+    Returns the content for ``get``, the decimal number for ``size``, and restic's JSON for ``list``.
+    """
+    if not _VOLUME_ID.fullmatch(volume_id):
+        raise InvalidArgument("this is not the identity of a volume")
+    root = repository_path(volume_id)
+    # restic's own layout, so that it reads the store directly too.
+    subdirectory = request.name[:2] if request.type == "data" else ""
+    key = "/".join(filter(None, (root, request.type, subdirectory, request.name)))
+    match request.verb:
+        case "list":
+            files = ((found.rpartition("/")[2], size) for found, size in store.sizes(key).items())
+            return msgspec.json.encode([{"name": n, "size": size} for n, size in files if _NAME.fullmatch(n)])
+        case "size":
+            return str(store.size(key)).encode()
+        case "get":
+            return store.get(key, request.offset, request.length or MAX_FILE_BYTES)
+        case "put":
+            _refuse_changes(store, root, request, body)
+            store.put(key, body)
+        case "delete":
+            store.delete(key)
+    return b""
+
+
+def _refuse_changes(store: ObjectStore, root: str, request: Request, body: bytes) -> None:
+    """A file can be written again only with the same content, which makes retries safe and repairs a cut one."""
+    if request.type != "config" and hashlib.sha256(body).hexdigest() != request.name:
+        raise InvalidArgument("the content of a file does not match its name")
+    if request.type in ("config", "keys"):
+        # restic tries only so many keys, so adding useless ones would lock everybody out.
+        with suppress(NotFound):
+            config = store.get(f"{root}/config")
+            if config and (request.type == "keys" or body != config):
+                raise PermissionDenied("the config and keys of an existing repository cannot be changed")
+
+
+async def read_file(pieces: AsyncIterable[bytes]) -> bytes:
+    """Joins the pieces of a repository's file. Raises InvalidArgument if it is too large."""
+    received, size = [], 0
+    async for piece in pieces:
+        size += len(piece)
+        if size > MAX_FILE_BYTES:
+            raise InvalidArgument(f"a file of a repository may have at most {MAX_FILE_BYTES // 1024**2} MiB")
+        received.append(piece)
+    return b"".join(received)

@@ -1,0 +1,124 @@
+"""Serves one repository to a local restic, in its REST protocol on a loopback port."""
+
+import asyncio
+import hmac
+import re
+import secrets
+from base64 import b64encode
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from contextlib import asynccontextmanager
+from typing import Any, TypeVar, get_args
+
+import msgspec
+from aiohttp import web
+
+from pyswarm.common.backupstores.requests import FileType, Request, read_file
+from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError
+from pyswarm.common.runtime.clock import Clock
+
+T = TypeVar("T")
+
+#: Takes a request and its body to the store, and returns what ``requests.execute`` returned there.
+Send = Callable[[Request, bytes], Awaitable[bytes]]
+
+#: For how long a request is retried while the store or the leader is away. restic's own retries would go on for
+#: many minutes, and end without the reason.
+RETRY_FOR_S = 20.0
+_RETRY_INTERVAL_S = 1.0
+_VERBS = {"HEAD": "size", "GET": "get", "POST": "put", "DELETE": "delete"}
+_RANGE = re.compile(r"bytes=([0-9]{1,12})-([0-9]{0,12})")
+_LIST_TYPE = "application/vnd.x.restic.rest.v2"
+
+
+class ServedRepository:
+    """``url`` and ``password`` are restic's ``RESTIC_REPOSITORY`` and ``RESTIC_PASSWORD``."""
+
+    def __init__(self, url: str, password: str, failure: "asyncio.Future[PyswarmError]") -> None:
+        self.url = url
+        self.password = password
+        self._failure = failure
+
+    async def guard(self, work: Coroutine[Any, Any, T]) -> T:
+        """Runs ``work``, which uses restic. If a request fails for good, cancels it and raises the store's error.
+
+        restic's exit code is not enough: ``forget`` ends with 0 although the store refused.
+        """
+        task = asyncio.ensure_future(work)
+        try:
+            await asyncio.wait((task, self._failure), return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            task.cancel()
+            await asyncio.gather(task, return_exceptions=True)
+        if self._failure.done():
+            raise self._failure.result()
+        return task.result()
+
+
+@asynccontextmanager
+async def serve_repository(send: Send, password: str, clock: Clock) -> AsyncIterator[ServedRepository]:
+    """Listens until the block ends. Other users of the host can connect too, so the URL has a password."""
+    login = f"restic:{secrets.token_hex(16)}"
+    handler = _Handler(send, login, clock)
+    runner = web.ServerRunner(web.Server(handler.handle, access_log=None), shutdown_timeout=0.1)
+    await runner.setup()
+    try:
+        await web.TCPSite(runner, "127.0.0.1", 0).start()
+        yield ServedRepository(
+            f"rest:http://{login}@127.0.0.1:{runner.addresses[0][1]}/", password, handler.failure
+        )
+    finally:
+        await runner.cleanup()
+
+
+class _Handler:
+    def __init__(self, send: Send, login: str, clock: Clock) -> None:
+        self._send = send
+        self._authorization = b"Basic " + b64encode(login.encode())
+        self._clock = clock
+        self.failure: asyncio.Future[PyswarmError] = asyncio.get_running_loop().create_future()
+
+    async def handle(self, http: web.BaseRequest) -> web.Response:
+        given = http.headers.get("Authorization", "").encode(errors="replace")
+        if not hmac.compare_digest(given, self._authorization):
+            return web.Response(status=401)
+        if http.method == "POST" and http.path == "/":
+            return web.Response()  # directories are made with their first file
+        try:
+            request = parse_request(http.method, http.path, http.headers.get("Range", ""))
+            result = await self._send_with_retries(request, await read_file(http.content.iter_any()))
+        except NotFound:
+            return web.Response(status=404)
+        except PyswarmError as exc:
+            if not self.failure.done():
+                self.failure.set_result(exc)
+            return web.Response(status=exc.http_status, text=str(exc))
+        if request.verb == "size":
+            return web.Response(headers={"Content-Length": result.decode()})
+        if request.verb == "list":
+            return web.Response(body=result, content_type=_LIST_TYPE)
+        return web.Response(body=result, status=206 if "Range" in http.headers else 200)
+
+    async def _send_with_retries(self, request: Request, body: bytes) -> bytes:
+        deadline_s = self._clock.monotonic() + RETRY_FOR_S
+        while True:
+            try:
+                return await self._send(request, body)
+            except PyswarmError as exc:
+                if not exc.retryable or self._clock.monotonic() >= deadline_s:
+                    raise
+            await self._clock.sleep(_RETRY_INTERVAL_S)
+
+
+def parse_request(method: str, path: str, byte_range: str) -> Request:
+    """What an HTTP request of restic asks for. Raises InvalidArgument."""
+    file_type, _, name = path.removeprefix("/").partition("/")
+    if method not in _VERBS or file_type not in get_args(FileType):
+        raise InvalidArgument("this is not a request of restic's REST protocol")
+    verb = "list" if method == "GET" and file_type != "config" and not name else _VERBS[method]
+    fields: dict[str, object] = {"verb": verb, "type": file_type, "name": name}
+    if found := _RANGE.fullmatch(byte_range):
+        fields |= {"offset": int(found[1]), "length": int(found[2]) - int(found[1]) + 1 if found[2] else 0}
+    try:
+        return msgspec.convert(fields, Request)
+    except msgspec.ValidationError as exc:
+        raise InvalidArgument(f"restic asked for an impossible range: {exc}") from exc

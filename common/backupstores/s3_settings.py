@@ -1,0 +1,76 @@
+"""Parses the URL and the credentials of an S3 store."""
+
+import re
+from typing import NamedTuple
+
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.text import excerpt
+from pyswarm.common.text_files import text_of
+from pyswarm.common.types.backup_store import S3Credentials
+
+MAX_URL_CHARS = 500
+_URL = re.compile(
+    r"(?P<scheme>s3|s3\+http)://(?P<host>[a-z0-9][a-z0-9.-]*|\[[0-9a-f:]+\])(?::(?P<port>[0-9]{1,5}))?"
+    r"/(?P<bucket>[a-z0-9][a-z0-9._-]{1,61}[a-z0-9])(?P<prefix>(?:/[a-z0-9_-][a-z0-9._-]*)*)/?"
+    r"(?:\?region=(?P<region>[a-z0-9](?:[a-z0-9_-]{0,61}[a-z0-9])?))?",
+    re.IGNORECASE | re.ASCII,
+)
+_KEY = r"[!-~]{1,256}"
+_SETTING = re.compile(rf"(?:export\s+)?(aws_access_key_id|aws_secret_access_key)\s*=\s*({_KEY})", re.IGNORECASE)
+_PAIR = re.compile(rf"([!-9;-~]{{1,256}}):({_KEY})")
+
+
+class S3Location(NamedTuple):
+    """``endpoint`` is ``host[:port]``. ``prefix`` is empty or ends with a slash. Without a ``region``, the server
+    is asked for the bucket's."""
+
+    endpoint: str
+    uses_tls: bool
+    bucket: str
+    prefix: str
+    region: str
+
+
+def is_s3_url(text: str) -> bool:
+    """Whether the text is meant as the URL of a store, be it valid or not."""
+    return text.lower().startswith(("s3://", "s3+http://"))
+
+
+def parse_s3_url(url: str) -> S3Location:
+    """The URL always names its server: there is no default one. Raises InvalidArgument."""
+    if "@" in url:
+        raise InvalidArgument("the URL of a store must not contain credentials")
+    found = _URL.fullmatch(url) if len(url) <= MAX_URL_CHARS else None
+    if found is None or not 0 < int(found["port"] or 1) < 2**16:
+        raise InvalidArgument(
+            f'"{excerpt(url)}" is not the URL of a store: use s3://HOST[:PORT]/BUCKET[/PREFIX][?region=REGION], '
+            "or s3+http:// for a server without TLS"
+        )
+    return S3Location(
+        endpoint=found["host"].lower() + (f":{found['port']}" if found["port"] else ""),
+        uses_tls=found["scheme"].lower() == "s3",
+        bucket=found["bucket"],
+        prefix=(found["prefix"] + "/").lstrip("/"),
+        region=found["region"] or "",
+    )
+
+
+def parse_credentials(content: bytes, source: str) -> S3Credentials:
+    """Reads ``ACCESS_KEY:SECRET_KEY``, an env file with AWS's two variables, or AWS's ``credentials`` file with
+    one profile. Raises InvalidArgument, which names the ``source`` and quotes nothing of it."""
+    try:
+        lines = [line.strip() for line in text_of(content).splitlines() if line.strip()]
+    except UnicodeDecodeError:
+        lines = []
+    settings = [(found[1].lower(), found[2].strip("\"'")) for found in map(_SETTING.fullmatch, lines) if found]
+    values = dict(settings)
+    if len(settings) > len(values):
+        raise InvalidArgument(f"{source} has several S3 keys: keep only one")
+    if len(values) == 2 and all(values.values()):
+        return S3Credentials(access_key=values["aws_access_key_id"], secret_key=values["aws_secret_access_key"])
+    if not values and len(lines) == 1 and (pair := _PAIR.fullmatch(lines[0])):
+        return S3Credentials(access_key=pair[1], secret_key=pair[2])
+    raise InvalidArgument(
+        f"{source} has no S3 key: it needs the line ACCESS_KEY:SECRET_KEY, "
+        "or the lines AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=..."
+    )

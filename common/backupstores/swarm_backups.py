@@ -1,0 +1,82 @@
+"""The swarm's own backups in a store: the files of ``pyswarm swarm backup``, encrypted with the recovery key.
+
+The functions that take a store block.
+"""
+
+import re
+from collections.abc import Sequence
+from datetime import UTC, datetime, timedelta
+from typing import NamedTuple
+
+from pyswarm.common.backup_file import decode_backup
+from pyswarm.common.backupstores.keys import swarm_id
+from pyswarm.common.backupstores.objects import ObjectStore
+from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
+from pyswarm.common.security.encrypted_backup import decrypt_backup, encrypt_backup, lock_of
+
+#: The newest backups are kept, and the last one of each of the latest days on which there were any.
+KEEP_NEWEST, KEEP_DAYS = 5, 30
+_DIRECTORY = "swarms"
+_NAME_FORMAT = "swarm-%Y%m%d-%H%M%S.backup"
+_KEY = re.compile(rf"{_DIRECTORY}/[0-9a-f]{{16}}/(swarm-\d{{8}}-\d{{6}}\.backup)")
+
+
+class SwarmBackup(NamedTuple):
+    """A decrypted backup. ``warnings`` name newer ones that are damaged."""
+
+    content: bytes
+    saved_at: datetime
+    warnings: list[str]
+
+
+def saved_times(store: ObjectStore, recovery_key: str) -> list[datetime]:
+    """When the swarm's backups in the store were made, oldest first."""
+    found = map(_KEY.fullmatch, store.sizes(f"{_DIRECTORY}/{swarm_id(recovery_key)}"))
+    return sorted(datetime.strptime(key[1], _NAME_FORMAT).replace(tzinfo=UTC) for key in found if key)
+
+
+def outdated(times: Sequence[datetime]) -> list[datetime]:
+    """Which of the backups, given oldest first, are not kept."""
+    last_of_days = list({time.date(): time for time in times}.values())
+    kept = {*times[-KEEP_NEWEST:], *last_of_days[-KEEP_DAYS:]}
+    return [time for time in times if time not in kept]
+
+
+def save(store: ObjectStore, recovery_key: str, content: bytes, now: datetime) -> None:
+    """Adds a backup, and then removes those that are outdated."""
+    times = saved_times(store, recovery_key)
+    # The newest has to be the last by name, even if the previous leader's clock was ahead.
+    time = max([now.replace(microsecond=0), *(last + timedelta(seconds=1) for last in times[-1:])])
+    store.put(_key(recovery_key, time), encrypt_backup(content, recovery_key, "recovery key", now.timestamp()))
+    for old in outdated([*times, time]):
+        store.delete(_key(recovery_key, old))
+
+
+def load_newest(store: ObjectStore, recovery_key: str) -> SwarmBackup:
+    """The newest backup that is not damaged. Raises NotFound if there is none for this key."""
+    times = saved_times(store, recovery_key)
+    if not times:
+        if any(map(_KEY.fullmatch, store.sizes(_DIRECTORY))):
+            raise NotFound("wrong recovery key: the store has backups of a swarm, but none that this key opens")
+        raise NotFound("the store has no backup of a swarm: check the bucket and the prefix in its URL")
+    warnings: list[str] = []
+    for time in reversed(times):
+        key = _key(recovery_key, time)
+        try:
+            return SwarmBackup(_opened(store.get(key), recovery_key, key), time, warnings)
+        except InvalidArgument:
+            warnings.append(f"{key} is damaged, and was skipped")
+    raise FailedPrecondition(f"all {len(times)} backups of the swarm in the store are damaged")
+
+
+def _opened(stored: bytes, recovery_key: str, name: str) -> bytes:
+    # Otherwise, whoever can write to the store could make new hosts run a swarm of their own.
+    if lock_of(stored, name) is None:
+        raise InvalidArgument(f"{name} is not encrypted")
+    content = decrypt_backup(stored, recovery_key, name)
+    decode_backup(content, name)
+    return content
+
+
+def _key(recovery_key: str, time: datetime) -> str:
+    return f"{_DIRECTORY}/{swarm_id(recovery_key)}/{time.strftime(_NAME_FORMAT)}"
