@@ -1,6 +1,7 @@
 """Removes images of this host, except those that services need and no registry is known to have."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from typing import Any
 
 import grpc
@@ -10,9 +11,10 @@ from msgspec.structs import replace
 from pyswarm.agent.engine import ImageStore
 from pyswarm.agent.engine.localimages import ancestors_of
 from pyswarm.common.docker.image import with_tag
+from pyswarm.common.docker.image_needs import Need, spared
 from pyswarm.common.errors import NodeRemoved, PyswarmError, Unavailable
 from pyswarm.common.security.tls import TLSIdentity
-from pyswarm.common.types import ImageFilter, ImageInfo, ImagesPruned
+from pyswarm.common.types import ImageFilter, ImageInfo, ImagesPruned, Task
 from pyswarm.common.types.image import RemovalCheck
 from pyswarm.proto.errors import error_from_rpc
 from pyswarm.proto.v1 import images_pb2 as pb
@@ -24,7 +26,7 @@ NEEDED_TIMEOUT_S, LAST_COPY_TIMEOUT_S = 5.0, 25.0
 
 class ImageRemoval:
     """``managers`` returns the addresses of the managers, the leader's first: it has the newest services, and
-    knows which copies other nodes are removing. Every method raises Unavailable if no manager answers."""
+    knows which copies other nodes are removing."""
 
     def __init__(
         self, store: ImageStore, identity: Callable[[], TLSIdentity], managers: Callable[[], Sequence[str]]
@@ -32,15 +34,26 @@ class ImageRemoval:
         self._store = store
         self._identity = identity
         self._managers = managers
+        self._tasks: Callable[[], Iterable[Task]] = tuple
+
+    def protect_tasks(self, tasks: Callable[[], Iterable[Task]]) -> None:
+        """``tasks`` returns this node's. While no manager answers, only their images are kept, so that a host that
+        is cut off can still free its disk."""
+        self._tasks = tasks
 
     async def prune(self, wanted: ImageFilter) -> ImagesPruned:
-        """Removes the images that pass the filters, and that no container and no service needs."""
+        """Removes the images that pass the filters, and that no container and no service needs. Raises
+        Unavailable if no manager answers."""
         return await self._store.prune(wanted, await self._needed(await self._store.every()))
 
     async def prune_if_any_is_needed(self, wanted: ImageFilter) -> ImagesPruned | None:
         """Does the same as ``prune``. Returns None instead if the engine's own prune would remove nothing that a
         service needs."""
-        needed = await self._needed(await self._store.every())
+        images = await self._store.every()
+        try:
+            needed = await self._needed(images)
+        except Unavailable:
+            needed = spared(images, _needs_of(self._tasks()))
         return await self._store.prune(wanted, needed) if needed else None
 
     async def check(self, ref: str) -> RemovalCheck:
@@ -53,11 +66,17 @@ class ImageRemoval:
         if with_tag(ref) in image.names and len(image.names) > 1:
             # Only this name is removed, and the content stays.
             image = replace(image, key="", names=(with_tag(ref),))
-        if service := (await self._needed([image], last_copy=True)).get(image.id):
-            return RemovalCheck(needed_by=service)
         ancestors = ancestors_of(image.id, images)
         nameless = [other for other in images if other.id in ancestors and not other.names]
-        return RemovalCheck(keeps_parents=bool(nameless and await self._needed(nameless)))
+        needed = spared([image, *nameless], _needs_of(self._tasks()))
+        with suppress(Unavailable):
+            # The quick question comes first, so that an unreachable manager costs only the short timeout.
+            needed = await self._needed([image, *nameless])
+            if image.id in needed:
+                needed[image.id] = (await self._needed([image], last_copy=True)).get(image.id, "")
+        if service := needed.pop(image.id, ""):
+            return RemovalCheck(needed_by=service)
+        return RemovalCheck(keeps_parents=bool(needed))
 
     async def _needed(self, images: Sequence[ImageInfo], *, last_copy: bool = False) -> dict[str, str]:
         """For the id of each image that has to stay, a service that needs it."""
@@ -79,12 +98,13 @@ class ImageRemoval:
                     )
         if is_unprotected:
             return {}
-        raise cannot_tell(str(failure))
+        raise Unavailable(f"cannot find out which images services need: {failure}; try again later")
 
 
-def cannot_tell(reason: str) -> Unavailable:
-    """The error for a removal of images while no manager can be asked."""
-    return Unavailable(
-        f"cannot find out which images services need: {reason}; "
-        "try again later, or remove images with 'docker rmi --force'"
-    )
+def _needs_of(tasks: Iterable[Task]) -> list[Need]:
+    """The images without a registry's digest that tasks run, or are about to."""
+    return [
+        Need(task.service_name, with_tag(name), task.image_key)
+        for task in tasks
+        if task.is_wanted and not task.is_attachment and "@" not in (name := task.spec.container_spec.image)
+    ]

@@ -79,6 +79,7 @@ class Worker:
         self._reports = reports
         self._managers: dict[str, TaskManager | AttachmentManager] = {}
         metrics.count_tasks(lambda: [manager.state for manager in list(self._managers.values())])
+        images.removal.protect_tasks(lambda: [manager.task for manager in self._managers.values()])
         self._attaching: dict[str, asyncio.Event] = {}
         self._known_networks: set[str] = set()
         self._allowed = False

@@ -9,7 +9,7 @@ import msgspec
 from prometheus_client import CollectorRegistry
 
 from pyswarm.agent.engine import DockerEngine, EngineError
-from pyswarm.agent.image_removal import ImageRemoval, cannot_tell
+from pyswarm.agent.image_removal import ImageRemoval
 from pyswarm.agent.secrets_configs import remove_leftover_files
 from pyswarm.common.backup_file import decode_backup
 from pyswarm.common.errors import FailedPrecondition, SwarmLocked, Unavailable, WrongMembership
@@ -123,6 +123,8 @@ class NodeService:
         settle(self._folders.manager, done=membership is not None)
         if membership is not None:
             self._current.resume(membership)
+            if membership.role == "worker" and (self._folders.manager.exists() or self._folders.etcd.exists()):
+                self._current.remove_manager_data()  # a crash interrupted the demotion
             await self._current.run()
         elif not await self._has_containers():
             await asyncio.to_thread(remove_leftover_files, self._folders.run)
@@ -193,15 +195,11 @@ class NodeService:
         return await removal.check(ref) if removal is not None else RemovalCheck()
 
     def _image_removal(self) -> ImageRemoval | None:
-        """None while this host is in no swarm."""
-        if self._current.membership is None or self._current.is_removed:
-            return None
+        """None while this host is in no swarm, or has not started."""
         try:
-            return self._current.agent.image_removal
-        except FailedPrecondition as exc:
-            raise cannot_tell(
-                "the swarm is locked" if self._current.is_locked else "this node has not started"
-            ) from exc
+            return None if self._current.is_removed else self._current.agent.image_removal
+        except FailedPrecondition:
+            return None
 
     async def init(self, options: InitOptions) -> str:
         """Starts a new cluster with this node as its first manager. Returns the node's id."""

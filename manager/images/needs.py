@@ -3,9 +3,9 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from datetime import datetime
-from typing import NamedTuple
 
 from pyswarm.common.docker.image import with_tag
+from pyswarm.common.docker.image_needs import Need, spared
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import ImageInfo, timestamp
@@ -16,18 +16,6 @@ from pyswarm.manager.state import Store, View
 REMOVING_S = 60.0
 #: How long the nodes may take to list their images. Callers wait longer.
 LIST_TIMEOUT_S = 20.0
-
-
-class Need(NamedTuple):
-    """An image that a service needs. Without a ``key``, it is whatever has the ``name``."""
-
-    service: str
-    name: str
-    key: str
-
-    def is_met_by(self, image: ImageInfo) -> bool:
-        """Whether the image is a copy of the one that is needed."""
-        return image.key == self.key if self.key else self.name in image.names
 
 
 def needs_in(view: View, now: datetime) -> Iterator[Need]:
@@ -57,17 +45,9 @@ class ImageNeeds:
     def needed(self, images: Sequence[ImageInfo]) -> dict[str, str]:
         """For the id of each image that a prune has to spare, a service that needs it.
 
-        Every copy is spared, because hosts often prune at the same time and any of them may fail. So is an image
-        that only has the needed name: a host with other processors runs its own build.
+        Every copy is spared, because hosts often prune at the same time and any of them may fail.
         """
-        needs = list(needs_in(self._store.view, timestamp(self._clock.now())))
-        by_key = {need.key: need.service for need in needs if need.key}
-        by_name = {need.name: need.service for need in needs}
-        found = {
-            image.id: by_key.get(image.key) or next(filter(None, map(by_name.get, image.names)), "")
-            for image in images
-        }
-        return {image_id: service for image_id, service in found.items() if service}
+        return spared(images, list(needs_in(self._store.view, timestamp(self._clock.now()))))
 
     async def last_copy_of(self, node_id: str, image: ImageInfo) -> str:
         """The service for which this node has the last copy; empty if the node may remove the image."""

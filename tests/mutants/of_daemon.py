@@ -30,6 +30,14 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{ROLES}::test_a_node_changes_its_role_in_the_right_order",
     ),
     safeguard(
+        "worker-keeps-manager-data",
+        "a demoted node keeps no secrets of the swarm, even after a crash",
+        "daemon/membership/init_join_leave.py",
+        "self._current.remove_manager_data()",
+        "pass",
+        f"{ROLES}::test_the_next_start_removes_what_a_crash_during_a_demotion_left",
+    ),
+    safeguard(
         "restored-in-an-old-term",
         "a restored swarm's leader is later than every one that there was after the backup",
         "daemon/membership/restore.py",

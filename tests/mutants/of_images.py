@@ -81,6 +81,14 @@ MUTANTS: tuple[Mutant, ...] = (
         "component/manager/images/test_image_removal.py::test_of_nodes_that_remove_an_image_at_the_same_time_one_has_to_keep_it",
     ),
     safeguard(
+        "cut-off-node-prunes-everything",
+        "a node that reaches no manager keeps the images of its tasks",
+        "agent/image_removal.py",
+        "needed = spared(images, _needs_of(self._tasks()))",
+        "needed = {}",
+        "component/manager/images/test_image_removal.py::test_while_no_manager_answers_only_the_images_of_the_nodes_own_tasks_are_spared",
+    ),
+    safeguard(
         "nobody-asked-before-leading",
         "a leader that cannot ask nodes yet has the request repeated",
         "manager/nodequery/broker.py",

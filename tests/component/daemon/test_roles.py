@@ -20,7 +20,7 @@ from pyswarm.daemon.membership.former_nodes import proofs_for
 from pyswarm.daemon.membership.init_join_leave import NodeService
 from pyswarm.daemon.membership.role_follower import ROLE_RETRY_S, RoleFollower
 from pyswarm.daemon.membership.running import RunningMembership
-from pyswarm.daemon.membership.state import Folders, Membership, load_membership
+from pyswarm.daemon.membership.state import Folders, Membership, load_membership, save_membership
 
 WORKER = Membership(node_id="n1", cluster_id="c1", role="worker", advertise_addr="192.0.2.1")
 MANAGER = replace(WORKER, role="manager")
@@ -55,6 +55,9 @@ class ScriptedNode:
 
     def adopt(self, membership: Membership) -> None:
         self._step(f"adopt {membership.role}")
+        self.membership = membership
+
+    def resume(self, membership: Membership) -> None:
         self.membership = membership
 
     async def run(self) -> None:
@@ -286,6 +289,26 @@ async def test_a_node_that_has_joined_but_cannot_go_on_ends_its_tasks_and_is_in_
         with pytest.raises(OSError, match="Too many open files"):
             await service._begin(WORKER, Pki().identity("worker"), bootstrap=False)
         assert node.steps[node.steps.index(step) + 1 :] == ["leave", "halt", "forget", "give back host"]
+
+
+@pytest.mark.parametrize(
+    ("membership", "left", "steps"),
+    [
+        (WORKER, "manager", ["remove data", "run as worker"]),
+        (WORKER, "etcd", ["remove data", "run as worker"]),
+        (WORKER, "agent", ["run as worker"]),
+        (MANAGER, "manager", ["run as manager"]),
+    ],
+)
+async def test_the_next_start_removes_what_a_crash_during_a_demotion_left(
+    membership: Membership, left: str, steps: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node, folders = ScriptedNode(None), Folders(str(tmp_path / "data"), str(tmp_path / "run"))
+    (folders.data / left).mkdir(parents=True)
+    save_membership(folders, membership)
+    async with serving(node, VirtualClock(), tmp_path, monkeypatch) as service:
+        await service.start()
+        assert node.steps == steps
 
 
 async def test_a_manager_that_was_removed_leaves_without_force(

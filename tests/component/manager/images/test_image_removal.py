@@ -5,10 +5,11 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
+from support.agents import a_task
 from support.image_hosts import APP, BASE, OTHER, TOP, Hosts, running
 
 from pyswarm.common.errors import Unavailable
-from pyswarm.common.types import ImageFilter, UpdateStatus
+from pyswarm.common.types import ImageFilter, TaskState, UpdateStatus
 
 ALL = ImageFilter(filters={"dangling": ("false",)})
 
@@ -73,12 +74,19 @@ async def test_an_image_that_was_built_after_its_service_was_created_is_spared_b
         assert [(await hosts[name].images.removal.check(APP)).needed_by for name in ("m1", "w1")] == ["web", ""]
 
 
-async def test_nothing_is_removed_while_no_manager_answers(tmp_path: Path) -> None:
+async def test_while_no_manager_answers_only_the_images_of_the_nodes_own_tasks_are_spared(tmp_path: Path) -> None:
     async with running(tmp_path, workers=1) as hosts:
         host = hosts["w1"]
-        host.store.add(APP, BASE)
+        removal, needed = host.images.removal, host.store.add(APP, BASE)
+        host.store.add("unused:1", OTHER)
         host.managers = ["127.0.0.1:1"]
-        for removing in (host.images.removal.prune(ALL), host.images.removal.check(APP)):
-            with pytest.raises(Unavailable, match=r"cannot find out which images services need: .* rmi --force"):
-                await removing
-        assert list(host.store.images) == [APP]
+        task = replace(a_task(host.identity.node_id, image=APP), service_name="web")
+        tasks = [task, a_task(host.identity.node_id, image="unused:1", desired=TaskState.SHUTDOWN)]
+        removal.protect_tasks(lambda: tasks[1:])
+        assert await removal.prune_if_any_is_needed(ALL) is None
+        removal.protect_tasks(lambda: tasks)
+        assert [(await removal.check(name)).needed_by for name in (APP, "unused:1")] == ["web", ""]
+        with pytest.raises(Unavailable, match="cannot find out which images services need"):
+            await removal.prune(ALL)
+        await removal.prune_if_any_is_needed(ALL)
+        assert await keys(hosts, "w1") == {needed}
