@@ -108,6 +108,9 @@ class Client:
             raise DaemonError(reply.status, text.decode(errors="replace").strip()) from exc
         if reply.status >= 400:
             message = value.get("message") if isinstance(value, dict) else None
+            if (reply.status, message) == (404, "page not found"):
+                release = server.split()[0].replace("/", " ")
+                message = f"{release} at {self.host} does not support this command: upgrade that host"
             code = reply.headers.get(ERROR_HEADER.lower(), "")
             raise DaemonError(reply.status, message or f"HTTP status {reply.status}", code)
         return value

@@ -83,17 +83,18 @@ def _named_host(flags: Mapping[str, Any]) -> str:
 
 
 def _tls_files(flags: Mapping[str, Any]) -> TlsFiles | None:
-    """Any setting of TLS turns it on, and the server's certificate is always verified."""
+    """Any setting of TLS turns it on, and only ``--tlsverify=false`` turns verification off."""
     given = [flags.get(name) for name in _TLS_FILE_FLAGS]
     variables = map(os.environ.get, ("DOCKER_TLS_VERIFY", "DOCKER_TLS", "DOCKER_CERT_PATH"))
-    if not (flags.get("tlsverify") or any(given) or any(variables)):
+    verify = flags.get("tlsverify")
+    if not (verify is not None or flags.get("tls") or any(given) or any(variables)):
         return None
     directory = os.environ.get("DOCKER_CERT_PATH") or docker_directory()
     ca, cert, key = (
         os.path.expanduser(path or os.path.join(directory, name))
         for path, name in zip(given, ("ca.pem", "cert.pem", "key.pem"), strict=True)
     )
-    return TlsFiles(ca, cert, key)
+    return TlsFiles("", cert, key, verify=False) if verify is False else TlsFiles(ca, cert, key)
 
 
 def docker_directory() -> str:

@@ -30,6 +30,8 @@ _EXIT_TIMEOUT_S = 2.0
 #: The path of a socket has at most 103 bytes on macOS, and ssh appends 17 to it.
 _MAX_TMPDIR_BYTES = 60
 _TERMINAL_SIGNALS = (signal.SIGINT, signal.SIGQUIT)
+#: These end the command without unwinding its stack.
+_FATAL_SIGNALS = (signal.SIGTERM, signal.SIGHUP)
 
 
 class SshTransport:
@@ -47,6 +49,20 @@ class SshTransport:
         #: Holds the socket of the shared connection, unless the user's configuration has one.
         self._directory = ""
         self._sessions: list[_Session] = []
+        self._replace_handlers(signal.SIG_DFL, self._die)
+
+    @staticmethod
+    def _replace_handlers(old: Any, new: Any) -> None:
+        if threading.current_thread() is threading.main_thread():
+            for number in _FATAL_SIGNALS:
+                if signal.getsignal(number) == old:
+                    signal.signal(number, new)
+
+    def _die(self, number: int, _frame: object) -> None:
+        """Takes no lock, as the interrupted code may hold it."""
+        self._end_connection()
+        signal.signal(number, signal.SIG_DFL)
+        os.kill(os.getpid(), number)
 
     def open(self, timeout_s: float) -> Stream:
         """Starts a session; the first also logs in. A failure shows when the session is read."""
@@ -87,11 +103,15 @@ class SshTransport:
             for session in self._sessions:
                 session.stop(0)
             self._sessions.clear()
-            if self._directory:
-                with suppress(OSError):
-                    _run_ssh("-F", os.devnull, "-S", self._control_path(), "-O", "exit", *self._destination)
-                shutil.rmtree(self._directory, ignore_errors=True)
+            self._end_connection()
             self._options, self._directory = [], ""
+        self._replace_handlers(self._die, signal.SIG_DFL)
+
+    def _end_connection(self) -> None:
+        if self._directory:
+            with suppress(OSError):
+                _run_ssh("-F", os.devnull, "-S", self._control_path(), "-O", "exit", *self._destination)
+            shutil.rmtree(self._directory, ignore_errors=True)
 
 
 def _run_ssh(*arguments: str) -> str:

@@ -183,7 +183,8 @@ def _reason(exc: OSError) -> str:
     if isinstance(exc, ssl.SSLCertVerificationError):
         return (
             f"its certificate is not valid: {exc.verify_message.rstrip('.')}. "
-            "Use the ca.pem of this swarm, and the manager's hostname or IP address"
+            "Use the ca.pem of this swarm, and the manager's hostname or IP address. "
+            "If the users' CA was rotated, an admin gives you new files with 'pyswarm user update --renew'"
         )
     if isinstance(exc, ssl.SSLError):
         reason = (exc.reason or str(exc)).lower().replace("_", " ")

@@ -29,66 +29,8 @@ class Entry(NamedTuple):
     alias: str = ""
 
 
-class LazyGroup(click.Group):
-    """A group that knows its commands' names and help without importing them."""
-
-    def __init__(self, *args: Any, entries: dict[str, Entry] | None = None, **kwargs: Any) -> None:
-        super().__init__(*args, **kwargs)
-        self._entries = entries or {}
-
-    def list_commands(self, ctx: click.Context) -> list[str]:
-        return [*super().list_commands(ctx), *self._entries]
-
-    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        for name, entry in self._entries.items():
-            if cmd_name in (name, *entry.alias.split()):
-                command = getattr(importlib.import_module(f"pyswarm.cli.{entry.module}"), entry.name)
-                return command if isinstance(command, click.Command) else None
-        return super().get_command(ctx, cmd_name)
-
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        rows = [(name, entry.help) for name, entry in self._entries.items()]
-        for name, command in self.commands.items():
-            rows.append((name, command.get_short_help_str(80)))
-        with formatter.section("Commands"):
-            formatter.write_dl(rows)
-
-
-class Command(click.Command):
-    """A command with an example, whose switches also accept ``=true`` and ``=false`` as Docker's do."""
-
-    def __init__(
-        self, *args: Any, example: str = "", option_groups: Mapping[str, str] | None = None, **kwargs: Any
-    ) -> None:
-        super().__init__(*args, **kwargs)
-        self.example = example
-        self._option_groups = option_groups or {}
-        complete_names(self)
-
-    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        if not self._option_groups:
-            super().format_options(ctx, formatter)
-            return
-        sections: dict[str, list[tuple[str, str]]] = {heading: [] for heading in ("Options", *self._option_groups)}
-        for param in sorted(self.get_params(ctx), key=_long_name):
-            if row := param.get_help_record(ctx):
-                sections[self._heading(_long_name(param))].append(row)
-        for heading, rows in sections.items():
-            with formatter.section(heading):
-                formatter.write_dl(rows)
-
-    def _heading(self, name: str) -> str:
-        name = name.removesuffix("-add").removesuffix("-rm")
-        for heading, patterns in self._option_groups.items():
-            if any(fnmatchcase(name, pattern) for pattern in patterns.split()):
-                return heading
-        return "Options"
-
-    def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        formatter.write_paragraph()
-        with formatter.section("Example"):
-            for line in self.example.splitlines():
-                formatter.write(" " * formatter.current_indent + line + "\n")
+class _WithSwitchValues(click.Command):
+    """Switches also accept ``=true`` and ``=false``, as Docker's do."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         given, switches = self._without_switch_values(ctx, args)
@@ -133,6 +75,68 @@ class Command(click.Command):
         return any(
             (option := options.get(f"-{letter}")) is not None and not option.is_flag for letter in arg[1:-1]
         )
+
+
+class LazyGroup(_WithSwitchValues, click.Group):
+    """A group that knows its commands' names and help without importing them."""
+
+    def __init__(self, *args: Any, entries: dict[str, Entry] | None = None, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self._entries = entries or {}
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        return [*super().list_commands(ctx), *self._entries]
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        for name, entry in self._entries.items():
+            if cmd_name in (name, *entry.alias.split()):
+                command = getattr(importlib.import_module(f"pyswarm.cli.{entry.module}"), entry.name)
+                return command if isinstance(command, click.Command) else None
+        return super().get_command(ctx, cmd_name)
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        rows = [(name, entry.help) for name, entry in self._entries.items()]
+        for name, command in self.commands.items():
+            rows.append((name, command.get_short_help_str(80)))
+        with formatter.section("Commands"):
+            formatter.write_dl(rows)
+
+
+class Command(_WithSwitchValues):
+    """A command with an example."""
+
+    def __init__(
+        self, *args: Any, example: str = "", option_groups: Mapping[str, str] | None = None, **kwargs: Any
+    ) -> None:
+        super().__init__(*args, **kwargs)
+        self.example = example
+        self._option_groups = option_groups or {}
+        complete_names(self)
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        if not self._option_groups:
+            super().format_options(ctx, formatter)
+            return
+        sections: dict[str, list[tuple[str, str]]] = {heading: [] for heading in ("Options", *self._option_groups)}
+        for param in sorted(self.get_params(ctx), key=_long_name):
+            if row := param.get_help_record(ctx):
+                sections[self._heading(_long_name(param))].append(row)
+        for heading, rows in sections.items():
+            with formatter.section(heading):
+                formatter.write_dl(rows)
+
+    def _heading(self, name: str) -> str:
+        name = name.removesuffix("-add").removesuffix("-rm")
+        for heading, patterns in self._option_groups.items():
+            if any(fnmatchcase(name, pattern) for pattern in patterns.split()):
+                return heading
+        return "Options"
+
+    def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        formatter.write_paragraph()
+        with formatter.section("Example"):
+            for line in self.example.splitlines():
+                formatter.write(" " * formatter.current_indent + line + "\n")
 
 
 def _long_name(param: click.Parameter) -> str:

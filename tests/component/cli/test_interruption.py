@@ -3,10 +3,13 @@
 import asyncio
 import os
 import signal
+import tempfile
 from asyncio.subprocess import PIPE
+from contextlib import closing
 from pathlib import Path
 
 import pytest
+from support.env import require_binary
 from support.gateway_fakes import PATH
 
 from pyswarm.cli.shared.interruption import Changes
@@ -66,3 +69,23 @@ def test_an_interrupted_command_says_how_many_changes_were_made() -> None:
     changes.began()
     changes.ended()
     assert changes.left_behind(["service", "rm"]) == "Interrupted after 2 changes: the rest was not requested"
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
+async def test_a_terminated_command_removes_the_directory_of_its_ssh_connection(number: signal.Signals) -> None:
+    require_binary("ssh")
+    connections: asyncio.Queue[asyncio.StreamWriter] = asyncio.Queue()
+    server = await asyncio.start_server(lambda _, writer: connections.put_nowait(writer), "127.0.0.1", 0)
+    host = f"ssh://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+    # pytest's directory has too long a path for a socket.
+    with tempfile.TemporaryDirectory() as directory, closing(server):
+        process = await asyncio.create_subprocess_exec(
+            *("env", "--default-signal", "pyswarm", "-H", host, "info"),
+            env={**os.environ, "TMPDIR": directory, "PATH": PATH},
+        )
+        async with asyncio.timeout(60):
+            with closing(await connections.get()):
+                assert len(os.listdir(directory)) == 1
+                process.send_signal(number)
+                assert await process.wait() == -number
+        assert os.listdir(directory) == []

@@ -86,6 +86,28 @@ async def test_a_failure_of_tls_is_one_line_with_its_cause(api: UserApi, tmp_pat
         assert cause in err
 
 
+async def test_after_a_rotation_of_the_ca_the_error_says_how_to_get_new_files(api: UserApi) -> None:
+    ann = variables(api, await api.new_user("ann", "viewer"))
+    assert (await api.pyswarm("user", "ca", "--rotate"))[0] == 0
+    code, _, err = await run("pyswarm", "service", "ls", **ann)
+    assert (code, "pyswarm user update --renew" in err) == (1, True), err
+
+
+async def test_the_switches_of_tls_take_values_as_dockers_do(api: UserApi) -> None:
+    files = await api.new_user("ann", "viewer")
+    # The manager's certificate does not have this name.
+    env = {"DOCKER_HOST": f"tcp://localhost:{api.port}", "DOCKER_CONFIG": str(files)}
+    for flag, code, said in (
+        ("--tlsverify=true", 1, "Hostname mismatch"),
+        ("--tls=true", 1, "Hostname mismatch"),
+        ("--tlsverify=false", 0, ""),
+        ("--tls=false", 1, "It may expect TLS"),
+        ("--tlsverify=maybe", 2, 'invalid argument "maybe" for "--tlsverify" flag'),
+    ):
+        done = await run("pyswarm", flag, "service", "ls", **env)
+        assert (done[0], said in done[2]) == (code, True), (flag, done)
+
+
 async def test_commands_about_this_host_refuse_a_remote_one(api: UserApi) -> None:
     env = variables(api, await api.new_user("ann", "admin"))
     for argv in (("network", "capture", "app"), ("-H", env["DOCKER_HOST"], "doctor")):

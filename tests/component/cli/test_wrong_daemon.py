@@ -1,5 +1,6 @@
 """No command of ``pyswarm`` changes anything when there is a plain Docker Engine on its socket."""
 
+import asyncio
 import re
 import shlex
 from collections.abc import Iterator
@@ -8,13 +9,14 @@ from pathlib import Path
 import click
 import pytest
 from click.testing import CliRunner
+from support.gateway_fakes import running_gateway
 from support.plain_engine import PlainEngine, plain_engine
 from support.programs import run
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.main import root
 from pyswarm.cli.shared.base import Command
-from pyswarm.cli.shared.errors import NoAnswer, NoDaemon, NotPyswarm
+from pyswarm.cli.shared.errors import DaemonError, NoAnswer, NoDaemon, NotPyswarm
 
 STACK = """
 version: "3.8"
@@ -143,3 +145,12 @@ def test_a_daemon_that_has_stopped_is_an_error_even_if_it_answered_before(tmp_pa
     with pytest.raises(NoDaemon, match="Cannot connect"):
         client.delete("/services/web")
     assert engine.changes == []
+
+
+async def test_a_daemon_that_does_not_know_a_request_has_to_be_upgraded(tmp_path: Path) -> None:
+    async with running_gateway(tmp_path) as rig:
+        with pytest.raises(
+            DaemonError, match=r"pyswarm \S+ at .* does not support this command: upgrade"
+        ) as caught:
+            await asyncio.to_thread(Client(rig.host).get, "/pyswarm/of-a-later-release")
+    assert caught.value.status == 404
