@@ -15,6 +15,7 @@ from pyswarm.agent.engine import Engine
 from pyswarm.common.errors import PyswarmError, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, until_first_ends
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.quotas import users_share
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.proto.enginedata import receive_into, send_from
 from pyswarm.proto.errors import error_from_rpc
@@ -37,6 +38,7 @@ class ManagerLinks:
         self._identity = identity
         self._tasks = TaskGroupOwner("engine-links")
         self._open = 0
+        self._open_for_users = 0
 
     async def open(self, addr: str) -> None:
         """Listens to the manager at ``addr``; returns once it knows. Raises Unavailable."""
@@ -62,7 +64,7 @@ class ManagerLinks:
             try:
                 async for order in stub.Listen(pb.ListenEngineLinkRequest()):
                     if order.connection_id:
-                        connections.spawn(self._connect(stub, order.connection_id), "connection")
+                        connections.spawn(self._connect(stub, order), "connection")
                     elif not ready.done():
                         ready.set_result(None)
                 await connections.ended()
@@ -74,14 +76,17 @@ class ManagerLinks:
             finally:
                 await connections.stop()
 
-    async def _connect(self, stub: Any, connection_id: str) -> None:
+    async def _connect(self, stub: Any, order: pb.ConnectOrder) -> None:
         """Carries one connection until the engine or the user has closed it."""
-        first, call = pb.EngineData(connection_id=connection_id), stub.Carry()
+        first, call = pb.EngineData(connection_id=order.connection_id), stub.Carry()
         self._open += 1
+        self._open_for_users += order.for_user
         try:
             try:
                 if self._open > MAX_CONNECTIONS:
                     raise Unavailable(f"{MAX_CONNECTIONS} connections to its engine are open, which is the limit")
+                if order.for_user and self._open_for_users > (share := users_share(MAX_CONNECTIONS)):
+                    raise Unavailable(f"users have {share} connections to its engine open, which is their limit")
                 sock = await self._engine.connect()
             except PyswarmError as exc:
                 first.failure = str(exc)
@@ -98,6 +103,7 @@ class ManagerLinks:
             log.debug("a connection to the engine ended", reason="the call has ended")
         finally:
             self._open -= 1
+            self._open_for_users -= order.for_user
             call.cancel()
 
 

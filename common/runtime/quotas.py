@@ -23,7 +23,12 @@ class Limit(NamedTuple):
     @property
     def all_users(self) -> int:
         """How many all users may have together."""
-        return self.total * 3 // 4
+        return users_share(self.total)
+
+
+def users_share(total: int) -> int:
+    """How much of a limit all users may have together."""
+    return total * 3 // 4
 
 
 #: More than a host has containers; those that are attached to, or whose logs are followed, count as well.

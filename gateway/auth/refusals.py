@@ -1,8 +1,9 @@
 """Puts requests that the gateway refuses into the audit trail, as they never reach a manager."""
 
 from aiohttp import web
+from msgspec.structs import replace
 
-from pyswarm.common.errors import PyswarmError
+from pyswarm.common.errors import PermissionDenied, PyswarmError
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.text import one_line
 from pyswarm.common.types import ClusterEvent
@@ -44,10 +45,11 @@ def described(method: str, path: str) -> ClusterEvent:
     )
 
 
-async def audit_refusal(request: web.Request) -> None:
+async def audit_refusal(request: web.Request, result: str = PermissionDenied.code) -> None:
     """Has the leader note a refused request, even if its client disconnects meanwhile."""
     backend = request.app[BACKEND]
     event = described(request.method, versions.split(request.rel_url.raw_path)[1])
+    event = replace(event, attributes={**event.attributes, "result": result})
     await backend.to_the_end(_report(backend, event), "audit-refusal")
 
 

@@ -4,14 +4,17 @@ No name or id of theirs reaches an engine. Containers are found through the mana
 those that the same user created here.
 """
 
+import re
 from typing import NamedTuple
 
 import msgspec
 from aiohttp import web
 
 from pyswarm.common.errors import InvalidArgument, NotFound
+from pyswarm.common.ids import ID_LENGTH
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Task, TaskState, User
+from pyswarm.gateway.auth.refusals import audit_refusal
 from pyswarm.gateway.auth.revocation import lost_rights
 from pyswarm.gateway.auth.rights import USER, RoleRefused
 from pyswarm.gateway.backend import ASKED, BACKEND, json_response
@@ -20,6 +23,8 @@ from pyswarm.gateway.docker_json.fields import convert, decode_json
 
 #: How many exec instances of each user are remembered; the oldest are forgotten first.
 MAX_EXECS = 1000
+#: The id of a container, or the name of a task's container.
+_CONTAINER = re.compile(rf"[0-9a-f]{{12,64}}|.+\.[0-9a-z]{{{ID_LENGTH}}}")
 
 
 class _ExecConfig(msgspec.Struct, rename="pascal", omit_defaults=True):
@@ -118,6 +123,9 @@ async def _task(request: web.Request) -> Task:
     ref = request.match_info["ref"]
     task = await task_of(await request.app[BACKEND].control(), ref)
     if task is None:
+        # "docker exec" gives up after its inspection. But "docker inspect" also asks here for any other object.
+        if request.method == "POST" or _CONTAINER.fullmatch(ref):
+            await audit_refusal(request, NotFound.code)
         raise NotFound(f"No such container: {excerpt(ref)}")
     return task
 

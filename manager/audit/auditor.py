@@ -63,7 +63,8 @@ class Auditor:
         """Notes a request that a manager's gateway has refused."""
         manager = hostname_of(self._store.view, entered or self._node_id)
         event = replace(event, time_ns=self._now_ns())
-        self._trail.add(attributed(event, self._origin(context), manager, PermissionDenied.code))
+        result = event.attributes.get("result", PermissionDenied.code)
+        self._trail.add(attributed(event, self._origin(context), manager, result))
 
     def _origin(self, context: Any) -> Origin:
         return ORIGIN.get() or Origin(f"node {hostname_of(self._store.view, peer_identity(context).node_id)}")

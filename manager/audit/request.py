@@ -67,7 +67,7 @@ class AuditedRequest:
 
     def _named(self) -> str:
         """The object's name as the request has it."""
-        for field in ("ref", "name"):
+        for field in ("ref", "name", "exec_id"):
             if given := getattr(self._request, field, ""):
                 return str(given)
         try:

@@ -15,6 +15,7 @@ from pyswarm.common.errors import InvalidArgument, PermissionDenied, Unavailable
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends, wait_at_most
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.quotas import users_share
 from pyswarm.common.system.hangup import Hangup
 from pyswarm.common.text import one_line
 from pyswarm.manager.state import Store
@@ -35,7 +36,7 @@ class _Link:
     """A node that listens."""
 
     def __init__(self) -> None:
-        self.orders: deque[str] = deque()
+        self.orders: deque[pb.ConnectOrder] = deque()
         self.wakeup = asyncio.Event()
         self.replaced = False
 
@@ -44,8 +45,9 @@ class _Connection:
     """A connection that a user of this host opened. ``taken`` is set once the node carries it, with ``call``;
     ``lost`` when the node does no more, and ``ended`` when the connection is over."""
 
-    def __init__(self, node_id: str) -> None:
+    def __init__(self, node_id: str, for_user: bool) -> None:
         self.node_id = node_id
+        self.for_user = for_user
         self.call: Any = None
         self.taken = asyncio.Event()
         self.lost = asyncio.Event()
@@ -81,7 +83,7 @@ class EngineLinks:
             link.wakeup.set()
         return link is not None
 
-    async def connect(self, node_id: str, sock: socket.socket) -> None:
+    async def connect(self, node_id: str, sock: socket.socket, *, for_user: bool) -> None:
         """Connects ``sock`` with the node's engine, and returns when both directions have ended. Raises
         Unavailable if nothing came back from there."""
         link, name = self._links.get(node_id), self._name(node_id)
@@ -91,9 +93,12 @@ class EngineLinks:
             raise Unavailable(
                 f"{MAX_CONNECTIONS} connections to other nodes are open, which is as many as there may be"
             )
-        connection_id, connection = new_id(), _Connection(node_id)
+        share = users_share(MAX_CONNECTIONS)
+        if for_user and sum(connection.for_user for connection in self._connections.values()) >= share:
+            raise Unavailable(f"users have {share} connections to other nodes open, which is their limit")
+        connection_id, connection = new_id(), _Connection(node_id, for_user)
         self._connections[connection_id] = connection
-        link.orders.append(connection_id)
+        link.orders.append(pb.ConnectOrder(connection_id=connection_id, for_user=for_user))
         link.wakeup.set()
         try:
             await wait_at_most(connection.taken, self._clock, CONNECT_TIMEOUT_S)
@@ -133,7 +138,7 @@ class EngineLinks:
             while not link.replaced:
                 link.wakeup.clear()
                 while link.orders and not link.replaced:
-                    yield pb.ConnectOrder(connection_id=link.orders.popleft())
+                    yield link.orders.popleft()
                 await wait_at_most(link.wakeup, self._clock, IDLE_S)
                 if not link.wakeup.is_set() and not self._is_used(node_id):
                     return

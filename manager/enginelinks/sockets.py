@@ -28,7 +28,7 @@ class EngineSockets:
     def __init__(self, links: EngineLinks, folder: Path) -> None:
         self._links = links
         self._folder = folder
-        self._listeners: dict[str, socket.socket] = {}
+        self._listeners: dict[Path, socket.socket] = {}
         self._accepting = TaskGroupOwner("engine-sockets")
         self._connections = TaskGroupOwner("engine-connections")
 
@@ -36,19 +36,20 @@ class EngineSockets:
         """Whether the node's socket can be used."""
         return self._links.is_linked(node_id)
 
-    def open(self, node_id: str) -> str:
-        """The path of the node's socket. Raises Unavailable."""
-        path = self._folder / f"{node_id}.sock"
-        if node_id not in self._listeners:
+    def open(self, node_id: str, *, for_user: bool) -> str:
+        """The path of the node's socket. Users have one of their own, as they get only a share of the connections.
+        Raises Unavailable."""
+        path = self._folder / f"{node_id}.{'user' if for_user else 'sock'}"
+        if path not in self._listeners:
             try:
                 self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-                listener = self._listeners[node_id] = bind_socket(path, group="")
+                listener = self._listeners[path] = bind_socket(path, group="")
             except OSError as exc:
                 raise Unavailable(f"cannot listen at {path}: {exc.strerror or exc}") from exc
-            self._accepting.spawn(self._accept(node_id, listener), "accept")
+            self._accepting.spawn(self._accept(node_id, listener, for_user), "accept")
         return str(path)
 
-    async def _accept(self, node_id: str, listener: socket.socket) -> None:
+    async def _accept(self, node_id: str, listener: socket.socket, for_user: bool) -> None:
         while True:
             try:
                 sock, _ = await asyncio.get_running_loop().sock_accept(listener)
@@ -56,12 +57,12 @@ class EngineSockets:
                 log.warning("cannot accept a connection for a remote engine", node=node_id, reason=exc.strerror)
                 await asyncio.sleep(_NO_ROOM_S)
                 continue
-            self._connections.spawn(self._serve(node_id, sock), "connection")
+            self._connections.spawn(self._serve(node_id, sock, for_user), "connection")
 
-    async def _serve(self, node_id: str, sock: socket.socket) -> None:
+    async def _serve(self, node_id: str, sock: socket.socket, for_user: bool) -> None:
         with sock:
             try:
-                await self._links.connect(node_id, sock)
+                await self._links.connect(node_id, sock, for_user=for_user)
             except PyswarmError as exc:
                 with suppress(OSError):
                     await asyncio.get_running_loop().sock_sendall(sock, _answer(exc))
@@ -78,9 +79,9 @@ class EngineSockets:
     async def stop_listening(self) -> None:
         """Removes the sockets. Connections that are open continue."""
         await self._accepting.stop()
-        for node_id, listener in self._listeners.items():
+        for path, listener in self._listeners.items():
             listener.close()
-            (self._folder / f"{node_id}.sock").unlink(missing_ok=True)
+            path.unlink(missing_ok=True)
         self._listeners.clear()
 
 

@@ -110,7 +110,7 @@ LOGIN_REGISTRY = Call(
 LOGOUT_REGISTRY = Call("LogoutRegistry", pb.RemoveRequest, pb.Empty, WRITE, "admin")
 REACH_ENGINE = Call("ReachEngine", pb.ReachEngineRequest, pb.ReachEngineReply, READ, None)
 CREATE_EXEC = Call("CreateExec", pb.CreateExecRequest, pb.Empty, READ, "operator", permission="exec")
-SIGNAL_EXEC = Call("SignalExec", pb.SignalExecRequest, pb.Empty, WRITE, None)
+SIGNAL_EXEC = Call("SignalExec", pb.SignalExecRequest, pb.Empty, WRITE, "operator", permission="exec")
 LIST_IMAGES = Call("ListImages", pb.ImagesRequest, pb.ListReply, READ, None, _ALL_NODES_TIMEOUT_S)
 PRUNE_IMAGES = Call("PruneImages", pb.ImagesRequest, pb.ListReply, WRITE, "admin", _ALL_NODES_TIMEOUT_S)
 PUSH_IMAGE = Call("PushImage", pb.PushImageRequest, pb.PushImageReply, WRITE, "admin")

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!pyswarm/proto/v1/enginelink.proto\x12\npyswarm.v1\"\x19\n\x17ListenEngineLinkRequest\"%\n\x0c\x43onnectOrder\x12\x15\n\rconnection_id\x18\x01 \x01(\t\"O\n\nEngineData\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\x12\x0b\n\x03\x65nd\x18\x02 \x01(\x08\x12\x15\n\rconnection_id\x18\x03 \x01(\t\x12\x0f\n\x07\x66\x61ilure\x18\x04 \x01(\t2\x95\x01\n\x0b\x45ngineLinks\x12I\n\x06Listen\x12#.pyswarm.v1.ListenEngineLinkRequest\x1a\x18.pyswarm.v1.ConnectOrder0\x01\x12;\n\x05\x43\x61rry\x12\x16.pyswarm.v1.EngineData\x1a\x16.pyswarm.v1.EngineData(\x01\x30\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!pyswarm/proto/v1/enginelink.proto\x12\npyswarm.v1\"\x19\n\x17ListenEngineLinkRequest\"7\n\x0c\x43onnectOrder\x12\x15\n\rconnection_id\x18\x01 \x01(\t\x12\x10\n\x08\x66or_user\x18\x02 \x01(\x08\"O\n\nEngineData\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\x12\x0b\n\x03\x65nd\x18\x02 \x01(\x08\x12\x15\n\rconnection_id\x18\x03 \x01(\t\x12\x0f\n\x07\x66\x61ilure\x18\x04 \x01(\t2\x95\x01\n\x0b\x45ngineLinks\x12I\n\x06Listen\x12#.pyswarm.v1.ListenEngineLinkRequest\x1a\x18.pyswarm.v1.ConnectOrder0\x01\x12;\n\x05\x43\x61rry\x12\x16.pyswarm.v1.EngineData\x1a\x16.pyswarm.v1.EngineData(\x01\x30\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -34,9 +34,9 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_LISTENENGINELINKREQUEST']._serialized_start=49
   _globals['_LISTENENGINELINKREQUEST']._serialized_end=74
   _globals['_CONNECTORDER']._serialized_start=76
-  _globals['_CONNECTORDER']._serialized_end=113
-  _globals['_ENGINEDATA']._serialized_start=115
-  _globals['_ENGINEDATA']._serialized_end=194
-  _globals['_ENGINELINKS']._serialized_start=197
-  _globals['_ENGINELINKS']._serialized_end=346
+  _globals['_CONNECTORDER']._serialized_end=131
+  _globals['_ENGINEDATA']._serialized_start=133
+  _globals['_ENGINEDATA']._serialized_end=212
+  _globals['_ENGINELINKS']._serialized_start=215
+  _globals['_ENGINELINKS']._serialized_end=364
 # @@protoc_insertion_point(module_scope)

@@ -9,10 +9,12 @@ class ListenEngineLinkRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class ConnectOrder(_message.Message):
-    __slots__ = ("connection_id",)
+    __slots__ = ("connection_id", "for_user")
     CONNECTION_ID_FIELD_NUMBER: _ClassVar[int]
+    FOR_USER_FIELD_NUMBER: _ClassVar[int]
     connection_id: str
-    def __init__(self, connection_id: _Optional[str] = ...) -> None: ...
+    for_user: bool
+    def __init__(self, connection_id: _Optional[str] = ..., for_user: _Optional[bool] = ...) -> None: ...
 
 class EngineData(_message.Message):
     __slots__ = ("data", "end", "connection_id", "failure")

@@ -56,6 +56,14 @@ MUTANTS: tuple[Mutant, ...] = (
         "component/agent/test_session.py::test_managers_that_redirect_to_each_other_are_not_asked_without_a_pause",
     ),
     safeguard(
+        "users-take-all-links",
+        "root can enter a node's containers however many connections users hold",
+        "agent/enginelink.py",
+        "if order.for_user and ",
+        "if False and ",
+        "component/agent/test_engine_links.py::test_users_leave_connections_for_root",
+    ),
+    safeguard(
         "any-number-of-links",
         "users in containers do not use up the daemon's open files",
         "agent/enginelink.py",

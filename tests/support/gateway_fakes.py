@@ -71,6 +71,7 @@ class FakeEngineApi:
         app.router.add_delete("/v{api:[0-9.]+}/networks/{ref}", self._remove_network)
         app.router.add_get("/v{api:[0-9.]+}/distribution/{name:.*}", self._distribution)
         app.router.add_get("/v{api:[0-9.]+}/events", self._events)
+        app.router.add_get("/v{api:[0-9.]+}/containers/{ref}/stats", self._stats)
         app.router.add_post("/v{api:[0-9.]+}/auth", self._auth)
         app.router.add_route("*", "/{tail:.*}", self._any)
         app.on_response_prepare.append(self._headers)
@@ -149,6 +150,10 @@ class FakeEngineApi:
             while True:
                 await response.write(json.dumps(await self.coming_events.get()).encode() + b"\n")
         return response
+
+    async def _stats(self, request: web.Request) -> web.StreamResponse:
+        """A stream of stats never ends, and has the coming events as its samples."""
+        return await (self._events if request.query.get("stream") == "True" else self._any)(request)
 
     async def _any(self, request: web.Request) -> web.Response:
         self.seen.append((request.method, request.raw_path, await request.read()))

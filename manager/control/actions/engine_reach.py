@@ -39,7 +39,8 @@ class EngineReach:
                 linking = self._linking[node_id] = asyncio.ensure_future(ask_leader())
                 linking.add_done_callback(lambda _: self._linking.pop(node_id))
             await asyncio.shield(linking)
-        return self._engines.open(node_id)
+        origin = ORIGIN.get()
+        return self._engines.open(node_id, for_user=origin is not None and bool(origin.certificate))
 
     async def link(self, node_id: str, manager_id: str) -> None:
         """Returns when the node listens to the manager. Raises NotFound for an unknown node, and Unavailable."""

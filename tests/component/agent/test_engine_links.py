@@ -18,8 +18,10 @@ from pyswarm.agent.enginelink import ManagerLinks
 from pyswarm.agent.queries import QueryFeed
 from pyswarm.common.errors import NotFound, Unavailable
 from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.security.origin import ORIGIN, Origin
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import NodeState, NodeStatus
+from pyswarm.manager.enginelinks import links
 from pyswarm.proto.errors import SessionInvalid, error_from_rpc
 from pyswarm.proto.v1 import enginelink_pb2 as pb
 from pyswarm.proto.v1 import enginelink_pb2_grpc
@@ -182,6 +184,26 @@ async def test_a_node_opens_a_limited_number_of_connections_to_its_engine(
         reader, other = await reached(cluster, host)
         assert b"node h1: 1 connections to its engine are open, which is the limit" in await reader.read(-1)
         for each in (writer, other):
+            each.close()
+
+
+@pytest.mark.parametrize("limited", [enginelink, links], ids=["node", "manager"])
+async def test_users_leave_connections_for_root(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, limited: Any
+) -> None:
+    async def reached_by_user() -> tuple[StreamReader, StreamWriter]:
+        ORIGIN.set(Origin("user ann", certificate="a" * 64))
+        return await reached(cluster, host)
+
+    monkeypatch.setattr(limited, "MAX_CONNECTIONS", 2)
+    async with running(tmp_path) as (cluster, host):
+        _, first = await asyncio.create_task(reached_by_user())
+        await eventually(lambda: host.open == 1, "the first is open")
+        refused, second = await asyncio.create_task(reached_by_user())
+        assert b"users have 1 connections to" in await asyncio.wait_for(refused.read(-1), LIMIT_S)
+        _, of_root = await reached(cluster, host)
+        await eventually(lambda: host.open == 2, "root's is open")
+        for each in (first, second, of_root):
             each.close()
 
 

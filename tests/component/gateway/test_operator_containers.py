@@ -12,9 +12,12 @@ from docker.types import ContainerSpec, Mount, SecretReference, TaskTemplate
 from msgspec.structs import replace
 from support.control import put_task
 from support.user_api import UserApi, serving_users
+from urllib3.exceptions import ProtocolError
 
+from pyswarm.common.errors import PermissionDenied
 from pyswarm.common.ids import new_id
-from pyswarm.common.types import ContainerStatus, Task, TaskState, TaskStatus
+from pyswarm.common.security.origin import ORIGIN, Origin
+from pyswarm.common.types import ContainerStatus, NetworkAttachmentSpec, Task, TaskSpec, TaskState, TaskStatus
 
 SHOP = {"com.docker.stack.namespace": "shop"}
 BLOG = {"com.docker.stack.namespace": "blog"}
@@ -99,6 +102,59 @@ async def test_exec_needs_the_permission_and_is_audited(swarm: Swarm) -> None:
         ("user bob", "shop_web.1.", "permission_denied"),
         ("user ann", "shop_web.1.", "ok"),
     ]
+
+
+async def test_an_exec_into_another_stack_is_audited_at_whichever_step_it_is_refused(swarm: Swarm) -> None:
+    ann, container = swarm.ann, await swarm.container_of("blog_web", BLOG)
+    (task,) = swarm.api.cluster.store.view.tasks.values()
+    assert (await error_of(ann.inspect_container, task.container_name))[0] == 404
+    assert (await error_of(ann.inspect_container, "shop_network"))[0] == 404
+    assert (await error_of(ann.exec_create, container, "sh"))[0] == 404
+    events = await swarm.api.cluster.client().read_audit({"result": ["not_found"]})
+    assert [(e.attributes["who"], e.type, e.action, e.attributes["name"]) for e in events] == [
+        ("user ann", "container", "read", task.container_name),
+        ("user ann", "container", "exec", container),
+    ]
+
+
+async def test_no_exec_into_a_container_of_no_service(swarm: Swarm) -> None:
+    api, container = swarm.api, "c" * 64
+    bob = api.client(await api.new_user("bob", "operator", "--allow", "exec"))
+    task = Task(
+        id=new_id(),
+        node_id=api.rig.node.state.node_id,
+        spec=TaskSpec(network_attachment_spec=NetworkAttachmentSpec(names=("plain",))),
+        status=TaskStatus(state=TaskState.RUNNING, container_status=ContainerStatus(container_id=container)),
+    )
+    await put_task(api.cluster, task)
+    refusal = (403, "exec into a container that belongs to no service needs the role admin")
+    assert await error_of(bob.exec_create, container, "sh") == refusal
+    assert (await error_of(swarm.ann.exec_create, container, "sh"))[0] == 404
+    assert swarm.engine_requests() == []
+
+
+async def test_the_leader_checks_and_audits_signals(swarm: Swarm) -> None:
+    api = swarm.api
+    await api.new_user("bob", "operator")
+    (bob,) = (user for user in api.cluster.store.view.cluster.access.users if user.name == "bob")
+    token = ORIGIN.set(Origin("user bob", certificate=bob.certificate))
+    try:
+        with pytest.raises(PermissionDenied, match="user bob may not start processes in containers"):
+            await api.cluster.client().signal_exec(api.rig.node.state.node_id, EXEC, 15)
+    finally:
+        ORIGIN.reset(token)
+    (event,) = await api.cluster.client().read_audit({"type": ["exec"]})
+    assert (event.action, event.attributes["who"], event.attributes["name"]) == ("signal", "user bob", EXEC)
+
+
+async def test_the_stats_of_a_removed_user_end(swarm: Swarm) -> None:
+    api, container = swarm.api, await swarm.container_of("shop_web", SHOP)
+    api.rig.engine.coming_events.put_nowait({"pids_stats": {"current": 3}})
+    stream = await asyncio.to_thread(swarm.ann.stats, container, decode=True)
+    assert await asyncio.to_thread(next, stream) == {"pids_stats": {"current": 3}}
+    assert (await api.pyswarm("user", "rm", "ann"))[0] == 0
+    with pytest.raises(ProtocolError):
+        await asyncio.wait_for(asyncio.to_thread(list, stream), 20)
 
 
 async def test_an_exec_instance_is_only_for_its_creator_while_their_rights_last(swarm: Swarm) -> None:

@@ -25,7 +25,7 @@ def test_operators_change_only_services_networks_secrets_and_configs() -> None:
 
 def test_only_calls_that_store_no_object_go_unchecked() -> None:
     unchecked = {call.name for call in CALLS if call.role is None and call.effect is not Effect.READ}
-    assert unchecked == {"AuditRefusal", "GiveImage", "SignalExec"}
+    assert unchecked == {"AuditRefusal", "GiveImage"}
 
 
 def test_a_call_with_a_role_is_never_answered_without_the_leaders_check() -> None:
