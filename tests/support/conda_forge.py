@@ -18,6 +18,7 @@ PACKAGES = {
     "docker": "docker-cli=29",
     "docker-compose": "docker-compose=5",
     "rclone": "rclone=1",
+    "restic": "restic=0",
     "traefik": "traefik=3",
 }
 _CACHE = REPOSITORY / ".lab" / "conda-forge"

@@ -1,0 +1,85 @@
+"""Pauses containers, and unpauses them whatever becomes of the daemon.
+
+``python pause_guard.py ENGINE_URL RECORD SECONDS`` pauses the containers whose IDs are in the file RECORD, and
+prints a line. It unpauses them when its standard input ends or SECONDS have passed, and then removes RECORD. With
+0 seconds it only unpauses. It imports only from the standard library, to start quickly.
+"""
+
+import http.client
+import os
+import select
+import signal
+import socket
+import sys
+import time
+from contextlib import suppress
+
+#: The containers were unpaused before standard input ended.
+EXIT_TIMEOUT = 3
+_CALL_TIMEOUT_S = 30.0
+_UNPAUSE_TIMEOUT_S = 120.0
+_RETRY_INTERVAL_S = 0.5
+_ENGINE_ERRORS = (OSError, http.client.HTTPException)
+
+
+def _call(url: str, method: str, path: str) -> tuple[int, str]:
+    is_unix = url.startswith("unix://")
+    connection = http.client.HTTPConnection(
+        "engine" if is_unix else url.removeprefix("tcp://"), timeout=_CALL_TIMEOUT_S
+    )
+    try:
+        if is_unix:
+            connection.sock = socket.socket(socket.AF_UNIX)
+            connection.sock.settimeout(_CALL_TIMEOUT_S)
+            connection.sock.connect(url.removeprefix("unix://"))
+        connection.request(method, path)
+        response = connection.getresponse()
+        return response.status, response.read().decode(errors="replace")
+    finally:
+        connection.close()
+
+
+def _hold(url: str, containers: list[str], max_s: float) -> int | str:
+    deadline_s = time.monotonic() + max_s
+    for container in containers:
+        try:
+            status, text = _call(url, "POST", f"/containers/{container}/pause")
+        except _ENGINE_ERRORS as exc:
+            return f"cannot pause container {container[:12]}: {exc}"
+        if status != 204:
+            return f"cannot pause container {container[:12]}: {text.strip()}"
+    os.write(1, b"paused\n")
+    released, _, _ = select.select([0], [], [], max(0.0, deadline_s - time.monotonic()))
+    return 0 if released else EXIT_TIMEOUT
+
+
+def _unpause(url: str, container: str) -> bool:
+    """Returns whether the container is no longer paused."""
+    with suppress(*_ENGINE_ERRORS):
+        status, text = _call(url, "POST", f"/containers/{container}/unpause")
+        return status in (204, 404, 409) or "not paused" in text
+    return False
+
+
+def main(url: str, record: str, max_s: float) -> int | str:
+    """Returns the exit code, or an error."""
+    with open(record) as file:
+        containers = file.read().split()
+    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        signal.signal(number, lambda *_: sys.exit("the pause was ended by a signal"))
+    try:
+        return _hold(url, containers, max_s) if max_s else 0
+    finally:
+        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+            signal.signal(number, signal.SIG_IGN)
+        deadline_s = time.monotonic() + _UNPAUSE_TIMEOUT_S
+        while containers := [container for container in containers if not _unpause(url, container)]:
+            if time.monotonic() > deadline_s:
+                sys.exit(f"cannot unpause container {containers[0][:12]}; run 'docker unpause' on its host")
+            time.sleep(_RETRY_INTERVAL_S)
+        with suppress(FileNotFoundError):
+            os.unlink(record)
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1], sys.argv[2], float(sys.argv[3])))

@@ -1,0 +1,105 @@
+"""Pauses the containers that write to a volume, so that a copy shows it as it was at one moment.
+
+Three things end a pause: the agent; a process that outlives the daemon (``pause_guard.py``); and, if that was
+killed too, the next daemon, which finds the pause's record.
+"""
+
+import asyncio
+import sys
+from asyncio.subprocess import DEVNULL, PIPE, Process
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import cast
+
+from pyswarm.agent.engine import pause_guard
+from pyswarm.agent.engine.client import EngineClient
+from pyswarm.common.durations import go_duration
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.ids import new_id
+from pyswarm.common.text import one_line
+
+_MAX_ERROR_CHARS = 200
+
+
+class EnginePauses:
+    """``records`` is a directory with a file for each pause that has not ended."""
+
+    def __init__(self, client: EngineClient, records: Path) -> None:
+        self._client = client
+        self._records = records
+        self._active: set[Path] = set()
+        # A container with two volumes is paused for one at a time, or the end of one pause would end both.
+        self._one_at_a_time = asyncio.Lock()
+
+    async def writers(self, volume: str) -> dict[str, bool]:
+        """The running containers that mount a volume writable, by ID, and whether each is paused."""
+        async with self._client.call("container_list"):
+            containers = await self._client.docker.containers.list()
+        return {
+            container.id: container["State"] == "paused"
+            for container in containers
+            if any(mount.get("Name") == volume and mount.get("RW") for mount in container["Mounts"] or ())
+        }
+
+    @asynccontextmanager
+    async def paused(self, volume: str, max_s: float) -> AsyncIterator[None]:
+        """Keeps the volume's writers paused during the block, and cancels it after ``max_s``.
+
+        Raises FailedPrecondition if the volume may have been written to during the block.
+        """
+        too_long = FailedPrecondition(
+            f"the copy needs a longer pause than {go_duration(int(max_s * 10**9))}; "
+            "allow a longer one, or give the volume a size, which makes pauses unnecessary"
+        )
+        async with self._one_at_a_time:
+            before = await self.writers(volume)
+            # A container that a user has paused stays paused.
+            running = [container for container, is_paused in before.items() if not is_paused]
+            if running and not max_s:
+                raise FailedPrecondition(f"a container writes to volume {volume}, and no pause is allowed")
+            try:
+                async with self._guarded(running, max_s, too_long), asyncio.timeout(max_s if running else None):
+                    yield
+                    after = await self.writers(volume)
+            except TimeoutError as exc:
+                raise too_long from exc
+            if after != dict.fromkeys(before, True):
+                raise FailedPrecondition(f"a container of volume {volume} started or ended during the copy")
+
+    @asynccontextmanager
+    async def _guarded(self, containers: list[str], max_s: float, too_long: Exception) -> AsyncIterator[None]:
+        if not containers:
+            yield
+            return
+        record = self._records / new_id()
+        self._records.mkdir(mode=0o700, parents=True, exist_ok=True)
+        record.write_text("\n".join(containers))
+        self._active.add(record)
+        try:
+            guard = await self._start_guard(record, max_s)
+            stdin, stdout = cast(asyncio.StreamWriter, guard.stdin), cast(asyncio.StreamReader, guard.stdout)
+            try:
+                if await stdout.readline():
+                    yield
+            finally:
+                stdin.close()
+                _, error = await guard.communicate()
+        finally:
+            self._active.discard(record)
+            await self.end_abandoned()
+        if guard.returncode == pause_guard.EXIT_TIMEOUT:
+            raise too_long
+        if guard.returncode:
+            raise FailedPrecondition(one_line(error.decode(), _MAX_ERROR_CHARS) or "the pause was interrupted")
+
+    async def end_abandoned(self) -> None:
+        """Ends the pauses whose guard was killed."""
+        for record in set(self._records.glob("*")) - self._active:
+            await (await self._start_guard(record, 0)).communicate()
+
+    async def _start_guard(self, record: Path, max_s: float) -> Process:
+        argv = (sys.executable, "-I", "-S", pause_guard.__file__, self._client.url, str(record), str(max_s))
+        return await asyncio.create_subprocess_exec(
+            *argv, stdin=PIPE if max_s else DEVNULL, stdout=PIPE, stderr=PIPE, start_new_session=True
+        )

@@ -1,0 +1,75 @@
+"""The tar archive of a volume, as ``backup download`` writes it.
+
+It is an ordinary POSIX archive. Tar has no checksum for the content of files, so two parts are added that tar
+programs skip: a comment at the start, with the volume's settings, and a block after the end, with the SHA-256 of
+all that precedes it.
+"""
+
+import hashlib
+import re
+import tarfile
+from typing import NamedTuple
+
+from pyswarm.common.errors import InvalidArgument
+
+BLOCK_BYTES = tarfile.BLOCKSIZE
+#: The comment's own header and its text.
+HEADER_BYTES = 2 * BLOCK_BYTES
+TRUNCATED = "the archive is truncated; download or copy it again"
+
+_COMMENT = re.compile(rb"\d+ comment=pyswarm volume size=(\d{1,19}) fs=([a-z]{0,16})\n")
+_TRAILER_PREFIX = b"pyswarm sha256 "
+
+
+class ArchivedVolume(NamedTuple):
+    """The settings of the volume that an archive was made from. A plain volume has neither."""
+
+    size_bytes: int = 0
+    filesystem: str = ""
+
+
+def header(volume: ArchivedVolume) -> bytes:
+    """The start of an archive, which the output of tar follows."""
+    comment = f"pyswarm volume size={volume.size_bytes} fs={volume.filesystem}"
+    return tarfile.TarInfo.create_pax_global_header({"comment": comment})
+
+
+def read_header(start: bytes) -> ArchivedVolume | None:
+    """The settings in the first ``HEADER_BYTES`` of an archive; None if another program made it."""
+    match = _COMMENT.match(start, BLOCK_BYTES)
+    return ArchivedVolume(int(match[1]), match[2].decode()) if match else None
+
+
+class Checksum:
+    """Follows an archive that is written or read, in constant memory."""
+
+    def __init__(self) -> None:
+        self._start = b""
+        self._hash = hashlib.sha256()
+        #: Not hashed yet, because it may be the trailer.
+        self._last_block = b""
+
+    def update(self, data: bytes) -> None:
+        """Adds the next bytes of the archive."""
+        self._start += data[: HEADER_BYTES - len(self._start)]
+        pending = self._last_block + data
+        self._hash.update(memoryview(pending)[:-BLOCK_BYTES])
+        self._last_block = pending[-BLOCK_BYTES:]
+
+    def trailer(self) -> bytes:
+        """The block that ends an archive of the bytes so far."""
+        whole = self._hash.copy()
+        whole.update(self._last_block)
+        return _trailer(whole.hexdigest())
+
+    def verify(self) -> None:
+        """Raises InvalidArgument unless the bytes so far are a whole archive, or that of another program."""
+        if self._last_block.startswith(_TRAILER_PREFIX):
+            if self._last_block != _trailer(self._hash.hexdigest()):
+                raise InvalidArgument("the archive is corrupt: its checksum does not match; download it again")
+        elif read_header(self._start) is not None:
+            raise InvalidArgument(TRUNCATED)
+
+
+def _trailer(digest: str) -> bytes:
+    return (_TRAILER_PREFIX + digest.encode() + b"\n").ljust(BLOCK_BYTES, b"\0")

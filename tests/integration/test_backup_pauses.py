@@ -1,0 +1,119 @@
+"""Copies of volumes whose writers are paused, with a real engine and rsync."""
+
+import asyncio
+import mmap
+import os
+import signal
+import sys
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+from support.dockerd import Dockerd
+from support.env import require_binary, require_root, wait_until
+from support.volume_files import described, fill, has_holes
+
+from pyswarm.agent.backups.copies import copy_in_two_passes
+from pyswarm.agent.engine.client import EngineClient
+from pyswarm.agent.engine.pauses import EnginePauses
+from pyswarm.common.errors import FailedPrecondition
+
+pytestmark = pytest.mark.integration_docker
+
+_DAEMON = """
+import asyncio, pathlib, sys
+from pyswarm.agent.engine.client import EngineClient
+from pyswarm.agent.engine.pauses import EnginePauses
+
+async def main():
+    async with EnginePauses(EngineClient(sys.argv[1]), pathlib.Path(sys.argv[2])).paused("data", 600):
+        print("paused", flush=True)
+        await asyncio.Event().wait()
+
+asyncio.run(main())
+"""
+
+
+@pytest.fixture
+async def pauses(dockerd: Dockerd, tmp_path: Path) -> AsyncIterator[EnginePauses]:
+    _run(dockerd, "writer", "data:/data")
+    client = EngineClient(dockerd.url)
+    yield EnginePauses(client, tmp_path / "pauses")
+    await client.close()
+    dockerd.clean()
+    dockerd.docker("volume", "rm", "data")
+
+
+def _run(dockerd: Dockerd, name: str, mount: str) -> None:
+    dockerd.docker("run", "-d", "--network=none", "--name", name, "-v", mount, "busybox:latest", "sleep", "600")
+
+
+def _paused(dockerd: Dockerd) -> set[str]:
+    return set(dockerd.docker("ps", "--filter", "status=paused", "--format", "{{.Names}}").split())
+
+
+@pytest.mark.long
+async def test_writers_are_paused_only_as_long_as_allowed(pauses: EnginePauses, dockerd: Dockerd) -> None:
+    _run(dockerd, "reader", "data:/data:ro")
+    async with pauses.paused("data", 600):
+        assert _paused(dockerd) == {"writer"}
+    assert _paused(dockerd) == set()
+
+    with pytest.raises(FailedPrecondition, match="no pause is allowed"):
+        async with pauses.paused("data", 0):
+            pytest.fail("the copy began")
+    with pytest.raises(FailedPrecondition, match="needs a longer pause than 200ms"):
+        async with pauses.paused("data", 0.2):
+            await asyncio.Event().wait()
+    assert _paused(dockerd) == set()
+
+    with pytest.raises(FailedPrecondition, match="started or ended during the copy"):
+        async with pauses.paused("data", 600):
+            _run(dockerd, "late", "data:/data")
+    dockerd.docker("pause", "late")
+    async with pauses.paused("data", 600):
+        assert _paused(dockerd) == {"writer", "late"}
+    assert _paused(dockerd) == {"late"}
+
+
+@pytest.mark.parametrize("kills_guard", [False, pytest.param(True, marks=pytest.mark.long)])
+async def test_a_pause_ends_when_the_daemon_dies(
+    pauses: EnginePauses, dockerd: Dockerd, tmp_path: Path, kills_guard: bool
+) -> None:
+    argv = (sys.executable, "-c", _DAEMON, dockerd.url, tmp_path / "pauses")
+    daemon = await asyncio.create_subprocess_exec(*argv, stdout=asyncio.subprocess.PIPE)
+    try:
+        assert daemon.stdout is not None
+        assert await daemon.stdout.readline() == b"paused\n"
+        if kills_guard:
+            os.kill(int(Path(f"/proc/{daemon.pid}/task/{daemon.pid}/children").read_text()), signal.SIGKILL)
+    finally:
+        daemon.kill()
+        await daemon.wait()
+    if kills_guard:
+        assert _paused(dockerd) == {"writer"}
+        await pauses.end_abandoned()
+    wait_until(lambda: not any((tmp_path / "pauses").iterdir()), 20, "the pause has ended")
+    assert _paused(dockerd) == set()
+
+
+async def test_the_second_pass_finds_every_change(tmp_path: Path) -> None:
+    require_root()
+    require_binary("rsync")
+    source = fill(tmp_path / "source")
+    with open(source / "hard", "r+b") as file, mmap.mmap(file.fileno(), 0) as mapped:  # noqa: ASYNC230
+        mapped[:3] = b"old"
+        status = os.fstat(file.fileno())
+
+        @asynccontextmanager
+        async def pause() -> AsyncIterator[None]:
+            # As a write to a page that is dirty already, this leaves the file's time as it is.
+            mapped[:3] = b"new"
+            os.utime(file.fileno(), ns=(status.st_atime_ns, status.st_mtime_ns))
+            (source / "program").unlink()
+            yield
+
+        await copy_in_two_passes("rsync", source, tmp_path / "copy", pause)
+    assert described(tmp_path / "copy") == described(source)
+    assert has_holes(tmp_path / "copy")
