@@ -17,6 +17,7 @@ from pyswarm.agent.enginelink import ManagerLinks
 from pyswarm.agent.hostfacts import HostFacts
 from pyswarm.agent.image_removal import ImageRemoval
 from pyswarm.agent.images import SwarmImages
+from pyswarm.agent.jobs import Jobs
 from pyswarm.agent.leave_notice import send_leave_notice
 from pyswarm.agent.logs import LogFeed
 from pyswarm.agent.metrics import AgentMetrics
@@ -124,7 +125,10 @@ class Agent:
             swarm_socket=swarm_socket,
         )
         self._links = ManagerLinks(engine, lambda: self._identity)
-        self._queries = QueryFeed(engine, clock, overlay, self._links, self._images, proofs=proofs)
+        self._jobs = Jobs(clock, lambda: self._identity)
+        self._queries = QueryFeed(
+            engine, clock, overlay, self._links, self._images, proofs=proofs, jobs=self._jobs
+        )
         self._health = EngineMonitor(
             engine,
             clock,
@@ -184,6 +188,7 @@ class Agent:
         """Ends the session and closes the database. Containers and networks stay as they are."""
         await self._tasks.stop()
         await self._queries.stop()
+        await self._jobs.stop()
         await self._links.stop()
         await self._images.stop()
         await self._writing.stop()

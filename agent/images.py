@@ -228,7 +228,7 @@ class SwarmImages:
                         raise NotFound(f"this host has no such image {order.name} any more")
                     await call.write(pb.GivenData(order_id=order.order_id, content=image.content.text))
                     lacking = await call.read()
-                    if isinstance(lacking, pb.LackingLayers):
+                    if isinstance(lacking, pb.ReturnedData):
                         await self._send(call, image, frozenset(lacking.digests))
                 except PyswarmError as exc:
                     await call.write(pb.GivenData(order_id=order.order_id, failure=str(exc)))

@@ -13,6 +13,7 @@ from pyswarm.agent.engine import Engine
 from pyswarm.agent.enginelink import ManagerLinks
 from pyswarm.agent.execsignals import send_signal
 from pyswarm.agent.images import SwarmImages
+from pyswarm.agent.jobs import Jobs
 from pyswarm.agent.leaderstreams import keep_listening
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.docker.image import with_tag
@@ -36,6 +37,7 @@ from pyswarm.common.types import (
     VolumePrune,
     VolumeQuery,
 )
+from pyswarm.common.types.operation import JobOrder
 from pyswarm.common.types.volume import is_anonymous
 from pyswarm.proto.errors import SessionInvalid, error_from_rpc
 from pyswarm.proto.v1 import nodequery_pb2 as pb
@@ -66,7 +68,9 @@ class QueryFeed:
         images: SwarmImages | None = None,
         *,
         proofs: Sequence[NodeProof] = (),
+        jobs: Jobs | None = None,
     ) -> None:
+        self._jobs = jobs
         self._engine = engine
         self._proofs = proofs
         self._overlay = overlay
@@ -86,6 +90,7 @@ class QueryFeed:
             "network.check": self._check_networks,
             "engine.link": self._link_engine,
             "exec.signal": self._signal_exec,
+            "job.run": self._run_job,
             "image.find": self._find_image,
             "image.volumes": self._image_volumes,
             "image.give": self._give_image,
@@ -165,6 +170,11 @@ class QueryFeed:
         order = _decoded(body, ExecSignal)
         await send_signal(self._engine, order.exec_id, order.signal)
         return b""
+
+    async def _run_job(self, body: bytes) -> bytes:
+        if self._jobs is None:
+            raise Unavailable("this node does no jobs")
+        return msgspec.msgpack.encode(await self._jobs.run(_decoded(body, JobOrder)))
 
     # --- images ---
 

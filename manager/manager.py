@@ -38,6 +38,9 @@ from pyswarm.manager.membership.own import OwnMembership
 from pyswarm.manager.membership.peers import GENERATION_KEY, PeerNetwork, check_generation
 from pyswarm.manager.membership.servicer import RaftServicer
 from pyswarm.manager.nodequery import NodeQueriesServicer, QueryBroker
+from pyswarm.manager.operations.jobs import JobRunner
+from pyswarm.manager.operations.kinds import KINDS
+from pyswarm.manager.operations.loop import OperationLoop
 from pyswarm.manager.orchestrator import Orchestrator, TaskReaper, VersionFollower
 from pyswarm.manager.overlaymap.etcd import EtcdManagement
 from pyswarm.manager.raft import (
@@ -53,6 +56,7 @@ from pyswarm.manager.raft.disk import Disk
 from pyswarm.manager.scheduler import Scheduler
 from pyswarm.manager.state import Store
 from pyswarm.manager.state.metrics import StoreMetrics
+from pyswarm.manager.streams.hub import StreamHub
 from pyswarm.manager.volumes.rejoin import RejoinWatcher
 from pyswarm.overlay.etcd.relay import MapRelay
 from pyswarm.proto.callbudget import CallBudgetInterceptor
@@ -101,6 +105,8 @@ class _Parts:
     logs: LogBroker
     queries: QueryBroker
     events: EventFeed
+    jobs: JobRunner
+    operations: OperationLoop
 
 
 class Manager:
@@ -141,6 +147,7 @@ class Manager:
         self._control: ControlServicer | None = None
         self._links = EngineLinks(self._store, clock)
         self._engines = EngineSockets(self._links, config.run_dir / "engines")
+        self._streams = StreamHub(self._store, clock)
         self._layer_cache = LayerCache(config.data_dir / "images", clock)
         self._client = ControlClient(identity, config.advertise)
         self._supply = ImageSupply(self._layer_cache, self._client, identity.node_id, clock)
@@ -274,7 +281,9 @@ class Manager:
         )
         logs = LogBroker(self._store, raft, clock=self._clock, collectors=self._collectors)
         queries = QueryBroker(self._store, raft, self._clock, is_reachable=group.is_reachable)
-        return _Parts(raft, group, etcd, dispatcher, logs, queries, events)
+        jobs = JobRunner(self._store, queries, self._clock, self._identity.node_id)
+        operations = OperationLoop(self._store, self._clock, jobs, KINDS, self._collectors)
+        return _Parts(raft, group, etcd, dispatcher, logs, queries, events, jobs, operations)
 
     def _leaders_loops(self, parts: _Parts) -> Sequence[tuple[str, Component]]:
         """What runs while this manager leads, in the order in which it is started."""
@@ -297,6 +306,7 @@ class Manager:
             ("versions", VersionFollower(store, clock)),
             ("reaper", TaskReaper(store, clock)),
             ("rejoin", RejoinWatcher(store, clock, parts.queries)),
+            ("operations", parts.operations),
             ("etcd", parts.etcd),
             ("roles", RoleKeeper(store, parts.group, clock)),
             ("ca", replacement),
@@ -363,7 +373,9 @@ class Manager:
         dispatcher_pb2_grpc.add_DispatcherServicer_to_server(dispatcher, server)
         enginelink_pb2_grpc.add_EngineLinksServicer_to_server(EngineLinksServicer(self._links), server)
         needs = ImageNeeds(self._store, self._client.list_images, self._clock)
-        images = ImagesServicer(self._supply, self._layer_cache, needs, self._store, raft, self._identity.node_id)
+        images = ImagesServicer(
+            self._supply, self._layer_cache, needs, self._store, raft, self._identity.node_id, self._streams
+        )
         images_pb2_grpc.add_ImagesServicer_to_server(images, server)
         events_pb2_grpc.add_EventsServicer_to_server(EventsServicer(parts.events), server)
         logs_pb2_grpc.add_LogBrokerServicer_to_server(LogBrokerServicer(parts.logs), server)

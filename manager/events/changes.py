@@ -11,10 +11,11 @@ from msgspec.structs import replace
 
 from pyswarm.common.docker.secret_versions import file_of, split_name
 from pyswarm.common.types import ClusterEvent, Config, Network, Node, Secret, Service
+from pyswarm.common.types.operation import Operation
 from pyswarm.manager.state.entry import Stored, kind_of
 
 #: The objects whose changes make events.
-Told = Service | Node | Network | Secret | Config
+Told = Service | Node | Network | Secret | Config | Operation
 Action = Literal["create", "update", "remove"]
 
 
@@ -24,6 +25,8 @@ def described(old: Stored | None, new: Stored | None, now_ns: int) -> ClusterEve
     obj = new if new is not None else old
     if not isinstance(obj, Told):
         return None
+    if isinstance(obj, Operation):
+        return _operation_changed(old, obj) if new is not None else None
     if isinstance(obj, Secret | Config) and (obj.number > 1 or (new is not None and not obj.number)):
         return _version_changed(old, obj) if new is not None else None
     attributes = {"name": _name(obj)}
@@ -47,6 +50,15 @@ def _version_changed(old: Stored | None, file: Secret | Config) -> ClusterEvent 
         return None
     event = _event(file, "update", {"name": split_name(file.spec.name)[0]}, _ns(file.updated_at))
     return replace(event, id=file_of(file.id))
+
+
+def _operation_changed(old: Stored | None, op: Operation) -> ClusterEvent | None:
+    """An operation makes an event when it begins and when it ends."""
+    if isinstance(old, Operation) and (old.state.ended or not op.state.ended):
+        return None
+    found = {"name": op.spec.name, "kind": op.spec.kind, "state": op.state.value, "error": op.error}
+    attributes = {key: value for key, value in found.items() if value}
+    return _event(op, "create" if old is None else "update", attributes, _ns(op.updated_at))
 
 
 def leader_changed(node: Node, *, leads: bool, now_ns: int) -> ClusterEvent:

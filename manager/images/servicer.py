@@ -16,6 +16,7 @@ from pyswarm.manager.images.needs import ImageNeeds
 from pyswarm.manager.images.supply import ImageSupply
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.state import Store, View
+from pyswarm.manager.streams.hub import StreamHub
 from pyswarm.proto.errors import errors_to_caller
 from pyswarm.proto.v1 import images_pb2 as pb
 from pyswarm.proto.v1 import images_pb2_grpc
@@ -38,7 +39,9 @@ class ImagesServicer(images_pb2_grpc.ImagesServicer):
         store: Store,
         raft: RaftLeadership,
         node_id: str,
+        streams: StreamHub,
     ) -> None:
+        self._streams = streams
         self._needs = needs
         self._supply = supply
         self._layer_cache = layer_cache
@@ -114,9 +117,11 @@ class ImagesServicer(images_pb2_grpc.ImagesServicer):
         finally:
             self._readers[node_id] -= 1
 
-    async def Give(self, messages: AsyncIterator[pb.GivenData], context: Any) -> AsyncIterator[pb.LackingLayers]:
-        """Takes an image from the node."""
-        receiving = self._supply.receive(peer_identity(context).node_id, messages)
+    async def Give(self, messages: AsyncIterator[pb.GivenData], context: Any) -> AsyncIterator[pb.ReturnedData]:
+        """Carries a node's byte stream, or takes an image from it."""
+        first = await anext(messages, pb.GivenData())
+        receive = self._streams.open if first.peer or first.service else self._supply.receive
+        receiving = receive(peer_identity(context).node_id, first, messages)
         async with errors_to_caller(context), aclosing(receiving) as answers:
             async for answer in answers:
                 yield answer

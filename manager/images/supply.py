@@ -109,19 +109,18 @@ class ImageSupply:
     # --- what nodes call ---
 
     async def receive(
-        self, node_id: str, messages: AsyncIterator[pb.GivenData]
-    ) -> AsyncGenerator[pb.LackingLayers, None]:
+        self, node_id: str, first: pb.GivenData, messages: AsyncIterator[pb.GivenData]
+    ) -> AsyncGenerator[pb.ReturnedData, None]:
         """Takes an image from a node; yields once, which layers of it are lacking. Raises SessionInvalid for what
         was not ordered from that node."""
-        first = await anext(messages, None)
-        order = self._orders.get(first.order_id) if first is not None else None
-        if first is None or order is None or order.copy.node_id != node_id:
+        order = self._orders.get(first.order_id)
+        if order is None or order.copy.node_id != node_id:
             raise SessionInvalid("nobody is waiting for this image")
         try:
             _check(first)
             content = described(first.content, order.copy.key)
             lacking = self._layer_cache.lacking(content.layers)
-            yield pb.LackingLayers(digests=lacking)
+            yield pb.ReturnedData(digests=lacking)
             configuration = await self._take(order, messages, content, lacking)
             self._layer_cache.put(CachedImage(content.key, configuration, content.layers, order.copy.hostname))
         except PyswarmError as exc:

@@ -9,6 +9,7 @@ from pyswarm.common.node_formats import templated
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Cluster, Config, Node, Secret, Service, Task, TaskState, Volume
 from pyswarm.common.types.cluster import Policy
+from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.task import TaskEvent
 from pyswarm.manager.scheduler.filters import facts_of
 from pyswarm.manager.scheduler.nodes import ClusterLoad
@@ -16,6 +17,7 @@ from pyswarm.manager.scheduler.plan import Snapshot, TaskPlacement, is_waiting, 
 from pyswarm.manager.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.state.taskhistory import MAX_EVENTS, PLACED
 from pyswarm.manager.volumes import VolumeIndex, has_data_elsewhere, keep
+from pyswarm.manager.volumes.stopped import stopped_volumes, why_held
 
 #: Tasks that are placed together are spread better than one by one, so the scheduler waits this long for more,
 DEBOUNCE_S = 0.05
@@ -70,6 +72,8 @@ class Scheduler(StoreLoop):
         elif isinstance(event.obj, Service):
             self._volumes.observe_service(event.obj.id, new if isinstance(new, Service) else None)
             self._plan_waiting()
+        elif isinstance(event.obj, Operation):
+            self._plan_waiting()
         elif isinstance(event.obj, Secret | Config):
             keys, known = templated([event.obj]), self._snapshot.templated
             known.difference_update(keys) if new is None else known.update(keys)
@@ -120,8 +124,7 @@ class Scheduler(StoreLoop):
             self.wake_in(left_s)
             return
         self._first_s = None
-        batch: list[TaskPlacement] = []
-        waiting = list(self._waiting.values())
+        waiting, batch = self._unheld()
         for placement in plan_placements(waiting, self._snapshot, self.clock.now()):
             if placement is not None:
                 batch.append(placement)
@@ -131,6 +134,13 @@ class Scheduler(StoreLoop):
                 batch = []
             await self.slices.pause()
         await self._commit(batch)
+
+    def _unheld(self) -> tuple[list[Task], list[TaskPlacement]]:
+        """The waiting tasks that no operation keeps stopped, and what to tell users about the others."""
+        stopped = stopped_volumes(self.store.view)
+        reasons = [(task, why_held(stopped, task, task.node_id)) for task in self._waiting.values()]
+        held = [TaskPlacement(task, err=why) for task, why in reasons if why and why != task.status.err]
+        return [task for task, why in reasons if not why], held
 
     async def _commit(self, batch: Sequence[TaskPlacement]) -> bool:
         """Stores placements. Returns False when some no longer held: then the rest has to be planned anew."""
@@ -172,6 +182,8 @@ def _carry_out(tx: Transaction, placement: TaskPlacement) -> bool:
         return False
     if has_data_elsewhere(tx.view, task, placement.node_id):
         return False  # its claims were moved after the plan was made
+    if task.spec.container_spec.mounts and why_held(stopped_volumes(tx.view), task, placement.node_id):
+        return False
     confirmed = "scheduler confirmed task can run on preassigned node"
     message = confirmed if task.node_id else "scheduler assigned task to node"
     status = replace(task.status, timestamp=tx.now, state=TaskState.ASSIGNED, message=message, err="")

@@ -20,12 +20,13 @@ import msgspec
 from pyswarm.common.errors import NewerRelease
 from pyswarm.common.formats import NEWEST_FORMAT
 from pyswarm.common.types import Cluster, Config, Network, Node, Secret, Service, Task, Volume
+from pyswarm.common.types.operation import Operation
 
 #: The newest format that this release reads. It writes the oldest that can hold what is written.
 SCHEMA = NEWEST_FORMAT
 
 #: Every kind of stored object.
-Stored = Node | Service | Task | Network | Cluster | Secret | Config | Volume
+Stored = Node | Service | Task | Network | Cluster | Secret | Config | Volume | Operation
 
 KINDS: dict[str, type[Stored]] = {
     "cluster": Cluster,
@@ -36,7 +37,10 @@ KINDS: dict[str, type[Stored]] = {
     "service": Service,
     "task": Task,
     "volume": Volume,
+    "operation": Operation,
 }
+#: The kinds that every release knows. It cannot read a snapshot that names any other, even without objects.
+FIRST_KINDS = frozenset({"cluster", "node", "network", "secret", "config", "service", "task", "volume"})
 _KIND_OF: dict[type[object], str] = {cls: kind for kind, cls in KINDS.items()}
 _NIL = msgspec.Raw(b"\xc0")
 #: MessagePack's header for an array of two.

@@ -6,6 +6,7 @@ from typing import cast
 
 from pyswarm.common.formats import NEWEST_FORMAT
 from pyswarm.common.types import Cluster, Config, Network, Secret
+from pyswarm.common.types.operation import Operation
 from pyswarm.manager.state.entry import Stored
 from pyswarm.manager.state.staged import (
     StagedFileTable,
@@ -43,6 +44,7 @@ class View(ABC):
     configs: FileTable[Config]
     volumes: VolumeTable
     clusters: Table[Cluster]
+    operations: Table[Operation]
 
     @property
     @abstractmethod
@@ -67,6 +69,7 @@ class LiveView(View):
         self.configs: LiveFileTable[Config] = LiveFileTable("config")
         self.volumes: LiveVolumeTable = LiveVolumeTable("volume")
         self.clusters: LiveTable[Cluster] = LiveTable("cluster")
+        self.operations: LiveTable[Operation] = LiveTable("operation")
         self.applied = 0
         self.tables: Mapping[str, LiveTable[Stored]] = cast(
             Mapping[str, LiveTable[Stored]],
@@ -74,7 +77,7 @@ class LiveView(View):
                 t.kind: t
                 for t in (
                     *(self.volumes, self.clusters, self.nodes, self.networks, self.secrets, self.configs),
-                    *(self.services, self.tasks),
+                    *(self.services, self.tasks, self.operations),
                 )
             },
         )
@@ -109,13 +112,14 @@ class StagedView(View):
         self.configs: StagedFileTable[Config] = StagedFileTable(live.configs, LiveFileTable)
         self.volumes: StagedVolumeTable = StagedVolumeTable(live.volumes, LiveVolumeTable)
         self.clusters: StagedTable[Cluster] = StagedTable(live.clusters, LiveTable)
+        self.operations: StagedTable[Operation] = StagedTable(live.operations, LiveTable)
         self.tables: Mapping[str, StagedTable[Stored]] = cast(
             Mapping[str, StagedTable[Stored]],
             {
                 t.kind: t
                 for t in (
                     *(self.volumes, self.clusters, self.nodes, self.networks, self.secrets, self.configs),
-                    *(self.services, self.tasks),
+                    *(self.services, self.tasks, self.operations),
                 )
             },
         )

@@ -61,26 +61,44 @@ class LayerData(_message.Message):
     def __init__(self, data: _Optional[bytes] = ...) -> None: ...
 
 class GivenData(_message.Message):
-    __slots__ = ("order_id", "content", "layer", "data", "configuration", "failure")
+    __slots__ = ("order_id", "content", "layer", "data", "configuration", "failure", "failure_code", "end", "peer", "service", "request")
     ORDER_ID_FIELD_NUMBER: _ClassVar[int]
     CONTENT_FIELD_NUMBER: _ClassVar[int]
     LAYER_FIELD_NUMBER: _ClassVar[int]
     DATA_FIELD_NUMBER: _ClassVar[int]
     CONFIGURATION_FIELD_NUMBER: _ClassVar[int]
     FAILURE_FIELD_NUMBER: _ClassVar[int]
+    FAILURE_CODE_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
+    PEER_FIELD_NUMBER: _ClassVar[int]
+    SERVICE_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_FIELD_NUMBER: _ClassVar[int]
     order_id: str
     content: bytes
     layer: str
     data: bytes
     configuration: bytes
     failure: str
-    def __init__(self, order_id: _Optional[str] = ..., content: _Optional[bytes] = ..., layer: _Optional[str] = ..., data: _Optional[bytes] = ..., configuration: _Optional[bytes] = ..., failure: _Optional[str] = ...) -> None: ...
+    failure_code: str
+    end: bool
+    peer: str
+    service: str
+    request: bytes
+    def __init__(self, order_id: _Optional[str] = ..., content: _Optional[bytes] = ..., layer: _Optional[str] = ..., data: _Optional[bytes] = ..., configuration: _Optional[bytes] = ..., failure: _Optional[str] = ..., failure_code: _Optional[str] = ..., end: _Optional[bool] = ..., peer: _Optional[str] = ..., service: _Optional[str] = ..., request: _Optional[bytes] = ...) -> None: ...
 
-class LackingLayers(_message.Message):
-    __slots__ = ("digests",)
+class ReturnedData(_message.Message):
+    __slots__ = ("digests", "data", "end", "failure", "failure_code")
     DIGESTS_FIELD_NUMBER: _ClassVar[int]
+    DATA_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
+    FAILURE_FIELD_NUMBER: _ClassVar[int]
+    FAILURE_CODE_FIELD_NUMBER: _ClassVar[int]
     digests: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, digests: _Optional[_Iterable[str]] = ...) -> None: ...
+    data: bytes
+    end: bool
+    failure: str
+    failure_code: str
+    def __init__(self, digests: _Optional[_Iterable[str]] = ..., data: _Optional[bytes] = ..., end: _Optional[bool] = ..., failure: _Optional[str] = ..., failure_code: _Optional[str] = ...) -> None: ...
 
 class HeldImage(_message.Message):
     __slots__ = ("id", "key", "names")

@@ -54,7 +54,7 @@ class ImagesStub:
         self.Give = channel.stream_stream(
                 '/pyswarm.v1.Images/Give',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_images__pb2.GivenData.SerializeToString,
-                response_deserializer=pyswarm_dot_proto_dot_v1_dot_images__pb2.LackingLayers.FromString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_images__pb2.ReturnedData.FromString,
                 _registered_method=True)
         self.Needed = channel.unary_unary(
                 '/pyswarm.v1.Images/Needed',
@@ -89,8 +89,9 @@ class ImagesServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Give(self, request_iterator, context):
-        """Sends an image that the manager has ordered ("image.give" in nodequery.proto). Its only answer names the layers
-        that it lacks.
+        """The stream for all bulk data from nodes; it keeps its name for earlier releases. The first message says what it
+        carries: bytes to and from a "peer" or a "service" of the manager (proto/streams.py), or else an image that the
+        manager has ordered ("image.give" in nodequery.proto), for which the only answer names the lacking layers.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -124,7 +125,7 @@ def add_ImagesServicer_to_server(servicer, server):
             'Give': grpc.stream_stream_rpc_method_handler(
                     servicer.Give,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_images__pb2.GivenData.FromString,
-                    response_serializer=pyswarm_dot_proto_dot_v1_dot_images__pb2.LackingLayers.SerializeToString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_images__pb2.ReturnedData.SerializeToString,
             ),
             'Needed': grpc.unary_unary_rpc_method_handler(
                     servicer.Needed,
@@ -241,7 +242,7 @@ class Images:
             target,
             '/pyswarm.v1.Images/Give',
             pyswarm_dot_proto_dot_v1_dot_images__pb2.GivenData.SerializeToString,
-            pyswarm_dot_proto_dot_v1_dot_images__pb2.LackingLayers.FromString,
+            pyswarm_dot_proto_dot_v1_dot_images__pb2.ReturnedData.FromString,
             options,
             channel_credentials,
             insecure,

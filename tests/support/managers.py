@@ -40,6 +40,7 @@ from pyswarm.manager.images import ImageNeeds, ImagesServicer, ImageSupply, Laye
 from pyswarm.manager.logs import LogBroker, LogBrokerServicer, LogsServicer
 from pyswarm.manager.nodequery import NodeQueriesServicer, QueryBroker
 from pyswarm.manager.state import Store, Transaction
+from pyswarm.manager.streams.hub import StreamHub
 from pyswarm.proto.callbudget import CallBudgetInterceptor
 from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.roles import RoleInterceptor
@@ -157,6 +158,7 @@ class TestManager:
     layer_cache: LayerCache
     collectors: CollectorRegistry
     etcd: dict[str, tuple[list[str], bytes, str]]
+    streams: StreamHub
 
     @property
     def addr(self) -> str:
@@ -242,8 +244,9 @@ class TestCluster:
             Path(tempfile.mkdtemp(prefix="pyswarm-images-")), SystemClock(), self.cache_limits
         )
         supply = ImageSupply(layer_cache, ControlClient(identity), identity.node_id, SystemClock())
+        streams = StreamHub(store, SystemClock())
         needs = ImageNeeds(store, lambda: supply._leader.list_images(), SystemClock())
-        images = ImagesServicer(supply, layer_cache, needs, store, raft, identity.node_id)
+        images = ImagesServicer(supply, layer_cache, needs, store, raft, identity.node_id, streams)
         images_pb2_grpc.add_ImagesServicer_to_server(images, server)
         port = server.add_secure_port("127.0.0.1:0", identity.server_credentials())
         await server.start()
@@ -266,7 +269,7 @@ class TestCluster:
                 supply,
                 layer_cache,
             ),
-            *(collectors, etcd),
+            *(collectors, etcd, streams),
         )
         self.managers.append(manager)
         return manager

@@ -92,7 +92,7 @@ def is_new(mark: object, number: int) -> bool:
 
 
 def fields_of_format(number: int) -> Iterator[tuple[str, set[str]]]:
-    waiting: list[type[msgspec.Struct]] = list(entry.KINDS.values())
+    waiting: list[type[msgspec.Struct]] = [entry.KINDS[kind] for kind in entry.FIRST_KINDS]
     seen = set(waiting)
     while waiting:
         kind = waiting.pop()

@@ -3,25 +3,27 @@
 A copy is a volume of the same name on another node in which no slot keeps data. Only the nodes know of them.
 """
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Mapping
 
 import msgspec
 
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
 from pyswarm.common.text import excerpt
-from pyswarm.common.types import Node, Service, TaskState, Volume, VolumeClaim, VolumeQuery
+from pyswarm.common.types import Node, Service, Volume, VolumeClaim, VolumeQuery
 from pyswarm.common.types.why import VolumeCopy
 from pyswarm.manager.control.actions.volumes.listing_removal import decoded
 from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
 from pyswarm.manager.dispatcher.liveness import LEFT_MESSAGE
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.nodequery import Answers, QueryBroker
-from pyswarm.manager.orchestrator.actions import VOLUME_ADOPTED, ChangeTask, CreateTask, Step
-from pyswarm.manager.orchestrator.commit import carry_out
-from pyswarm.manager.orchestrator.fitness import Fitness
+from pyswarm.manager.operations.steps import require_idle
+from pyswarm.manager.operations.targets import require_open
+from pyswarm.manager.orchestrator.actions import VOLUME_ADOPTED
+from pyswarm.manager.orchestrator.replacement import replace_tasks
 from pyswarm.manager.state import Store, Transaction, View
 from pyswarm.manager.volumes import move_claims, volume_id
 from pyswarm.manager.volumes.mounts import follows
+from pyswarm.manager.volumes.slots import inseparable, slots_of
 from pyswarm.manager.volumes.stranded import hostname_of, is_gone
 
 #: How long ``service why`` waits for nodes that do not list their volumes.
@@ -143,7 +145,7 @@ def _with_copies(view: View, slot: str, volume: Volume, names: Mapping[str, Coll
 def _adopt(tx: Transaction, slot_ref: str, name: str, target: str, names: Collection[str]) -> list[str]:
     view = tx.view
     node = view.nodes.find(target)
-    volumes = [v for v in _inseparable(view, _volume_of_slot(view, slot_ref, name)) if v.node_id != target]
+    volumes = [v for v in inseparable(view, _volume_of_slot(view, slot_ref, name)) if v.node_id != target]
     for volume in volumes:
         own, hostname = volume.spec.name, node.description.hostname
         if own not in names:
@@ -153,32 +155,19 @@ def _adopt(tx: Transaction, slot_ref: str, name: str, target: str, names: Collec
             )
         if users := _users(view, target, own):
             raise FailedPrecondition(f"{hostname}/{own} holds the data of {', '.join(users)}: choose another copy")
-        _require_open(view, volume, node)
+        require_open(view, volume, node)
+        require_idle(view, volume.id)
+        require_idle(view, volume_id(target, own))
     notes = [
         f"{hostname_of(view, volume)}/{volume.spec.name} is no longer used; 'pyswarm volume rm' deletes it"
         for volume in volumes
         if not is_gone(view, volume.node_id)
     ]
     for volume in volumes:
-        for claim in volume.claims:
-            _replace_task(tx, claim, volume.node_id)
+        for service_id, slot in slots_of(volume):
+            replace_tasks(tx, service_id, slot, volume.node_id, VOLUME_ADOPTED)
         move_claims(tx, volume, target)
     return notes
-
-
-def _require_open(view: View, volume: Volume, node: Node) -> None:
-    """Refuses a node on which the volume's slots could not start: their tasks would stop for nothing."""
-    for service_id, _ in _slots_of(volume):
-        service = view.services.get(service_id)
-        if service is None or (fitness := Fitness(service, {node.id: node})).is_open(node):
-            continue
-        hostname, name = node.description.hostname, service.spec.name
-        if not fitness.matches(node):
-            raise FailedPrecondition(f"{hostname} does not meet the constraints of {name}: change them first")
-        raise FailedPrecondition(
-            f"{hostname} takes no new tasks, so {name} could not start there: "
-            f"run 'pyswarm node update --availability active {node.id}' first"
-        )
 
 
 def _volume_of_slot(view: View, slot_ref: str, name: str) -> Volume:
@@ -194,41 +183,3 @@ def _volume_of_slot(view: View, slot_ref: str, name: str) -> Volume:
     if len(found) > 1:
         raise InvalidArgument(f"{len(found)} slots have a volume {name}: name one, as in {next(iter(slots))}")
     return found[0]
-
-
-def _inseparable(view: View, first: Volume) -> list[Volume]:
-    """The volumes that have to be on one node with ``first``: the others of its slots, and so on."""
-    found = {first.id: first}
-    while True:
-        slots = {slot for volume in found.values() for slot in _slots_of(volume)}
-        more = {v.id: v for v in view.volumes.values() if not slots.isdisjoint(_slots_of(v))}
-        if more.keys() <= found.keys():
-            return list(found.values())
-        found |= more
-
-
-def _slots_of(volume: Volume) -> Iterator[tuple[str, int]]:
-    return ((claim.service_id, claim.slot) for claim in volume.claims if claim.service_id and claim.slot)
-
-
-def _replace_task(tx: Transaction, claim: VolumeClaim, node_id: str) -> None:
-    """Stops the slot's tasks on the node. Their replacement is made at once, because the orchestrator would fill
-    the lowest free slot, which may be another one."""
-    service = tx.view.services.get(claim.service_id)
-    if service is None or not claim.slot:
-        return
-    wanted = [
-        task
-        for task in tx.view.tasks.by_slot(service.id, claim.slot)
-        if task.is_wanted and not task.status.state.ended
-    ]
-    stops = [ChangeTask(task, TaskState.SHUTDOWN, VOLUME_ADOPTED) for task in wanted if task.node_id == node_id]
-    if not stops:
-        return
-    held_for = f"task {stops[0].task.id}, which stops"
-    starts = (
-        [CreateTask(claim.slot, TaskState.READY, VOLUME_ADOPTED, held_for=held_for)]
-        if len(stops) == len(wanted)
-        else []
-    )
-    carry_out(tx, Step(service, (*stops, *starts)))

@@ -69,8 +69,9 @@ async def test_a_node_sends_only_what_it_was_asked_for(tmp_path: Path) -> None:
                     yield message
 
             supply._orders["o1"] = _Order(ImageCopy(node_id=worker, hostname="w1", key=wanted.key))
+            stream = sent()
             with pytest.raises(PyswarmError) as caught:
-                async for _ in supply.receive(node_id, sent()):
+                async for _ in supply.receive(node_id, await anext(stream), stream):
                     pass
             return str(caught.value)
 

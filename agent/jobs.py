@@ -1,0 +1,162 @@
+"""Runs the jobs of long operations on this node, and tells the leader how far they are.
+
+The leader repeats its order until the job has ended, and so does the next leader. Nothing is stored here: after a
+restart of the daemon the same order starts the job again, so handlers have to be idempotent.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from typing import TypeVar
+
+import msgspec
+
+from pyswarm.common.decoding import UNREADABLE_DATA
+from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PyswarmError, Unavailable
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.common.types.operation import JobOrder, JobStatus
+from pyswarm.proto.streams import ByteStream, connect_peer
+
+log = get_logger("jobs")
+
+#: An order is answered as soon as its job has ended, and otherwise after this time.
+POLL_S = 1.0
+#: A job that no leader has asked about for so long is cancelled and forgotten.
+LEASE_S = 180.0
+T = TypeVar("T")
+
+
+class Job:
+    """What a handler gets. It is cancelled like any coroutine."""
+
+    def __init__(self, order: JobOrder, identity: Callable[[], TLSIdentity]) -> None:
+        self._order = order
+        self._identity = identity
+        self._done_bytes = self._total_bytes = 0
+        self._stream: ByteStream | None = None
+
+    @property
+    def operation_id(self) -> str:
+        """The id of the operation, or the key of a job that belongs to none."""
+        return self._order.key
+
+    def decoded(self, of: type[T]) -> T:
+        """The body of the order. Raises InvalidArgument."""
+        try:
+            return msgspec.msgpack.decode(self._order.body, type=of)
+        except UNREADABLE_DATA as exc:
+            raise InvalidArgument(f"the order cannot be read: {exc}") from exc
+
+    def progress(self, done_bytes: int, total_bytes: int = 0) -> None:
+        """Notes how far the job is. A total of 0 is unknown."""
+        self._done_bytes, self._total_bytes = done_bytes, total_bytes
+
+    @asynccontextmanager
+    async def stream(self) -> AsyncIterator[ByteStream]:
+        """The stream to the order's peer. Its bytes count as progress, unless the handler notes any itself."""
+        if self._order.stream is None:
+            raise InvalidArgument("the order names no other node")
+        async with connect_peer(self._identity(), self._order.stream) as self._stream:
+            yield self._stream
+
+    def status(self) -> JobStatus:
+        """The progress so far."""
+        moved = self._stream.sent_bytes + self._stream.received_bytes if self._stream is not None else 0
+        return JobStatus(done_bytes=self._done_bytes or moved, total_bytes=self._total_bytes)
+
+
+Handler = Callable[[Job], Awaitable[bytes]]
+
+
+class _Started:
+    """A job from its start until it is forgotten."""
+
+    def __init__(self, sequence: int, job: Job) -> None:
+        self.sequence = sequence
+        self.job = job
+        self.asked_s = 0.0
+        self.outcome: JobStatus | None = None
+        self.ended = asyncio.Event()
+        self.replaced = asyncio.Event()
+
+
+class Jobs:
+    """The jobs of one node: one at a time for each key. ``identity`` returns its present certificate."""
+
+    def __init__(self, clock: Clock, identity: Callable[[], TLSIdentity]) -> None:
+        self._clock = clock
+        self._identity = identity
+        self._handlers: dict[str, Handler] = {"": _nothing}
+        self._started: dict[str, _Started] = {}
+        self._tasks = TaskGroupOwner("jobs")
+
+    def register(self, action: str, handler: Handler) -> None:
+        """Has ``handler`` do the jobs of this action. A retryable error has the step repeated; any other fails the
+        operation."""
+        self._handlers[action] = handler
+
+    async def stop(self) -> None:
+        """Cancels all jobs."""
+        await self._tasks.stop()
+
+    async def run(self, order: JobOrder) -> JobStatus:
+        """Starts the job unless that was done, and returns its status."""
+        started = self._started.get(order.key)
+        if started is not None and started.sequence > order.sequence:
+            raise Unavailable("this node has a later order for the operation")
+        if started is None or started.sequence < order.sequence:
+            started = self._start(order, started)
+        started.asked_s = self._clock.monotonic()
+        await wait_at_most(started.ended, self._clock, POLL_S)
+        return started.outcome or started.job.status()
+
+    def _start(self, order: JobOrder, former: _Started | None) -> _Started:
+        handler = self._handlers.get(order.action)
+        if handler is None:
+            raise FailedPrecondition(f'this node cannot do "{order.action}": upgrade it')
+        started = self._started[order.key] = _Started(order.sequence, Job(order, self._identity))
+        self._tasks.spawn(self._supervise(order, handler, started, former), order.action)
+        return started
+
+    async def _supervise(self, order: JobOrder, handler: Handler, own: _Started, former: _Started | None) -> None:
+        if former is not None:
+            former.replaced.set()
+            await former.ended.wait()
+            former = None
+        work = self._tasks.spawn(_outcome(order.action, handler, own.job), order.action)
+        work.add_done_callback(lambda _: _end(own, work))
+        while not own.replaced.is_set() and (left_s := own.asked_s + LEASE_S - self._clock.monotonic()) > 0:
+            await wait_at_most(own.replaced, self._clock, left_s)
+        work.cancel()
+        await own.ended.wait()
+        if self._started[order.key] is own:
+            del self._started[order.key]
+
+
+def _end(started: _Started, work: asyncio.Task[JobStatus]) -> None:
+    cancelled = JobStatus(ended=True, error="the job was interrupted", error_code=Unavailable.code)
+    started.outcome = cancelled if work.cancelled() else work.result()
+    started.ended.set()
+
+
+async def _outcome(action: str, handler: Handler, job: Job) -> JobStatus:
+    result, error, code = b"", "", ""
+    try:
+        result = await handler(job)
+    except PyswarmError as exc:
+        log.info("a job has failed", action=action, operation=job.operation_id, reason=str(exc))
+        error, code = str(exc), Unavailable.code if exc.retryable else exc.code
+    except OSError as exc:
+        log.warning("a job has failed", action=action, operation=job.operation_id, reason=str(exc))
+        error, code = str(exc), FailedPrecondition.code
+    except Exception:
+        log.exception("a job has failed", action=action, operation=job.operation_id)
+        error, code = "internal error of the agent", PyswarmError.code
+    return msgspec.structs.replace(job.status(), ended=True, result=result, error=error, error_code=code)
+
+
+async def _nothing(_job: Job) -> bytes:
+    return b""

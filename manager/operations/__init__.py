@@ -1,0 +1,1 @@
+"""Long operations on volumes: stored step by step, and continued by whichever manager leads."""

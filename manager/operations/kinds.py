@@ -1,0 +1,5 @@
+"""The kinds of operations, by the name in their spec."""
+
+from pyswarm.manager.operations.steps import Kind
+
+KINDS: dict[str, Kind] = {}

@@ -1,0 +1,208 @@
+"""A two-way byte stream between two nodes, or between a node and a manager (``manager.streams``).
+
+Nobody can connect to a node, so both ends call a manager. Each end reads only a few pieces ahead, so a slow reader
+slows the sender down, and no memory grows with the data.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from typing import Any, NamedTuple
+
+import grpc.aio
+
+from pyswarm.common.errors import PyswarmError, Unavailable, error_from_code
+from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.common.text import one_line
+from pyswarm.common.types.operation import StreamEnd
+from pyswarm.proto.errors import error_from_rpc
+from pyswarm.proto.v1 import images_pb2 as pb
+from pyswarm.proto.v1 import images_pb2_grpc
+
+PIECE_BYTES = 512 * 1024
+#: How long an end that has failed waits for the other one to take note.
+LINGER_S = 2.0
+_READ_AHEAD = 2
+_MAX_ERROR_CHARS = 300
+_CUT = "the connection broke during the transfer"
+
+
+class Frame(NamedTuple):
+    """One message in either direction."""
+
+    data: bytes = b""
+    end: bool = False
+    failure: str = ""
+    failure_code: str = ""
+
+
+def frame_of(message: pb.GivenData | pb.ReturnedData) -> Frame:
+    """The part of a message that both directions have."""
+    return Frame(message.data, message.end, message.failure, message.failure_code)
+
+
+def failure_frame(error: BaseException) -> Frame:
+    """Tells the other end why this one gives up."""
+    if not isinstance(error, PyswarmError):
+        return Frame(failure="the other end of the transfer has failed", failure_code=Unavailable.code)
+    return Frame(failure=str(error), failure_code=Unavailable.code if error.retryable else error.code)
+
+
+class ByteStream:
+    """One end of a stream. One task may read while others write. Whoever makes it runs ``pump``."""
+
+    def __init__(self, send: Callable[[Frame], Awaitable[None]]) -> None:
+        self._send = send
+        #: An empty piece is the end, or stands for ``_error``.
+        self._pieces: asyncio.Queue[bytes] = asyncio.Queue(_READ_AHEAD)
+        self._error: PyswarmError | None = None
+        self._has_failed = asyncio.Event()
+        self._is_read = self._is_written = False
+        self.sent_bytes = self.received_bytes = 0
+
+    async def read(self) -> bytes:
+        """The next piece; empty only if the other end has sent everything. Raises that end's error, or Unavailable
+        if the stream was cut."""
+        self._check()
+        data = b"" if self._is_read else await self._pieces.get()
+        self._check()
+        self._is_read = not data
+        self.received_bytes += len(data)
+        return data
+
+    async def __aiter__(self) -> AsyncIterator[bytes]:
+        while data := await self.read():
+            yield data
+
+    async def write(self, data: bytes) -> None:
+        """Sends data once the other end has room for it. Raises as ``read``."""
+        for start in range(0, len(data), PIECE_BYTES):
+            piece = data[start : start + PIECE_BYTES]
+            await self._write(Frame(piece))
+            self.sent_bytes += len(piece)
+
+    async def write_eof(self) -> None:
+        """Says that nothing more comes from this end."""
+        if not self._is_written:
+            self._is_written = True
+            await self._write(Frame(end=True))
+
+    async def _write(self, frame: Frame) -> None:
+        self._check()
+        try:
+            await self._send(frame)
+        finally:
+            self._check()
+
+    async def failed(self) -> None:
+        """Waits until the stream fails, and raises its error."""
+        await self._has_failed.wait()
+        self._check()
+
+    def _check(self) -> None:
+        if self._error is not None:
+            raise self._error
+
+    def abort(self, error: PyswarmError | None = None) -> None:
+        """Makes all further reads and writes fail."""
+        if self._error is None:
+            self._error = error or Unavailable(_CUT)
+            self._has_failed.set()
+            while not self._pieces.empty():
+                self._pieces.get_nowait()
+            self._pieces.put_nowait(b"")
+
+    async def pump(self, frames: AsyncIterator[Frame]) -> None:
+        """Takes in what the other end sends, until the call ends."""
+        is_complete = False
+        try:
+            async for frame in frames:
+                if frame.failure:
+                    self.abort(error_from_code(frame.failure_code, one_line(frame.failure, _MAX_ERROR_CHARS)))
+                    return
+                if is_complete or self._error is not None:
+                    continue
+                if frame.data:
+                    await self._pieces.put(frame.data)
+                if frame.end:
+                    is_complete = True
+                    await self._pieces.put(b"")
+        except PyswarmError as exc:
+            self.abort(exc)
+        finally:
+            if not is_complete:
+                self.abort()
+
+
+def connect_peer(identity: TLSIdentity, end: StreamEnd) -> AbstractAsyncContextManager[ByteStream]:
+    """A stream to another node, which has to name this one at the same manager.
+
+    An exception that leaves the context reaches the other end. Otherwise leaving waits until that end has finished
+    too, and raises its error.
+    """
+    return _connect(identity, end.addr, pb.GivenData(order_id=end.id, peer=end.peer))
+
+
+def connect_manager(
+    identity: TLSIdentity, addr: str, service: str, request: bytes = b""
+) -> AbstractAsyncContextManager[ByteStream]:
+    """A stream to a service of the manager at ``addr``. Leaving the context is as with ``connect_peer``."""
+    return _connect(identity, addr, pb.GivenData(service=service, request=request))
+
+
+@asynccontextmanager
+async def _connect(identity: TLSIdentity, addr: str, first: pb.GivenData) -> AsyncIterator[ByteStream]:
+    async with identity.channel(addr) as channel:
+        stub: Any = images_pb2_grpc.ImagesStub(channel)
+        call = _Call(stub.Give(), addr)
+        stream = ByteStream(call.send)
+        pump = asyncio.ensure_future(stream.pump(call.frames()))
+        try:
+            await call.write(first)
+            yield stream
+            await stream.write_eof()
+            while await stream.read():
+                pass
+            # The manager ends the call once it has passed everything on.
+            await asyncio.wait([pump])
+            await stream.read()
+        except Exception as exc:
+            with suppress(Unavailable, TimeoutError):
+                async with asyncio.timeout(LINGER_S):
+                    await call.send(failure_frame(exc))
+                    await asyncio.wait([pump])
+            raise
+        finally:
+            call.cancel()
+            pump.cancel()
+            await asyncio.gather(pump, return_exceptions=True)
+
+
+class _Call:
+    """A node's call of ``Images.Give``."""
+
+    def __init__(self, call: Any, addr: str) -> None:
+        self._call = call
+        self._addr = addr
+        self._writing = asyncio.Lock()
+
+    async def send(self, frame: Frame) -> None:
+        await self.write(pb.GivenData(**frame._asdict()))
+
+    async def write(self, message: pb.GivenData) -> None:
+        try:
+            async with self._writing:
+                await self._call.write(message)
+        except (grpc.aio.AioRpcError, asyncio.InvalidStateError) as exc:
+            raise Unavailable(f"the connection to the manager at {self._addr} broke") from exc
+
+    async def frames(self) -> AsyncIterator[Frame]:
+        try:
+            while isinstance(message := await self._call.read(), pb.ReturnedData):
+                yield frame_of(message)
+        except grpc.aio.AioRpcError as exc:
+            # Refusals come as frames, so this is about the connection.
+            raise Unavailable(f"{_CUT}: {error_from_rpc(exc, self._addr)}") from exc
+
+    def cancel(self) -> None:
+        self._call.cancel()

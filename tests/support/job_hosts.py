@@ -1,0 +1,78 @@
+"""A real manager with its loop of operations, and agents over loopback that do jobs."""
+
+import asyncio
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+
+from msgspec.structs import replace
+from prometheus_client import CollectorRegistry
+
+from pyswarm.agent.jobs import Jobs
+from pyswarm.agent.queries import QueryFeed
+from pyswarm.common.formats import NEWEST_FORMAT
+from pyswarm.common.node_formats import with_format
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.common.types.operation import Operation
+from pyswarm.manager.operations.jobs import JobRunner
+from pyswarm.manager.operations.loop import OperationLoop
+from pyswarm.manager.operations.steps import Kind
+from pyswarm.manager.state import Transaction
+from support.fake_engine import FakeEngine
+from support.feed_hosts import FeedHost, all_ready
+from support.managers import TestCluster, eventually, running_cluster
+
+
+class JobHost(FeedHost):
+    """A worker with the part of its agent that does jobs."""
+
+    def __init__(self, identity: TLSIdentity) -> None:
+        self.node_id = identity.node_id
+        self.engine = FakeEngine()
+        self.jobs = Jobs(SystemClock(), lambda: identity)
+        super().__init__(identity, QueryFeed(self.engine, SystemClock(), jobs=self.jobs))
+
+
+class JobCluster:
+    """The hosts h1, h2 and so on, and the leader's loop."""
+
+    def __init__(self, cluster: TestCluster, hosts: list[JobHost], kinds: Mapping[str, Kind]) -> None:
+        self.cluster, self.hosts, self.store = cluster, hosts, cluster.store
+        self._kinds = kinds
+        self._leading: asyncio.Task[None] | None = None
+        self.lead()
+
+    def lead(self) -> None:
+        """Starts a loop that knows only what is stored, as that of a new leader does."""
+        if self._leading is not None:
+            self._leading.cancel()
+        manager, self.collectors = self.cluster.managers[0], CollectorRegistry()
+        jobs = JobRunner(self.store, manager.queries, SystemClock(), manager.identity.node_id)
+        self.loop = OperationLoop(self.store, SystemClock(), jobs, self._kinds, self.collectors)
+        self._leading = self.cluster.owner.spawn(self.loop.run(), "operations")
+
+    async def ended(self, op: Operation) -> Operation:
+        """The operation once it has ended."""
+        await eventually(lambda: self.store.view.operations.find(op.id).state.ended, "the operation ends")
+        return self.store.view.operations.find(op.id)
+
+
+@asynccontextmanager
+async def running(hosts: int, kinds: Mapping[str, Kind]) -> AsyncIterator[JobCluster]:
+    def upgraded(tx: Transaction) -> None:
+        for node in list(tx.view.nodes.values()):
+            tx.update(replace(node, description=with_format(node.description, NEWEST_FORMAT)))
+        all_ready(tx)
+
+    async with running_cluster() as cluster:
+        made = [JobHost(await cluster.add_worker(f"h{number}")) for number in range(1, hosts + 1)]
+        await cluster.store.update(upgraded)
+        for host in made:
+            host.connect(cluster.managers[0].addr)
+        await eventually(lambda: len(cluster.managers[0].queries.listening()) == hosts, "all hosts listen")
+        try:
+            yield JobCluster(cluster, made, kinds)
+        finally:
+            for host in made:
+                host.disconnect()
+                await host.jobs.stop()
