@@ -1,4 +1,4 @@
-"""Decides when to tell the leader up to which of its writes this host has everything in force."""
+"""Decides when to tell the leader the last revision that this host has fully applied."""
 
 import asyncio
 
@@ -11,24 +11,24 @@ class AppliedFence:
 
     def __init__(self) -> None:
         self._fence: Fence | None = None
-        self._news = asyncio.Event()
+        self._changed = asyncio.Event()
 
     def put(self, fence: Fence, *, asked: bool) -> None:
         """Notes that what was written up to ``fence`` is in force; ``asked``: the leader waits to hear so."""
         first = self._fence is None
         self._fence = fence
         if asked or first:
-            self._news.set()
+            self._changed.set()
 
     def again(self) -> None:
         """Has the fence sent again, as a new leader does not know it."""
         if self._fence is not None:
-            self._news.set()
+            self._changed.set()
 
     async def next(self) -> Fence:
         """Waits until there is a fence to send to the leader, and returns the newest."""
         while True:
-            await self._news.wait()
-            self._news.clear()
+            await self._changed.wait()
+            self._changed.clear()
             if self._fence is not None:
                 return self._fence

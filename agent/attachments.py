@@ -1,8 +1,9 @@
-"""Places on networks for containers that users made themselves, with ``docker run`` or ``docker network connect``.
+"""Network attachments of standalone containers, made with ``docker run`` or ``docker network connect``.
 
-The leader reserves the address as for any task; the task that stands for the place runs nothing. The agent finds
-the container by its address in the engine, so it stores nothing about it, and a container that is stopped, or
-whose host restarts, keeps its place. When the container is removed or disconnected, the address is given back.
+The leader reserves the address as for any task; the task that represents the attachment runs nothing. The agent
+finds the container by its address in the engine, so it stores nothing about it, and a container that is stopped,
+or whose host restarts, keeps its attachment. When the container is removed or disconnected, the address is
+released.
 """
 
 import asyncio
@@ -48,13 +49,13 @@ class AttachmentManager(TaskDriver):
             with suppress(UnknownNetwork):
                 self._attachment = context.networks.attachments(record.task)[0]
             if self._container_id:
-                # Done before the first look: a container is a client on all its networks from the start.
+                # Done before the first inspection: a container is a client on all its networks from the start.
                 context.networks.introduce(record.task, self._expected(self._container_id))
 
     # --- commands ---
 
     def look(self) -> None:
-        """Has the loop look at the container, to which something may have happened."""
+        """Makes the loop inspect the container, which may have changed."""
         self._changed.set()
 
     def heard(self, event: EngineEvent) -> None:
@@ -111,7 +112,7 @@ class AttachmentManager(TaskDriver):
             self._in_place.exception()  # there may be nobody who waits
 
     async def _inspect(self) -> float | None:
-        """Does what is due; returns the seconds until the next look, or None if only an event is a reason for
+        """Does what is due; returns the seconds until the next check, or None if only an event is a reason for
         one."""
         context, task = self._context, self.task
         if self._allowed and transitions.must_end(self._desired, dropped=self._dropped):

@@ -1,4 +1,4 @@
-"""Which files, folders and sockets of this host a task's container sees."""
+"""Which files, directories and sockets of this host a task's container sees."""
 
 import asyncio
 import os

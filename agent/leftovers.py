@@ -1,4 +1,4 @@
-"""Removes what an earlier membership left on this host, as when its engine was away while it left the swarm."""
+"""Removes what an earlier membership left on this host, as when its engine was down while it left the swarm."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence

@@ -1,7 +1,7 @@
-"""Which containers of this host ask for names and have virtual IPs.
+"""Which containers of this host use service discovery and virtual IPs.
 
-To the overlay a container is one client on all its networks, though several tasks may know of it: a user's own
-container has a place on each network, and a service's container may have such places as well.
+To the overlay a container is one client on all its networks, though several tasks may know of it: a standalone
+container has an attachment to each network, and a service's container may have such attachments as well.
 """
 
 from collections.abc import Iterable, Sequence

@@ -1,4 +1,5 @@
-"""Where a task's secrets and configs are in its folder on this host, and where the container sees them. Pure."""
+"""Where a task's secrets and configs are in its directory on this host, and where the container sees them.
+Pure."""
 
 import msgspec
 

@@ -1,4 +1,4 @@
-"""What the drivers of a container's task and of a place on a network have in common: the record of one task, what
+"""What the drivers of a container's task and of a network attachment have in common: the record of one task, what
 the managers want of it, and what they are told."""
 
 import asyncio

@@ -1,8 +1,8 @@
-"""Mounts folders in memory for the agent: one per task, which only root can enter.
+"""Mounts tmpfs directories for the agent: one per task, which only root can enter.
 
-Containers get parts of their folder by bind mounts, which hold the memory until the container ends. So a folder
-can be removed as soon as its task has ended, and until then it outlives this process. A folder whose creation was
-interrupted lacks the mark of a complete one, and is made anew.
+Containers get parts of their directory by bind mounts, which hold the memory until the container ends. So a
+directory can be removed as soon as its task has ended, and until then it outlives this process. A directory whose
+creation was interrupted lacks the mark of a complete one, and is recreated.
 """
 
 import ctypes

@@ -140,10 +140,10 @@ class NodeControl(Protocol):
         ...
 
     async def attach(self, options: AttachOptions) -> ContainerAttachment:
-        """Reserves a place on a cluster network for a container on this host; the network is ready when this
-        returns. The place is given back when no such container appears soon, or when the container is removed."""
+        """Reserves an attachment to a cluster network for a container on this host; the network is ready when this
+        returns. It is released when no such container appears soon, or when the container is removed."""
         ...
 
     async def detach(self, place_id: str) -> None:
-        """Gives back a place for which no container was created; does nothing if it is unknown."""
+        """Releases an attachment for which no container was created; does nothing if it is unknown."""
         ...

@@ -1,4 +1,4 @@
-"""Connections to the local manager, opened anew when this node's certificate or address changes."""
+"""Connections to the local manager, reopened when this node's certificate or address changes."""
 
 import os
 from collections.abc import Callable

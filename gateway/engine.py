@@ -35,7 +35,7 @@ _VERSIONS_KNOWN_FOR_S = 10.0
 _VERSIONS_TIMEOUT_S, _FIRST_VERSIONS_TIMEOUT_S = 0.5, 2.0
 
 
-class NotAnswered(PyswarmError):
+class EngineErrorResponse(PyswarmError):
     """The engine answered with an error, whose status and text are passed on."""
 
     def __init__(self, status: int, message: str) -> None:
@@ -146,7 +146,7 @@ class EngineProxy:
         try:
             async with self._session(engine).get(url) as reply:
                 if reply.status >= 400:
-                    raise NotAnswered(reply.status, (await reply.text())[:_MAX_ERROR_CHARS])
+                    raise EngineErrorResponse(reply.status, (await reply.text())[:_MAX_ERROR_CHARS])
                 async for data in reply.content.iter_any():
                     *lines, rest = (rest + data).split(b"\n")
                     for line in lines:
@@ -170,8 +170,8 @@ class EngineProxy:
         """Passes the request on (with ``body`` if it was read already) and streams the answer back. The API
         version is only changed when the engine does not support it. When ``limit`` raises TimeoutError, the answer
         ends there. ``path`` replaces the request's own. With ``try_other_nodes``, the answer that there is no such
-        object is raised as NotAnswered, so that the caller can look for it elsewhere. ``rewrite`` changes the
-        whole body of a successful answer."""
+        object is raised as EngineErrorResponse, so that the caller can look for it elsewhere. ``rewrite`` changes
+        the whole body of a successful answer."""
         asked, rest = versions.split(request.raw_path)
         rest = path or rest
         path = await self._prefix(engine, asked or versions.NEWEST_API) + rest
@@ -250,14 +250,14 @@ async def _rewritten(
     return web.Response(body=await rewrite(body), headers=headers)
 
 
-def _refusal(status: int, answer: bytes) -> NotAnswered:
+def _refusal(status: int, answer: bytes) -> EngineErrorResponse:
     """The error in an engine's answer."""
     try:
         decoded = msgspec.json.decode(answer) if answer else None
     except msgspec.DecodeError:
         decoded = {"message": answer.decode(errors="replace")[:_MAX_ERROR_CHARS].strip()}
     message = decoded.get("message", "") if isinstance(decoded, dict) else ""
-    return NotAnswered(status, message or f"the engine answered {status}")
+    return EngineErrorResponse(status, message or f"the engine answered {status}")
 
 
 def _no_answer(engine: str, exc: BaseException) -> PyswarmError:

@@ -166,7 +166,7 @@ class NodeClient:
         return RemovalCheck(needed_by=reply.needed_by, keeps_parents=reply.keeps_parents)
 
     async def attach(self, options: AttachOptions) -> ContainerAttachment:
-        """Reserves a place on a cluster network for a container on this host."""
+        """Reserves an attachment to a cluster network for a container on this host."""
         request = node_pb2.AttachNetworkRequest(
             network=options.network,
             addr=options.addr,
@@ -190,7 +190,7 @@ class NodeClient:
         )
 
     async def detach(self, place_id: str) -> None:
-        """Gives back a place."""
+        """Releases a network attachment."""
         try:
             await self._stub.Detach(node_pb2.DetachNetworkRequest(place_id=place_id), timeout=INFO_TIMEOUT_S)
         except grpc.aio.AioRpcError as exc:

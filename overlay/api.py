@@ -181,7 +181,7 @@ class Overlay:
             paths=self._paths,
             idle=self._vips.idle_addrs,
             pids=self._vips.pids,
-            look=self.forwarding.check,
+            check_networks=self.forwarding.check,
             check_other_parts=(self._vips.check, self._shaping.check, self._engine_rules.check),
         )
         self._nft_monitor = NftMonitor(self.forwarding.resync, self._vips.damaged, self._engine_rules.resync)

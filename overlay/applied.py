@@ -1,4 +1,4 @@
-"""Tracks up to which of the leader's writes this host has everything in force.
+"""Tracks the last of the leader's writes that this host has fully applied.
 
 A host routes to tasks in two ways, which follow the cluster's state independently: names with virtual IPs, and
 published ports. A task may be stopped only once neither routes to it, so the slower of the two counts.

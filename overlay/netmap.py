@@ -38,10 +38,10 @@ def network_map(state: OverlayState | None, ref: str, device: str, port: int, he
 
     entries = [MapEntry(addr=network.gateway, name="gateway")]
     entries += [
-        MapEntry(place.vip, "", service.name)
+        MapEntry(attachment.vip, "", service.name)
         for service in state.services.values()
-        for place in service.networks
-        if place.network_id == network.network_id and place.vip
+        for attachment in service.networks
+        if attachment.network_id == network.network_id and attachment.vip
     ]
     entries += [
         MapEntry(endpoint.addr, normal_mac(endpoint.mac) or "", endpoint_name(endpoint), host_of(endpoint.node_id))

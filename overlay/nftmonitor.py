@@ -2,7 +2,7 @@
 repaired.
 
 On the host, these are changes to the mesh's table and to the chains in which it has rules: reloading a firewall
-often begins with ``nft flush ruleset``, which removes the table, and an engine that starts writes its chains anew.
+often begins with ``nft flush ruleset``, which removes the table, and an engine that starts rewrites its chains.
 The engine's rules have a callback of their own, as they change with each container. In containers, it is the table
 of virtual IPs: one socket receives reports from every network namespace that is connected to this one by a pair of
 devices. Changes by this process are reported too and ignored; the kernel says which of its threads made them.

@@ -1,7 +1,7 @@
 """Passes data between a socket and a call of ``EngineLinks.Carry``; both ends of the call do the same.
 
 Each direction ends separately, as the input of ``docker exec -i`` ends long before the output does. Nothing is
-read ahead: a piece is taken from one side when the other has room for it, so a slow reader slows the sender down.
+read ahead: a chunk is taken from one side when the other has room for it, so a slow reader slows the sender down.
 """
 
 import asyncio

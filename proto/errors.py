@@ -120,7 +120,7 @@ def error_from_rpc(exc: grpc.aio.AioRpcError, addr: str = "") -> PyswarmError:
     return PyswarmError(f"the call to the manager{where} failed: {exc.code().name}: {text}")
 
 
-class NeverSent(grpc.aio.AioRpcError):
+class UnsentCallError(grpc.aio.AioRpcError):
     """The stream for the call (``proto.multiplex``) broke before the call was sent."""
 
     def __init__(self, details: str) -> None:
@@ -129,7 +129,7 @@ class NeverSent(grpc.aio.AioRpcError):
 
 def was_never_sent(exc: grpc.aio.AioRpcError) -> bool:
     """Whether the call failed because there was no connection, so that certainly nobody acted on it."""
-    return isinstance(exc, NeverSent) or (
+    return isinstance(exc, UnsentCallError) or (
         exc.code() is grpc.StatusCode.UNAVAILABLE
         and ERROR_KEY not in _trailing(exc)
         and (exc.details() or "").startswith("failed to connect to all addresses")

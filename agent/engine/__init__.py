@@ -1,4 +1,4 @@
-"""The agent's door to the Docker Engine: the only importer of its client."""
+"""The agent's adapter for the Docker Engine: the only importer of its client."""
 
 from pyswarm.agent.engine.api import (
     NODE_LABEL,

@@ -1,4 +1,4 @@
-"""The connection to an engine: API versions, time limits, and our own errors in place of aiodocker's."""
+"""The connection to an engine: API versions, timeouts, and the translation of aiodocker's errors."""
 
 import asyncio
 import json

@@ -1,4 +1,4 @@
-"""The engine's networks that stand for cluster networks, and the network that leads out of the host."""
+"""The engine's networks that represent cluster networks, and the host's egress network."""
 
 import asyncio
 import ipaddress

@@ -1,8 +1,8 @@
-"""How long a pull may go without news before it is ended. The caller gives the time.
+"""Timeouts for image pulls that make no progress. The caller passes in the time.
 
 An engine downloads only a few layers at a time for all its pulls together. A pull that waits for its turn is as
 silent as one whose registry is dead; the two are told apart by what the pull reported before, and by whether
-others make progress. Ending a waiting pull would cost its place and the layers it has.
+others make progress. Ending a waiting pull would lose its position in the queue and the layers it has.
 """
 
 import json
@@ -32,7 +32,7 @@ class Pull:
     """What an engine has reported of one pull."""
 
     def __init__(self, now_s: float) -> None:
-        self.news_s = now_s
+        self.progress_at_s = now_s
         self.answered = False
         self._layers: dict[str, tuple[str, Any]] = {}
 
@@ -46,7 +46,7 @@ class Pull:
         layer, said = str(line.get("id") or ""), (str(line.get("status") or ""), line.get("progressDetail"))
         if not layer or self._layers.get(layer) != said:
             self._layers[layer] = said
-            self.answered, self.news_s = True, now_s
+            self.answered, self.progress_at_s = True, now_s
 
 
 class PullDeadline(msgspec.Struct, frozen=True):
@@ -82,14 +82,14 @@ class Pulls:
         timeouts = self._timeouts
         if pull.downloads:
             reason = f"the registry has sent nothing for {timeouts.download_s:g} s"
-            return PullDeadline(pull.news_s + timeouts.download_s, reason)
+            return PullDeadline(pull.progress_at_s + timeouts.download_s, reason)
         busy = any(other.answered for other in self._under_way if other is not pull)
         if not pull.answered and not (manifests_wait and busy):
-            since_s = max(pull.news_s, self._ended_s) if manifests_wait else pull.news_s
+            since_s = max(pull.progress_at_s, self._ended_s) if manifests_wait else pull.progress_at_s
             return PullDeadline(
                 since_s + timeouts.answer_s, f"no answer from the registry for {timeouts.answer_s:g} s"
             )
-        last_s = max(self._ended_s, *(each.news_s for each in self._under_way))
+        last_s = max(self._ended_s, *(each.progress_at_s for each in self._under_way))
         reason = f"the engine has downloaded nothing for {timeouts.turn_s:g} s"
         return PullDeadline(last_s + timeouts.turn_s, reason, waits=True)
 

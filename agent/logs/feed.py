@@ -31,22 +31,22 @@ class LogFeed:
     def __init__(self, engine: Engine, clock: Clock) -> None:
         self._engine = engine
         self._clock = clock
-        self._news = LogNotifier()
+        self._notifier = LogNotifier()
 
     def engine_event(self, event: EngineEvent) -> None:
         """Notes that something happened to a container."""
-        self._news.about(event.task_id)
+        self._notifier.about(event.task_id)
 
     def engine_up(self) -> None:
         """Notes that the engine answers, perhaps again."""
-        self._news.anything()
+        self._notifier.anything()
 
     async def until_read(self, task_id: str) -> None:
         """Waits until those who follow the log of a task that has ended have its last lines.
 
         An engine may end a followed log before these, and they are gone with the container.
         """
-        if (all_left := self._news.all_left(task_id)) is not None:
+        if (all_left := self._notifier.all_left(task_id)) is not None:
             await wait_at_most(all_left, self._clock, LAST_LINES_S)
 
     async def serve(self, identity: TLSIdentity, addr: str) -> None:
@@ -63,7 +63,9 @@ class LogFeed:
                 if (order.close or order.HasField("options")) and key in running:
                     running.pop(key)[1].cancel()
                 if order.HasField("options"):
-                    subscription = Subscription(order, engine=self._engine, news=self._news, clock=self._clock)
+                    subscription = Subscription(
+                        order, engine=self._engine, notifier=self._notifier, clock=self._clock
+                    )
                     running[key] = (subscription, owner.spawn(self._publish(stub, key, subscription), "publish"))
                 elif key in running:
                     running[key][0].order(order.tasks)

@@ -31,7 +31,7 @@ class TaskLog:
         cursor: Cursor,
         *,
         engine: Engine,
-        news: LogNotifier,
+        notifier: LogNotifier,
         clock: Clock,
     ) -> None:
         self.task_id = task.task_id
@@ -42,13 +42,13 @@ class TaskLog:
         self._ended = task.ended
         self._options = options
         self._engine = engine
-        self._news = news
+        self._notifier = notifier
         self._clock = clock
 
     def end(self) -> None:
         """Notes that no container of the task will be started any more."""
         self._ended = True
-        self._news.about(self.task_id)
+        self._notifier.about(self.task_id)
 
     async def history(self) -> AsyncGenerator[bytes, None]:
         """The lines that exist already, after the cursor if there is one. A container that is gone, or not created
@@ -83,9 +83,9 @@ class TaskLog:
     async def live(self) -> AsyncGenerator[bytes, None]:
         """New lines, until the container has ended and its last line was given."""
         broke_off = False
-        with self._news.listening(self.task_id) as news:
+        with self._notifier.listening(self.task_id) as notifier:
             while True:
-                news.clear()
+                notifier.clear()
                 try:
                     if not self.cursor:
                         async with aclosing(self.history()) as history:
@@ -97,7 +97,7 @@ class TaskLog:
                     if found.running:
                         if broke_off:
                             # The engine has ended, or is about to.
-                            await wait_at_most(news, self._clock, BROKEN_OFF_S)
+                            await wait_at_most(notifier, self._clock, BROKEN_OFF_S)
                         async with aclosing(self._following()) as following:
                             async for frames in following:
                                 yield frames
@@ -111,11 +111,11 @@ class TaskLog:
                 except NoSuchContainer:
                     pass
                 except EngineUnavailable:
-                    await wait_at_most(news, self._clock, AGAIN_S)
+                    await wait_at_most(notifier, self._clock, AGAIN_S)
                     continue
                 if self._ended:
                     return
-                await news.wait()
+                await notifier.wait()
 
     async def _following(self) -> AsyncGenerator[bytes, None]:
         """Lines after the cursor until the engine's log ends, which means that the container or the engine

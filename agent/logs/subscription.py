@@ -29,10 +29,10 @@ MAX_WAITING = 16
 class Subscription:
     """Calls ``run`` with the stream to write to; further orders may add tasks meanwhile."""
 
-    def __init__(self, order: pb.LogOrder, *, engine: Engine, news: LogNotifier, clock: Clock) -> None:
+    def __init__(self, order: pb.LogOrder, *, engine: Engine, notifier: LogNotifier, clock: Clock) -> None:
         self._options = order.options
         self._engine = engine
-        self._news = news
+        self._notifier = notifier
         self._clock = clock
         self._logs: dict[str, TaskLog] = {}
         self._sent: dict[str, Cursor] = {}
@@ -54,7 +54,7 @@ class Subscription:
     def _begin(self, task: pb.LogTask) -> TaskLog:
         cursor = cursor_of(task.position)
         log = self._logs[task.task_id] = TaskLog(
-            task, self._options, cursor, engine=self._engine, news=self._news, clock=self._clock
+            task, self._options, cursor, engine=self._engine, notifier=self._notifier, clock=self._clock
         )
         self._sent[task.task_id] = cursor.copy()
         if self._pumps is not None:

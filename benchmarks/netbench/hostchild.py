@@ -38,7 +38,7 @@ class Programmer:
     def __init__(self, node_id: str, addr: str) -> None:
         self._collectors = CollectorRegistry()
         self._applied: Fence = (0, 0)
-        self._news = asyncio.Event()
+        self._changed = asyncio.Event()
         self._turn = 0
         self.overlay = Overlay(
             node_id=node_id,
@@ -52,7 +52,7 @@ class Programmer:
 
     def _take(self, fence: Fence, _asked: bool) -> None:
         self._applied = fence
-        self._news.set()
+        self._changed.set()
 
     async def bring(self, state: OverlayState) -> float:
         """Returns the seconds from the state's arrival until all of it is in force on this host."""
@@ -63,8 +63,8 @@ class Programmer:
             started = time.perf_counter()
             self.overlay.update(state)
             while self._applied < wanted:
-                self._news.clear()
-                await self._news.wait()
+                self._changed.clear()
+                await self._changed.wait()
             return time.perf_counter() - started
 
     async def look(self) -> float:

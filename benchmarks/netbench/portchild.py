@@ -25,11 +25,11 @@ def used_s() -> float:
 
 def main(node_id: str, addr: str, count: int, rounds: int) -> None:
     """Measures and prints the result."""
-    keeper = MeshReconciler(node_id, addr, vxlan_port=4789)
+    reconciler = MeshReconciler(node_id, addr, vxlan_port=4789)
 
     def cost_of_pass(state: OverlayState, *, compare: bool) -> float:
         before = used_s()
-        keeper.run(state, {}, compare=compare)
+        reconciler.run(state, {}, compare=compare)
         return used_s() - before
 
     fewer, more = behind_one_port(count), behind_one_port(count + 1)
@@ -42,7 +42,7 @@ def main(node_id: str, addr: str, count: int, rounds: int) -> None:
         }
         for _ in range(rounds)
     ]
-    keeper.remove()
+    reconciler.remove()
     print(json.dumps(found), flush=True)
 
 

@@ -16,7 +16,7 @@ import msgspec
 from cryptography import x509
 from cryptography.x509.oid import NameOID
 from prometheus_client import CollectorRegistry
-from storebench.child import serve_questions
+from storebench.child import serve_requests
 from support.fake_engine import FakeEngine
 
 from pyswarm.agent.applied import AppliedFence
@@ -203,9 +203,9 @@ async def run(host: str, token: str, root: Path) -> None:
     configure_logging("agents", "error")
     agents = Agents(host, token, root.read_bytes())
 
-    async def answer(question: dict[str, Any]) -> dict[str, Any]:
-        if question["what"] == "open":
-            agents.open(question["count"], at_once=question.get("at_once", False))
+    async def answer(request: dict[str, Any]) -> dict[str, Any]:
+        if request["what"] == "open":
+            agents.open(request["count"], at_once=request.get("at_once", False))
         return {"connected": agents.connected, "lost": agents.lost, "joined_in_s": agents.joined_in_s}
 
-    await serve_questions(answer)
+    await serve_requests(answer)

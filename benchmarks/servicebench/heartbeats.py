@@ -15,7 +15,7 @@ from support.lab import Lab
 ALONE_S = 10.0
 SETTLE_S = 10.0
 OPEN_LIMIT_S = 180.0
-LOOK_S = 1.0
+POLL_S = 1.0
 SECONDS = 30.0
 
 
@@ -81,7 +81,7 @@ async def until_all_are_heard(agents: BenchProcess, count: int) -> None:
     until_s = time.monotonic() + OPEN_LIMIT_S
     seen = await agents.ask("look")
     while seen["connected"] < count and time.monotonic() < until_s:
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(POLL_S)
         seen = await agents.ask("look")
     log(f"{seen['connected']} of {count} agents have sessions, {seen['lost']} sessions were lost")
 

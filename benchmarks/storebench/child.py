@@ -15,7 +15,7 @@ ANSWER_LIMIT_S = 300.0
 Answer = Callable[[dict[str, Any]], Awaitable[dict[str, Any]]]
 
 
-async def serve_questions(answer: Answer) -> None:
+async def serve_requests(answer: Answer) -> None:
     """Answers questions in the child until its standard input ends."""
     reader = asyncio.StreamReader()
     loop = asyncio.get_running_loop()

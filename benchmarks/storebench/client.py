@@ -17,7 +17,7 @@ from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import ConfigSpec
 from pyswarm.proto.multiplex.caller import Multiplexer, ServiceCalls
 from pyswarm.proto.v1 import control_pb2
-from storebench.child import serve_questions
+from storebench.child import serve_requests
 from storebench.member import SERVICE, load
 
 CONTROL = control_pb2.DESCRIPTOR.services_by_name["Control"]
@@ -74,7 +74,7 @@ async def run(certs: Path) -> None:
 
         return await load(write, question["outstanding"], question["seconds"])
 
-    await serve_questions(answer)
+    await serve_requests(answer)
 
 
 async def run_http(socket: str) -> None:
@@ -106,4 +106,4 @@ async def run_http(socket: str) -> None:
             writer.close()
         return figures
 
-    await serve_questions(answer)
+    await serve_requests(answer)

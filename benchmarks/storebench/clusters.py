@@ -14,7 +14,7 @@ from storebench.child import BenchProcess
 
 MEMBERS = 3
 HOST = "127.0.0.1"
-LEADER_PATIENCE_S = 15.0
+LEADER_TIMEOUT_S = 15.0
 #: Restores etcd's defaults, with room for all writes, where pyswarm's own etcd has settings for small data.
 _ETCD_DEFAULTS = (
     "--snapshot-count=100000",
@@ -69,7 +69,7 @@ class Managers:
 
     async def leader(self) -> BenchProcess:
         """Waits for a leader and returns it."""
-        until_s = time.monotonic() + LEADER_PATIENCE_S
+        until_s = time.monotonic() + LEADER_TIMEOUT_S
         while time.monotonic() < until_s:
             for member in self.members:
                 if (await member.ask("state"))["leads"]:
@@ -122,7 +122,7 @@ class Etcd:
 
     async def leader(self, client: BenchProcess) -> str:
         """Returns the leader's address."""
-        until_s = time.monotonic() + LEADER_PATIENCE_S
+        until_s = time.monotonic() + LEADER_TIMEOUT_S
         while time.monotonic() < until_s:
             for addr in self.addrs:
                 if (await client.ask("leader", addr=addr))["leads"]:

@@ -12,7 +12,7 @@ from storebench.clusters import Identities, Managers
 from storebench.figures import cpu_s, log
 
 IDLE_S = 20.0
-LOOK_EVERY_S = 30.0
+POLL_INTERVAL_S = 30.0
 AIM_PERCENT = 1.0
 
 
@@ -50,7 +50,7 @@ async def bench_steady(disk: Path, seconds: float) -> dict[str, Any]:
             burners = [await asyncio.create_subprocess_exec(*burn) for _ in range(cores)]
             until_s = time.monotonic() + seconds
             while (left_s := until_s - time.monotonic()) > 0:
-                await asyncio.sleep(min(LOOK_EVERY_S, left_s))
+                await asyncio.sleep(min(POLL_INTERVAL_S, left_s))
                 terms = [(await m.ask("state"))["term"] for m in managers.members]
                 log(f"{left_s:.0f} s to go, terms {terms}")
             state = await leader.ask("state")

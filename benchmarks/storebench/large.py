@@ -30,7 +30,7 @@ from pyswarm.manager.raft.disk import Disk
 from pyswarm.manager.raft.entries import SnapshotInfo
 from pyswarm.manager.raft.snapshots import SnapshotStore
 from pyswarm.manager.state import Store, Transaction, Watch
-from storebench.child import BenchProcess, serve_questions
+from storebench.child import BenchProcess, serve_requests
 from storebench.figures import log, medians, rss_mib
 from storebench.member import be_like_a_manager
 
@@ -38,7 +38,7 @@ TASKS, NODES, SERVICES = 100_000, 1_000, 100
 PER_TRANSACTION = 500
 SUBSCRIBERS = 1_000
 COMMITS = 200
-LOOK_EVERY_S = 0.001
+POLL_INTERVAL_S = 0.001
 
 T = TypeVar("T")
 
@@ -196,7 +196,7 @@ async def _longest_stall(work: Awaitable[T]) -> tuple[float, T]:
     task = asyncio.ensure_future(work)
     before_s = time.perf_counter()
     while not task.done():
-        await asyncio.sleep(LOOK_EVERY_S)
+        await asyncio.sleep(POLL_INTERVAL_S)
         now_s = time.perf_counter()
         longest_s, before_s = max(longest_s, now_s - before_s), now_s
     return round(longest_s * 1e3, 1), await task
@@ -210,8 +210,8 @@ async def run(folder: Path) -> None:
     await manager.start()
     ready_s = round(time.perf_counter() - began_s, 3)
 
-    async def answer(question: dict[str, Any]) -> dict[str, Any]:
-        match question["what"]:
+    async def answer(request: dict[str, Any]) -> dict[str, Any]:
+        match request["what"]:
             case "ready":
                 view = manager.store.view
                 return {"open_and_restore_s": ready_s, "tasks": len(view.tasks), "rss_mib": rss_mib(os.getpid())}
@@ -224,7 +224,7 @@ async def run(folder: Path) -> None:
             case unknown:
                 raise ValueError(f"not a question: {unknown}")
 
-    await serve_questions(answer)
+    await serve_requests(answer)
 
 
 async def bench_large(disk: Path, repeat: int) -> dict[str, Any]:

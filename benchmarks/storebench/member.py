@@ -29,13 +29,13 @@ from pyswarm.manager.state import Store, Transaction
 from pyswarm.proto.multiplex import STREAM_METHOD
 from pyswarm.proto.multiplex.server import CallServer, Method
 from pyswarm.proto.v1 import calls_pb2, raft_pb2_grpc
-from storebench.child import serve_questions
+from storebench.child import serve_requests
 from storebench.figures import log, summary
 
 SERVICE = "pyswarm.benchmark.Store"
 VALUE = b"x" * 300
 RETRY_S = 0.005
-PATIENCE_S = 15.0
+TIMEOUT_S = 15.0
 
 
 def be_like_a_manager() -> None:
@@ -127,19 +127,19 @@ async def run(folder: Path, addr: str, members: list[str], keys: type[Keyring] =
     await node.start()
     await server.start()
 
-    async def answer(question: dict[str, Any]) -> dict[str, Any]:
-        match question["what"]:
+    async def answer(request: dict[str, Any]) -> dict[str, Any]:
+        match request["what"]:
             case "state":
                 return {"leads": node.is_leader, "term": node.term, "at": time.time()}
             case "write":
                 return await _write_after_leader(node, writes)
             case "load":
-                write = writes.put if question["through"] == "store" else writes.log
-                return await load(write, question["outstanding"], question["seconds"])
+                write = writes.put if request["through"] == "store" else writes.log
+                return await load(write, request["outstanding"], request["seconds"])
             case unknown:
                 raise ValueError(f"not a question: {unknown}")
 
-    await serve_questions(answer)
+    await serve_requests(answer)
 
 
 async def load(write: Callable[[bytes], Awaitable[object]], outstanding: int, seconds: float) -> dict[str, float]:
@@ -163,7 +163,7 @@ async def load(write: Callable[[bytes], Awaitable[object]], outstanding: int, se
 
 async def _write_after_leader(node: RaftNode, writes: _Writes) -> dict[str, Any]:
     """Returns when this node's first write after the leader's end was acknowledged; empty if another leads."""
-    term, until_s = node.term, time.monotonic() + PATIENCE_S
+    term, until_s = node.term, time.monotonic() + TIMEOUT_S
     while time.monotonic() < until_s:
         try:
             await writes.put(VALUE)

@@ -1,4 +1,4 @@
-"""Who sends a request: a user of this host, by the socket's own knowledge, or whoever the door for TCP let in."""
+"""Identifies the sender of a request: by the unix socket's peer credentials, or by the TLS client certificate."""
 
 import asyncio
 import pwd

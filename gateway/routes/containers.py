@@ -19,7 +19,7 @@ from pyswarm.gateway.backend import ASKED, BACKEND, Route, json_response
 from pyswarm.gateway.container_location import EXEC_CREATE_TIMEOUT_S, locate
 from pyswarm.gateway.docker_json.container_networks import with_cluster_ids, with_engine_ids
 from pyswarm.gateway.docker_json.fields import decode_json
-from pyswarm.gateway.engine import NotAnswered
+from pyswarm.gateway.engine import EngineErrorResponse
 
 #: How many processes on other hosts are remembered; the oldest are forgotten first.
 _MAX_EXECS = 10_000
@@ -55,7 +55,7 @@ async def enter(request: web.Request) -> web.StreamResponse:
         return await backend.engine.forward(
             request, info.engine, try_other_nodes=info.is_manager, rewrite=rewrite(info.engine)
         )
-    except NotAnswered as exc:
+    except EngineErrorResponse as exc:
         location = await locate(backend, info, ref) if exc.http_status == 404 else None
         if location is None:
             raise
@@ -71,7 +71,7 @@ async def create_exec(request: web.Request) -> web.StreamResponse:
     info = await backend.node.info()
     try:
         return await backend.engine.forward(request, info.engine, body, try_other_nodes=info.is_manager)
-    except NotAnswered:
+    except EngineErrorResponse:
         location = await locate(backend, info, ref)
         if location is None:
             raise

@@ -1,8 +1,8 @@
-"""Users' own containers on networks of the cluster: ``docker run --network`` and ``docker network connect``.
+"""Standalone containers on networks of the cluster: ``docker run --network`` and ``docker network connect``.
 
 The engine would choose an address that others may have. So the cluster is asked for one first, and the engine is
-told to use it; the container itself is the engine's as always. If no container is created for a place, it is given
-back at once, and by the agent in any case.
+told to use it; the container itself is the engine's as always. If no container is created for an attachment, it is
+released at once, and by the agent in any case.
 """
 
 from typing import Any

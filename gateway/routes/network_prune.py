@@ -1,6 +1,6 @@
 """``/networks/prune``: removes unused networks of this host and of the cluster.
 
-For the engine, bridges of cluster networks and the network that leads out are unused when they have no containers;
+For the engine, bridges of cluster networks and the egress network are unused when they have no containers;
 only the cluster knows whether tasks are about to use them. The engine cannot be told to keep them, as it prunes
 everything that lacks one of the labels in ``label!``. So its networks are removed one by one.
 """
@@ -16,7 +16,7 @@ from pyswarm.common.errors import InvalidArgument, NotAManager, PyswarmError, Un
 from pyswarm.common.moments import parse_moment
 from pyswarm.gateway.backend import BACKEND, Backend, Route, json_response
 from pyswarm.gateway.docker_json import filters
-from pyswarm.gateway.engine import NotAnswered
+from pyswarm.gateway.engine import EngineErrorResponse
 from pyswarm.gateway.routes.networks import local_networks
 from pyswarm.proto.control.client import ControlClient
 
@@ -52,7 +52,7 @@ async def _of_host(backend: Backend, wanted: dict[str, list[str]], before_s: flo
             continue
         try:
             await backend.engine.ask_json(engine, "DELETE", f"/networks/{network['Id']}")
-        except NotAnswered:
+        except EngineErrorResponse:
             # Somebody has begun to use it, or removed it, since it was listed.
             continue
         deleted.append(network["Name"])

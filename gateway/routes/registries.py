@@ -11,7 +11,7 @@ from pyswarm.common.security.registry_auth import AUTH_HEADER, address_of, encod
 from pyswarm.gateway.backend import BACKEND, Backend, Route, json_response
 from pyswarm.gateway.docker_json.fields import convert, decode_json
 from pyswarm.gateway.docker_json.image_requests import note_lookup
-from pyswarm.gateway.engine import NotAnswered
+from pyswarm.gateway.engine import EngineErrorResponse
 
 #: An engine tries several ways to reach a registry, and waits 15 s for each.
 ANSWER_LIMIT_S = 30.0
@@ -67,11 +67,11 @@ async def _checked(backend: Backend, registry: str, given: _Credentials) -> str:
             answer = await backend.engine.ask_json(engine, "POST", "/auth", asked, timeout_s=2 * ANSWER_LIMIT_S)
     except TimeoutError as exc:
         raise Unavailable(f"the registry {registry} has not answered for {ANSWER_LIMIT_S:g} s") from exc
-    except NotAnswered as exc:
+    except EngineErrorResponse as exc:
         if "x509: " not in str(exc):
             raise
         advice = f"every host needs the registry's CA in /etc/docker/certs.d/{registry}/ca.crt"
-        raise NotAnswered(exc.http_status, f"{exc}; {advice}") from exc
+        raise EngineErrorResponse(exc.http_status, f"{exc}; {advice}") from exc
     return str((answer or {}).get("IdentityToken") or "")
 
 

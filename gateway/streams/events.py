@@ -1,7 +1,7 @@
 """Merges the events of the cluster and of the engine into one stream.
 
-When one of the two is away, the events of the other go on. What was missed follows when it is back, as far as it
-remembers.
+When one of the two is down, the events of the other continue. What was missed follows when it is back, as far as
+it remembers.
 """
 
 import asyncio

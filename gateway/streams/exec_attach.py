@@ -167,7 +167,7 @@ class _EngineEnd(_End):
     def __init__(self, closed: asyncio.Event) -> None:
         super().__init__(closed)
         self._kept = bytearray()
-        self._news = asyncio.Event()
+        self._changed = asyncio.Event()
 
     def data_received(self, data: bytes) -> None:
         if self.other is not None:
@@ -176,15 +176,15 @@ class _EngineEnd(_End):
         self._kept += data
         if len(self._kept) >= _MAX_ANSWER_BYTES:
             self.read(False)
-        self._news.set()
+        self._changed.set()
 
     def eof_received(self) -> bool:
-        self._news.set()
+        self._changed.set()
         return super().eof_received()
 
     def connection_lost(self, exc: BaseException | None) -> None:
         self.ended = True
-        self._news.set()
+        self._changed.set()
         super().connection_lost(exc)
 
     async def head(self) -> bytes:
@@ -203,8 +203,8 @@ class _EngineEnd(_End):
     async def _more(self) -> None:
         if self.ended or len(self._kept) >= _MAX_ANSWER_BYTES:
             raise Unavailable("the Docker Engine of this node closed the connection during its response")
-        self._news.clear()
-        await self._news.wait()
+        self._changed.clear()
+        await self._changed.wait()
 
     def join(self, client: "_ClientEnd") -> None:
         """Connects both ends, and sends the kept data first."""

@@ -1,4 +1,5 @@
-"""Logs of the cluster in the engine's format, in one stream even if that to the managers has to be opened anew.
+"""Logs of the cluster in the engine's format, in one stream even if the stream from the managers has to be
+reopened.
 
 The position in each task's log is remembered, as a line's time and its number among the lines of that time. After
 a break the leader is told these positions, so that no line is lost or repeated.

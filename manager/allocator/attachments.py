@@ -1,7 +1,7 @@
 """Attaches standalone containers to networks of the cluster. Pure.
 
 Unlike a service's task, such a container gets its address in the transaction that stores it, because a user waits
-for it. Each search for a free address begins at another place, so that an address is seldom used again at once.
+for it. Each search for a free address begins at another offset, so that an address is seldom used again at once.
 """
 
 import zlib

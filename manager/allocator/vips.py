@@ -2,7 +2,7 @@
 
 Tasks and virtual IPs get their addresses at different moments. Tasks take them from the beginning of a network's
 range and virtual IPs from its end, so that they seldom choose the same one. Each service begins its search at
-another place. So two services that are created at once seldom choose the same address, and a new service seldom
+another offset. So two services that are created at once seldom choose the same address, and a new service seldom
 gets the address of one that was just removed, which clients may still know by the old name.
 """
 

@@ -48,19 +48,19 @@ class SilenceWatch:
         self._end = end
         self._period_s = period_s
         self._settled = settled
-        self._news = asyncio.Event()
+        self._changed = asyncio.Event()
 
     def check(self) -> None:
         """Checks soon, because a node hung up or was given up, instead of when the next one may fall silent."""
-        self._news.set()
+        self._changed.set()
 
     async def run(self) -> None:
         """Checks until cancelled."""
         last_s = self._clock.monotonic()
         while True:
             tick_s = min(TICK_S, self._period_s(), self._liveness.next_in(self._clock.monotonic()))
-            await wait_at_most(self._news, self._clock, tick_s)
-            self._news.clear()
+            await wait_at_most(self._changed, self._clock, tick_s)
+            self._changed.clear()
             now_s = self._clock.monotonic()
             late_s = now_s - last_s - tick_s
             last_s = now_s

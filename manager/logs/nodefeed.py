@@ -234,7 +234,7 @@ class NodeFeed:
         return not self._waiting and all(ordered.finished for ordered in self.tasks.values())
 
     @property
-    def has_news(self) -> bool:
+    def has_changes(self) -> bool:
         """Whether something waits for the reader."""
         return bool(self._waiting)
 

@@ -165,5 +165,5 @@ class LogSubscription:
                     size += len(item.frames)
                 elif isinstance(item, BacklogEnd):
                     message.positions.extend(feed.lineless())
-            feeds = [feed for feed in feeds if feed.has_news]
+            feeds = [feed for feed in feeds if feed.has_changes]
         return chunks

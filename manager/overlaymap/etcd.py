@@ -43,7 +43,7 @@ CHECK_INTERVAL_S = 3.0
 RELAYS_SINCE = 2
 
 
-class Keeper(Protocol):
+class Controller(Protocol):
     """What ``overlay.etcd.controller.EtcdController`` implements."""
 
     async def tick(self, plan: EtcdPlan, managers: EtcdHosts, roles: Mapping[str, str]) -> EtcdStep:
@@ -74,7 +74,7 @@ class EtcdManagement:
         self._on_synced = on_synced
         self._sync_metrics = OverlaySyncMetrics(collectors)
         self._releases: dict[str, Release] = {}
-        self._keeper: EtcdController | None = None
+        self._controller: EtcdController | None = None
 
     def healthy_at_s(self, node_id: str) -> float:
         """When a manager's member of etcd was last found healthy, by the leader's monotonic clock. One that has
@@ -82,7 +82,11 @@ class EtcdManagement:
         cluster = self._store.view.cluster
         if cluster is None or decode_plan(cluster.etcd_plan).member(node_id) is None:
             return float("inf")
-        return self._keeper.healthy_at_s.get(node_id, float("-inf")) if self._keeper is not None else float("-inf")
+        return (
+            self._controller.healthy_at_s.get(node_id, float("-inf"))
+            if self._controller is not None
+            else float("-inf")
+        )
 
     def installed(self, node_id: str, version: str) -> None:
         """Notes which release of etcd a manager has."""
@@ -143,8 +147,8 @@ class EtcdManagement:
 
     async def _run_with_own(self) -> None:
         collectors = CollectorRegistry()
-        keeper = EtcdController(self._identity, self._persist, clock=self._clock, collectors=collectors)
-        self._figures.collectors, self._keeper = collectors, keeper
+        controller = EtcdController(self._identity, self._persist, clock=self._clock, collectors=collectors)
+        self._figures.collectors, self._controller = collectors, controller
         failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
         def on_failure(_name: str, error: BaseException) -> None:
@@ -153,13 +157,15 @@ class EtcdManagement:
 
         owner = TaskGroupOwner("etcd", on_failure)
         try:
-            owner.spawn(keep(keeper, self._store, self._identity.node_id, self._clock, self._releases), "keeper")
-            owner.spawn(self._sync(keeper.client).run(), "sync")
+            owner.spawn(
+                keep(controller, self._store, self._identity.node_id, self._clock, self._releases), "keeper"
+            )
+            owner.spawn(self._sync(controller.client).run(), "sync")
             await failed
         finally:
             await owner.stop()
-            await keeper.close()
-            self._figures.collectors = self._keeper = None
+            await controller.close()
+            self._figures.collectors = self._controller = None
 
     def _sync(self, client: EtcdClient) -> OverlaySync:
         raft = self._raft
@@ -182,9 +188,11 @@ class EtcdManagement:
         await self._store.update(store, reason="etcd plan")
 
 
-async def keep(keeper: Keeper, store: Store, self_id: str, clock: Clock, releases: Mapping[str, Release]) -> None:
-    """Lets the keeper act within a second after managers, nodes or the plan changed, and check etcd from time to
-    time."""
+async def keep(
+    controller: Controller, store: Store, self_id: str, clock: Clock, releases: Mapping[str, Release]
+) -> None:
+    """Lets the controller act within a second after managers, nodes or the plan changed, and check etcd from time
+    to time."""
     settled: object = None
     checked_s = clock.monotonic()
     while True:
@@ -194,7 +202,7 @@ async def keep(keeper: Keeper, store: Store, self_id: str, clock: Clock, release
             if wanted != settled or now_s - checked_s >= CHECK_INTERVAL_S:
                 settled, checked_s = None, now_s
                 try:
-                    if isinstance(await keeper.tick(*wanted), Settled):
+                    if isinstance(await controller.tick(*wanted), Settled):
                         settled = wanted
                 except PyswarmError as exc:
                     log.warning("etcd cannot be checked or changed at the moment", reason=str(exc))

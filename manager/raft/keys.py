@@ -2,7 +2,7 @@
 
 Journal and snapshots are encrypted with a *data key*. The file with the data keys is itself encrypted, with the
 *unlock key*. Unless the swarm locks its managers, the unlock key stands in the same file, so that a manager starts
-by itself. Otherwise, it lies on no disk: an operator gives it after each start.
+unattended. Otherwise, it lies on no disk: an operator gives it after each start.
 """
 
 import os

@@ -22,7 +22,7 @@ class _AwaitEntry(Protocol):
     def __call__(self, index: int, term: int, waiter: Waiter) -> None: ...
 
 
-class _Farewell:
+class _DepartingMember:
     """Replicates to a removed member until it knows that its removal is committed, or for a while."""
 
     def __init__(self, node_id: str, index: int, deadline: float) -> None:
@@ -57,7 +57,7 @@ class MembershipChanges:
         self._await_entry = await_entry
         self._forget = forget
         self._change: MemberChange | None = None
-        self._farewell: _Farewell | None = None
+        self._farewell: _DepartingMember | None = None
 
     @property
     def busy(self) -> bool:
@@ -152,7 +152,7 @@ class MembershipChanges:
         else:
             self._end_farewell()
             index = engine.journal.last_index + 1
-            self._farewell = _Farewell(change.member.node_id, index, now + _FAREWELL_S)
+            self._farewell = _DepartingMember(change.member.node_id, index, now + _FAREWELL_S)
             self._append(change, remaining)
             engine.add_learner(change.member.node_id)
 

@@ -1,8 +1,7 @@
-"""Chooses the containers on other hosts that are asked whether they can be reached, and the sender of each
-question.
+"""Chooses the containers on other hosts that are probed, and the sender of each probe.
 
 A host can answer through the tunnel while a container on it cannot be reached: its MAC may differ from the tables,
-or one of its entries may be wrong. So the containers themselves are asked, by a frame that takes the same path as
+or one of its entries may be wrong. So the containers themselves are probed, by a frame that takes the same path as
 one from a container of this host.
 """
 

@@ -3,7 +3,7 @@ check``.
 
 The comparing is done by the passes that keep everything in order. This module runs a second pass to see whether
 the repairs lasted, and sends probes: a packet to each other host through the tunnel, which the kernel there
-answers, questions to containers there (`overlay/checks/pathcheck.py`), and name lookups from inside this host's
+answers, ARP requests to containers there (`overlay/checks/pathcheck.py`), and name lookups from inside this host's
 tasks (`overlay/dns/probe.py`).
 """
 
@@ -37,14 +37,14 @@ JITTER = 0.2
 PROBE_TIMEOUT_S = 1.5
 MAX_FINDINGS = 100
 
-LookElsewhere = Callable[[], Awaitable[tuple[int, list[Finding]]]]
+PartCheck = Callable[[], Awaitable[tuple[int, list[Finding]]]]
 
 
 class SelfCheck:
-    """``look`` compares and repairs networks and published ports. Each of ``check_other_parts`` does so for
-    another part, and returns how much was compared and what cannot be repaired. ``state`` returns the
-    newest desired state, ``idle`` the addresses of this host's containers that do not run, and ``pids`` a process
-    of each one that does, by the id of its task."""
+    """``check_networks`` compares and repairs networks and published ports. Each of ``check_other_parts`` does so
+    for another part, and returns how much was compared and what cannot be repaired. ``state`` returns the newest
+    desired state, ``idle`` the addresses of this host's containers that do not run, and ``pids`` a process of each
+    one that does, by the id of its task."""
 
     def __init__(
         self,
@@ -58,8 +58,8 @@ class SelfCheck:
         paths: PathCheck,
         idle: Callable[[], tuple[str, ...]],
         pids: Callable[[], Mapping[str, int]],
-        look: Callable[[], Awaitable[PassFindings]],
-        check_other_parts: Sequence[LookElsewhere],
+        check_networks: Callable[[], Awaitable[PassFindings]],
+        check_other_parts: Sequence[PartCheck],
     ) -> None:
         self._node_id = node_id
         self._clock = clock
@@ -70,7 +70,7 @@ class SelfCheck:
         self._paths = paths
         self._idle = idle
         self._pids = pids
-        self._inspect = look
+        self._inspect = check_networks
         self._check_other_parts = check_other_parts
         self._unreachable: set[str] = set()
 
@@ -123,7 +123,7 @@ class SelfCheck:
         try:
             first = await self._inspect()
             second = await self._inspect()
-            elsewhere = [await look() for look in self._check_other_parts]
+            elsewhere = [await check() for check in self._check_other_parts]
             failed = [*second.failed, *(f for _, found in elsewhere for f in found)]
             reached = await probing
         finally:

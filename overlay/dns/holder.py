@@ -1,6 +1,7 @@
-"""Holds the resolver's sockets while the daemon is replaced: ``python holder.py UDP TCP DOOR``, three descriptors.
+"""Holds the resolver's sockets while the daemon is replaced: ``python holder.py UDP TCP LISTENER``, three
+descriptors.
 
-Whoever connects to the door receives the two sockets. The process ends when nobody has been connected for ten
+Whoever connects to the listener receives the two sockets. The process ends when nobody has been connected for ten
 seconds. It imports little, so that it costs little: one runs on every host.
 """
 

@@ -1,6 +1,6 @@
 """Reads and writes DNS messages.
 
-Nearly every packet is a question for one name, or its answer with addresses. These are read and written by hand,
+Nearly every packet is a query for one name, or its response with addresses. These are read and written by hand,
 several times faster than by dnslib, which handles everything else and detects malformed packets.
 """
 

@@ -2,7 +2,7 @@
 every name that it does not know. Pure.
 
 Containers reach the resolver's address by their default route. Engines from 25.0 on give none to a container that
-is on internal networks only. The host's own address on the network's bridge is reached there, and questions to it
+is on internal networks only. The host's own address on the network's bridge is reached there, and queries to it
 are redirected to the resolver (`overlay/mesh/guard.py`). So such a container gets both addresses: the second one
 answers once the container is taken off that network and put on one with a default route.
 """

@@ -57,7 +57,7 @@ class Resolver:
         self._clients: dict[str, _Client] = {}
         self._client_ids: dict[str, str] = {}  # by address, and by the name of a reverse lookup of the egress one
         self._loading: set[str] = set()
-        self._news = asyncio.Event()
+        self._changed = asyncio.Event()
         self._turns = itertools.count()
 
     def update(self, state: OverlayState) -> None:
@@ -183,7 +183,7 @@ class Resolver:
         try:
             async with asyncio.timeout(self._hold_s * (_FIRST_STATE_FACTOR if is_first else 1)):
                 while not sure():
-                    await self._news.wait()
+                    await self._changed.wait()
         except TimeoutError:
             return
 
@@ -206,8 +206,8 @@ class Resolver:
         return frozenset() if source == self._own_addr else None
 
     def _tell(self) -> None:
-        self._news.set()
-        self._news = asyncio.Event()
+        self._changed.set()
+        self._changed = asyncio.Event()
 
 
 def _keys(client: _Client) -> tuple[str, ...]:

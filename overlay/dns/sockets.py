@@ -1,6 +1,6 @@
 """The resolver's sockets. They outlive the daemon for some seconds, in a small process that holds them.
 
-Questions that arrive while the daemon is replaced wait in these sockets, and the next daemon answers them. Without
+Queries that arrive while the daemon is replaced wait in these sockets, and the next daemon answers them. Without
 a socket the kernel refuses them, and clients take the name for unknown.
 """
 

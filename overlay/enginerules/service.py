@@ -1,12 +1,12 @@
 """Restores the engine's iptables rules after a firewall was reloaded and has removed them.
 
 The rules are compared whenever the kernel reports a change to them, and regularly, as it reports nothing where
-iptables uses its legacy backend. While nothing is missing, the present rules are remembered. What has been missing
+iptables uses its legacy backend. While nothing is missing, the current rules are saved. What has been missing
 for a moment is put back: by then nobody is changing the rules any more, such as the engine itself, which makes
 them all again when firewalld asks for it.
 
 An engine that does not answer is left alone, as it makes its rules before it answers. After a restart it may make
-other rules than before, so they are remembered anew.
+other rules than before, so they are saved again.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -125,7 +125,7 @@ class EngineRules:
 
     async def _pass(self) -> None:
         try:
-            if not await self.look() or self._put_back:
+            if not await self.reconcile() or self._put_back:
                 self._passes.wake()
             self._failures = 0
         except PyswarmError as exc:
@@ -144,7 +144,7 @@ class EngineRules:
         trouble = ""
         for _ in range(_CHECKS):
             try:
-                if await self.look():
+                if await self.reconcile():
                     trouble = ""
                     break
             except OverlayError as exc:
@@ -158,7 +158,7 @@ class EngineRules:
         trouble = trouble or self._complaint
         return held, [Finding("rule", FAILED, trouble, repaired=False)] if trouble else []
 
-    async def look(self) -> bool:
+    async def reconcile(self) -> bool:
         """Compares once, and puts back what has been missing for a moment. Returns False if another comparison is
         due. Raises PyswarmError."""
         async with self._passes.turn:

@@ -88,7 +88,7 @@ class MapFeed:
         self._opened = asyncio.Event()
         self._changed = asyncio.Event()
         #: One for each worker: set when there is something to send.
-        self._news: set[asyncio.Event] = set()
+        self._wakeups: set[asyncio.Event] = set()
         self._failure: EtcdError | None = None
 
     @property
@@ -108,7 +108,7 @@ class MapFeed:
             self._failure = EtcdUnavailable("etcd does not accept the watch in time")
         finally:
             self._failure = self._failure or EtcdUnavailable("etcd ended the watch")
-            for event in (self._opened, *self._news):
+            for event in (self._opened, *self._wakeups):
                 event.set()
 
     async def follow(self, first_revision: int) -> AsyncGenerator[bytes, None]:
@@ -127,18 +127,18 @@ class MapFeed:
                 header=self._header, canceled=True, compact_revision=gone
             ).SerializeToString()
             return
-        news = asyncio.Event()
-        self._news.add(news)
+        wakeup = asyncio.Event()
+        self._wakeups.add(wakeup)
         try:
             while True:
                 message, position = self._history.read(position, first_revision), self._history.end
                 if message:
                     yield message
-                await news.wait()
-                news.clear()
+                await wakeup.wait()
+                wakeup.clear()
                 self._require_open()
         finally:
-            self._news.discard(news)
+            self._wakeups.discard(wakeup)
 
     def _require_open(self) -> None:
         if self._failure is not None:
@@ -192,8 +192,8 @@ class MapFeed:
         while True:
             await self._changed.wait()
             self._changed.clear()
-            for number, news in enumerate(tuple(self._news), 1):
-                news.set()
+            for number, wakeup in enumerate(tuple(self._wakeups), 1):
+                wakeup.set()
                 if number % AT_ONCE == 0:
                     await asyncio.sleep(0)
-            await self._clock.sleep(len(self._news) * MESSAGE_S / SHARE)
+            await self._clock.sleep(len(self._wakeups) * MESSAGE_S / SHARE)

@@ -4,7 +4,7 @@
             -> (history compacted, or another etcd cluster behind the address) -> listing -> ...
 
 A wiped etcd starts again at revision 1, and would keep a watch "from revision 5000" waiting in silence. It is
-recognized by the cluster's id, which each answer carries, and, for a lone member that lost its folder, by the
+recognized by the cluster's id, which each response carries, and, for a lone member that lost its data, by the
 revision.
 """
 

@@ -9,15 +9,15 @@ a time (``next_step``):
     a manager without a member ..... AddLearner; once it has caught up, Promote
     its etcd is older than they .... Bootstrap there: members join etcds of their own release and older ones
     a member without a manager ..... Remove
-    a member that does not start ... Remove; tried again later, from an empty folder
-    no quorum for a while .......... Bootstrap of the next generation: every folder is wiped, the leader refills
+    a member that does not start ... Remove; tried again later, from an empty directory
+    no quorum for a while .......... Bootstrap of the next generation: all data is wiped, the leader refills
 
 etcd holds only what the store has too, so giving up a generation loses nothing, and hosts keep their last state
 meanwhile. Therefore a broken quorum is never repaired.
 
-A generation is one founding of etcd. Each has its own token, hence its own cluster id, so that members and
+A generation is one bootstrap of etcd. Each has its own token, hence its own cluster id, so that members and
 watchers of two generations never mistake each other. An incarnation is one attempt of one node to be a member:
-with a new one its folder starts empty.
+with a new one its data directory starts empty.
 """
 
 import math

@@ -1,7 +1,7 @@
 """One pass over the networks of this host: reads the kernel, plans, and applies the changes. Runs in a worker
 thread.
 
-It remembers what the last pass left in place. That tells repairs from changes of the desired state, and lets it
+It remembers what the last pass applied. That tells repairs from changes of the desired state, and lets it
 follow such changes without reading the kernel."""
 
 import socket
@@ -48,7 +48,7 @@ class Reconciler:
         self._underlay_addr = underlay_addr
         self._port = vxlan_port
         self._mtu = mtu
-        self._in_place: dict[str, DesiredNetwork] = {}
+        self._applied: dict[str, DesiredNetwork] = {}
         self._indexes: dict[str, tuple[int, int]] = {}  # network id -> (port, bridge)
         self._bridges: frozenset[int] = frozenset()
         self._underlay: Underlay | None = None  # at the last look
@@ -72,7 +72,7 @@ class Reconciler:
                     kernel.apply(ops)
             except OverlayError:
                 return self.run(state, networks)  # something was changed from outside
-        self._in_place |= {want.network.network_id: want for want, _ in changes}
+        self._applied |= {want.network.network_id: want for want, _ in changes}
         clamped = [want.network.name for want, _ in changes if want.mtu < want.network.mtu]
         return NetworkOutcome(operations=len(ops), clamped=clamped)
 
@@ -85,7 +85,7 @@ class Reconciler:
             return None
         found = []
         for want in desired_networks(state, networks, self._node_id, self._underlay, self._port):
-            before = self._in_place.get(want.network.network_id)
+            before = self._applied.get(want.network.network_id)
             ops = plan_changes(before, want) if before is not None else None
             if ops is None:
                 return None
@@ -112,7 +112,7 @@ class Reconciler:
                     try:
                         self._network(kernel, devices, want, outcome)
                     except OverlayError as exc:
-                        self._in_place.pop(network_id, None)
+                        self._applied.pop(network_id, None)
                         outcome.failures[network_id] = exc
                 try:
                     kernel.spare_overlay_bridges(devices)
@@ -131,18 +131,18 @@ class Reconciler:
         if ops:
             kernel.apply(ops)
             outcome.operations += len(ops)
-            repairs = repairs_among(ops, self._in_place.get(network_id), want)
+            repairs = repairs_among(ops, self._applied.get(network_id), want)
             outcome.repairs += len(repairs)
             outcome.repaired += network_findings(repairs, have, want.network.name)
             port_index, bridge_index = kernel.index_of(want.device) or 0, kernel.index_of(want.bridge) or 0
         if want.entries is not None:
             outcome.compared += 1 + 2 * len(want.entries.fdb) + len(want.entries.neighbours)
-        self._in_place[network_id] = want
+        self._applied[network_id] = want
         self._indexes[network_id] = (port_index, bridge_index)
 
     def remove(self, network_id: str, vni: int | None) -> None:
         """Removes the data plane of a network, also one made by an earlier process."""
-        self._in_place.pop(network_id, None)
+        self._applied.pop(network_id, None)
         self._indexes.pop(network_id, None)
         with netlink(Kernel) as kernel:
             devices = kernel.devices()
@@ -164,15 +164,15 @@ class Reconciler:
             index = kernel.underlay(self._underlay_addr).index
         return socket.if_indextoname(index) if index else ""
 
-    def entries_in_place(self) -> list[Entries]:
+    def applied_entries(self) -> list[Entries]:
         """Returns the entries of each network that is in its desired state."""
-        return [want.entries for want in self._in_place.values() if want.entries is not None]
+        return [want.entries for want in self._applied.values() if want.entries is not None]
 
     def watched(self) -> WatchedDevices:
         """Returns what the monitor compares the kernel's reports with."""
         watched = WatchedDevices()
         watched.all_bridges = self._bridges
-        for network_id, want in self._in_place.items():
+        for network_id, want in self._applied.items():
             if want.entries is not None and network_id in self._indexes:
                 port, bridge = self._indexes[network_id]
                 watched.ports[port] = watched.bridges[bridge] = want.entries

@@ -105,7 +105,7 @@ class Forwarding:
         #: Whether the next pass has to compare everything with the kernel.
         self._in_doubt = True
         #: Whether something other than the state has changed since the last pass.
-        self._has_news = False
+        self._has_changes = False
         #: The state that the last pass brought everything to, and the tasks of hosts that were away; None if
         #: something failed, or was changed since.
         self._followed: tuple[OverlayState, Endpoints] | None = None
@@ -144,7 +144,7 @@ class Forwarding:
         self._change()
 
     def _change(self) -> None:
-        self._has_news = True
+        self._has_changes = True
         self._passes.wake()
 
     def resync(self) -> None:
@@ -206,8 +206,8 @@ class Forwarding:
     async def leave_mesh(self) -> None:
         """Removes the published ports for good, as this host leaves the swarm."""
         async with self._passes.turn:
-            if (keeper := self._mesh.leave()) is not None:
-                await self._thread.run(keeper.remove)
+            if (reconciler := self._mesh.leave()) is not None:
+                await self._thread.run(reconciler.remove)
                 self._mesh.left()
 
     def set_egress_addr(self, client_id: str, egress_addr: str) -> None:
@@ -281,10 +281,10 @@ class Forwarding:
 
     async def _pass_and_retry(self) -> None:
         compare, self._in_doubt = self._in_doubt, False
-        has_news, self._has_news = self._has_news, False
+        has_changes, self._has_changes = self._has_changes, False
         async with self._passes.turn:
             state, away = self._desired.state, self._desired.away
-            if not (compare or has_news) and state is not None and self._is_followed(state, away):
+            if not (compare or has_changes) and state is not None and self._is_followed(state, away):
                 self._applied_state.ports_applied(state.synced)
                 return
             outcome = await self._pass_over_all(compare=compare)
@@ -347,7 +347,7 @@ class Forwarding:
         started_s = self._clock.monotonic()
         try:
             with self._monitor.held():
-                outcome = await self._mesh.look(state, compare=compare)
+                outcome = await self._mesh.reconcile(state, compare=compare)
                 self._publish()
         except OverlayError as exc:
             self._metrics.failures.inc()
@@ -370,4 +370,4 @@ class Forwarding:
             index, entries_there = device
             watched.ports[index] = watched.bridges[index] = entries_there
         self._monitor.watch(watched)
-        self._metrics.in_place(len(self._attached), self._reconciler.entries_in_place())
+        self._metrics.in_place(len(self._attached), self._reconciler.applied_entries())

@@ -1,6 +1,6 @@
 """Sends ICMP echo requests through one device, to see whether other hosts answer, and how fast. Blocking.
 
-The kernel at the other end answers by itself, so nothing has to listen there.
+The kernel at the other end replies, so nothing has to listen there.
 """
 
 import os

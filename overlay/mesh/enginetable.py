@@ -3,7 +3,7 @@
 Such an engine has its rules in a table of its own. That has no chain for others like iptables' DOCKER-USER, and
 drops packets to containers except for ports that the engine published. So our rules stand at the beginning of the
 engine's own chain. What may come in through the mesh is decided by the mesh's own table. An engine that starts
-makes its table anew.
+recreates its table.
 """
 
 import errno

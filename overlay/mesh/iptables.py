@@ -57,8 +57,8 @@ def plan_user_chain(listing: Sequence[str], wanted: Sequence[str]) -> list[str]:
     if sorted(present) == sorted(wanted) and not behind:
         return []
     commands = [f"-D {CHAIN} {ours[line]}" for line in rules if line in ours]
-    place = end - len(present) + 1
-    return commands + [f"-I {CHAIN} {place + n} {rule}" for n, rule in enumerate(wanted)]
+    position = end - len(present) + 1
+    return commands + [f"-I {CHAIN} {position + n} {rule}" for n, rule in enumerate(wanted)]
 
 
 def plan_entrance(listing: Sequence[str], wanted: Sequence[str]) -> list[str]:
@@ -72,7 +72,7 @@ def plan_entrance(listing: Sequence[str], wanted: Sequence[str]) -> list[str]:
     if rules[: len(first)] == first and not placed & set(rules[len(first) :]):
         return []
     gone = [f"-D {ENTRANCE} {rule}" for rule in rules if rule in placed]
-    return gone + [f"-I {ENTRANCE} {place} {rule}" for place, rule in enumerate(first, 1)]
+    return gone + [f"-I {ENTRANCE} {position} {rule}" for position, rule in enumerate(first, 1)]
 
 
 def is_damaged(listing: Sequence[str]) -> bool:

@@ -26,7 +26,7 @@ class Masquerade:
         """Whether a rule of the engine was missing at the last look."""
         return bool(self._lacking)
 
-    def look(self, bridges: Iterable[str]) -> list[Finding]:
+    def check(self, bridges: Iterable[str]) -> list[Finding]:
         """Compares, and adds or removes our table. Returns which rules of the engine have disappeared since the
         last call. ``bridges`` are the egress bridges. Raises OverlayError."""
         before, lacking = self._lacking, frozenset(bridges) - iptables.masqueraded() - enginetable.masqueraded()

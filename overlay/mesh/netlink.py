@@ -69,7 +69,7 @@ class MeshNetlink:
         links = vxlan_links(self._route).values()
         return frozenset(link.params.vni for link in links if is_vxlan_device(link.name))
 
-    def look(self) -> KernelMesh:
+    def read_state(self) -> KernelMesh:
         """Returns everything of the mesh, and the settings of the devices that it uses."""
         link = vxlan_links(self._route).get(DEVICE)
         fdb: dict[str, str] = {}

@@ -1,5 +1,5 @@
 """One pass over this host's part of the mesh: reads the kernel, plans, and applies the changes. Runs in a worker
-thread. It remembers what was in place, to tell repairs from changes of the desired state."""
+thread. It remembers what was applied, to tell repairs from changes of the desired state."""
 
 import contextlib
 from collections.abc import Mapping
@@ -57,7 +57,7 @@ class MeshReconciler:
         self._underlay_addr = underlay_addr
         self._port = vxlan_port
         self._mtu = mtu
-        self._in_place: Mesh | None = None  # None: not known
+        self._applied: Mesh | None = None  # None: not known
         self._seen: SeenHost | None = None  # at the last look
         self._table = TableReconciler(names.NFT_TABLE)
         self._guard = TableReconciler(names.GUARD_TABLE)
@@ -85,7 +85,7 @@ class MeshReconciler:
         have a device here. Without ``compare`` it does not look at what is in place if only tasks have changed.
         Raises OverlayError; another pass continues then."""
         if self._adopted is None:
-            self._adopted = _egress_addrs_in_place()
+            self._adopted = _applied_egress_addrs()
         known = {e.endpoint_id: way for e in state.endpoints.values() if (way := self._adopted.get(e.addr))}
         seen = self._inspect(compare=compare)
         here = MeshHost(
@@ -101,7 +101,7 @@ class MeshReconciler:
         outcome = followed or self._bring(want)
         # A new cluster state does not change the engine's rules.
         if self._masquerade.stands_in or (followed is None and (compare or self._guard.damage)):
-            lost = self._masquerade.look(seen.egress)
+            lost = self._masquerade.check(seen.egress)
             outcome.repairs += len(lost)
             outcome.repaired += lost
         return outcome
@@ -121,12 +121,12 @@ class MeshReconciler:
     def _follow(self, want: Mesh) -> MeshOutcome | None:
         """Brings everything to ``want`` without comparing it with the kernel, which takes as long as there are
         tasks. Returns None if not only tasks have changed, or if the kernel refuses something."""
-        known = self._in_place
+        known = self._applied
         if known == want:
             return MeshOutcome(compared=_size(want))
         if known is None or want.table is None or not only_tasks_differ(known, want):
             return None
-        self._in_place = None
+        self._applied = None
         with contextlib.suppress(OverlayError), netlink(MeshNetlink) as kernel:
             before, after = plan_tasks(want, known, kernel.settings())
             kernel.apply(before)
@@ -134,21 +134,21 @@ class MeshReconciler:
             kernel.apply(after)
             for search in searches(known, want, kernel.addresses()):
                 delete_flows(search)
-            self._in_place = want
+            self._applied = want
             return MeshOutcome(operations=len(before) + len(after) + changed, compared=_size(want))
-        self._in_place = known
+        self._applied = known
         return None
 
     def _bring(self, want: Mesh) -> MeshOutcome:
-        known = self._in_place
+        known = self._applied
         outcome = MeshOutcome()
-        self._in_place = None
+        self._applied = None
         # Without the mesh's table, the guard refuses packets from the mesh. So it is closed before the table is
         # removed, and opened after it is there.
         closing = want.table is None
         changed = self._guard.keep(want.guard) if closing else 0
         with netlink(MeshNetlink) as kernel:
-            have = kernel.look()
+            have = kernel.read_state()
             before, after = plan_mesh(want, have)
             kernel.apply(before)
             changed += self._table.keep(want.table)
@@ -173,22 +173,22 @@ class MeshReconciler:
             chains = [Finding("rule", MISSING, f"in iptables' chain {CHAIN}")] if chain_damaged else []
             outcome.repaired += [*mesh_findings(repairs, have), *chains]
         outcome.compared = _size(want)
-        self._in_place = want
+        self._applied = want
         return outcome
 
     @property
     def publications(self) -> tuple[Publication, ...]:
         """The published ports that are in place."""
-        return self._in_place.publications if self._in_place is not None else ()
+        return self._applied.publications if self._applied is not None else ()
 
     def watched(self) -> tuple[int, Entries] | None:
         """Returns the index of the mesh's device, and the entries that it shall have."""
-        if self._in_place is None or self._in_place.link is None or not self._index:
+        if self._applied is None or self._applied.link is None or not self._index:
             return None
-        return self._index, Entries(self._in_place.fdb, self._in_place.neighbours)
+        return self._index, Entries(self._applied.fdb, self._applied.neighbours)
 
 
-def _egress_addrs_in_place() -> dict[str, str]:
+def _applied_egress_addrs() -> dict[str, str]:
     with Nft() as nft, contextlib.suppress(OverlayError):
         listed = nft.listing(f"list map ip {names.NFT_TABLE} ways_in")
         pairs = [pair for entry in listed if "map" in entry for pair in entry["map"].get("elem", ())]

@@ -97,8 +97,8 @@ def _choices(publications: Iterable[Publication]) -> dict[str, NftSet]:
     return found
 
 
-def _choice(protocol: str, places: Iterable[str]) -> NftSet:
-    numbers = {str(number): place for number, place in enumerate(places)}
+def _choice(protocol: str, targets: Iterable[str]) -> NftSet:
+    numbers = {str(number): target for number, target in enumerate(targets)}
     # The rule that draws the number says how many there are.
     kind = f"typeof numgen random mod 2 : ip daddr . {protocol} dport"
     return NftSet("map", kind, numbers, is_choice=True)

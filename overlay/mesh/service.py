@@ -9,12 +9,12 @@ from pyswarm.overlay.types.network import Entries
 
 
 class MeshService:
-    """The mesh's keeper, and the addresses at which it reaches this host's own tasks."""
+    """The mesh's reconciler, and the addresses at which it reaches this host's own tasks."""
 
     def __init__(
-        self, keeper: MeshReconciler, in_thread: Callable[[Callable[[], MeshOutcome]], Awaitable[MeshOutcome]]
+        self, reconciler: MeshReconciler, in_thread: Callable[[Callable[[], MeshOutcome]], Awaitable[MeshOutcome]]
     ) -> None:
-        self._keeper: MeshReconciler | None = keeper
+        self._reconciler: MeshReconciler | None = reconciler
         self._in_thread = in_thread
         self._egress_addrs: dict[str, str] = {}  # local task -> egress address; empty once it has ended
         self._guarded: set[int] = set()  # VNIs
@@ -43,13 +43,13 @@ class MeshService:
         """Ends `guard` for a network that has no device here any more."""
         self._guarded.discard(vni or 0)
 
-    async def look(self, state: OverlayState | None, *, compare: bool = True) -> MeshOutcome | None:
+    async def reconcile(self, state: OverlayState | None, *, compare: bool = True) -> MeshOutcome | None:
         """Runs a pass that brings everything to ``state``; for ``compare`` see `MeshReconciler.run`. Returns None
         before a state is known, and after `leave`. Raises OverlayError."""
-        if state is None or self._leaving or (keeper := self._keeper) is None:
+        if state is None or self._leaving or (reconciler := self._reconciler) is None:
             return None
         addrs, guarded = dict(self._egress_addrs), frozenset(self._guarded)
-        self.last = await self._in_thread(lambda: keeper.run(state, addrs, guarded, compare=compare))
+        self.last = await self._in_thread(lambda: reconciler.run(state, addrs, guarded, compare=compare))
         there = {endpoint_id for _, endpoint_id in state.endpoints}
         for client_id in [c for c, addr in self._egress_addrs.items() if not addr and c not in there]:
             del self._egress_addrs[client_id]
@@ -57,23 +57,24 @@ class MeshService:
 
     def move(self, underlay_addr: str) -> None:
         """Takes this host's new address."""
-        if self._keeper is not None:
-            self._keeper.move(underlay_addr)
+        if self._reconciler is not None:
+            self._reconciler.move(underlay_addr)
 
     def leave(self) -> MeshReconciler | None:
-        """Ends the passes, and returns the keeper, with which the caller removes everything; None after `left`."""
+        """Ends the passes, and returns the reconciler, with which the caller removes everything; None after
+        `left`."""
         self._leaving = True
-        return self._keeper
+        return self._reconciler
 
     def left(self) -> None:
         """Notes that everything was removed."""
-        self._keeper = None
+        self._reconciler = None
 
     @property
     def publications(self) -> tuple[Publication, ...]:
         """The published ports that are in place."""
-        return self._keeper.publications if self._keeper is not None else ()
+        return self._reconciler.publications if self._reconciler is not None else ()
 
     def watched(self) -> tuple[int, Entries] | None:
         """Returns the index of the mesh's device, and the entries that it shall have."""
-        return self._keeper.watched() if self._keeper is not None else None
+        return self._reconciler.watched() if self._reconciler is not None else None

@@ -1,5 +1,5 @@
 """Finds the flows that the kernel has to forget after published ports have changed, so that their next packets are
-forwarded anew. Pure.
+routed by the new rules. Pure.
 
 The kernel forwards every packet of a flow like the first. TCP connections end by themselves, or with their task. A
 UDP client that keeps its source port has one flow for ever, even if its task is gone, or if the flow began before

@@ -61,7 +61,7 @@ class ShapingService:
         self._monitor = TrafficMonitor(self.resync)
         self._clients: dict[str, LimitedContainer] = {}
         #: Limits that were in force at some time; they still are if `_complaints` has no entry for the task.
-        self._in_place: dict[str, LimitedContainer] = {}
+        self._applied: dict[str, LimitedContainer] = {}
         self._complaints: dict[str, str] = {}
         self._limited = Gauge("pyswarm_limits_tasks", "Tasks whose bandwidth is limited.", registry=collectors)
         self._failing = Gauge(
@@ -92,7 +92,7 @@ class ShapingService:
         if space is None:
             return  # the container has ended, which will be reported
         client = LimitedContainer(space, limits)
-        if self._applied_state(task_id) and self._in_place[task_id] == client == self._clients.get(task_id):
+        if self._applied_state(task_id) and self._applied[task_id] == client == self._clients.get(task_id):
             return
         self._clients[task_id] = client
         await self._pass()
@@ -102,7 +102,7 @@ class ShapingService:
     def forget_client(self, task_id: str) -> None:
         """The container has ended; the devices that limited it are removed."""
         if self._clients.pop(task_id, None) is not None:
-            self._in_place.pop(task_id, None)
+            self._applied.pop(task_id, None)
             self._complaints.pop(task_id, None)
             self.resync()
 
@@ -133,7 +133,7 @@ class ShapingService:
             self._take(clients, seen)
 
     def _applied_state(self, task_id: str) -> bool:
-        return task_id in self._in_place and task_id not in self._complaints
+        return task_id in self._applied and task_id not in self._complaints
 
     def _take(self, clients: dict[str, LimitedContainer], seen: ShapingPass) -> None:
         self._monitor.watch(seen.watched)
@@ -146,13 +146,13 @@ class ShapingService:
             if reason:
                 self._complaints[task_id] = reason
                 continue
-            if task_id in seen.changed and self._in_place.get(task_id) == client:
+            if task_id in seen.changed and self._applied.get(task_id) == client:
                 self._repairs.inc()
                 self._on_repaired([Finding("limits", WRONG, f"bandwidth of task {task_id}")])
                 log.warning("repaired a task's bandwidth limits after an outside change", task=task_id)
             self._complaints.pop(task_id, None)
-            self._in_place[task_id] = client
-        self._limited.set(sum(map(self._applied_state, self._in_place)))
+            self._applied[task_id] = client
+        self._limited.set(sum(map(self._applied_state, self._applied)))
         self._failing.set(len(self._complaints))
 
 

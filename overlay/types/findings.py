@@ -134,8 +134,8 @@ def listing_findings(table: str, wanted: str, seen: str | None) -> list[Finding]
     if seen is None:
         return [Finding("table", MISSING, table)]
     want, have = _lines(wanted), _lines(seen)
-    found = [Finding("table", MISSING, f"{table} {place}: {line}") for place, line in _beyond(want, have)]
-    found += [Finding("table", SURPLUS, f"{table} {place}: {line}") for place, line in _beyond(have, want)]
+    found = [Finding("table", MISSING, f"{table} {chain}: {line}") for chain, line in _beyond(want, have)]
+    found += [Finding("table", SURPLUS, f"{table} {chain}: {line}") for chain, line in _beyond(have, want)]
     # The same rules in another order have another effect.
     return found[:MAX_LINES] or [Finding("table", WRONG, f"{table}: order of its rules")]
 
@@ -151,13 +151,13 @@ def _beyond(ours: list[tuple[str, str]], others: list[tuple[str, str]]) -> Itera
 
 def _lines(listing: str) -> list[tuple[str, str]]:
     """Returns each line with the chain or set that it stands in."""
-    place, found = "", []
+    chain, found = "", []
     for raw in listing.splitlines():
         line = raw.strip()
         if line.endswith("{") and line.startswith(("chain ", "set ", "map ", "counter ")):
-            place = line.removesuffix("{").strip()
+            chain = line.removesuffix("{").strip()
         elif line and line != "}" and not line.startswith("table "):
-            found.append((place, line))
+            found.append((chain, line))
     return found
 
 

@@ -1,7 +1,7 @@
 """A table of nftables as data, and the commands that turn one into another. Pure.
 
 Packets never see a chain half-way while it is flushed and filled in one transaction. When a chain is removed and
-made anew, a packet in transit may find it empty. So existing chains and sets are changed, and stay the same
+recreated, a packet in transit may find it empty. So existing chains and sets are changed, and stay the same
 objects as long as they are wanted. For the same reason, no rule that forwards to tasks has an anonymous set: it
 would be a new one each time. (Measured under 2,900 connections a second: 55,000 changes of a chain of plain rules
 lost none, changes of a rule with a set in it one in 500.)

@@ -4,7 +4,7 @@ A thread of its own loads the tables, so that thousands of forwarding entries do
 just started. The content of the tables is remembered, and read again at each ``resync``.
 
 Containers are visited in batches. A change takes a third of a millisecond each, but the kernel then needs fifteen
-to clean up. That is waited for once for a whole batch, when its changes are already in force.
+to clean up. That is waited for once for a whole batch, when its changes are already in effect.
 
 Every task that starts or ends changes the table of every container. While tasks are added one after the other to a
 service that is reached already, tables follow less often the more containers there are, as nobody has to wait for

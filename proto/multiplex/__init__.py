@@ -1,8 +1,8 @@
 """Sends many small calls of a service over one gRPC stream.
 
 A unary call in Python's gRPC costs more processor time than storing a change does. So calls that are ready at the
-same moment are sent in one message, and answers too; none waits for others. Each call keeps its meaning: its
-errors with status and metadata, its time limit, its cancellation, and who may make it. Calls whose request or
+same moment are sent in one message, and responses too; none waits for others. Each call keeps its meaning: its
+errors with status and metadata, its timeout, its cancellation, and who may make it. Calls whose request or
 reply may be large are still sent separately. ``caller`` has the client's side, ``server`` the server's; the
 messages are in ``proto/v1/calls.proto``.
 """

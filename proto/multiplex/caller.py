@@ -11,7 +11,7 @@ from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
-from pyswarm.proto.errors import NeverSent, answered, was_never_sent
+from pyswarm.proto.errors import UnsentCallError, answered, was_never_sent
 from pyswarm.proto.multiplex import ACCEPTED_KEY, MAX_MESSAGE_BYTES, STREAM_METHOD
 from pyswarm.proto.v1 import calls_pb2 as pb
 
@@ -113,7 +113,7 @@ class _CallStream:
         if not accepted and answered(failure):
             return _NotTaken()
         if number > self._sent_id or was_never_sent(failure):
-            return NeverSent(failure.details() or "")
+            return UnsentCallError(failure.details() or "")
         return _failed(failure.code(), failure.details() or "")
 
     def _take_in(self, answers: pb.Answers) -> None:

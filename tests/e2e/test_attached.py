@@ -175,9 +175,9 @@ def test_networks_are_kept_apart(own: Cluster) -> None:
     run(own, "h4", "admin", "open", "--cap-add", "NET_ADMIN")
     near, far = run(own, "h4", "near", "apart"), run(own, "h1", "far", "apart")
     wait_until(lambda: reaches(own, "h4", "near", far), 5, "the network itself works")
-    way_out = addr_of(own, "h4", "near", "docker_gwbridge")
+    egress = addr_of(own, "h4", "near", "docker_gwbridge")
     for name in ("plain", "admin"):
-        assert not reached(own, "h4", name, near, far, way_out)
+        assert not reached(own, "h4", name, near, far, egress)
         assert far not in within(own, "h4", name, "timeout 2 nslookup far")[1]
 
     stolen = f"{near.rpartition('.')[0]}.252"

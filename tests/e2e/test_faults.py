@@ -201,7 +201,7 @@ def test_tasks_keep_running_when_their_engine_dies_and_returns(cluster: Cluster,
 
 
 @pytest.fixture
-def impatient(cluster: Cluster) -> Iterator[str]:
+def short_timeout(cluster: Cluster) -> Iterator[str]:
     """A manager whose daemon considers an engine lost after three seconds."""
     host = "h3"
     restart(cluster, host, "pyswarmd --engine-timeout 3")
@@ -221,30 +221,30 @@ def restart(cluster: Cluster, host: str, daemon: str = "") -> None:
 
 @pytest.mark.long
 def test_the_tasks_of_a_host_whose_engine_stays_away_run_elsewhere(
-    cluster: Cluster, network: str, impatient: str
+    cluster: Cluster, network: str, short_timeout: str
 ) -> None:
     create(cluster, "leaving", network, 4)
     create(cluster, "staying", network, 4, "--mount", "type=volume,source=data,target=/data")
-    cluster.lab.sh(impatient, "docker", "run", "-d", "--name", "own", "--network", network, *SERVER)
+    cluster.lab.sh(short_timeout, "docker", "run", "-d", "--name", "own", "--network", network, *SERVER)
     before = cluster.starts_of("staying")
-    bound = next(t.addr for t in cluster.running("staying") if t.node == impatient)
-    there = {t.container for t in cluster.running("leaving") if t.node == impatient}
+    bound = next(t.addr for t in cluster.running("staying") if t.node == short_timeout)
+    there = {t.container for t in cluster.running("leaving") if t.node == short_timeout}
     assert there
-    cluster.lab.kill(impatient, "engine", "KILL")
-    wait_until(lambda: cluster.node_state(impatient) == "down", 30, "the node without an engine is down")
-    node = next(n for n in cluster.nodes() if n["Description"]["Hostname"] == impatient)
+    cluster.lab.kill(short_timeout, "engine", "KILL")
+    wait_until(lambda: cluster.node_state(short_timeout) == "down", 30, "the node without an engine is down")
+    node = next(n for n in cluster.nodes() if n["Description"]["Hostname"] == short_timeout)
     assert "is the engine running?" in node["Status"]["Message"]
     assert node["ManagerStatus"]["Reachability"] == "reachable"
     tasks = cluster.wait_running("leaving", 4)
-    assert impatient not in {t.node for t in tasks}
+    assert short_timeout not in {t.node for t in tasks}
     found = {t.addr for t in tasks}
     wait_until(lambda: cluster.lookup(tasks[0], "tasks.leaving") == found, 10, "only the new tasks are found")
     for addr in (bound, "own"):
         assert cluster.fetch(tasks[0].node, tasks[0].container, addr), "what nothing replaces goes on"
 
-    cluster.lab.start(impatient, "engine")
-    wait_until(lambda: cluster.node_state(impatient) == "ready", 30, "it is ready with its engine")
-    wait_until(lambda: not there & cluster.started_at(impatient).keys(), 30, "the replaced tasks end")
+    cluster.lab.start(short_timeout, "engine")
+    wait_until(lambda: cluster.node_state(short_timeout) == "ready", 30, "it is ready with its engine")
+    wait_until(lambda: not there & cluster.started_at(short_timeout).keys(), 30, "the replaced tasks end")
     assert {t.id for t in cluster.wait_running("leaving", 4)} == {t.id for t in tasks}
     assert cluster.starts_of("staying") == before
-    cluster.lab.docker(impatient, "rm", "-f", "own")
+    cluster.lab.docker(short_timeout, "rm", "-f", "own")

@@ -10,13 +10,13 @@ from support.env import wait_until
 #: It ends on SIGTERM at once.
 RUNS = ("busybox:latest", "sh", "-c", "trap 'exit 0' TERM; sleep 3600 & wait")
 #: For a few tasks, on a machine that does other things as well.
-PATIENCE_S = 90.0
+TIMEOUT_S = 90.0
 #: Of services that run on: every task that is made is watched for as long.
 MONITOR = ("--update-monitor", "1s")
 
 
 def pyswarm(cluster: Cluster, *command: str) -> str:
-    return cluster.lab.sh(cluster.ask, "pyswarm", *command, timeout_s=PATIENCE_S).stdout
+    return cluster.lab.sh(cluster.ask, "pyswarm", *command, timeout_s=TIMEOUT_S).stdout
 
 
 def create(cluster: Cluster, name: str, *options: str, command: tuple[str, ...] = RUNS) -> str:
@@ -35,7 +35,7 @@ def places(cluster: Cluster, service: str) -> list[str]:
 
 
 def wait_places(cluster: Cluster, service: str, hosts: list[str]) -> None:
-    wait_until(lambda: places(cluster, service) == hosts, PATIENCE_S, f"{service} runs on {hosts} only", 0.2)
+    wait_until(lambda: places(cluster, service) == hosts, TIMEOUT_S, f"{service} runs on {hosts} only", 0.2)
 
 
 def listed(cluster: Cluster, name: str) -> tuple[str, str]:
@@ -45,7 +45,7 @@ def listed(cluster: Cluster, name: str) -> tuple[str, str]:
 
 
 def settled(cluster: Cluster, condition: Callable[[], bool], what: str) -> None:
-    wait_until(condition, PATIENCE_S, what, 0.2)
+    wait_until(condition, TIMEOUT_S, what, 0.2)
 
 
 def test_a_global_service_follows_the_nodes(cluster: Cluster) -> None:
@@ -118,7 +118,7 @@ def test_a_global_job_also_runs_on_nodes_that_join_later(cluster: Cluster) -> No
 def test_a_failing_job_ends_with_an_error(cluster: Cluster) -> None:
     command = ("pyswarm", "service", "create", "--name", "bad", "--mode", "replicated-job")
     policy = ("--restart-condition", "none", "busybox:latest", "sh", "-c", "exit 3")
-    result = cluster.lab.sh("h1", *command, *policy, check=False, timeout_s=PATIENCE_S)
+    result = cluster.lab.sh("h1", *command, *policy, check=False, timeout_s=TIMEOUT_S)
     assert result.returncode == 1
     assert "Traceback" not in result.stderr
     assert [t["Status"]["State"] for t in tasks(cluster, "bad")] == ["failed"]
@@ -172,14 +172,12 @@ def test_tasks_bound_to_a_lost_node_keep_running_there_when_it_returns(cluster: 
     before = {name: cluster.starts_of(name) for name in kept}
     cluster.lab.cut("h4")
     try:
-        wait_until(lambda: cluster.node_state("h4") == "down", PATIENCE_S, "h4 is down")
+        wait_until(lambda: cluster.node_state("h4") == "down", TIMEOUT_S, "h4 is down")
         settled(cluster, lambda: "h4" not in places(cluster, "any"), "what can runs elsewhere")
-        wait_until(
-            lambda: [t.state for t in cluster.tasks("bound")].count("pending") == 1, PATIENCE_S, "one waits"
-        )
+        wait_until(lambda: [t.state for t in cluster.tasks("bound")].count("pending") == 1, TIMEOUT_S, "one waits")
     finally:
         cluster.lab.heal("h4")
-    wait_until(lambda: cluster.node_state("h4") == "ready", PATIENCE_S, "h4 is back")
+    wait_until(lambda: cluster.node_state("h4") == "ready", TIMEOUT_S, "h4 is back")
     # Only the tasks that were replaced meanwhile are stopped there.
     settled(cluster, lambda: len(cluster.started_at("h4")) == len(kept), "three containers run on h4")
     assert {name: cluster.starts_of(name) for name in kept} == before

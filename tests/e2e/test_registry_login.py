@@ -21,7 +21,7 @@ from support.image_registry import (
 
 IMAGE = "busybox:latest"
 RUNS = ("sh", "-c", "trap 'exit 0' TERM; sleep 3600 & wait")
-PATIENCE_S = 90.0
+TIMEOUT_S = 90.0
 
 
 def log_in(cluster: Cluster, registry: str, password: str) -> tuple[int, str]:
@@ -66,7 +66,7 @@ def test_a_new_password_reaches_tasks_that_start_later_and_no_service_is_touched
         second = push()
         assert second != first
         for program in ("docker", "pyswarm"):
-            lab.sh("h1", program, "service", "update", "--image", image, program, timeout_s=PATIENCE_S)
+            lab.sh("h1", program, "service", "update", "--image", image, program, timeout_s=TIMEOUT_S)
             assert images(program) == {second}
 
         # An image that no host has any more, or the swarm would bring it.
@@ -82,12 +82,12 @@ def test_a_new_password_reaches_tasks_that_start_later_and_no_service_is_touched
         lab.sh("h1", "pyswarm", "service", "create", "-d", "--name", "late", third, *RUNS)
         wait_until(
             lambda: any("unauthorized" in task.err for task in cluster.tasks("late")),
-            PATIENCE_S,
+            TIMEOUT_S,
             "a task says that the password is wrong",
         )
         version = cluster.get("/services/late")["Version"]
         assert log_in(cluster, ADDRESS, NEXT_PASSWORD)[0] == 0
-        cluster.wait_running("late", 1, PATIENCE_S)
+        cluster.wait_running("late", 1, TIMEOUT_S)
         assert cluster.get("/services/late")["Version"] == version
         lab.sh("h1", "pyswarm", "logout", ADDRESS)
 
@@ -103,7 +103,7 @@ def test_a_registry_with_tls_is_trusted_once_hosts_have_its_ca(cluster: Cluster,
         lab.sh("h1", "pyswarm", "service", "create", "-d", "--name", "early", *spread, image, *RUNS)
         wait_until(
             lambda: [" x509: " in task.err for task in cluster.tasks("early")] == [True] * len(cluster.hosts),
-            PATIENCE_S,
+            TIMEOUT_S,
             "each task says that its host does not know the CA",
         )
         folder.mkdir(parents=True)

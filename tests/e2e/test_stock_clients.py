@@ -28,14 +28,14 @@ SOON = ("--no-resolve-image", "--update-monitor", "300ms", "--rollback-monitor",
 SEEN_TO_FAIL = ("--update-monitor", "5s")
 SECOND_NS = 10**9
 #: For a few tasks, on a machine that does other things as well.
-PATIENCE_S = 90.0
+TIMEOUT_S = 90.0
 
 
 def side_by_side(cluster: Cluster, *commands: tuple[str, ...], code: int = 0) -> list[str]:
     """Runs several ``docker service`` commands at the same time, without ``--detach``; returns what each
     printed."""
     started = [cluster.lab.popen("h1", "docker", "service", *command) for command in commands]
-    said = [process.communicate(timeout=PATIENCE_S)[0] for process in started]
+    said = [process.communicate(timeout=TIMEOUT_S)[0] for process in started]
     assert [process.returncode for process in started] == [code] * len(commands), said
     return said
 
@@ -88,14 +88,14 @@ def test_attached_docker_commands_wait_for_services_of_every_mode(cluster: Clust
     assert side_by_side(cluster, ("rm", "web", "everywhere", "batch", "sweep"))[0].split() == [
         *("web", "everywhere", "batch", "sweep")
     ]
-    wait_until(lambda: not any(cluster.containers(h) for h in cluster.hosts), PATIENCE_S, "no container is left")
+    wait_until(lambda: not any(cluster.containers(h) for h in cluster.hosts), TIMEOUT_S, "no container is left")
 
 
 def test_the_newest_client_deploys_updates_and_inspects_a_stack(cluster: Cluster, tmp_path: Path) -> None:
     program, stack = str(conda_forge.program("docker")), tmp_path / "stack.yml"
 
     def newest(*argv: str) -> str:
-        return cluster.lab.sh("h1", program, *argv, timeout_s=PATIENCE_S).stdout
+        return cluster.lab.sh("h1", program, *argv, timeout_s=TIMEOUT_S).stdout
 
     soon = {"monitor": "300ms"}
     web = {
@@ -128,7 +128,7 @@ def interrupt(process: subprocess.Popen[str], after: str) -> None:
     assert process.stdout is not None
     assert any(after in line for line in process.stdout)
     process.send_signal(signal.SIGINT)
-    said = process.communicate(timeout=PATIENCE_S)[0]
+    said = process.communicate(timeout=TIMEOUT_S)[0]
     assert process.returncode == 0, said
 
 
@@ -145,7 +145,7 @@ def test_attached_docker_commands_report_failures_and_can_be_interrupted(cluster
         f"service update paused: update paused {failed}"
         in side_by_side(cluster, ("update", "--args", "false", "stays"), code=1)[0]
     )
-    said = failing.communicate(timeout=PATIENCE_S)[0]
+    said = failing.communicate(timeout=TIMEOUT_S)[0]
     assert failing.returncode == 0, said
     assert f"rollback: update rolled back {failed}" in said
     assert "verify: Service back converged" in said
@@ -181,7 +181,7 @@ def test_docker_network_prune_keeps_the_bridges_of_cluster_networks(cluster: Clu
     assert on_host() >= {"idle", "docker_gwbridge", "mine"}
     began_s = time.monotonic()
     side_by_side(cluster, ("update", "--constraint-add", "node.hostname==nowhere", "-d", "web"))
-    wait_until(lambda: not cluster.started_at("h1"), PATIENCE_S, "no task runs")
+    wait_until(lambda: not cluster.started_at("h1"), TIMEOUT_S, "no task runs")
     assert cluster.lab.sh("h1", "docker", "network", "prune", "-f").stdout.split()[2:] == ["mine"]
     left = on_host()
     assert left & {"docker_gwbridge", "mine"} == {"docker_gwbridge"}
@@ -201,7 +201,7 @@ def test_every_host_pulls_with_the_credentials_of_the_service(cluster: Cluster, 
     }
 
     def client(who: str, *command: str, check: bool = True) -> str:
-        said = lab.sh("h1", "env", f"DOCKER_CONFIG={folders[who]}", *command, check=check, timeout_s=PATIENCE_S)
+        said = lab.sh("h1", "env", f"DOCKER_CONFIG={folders[who]}", *command, check=check, timeout_s=TIMEOUT_S)
         return said.stdout + said.stderr
 
     with image_registries(lab, cluster.hosts, tmp_path):
@@ -225,7 +225,7 @@ def test_every_host_pulls_with_the_credentials_of_the_service(cluster: Cluster, 
         wait_until(
             lambda: {c["Config"]["Image"] for h in cluster.hosts for c in cluster.containers(h).values()
                      if c["State"]["Running"]} == {image},
-            PATIENCE_S, "every host has pulled by the tag",
+            TIMEOUT_S, "every host has pulled by the tag",
         )  # fmt: skip
         said = client("right", "pyswarm", *create, "--name", "ours", "--replicas", "4", image, *RUNS)
         assert "converged" in said
@@ -352,7 +352,7 @@ def test_docker_py_reads_a_service_as_it_created_it(cluster: Cluster, client: do
         service.reload()
         return bool(service.attrs.get("UpdateStatus", {}).get("State") == "completed")
 
-    wait_until(completed, PATIENCE_S, "all tasks are new", 0.2)
+    wait_until(completed, TIMEOUT_S, "all tasks are new", 0.2)
     assert not cluster.starts_of("full").items() & before.items()
     wanted["Mode"] = types.ServiceMode("replicated", replicas=3)
     wanted["TaskTemplate"]["ForceUpdate"] = 1
@@ -368,7 +368,7 @@ def test_docker_py_reads_a_service_as_it_created_it(cluster: Cluster, client: do
     once = types.RestartPolicy("none")
     job = client.services.create(IMAGE, command="echo done", name="job", mode=mode, restart_policy=once)
     ended = ["complete"] * 2
-    wait_until(lambda: [t["Status"]["State"] for t in job.tasks()] == ended, PATIENCE_S, "the job is done")
+    wait_until(lambda: [t["Status"]["State"] for t in job.tasks()] == ended, TIMEOUT_S, "the job is done")
     job.reload()
     assert differences(mode, job.attrs["Spec"]["Mode"]) == []
     assert list(job.logs(stdout=True)) == [b"done\n"] * 2

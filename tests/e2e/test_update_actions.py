@@ -16,7 +16,7 @@ CONFIG = {"Parallelism": 1, "Monitor": SECOND_NS, "FailureAction": "pause", "Ord
 #: On a busy machine it may take seconds until a task that ends at once is known to have failed.
 SEEN_TO_FAIL = {"Monitor": 5 * SECOND_NS, "Delay": 4 * SECOND_NS}
 #: An update of a few tasks, on a machine that does other things as well.
-PATIENCE_S = 90.0
+TIMEOUT_S = 90.0
 
 
 def create(cluster: Cluster, name: str, replicas: int = 4, **more: Any) -> None:
@@ -59,7 +59,7 @@ def wait_state(cluster: Cluster, name: str, state: str) -> str:
         except (AssertionError, OSError):
             return False
 
-    wait_until(reached, PATIENCE_S, f"the update of {name} is {state}", 0.2)
+    wait_until(reached, TIMEOUT_S, f"the update of {name} is {state}", 0.2)
     return status_of(cluster, name)[1]
 
 
@@ -87,7 +87,7 @@ def test_the_failure_action_decides_whether_a_failed_update_pauses_goes_on_or_ro
     def all_tried() -> bool:
         return len({t.name for t in cluster.tasks("continue") if t.state == "failed"}) == 2
 
-    wait_until(all_tried, PATIENCE_S, "every slot was updated, whatever came of it", 0.5)
+    wait_until(all_tried, TIMEOUT_S, "every slot was updated, whatever came of it", 0.5)
     assert wait_state(cluster, "continue", "completed").startswith("update completed")
     cluster.request("DELETE", "/services/continue")  # its tasks would start again every second
 
@@ -99,7 +99,7 @@ def test_the_failure_action_decides_whether_a_failed_update_pauses_goes_on_or_ro
 
     message = wait_state(cluster, "rollback", "rollback_completed")
     assert message == "rollback completed"
-    cluster.wait_running("rollback", 4, PATIENCE_S)
+    cluster.wait_running("rollback", 4, TIMEOUT_S)
     assert commands(cluster, "rollback") == [RUNS] * 4
     assert len(cluster.starts_of("rollback").items() & before["rollback"].items()) >= 2
     assert "PreviousSpec" not in cluster.get("/services/rollback")
@@ -108,7 +108,7 @@ def test_the_failure_action_decides_whether_a_failed_update_pauses_goes_on_or_ro
     assert status_of(cluster, "pause")[0] == "paused", "scaling is no reason to go on"
     cluster.lab.sh("h1", "docker", "service", "rollback", "-d", "pause")
     wait_state(cluster, "pause", "rollback_completed")
-    cluster.wait_running("pause", 5, PATIENCE_S)
+    cluster.wait_running("pause", 5, TIMEOUT_S)
     assert commands(cluster, "pause") == [RUNS] * 5
 
 
@@ -141,10 +141,10 @@ def test_changing_a_label_with_the_stock_client_replaces_no_task(cluster: Cluste
             envs = [sorted(task["Spec"]["ContainerSpec"]["Env"]) for task in specs]
             return found if len(found) == 2 and envs == [env, env] else {}
 
-        return wait_until(there, PATIENCE_S, f"two tasks run with {env}", 0.2)
+        return wait_until(there, TIMEOUT_S, f"two tasks run with {env}", 0.2)
 
     def docker_update(*change: str) -> None:
-        cluster.lab.sh("h1", "docker", "service", "update", *change, "web", timeout_s=PATIENCE_S)
+        cluster.lab.sh("h1", "docker", "service", "update", *change, "web", timeout_s=TIMEOUT_S)
 
     first = settled(["A=2", "B=1"])
     docker_update("--label-add", "x=y")
@@ -183,7 +183,7 @@ def test_an_update_goes_on_after_the_leader_is_lost(cluster: Cluster) -> None:
     cluster.wait_running("web", 6)
     old = containers(cluster, "web")
     update(cluster, "web", RUNS, "A=3", Delay=SECOND_NS)
-    wait_until(lambda: len(containers(cluster, "web") - old) >= 2, PATIENCE_S, "two tasks are new", 0.1)
+    wait_until(lambda: len(containers(cluster, "web") - old) >= 2, TIMEOUT_S, "two tasks are new", 0.1)
     leader = cluster.leader()
     cluster.ask = next(host for host in cluster.managers if host != leader)
     done = {t.container for t in cluster.running("web") if t.container not in old and t.node != leader}
@@ -202,7 +202,7 @@ def test_an_update_goes_on_after_a_node_is_lost(cluster: Cluster) -> None:
     cluster.wait_running("web", 6)
     old = containers(cluster, "web")
     update(cluster, "web", RUNS, "A=4", Order="start-first", Delay=SECOND_NS)
-    wait_until(lambda: len(containers(cluster, "web") - old) >= 1, PATIENCE_S, "a task is new", 0.1)
+    wait_until(lambda: len(containers(cluster, "web") - old) >= 1, TIMEOUT_S, "a task is new", 0.1)
     cluster.lab.cut("h4")
     assert wait_state(cluster, "web", "completed") == "update completed"
     tasks = cluster.wait_running("web", 6)
@@ -218,9 +218,9 @@ def test_services_start_after_those_that_they_depend_on(cluster: Cluster) -> Non
         tasks = cluster.tasks("web")
         return len(tasks) == 2 and all((t.state, t.desired) == ("ready", "ready") for t in tasks)
 
-    wait_until(held, PATIENCE_S, "its tasks are made and held")
+    wait_until(held, TIMEOUT_S, "its tasks are made and held")
     create(cluster, "db", 3)
-    cluster.wait_running("web", 2, PATIENCE_S)
+    cluster.wait_running("web", 2, TIMEOUT_S)
     starts = {
         name: [cluster.containers(t.node)[t.container]["State"]["StartedAt"] for t in cluster.running(name)]
         for name in ("db", "web")

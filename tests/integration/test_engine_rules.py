@@ -37,7 +37,7 @@ class HostThread(KernelThread):
         return await super().run(inside, afterwards)
 
 
-class Keeper(EngineRules):
+class RulesRig(EngineRules):
     """As in the daemon of the engine's host, but it compares the rules only when the test says so."""
 
     def __init__(self, dockerd: Dockerd, ask: AskEngine) -> None:
@@ -48,8 +48,8 @@ class Keeper(EngineRules):
 
 
 @pytest.fixture
-async def keeper(dockerd: Dockerd, engine: DockerEngine) -> AsyncIterator[Keeper]:
-    made = Keeper(dockerd, engine.firewall_view)
+async def reconciler(dockerd: Dockerd, engine: DockerEngine) -> AsyncIterator[RulesRig]:
+    made = RulesRig(dockerd, engine.firewall_view)
     yield made
     await made.stop()
 
@@ -68,33 +68,33 @@ SWEEPS = (
 
 
 async def test_the_engines_iptables_rules_are_restored_after_each_kind_of_flush(
-    dockerd: Dockerd, keeper: Keeper
+    dockerd: Dockerd, reconciler: RulesRig
 ) -> None:
     dockerd.docker("run", "-d", "-p", "9090:80", *SERVER)
     dockerd.sh("sh", "-ec", "iptables -t raw -F; iptables -t nat -L")  # so that all tables are there
     dockerd.docker("network", "create", "first")  # this makes the engine put its jumps into their order
     dockerd.docker("network", "rm", "first")
-    held, broken = await keeper.check()
+    held, broken = await reconciler.check()
     assert (held > 10, broken) == (True, [])
     before = rules(dockerd)
     for number, sweep in enumerate(SWEEPS):
-        keeper.repaired.clear()
+        reconciler.repaired.clear()
         dockerd.sh("sh", "-ec", sweep)
-        assert (await keeper.check())[1] == [], sweep
+        assert (await reconciler.check())[1] == [], sweep
         assert {line for line in before if line[0] == "-"} == {line for line in rules(dockerd) if line[0] == "-"}
-        assert keeper.repaired
+        assert reconciler.repaired
         dockerd.docker("network", "create", f"net{number}")
         dockerd.docker("run", "--rm", "--network", f"net{number}", "-p", "9091:80", IMAGE, "true")
         dockerd.docker("network", "rm", f"net{number}")
-        await keeper.check()
+        await reconciler.check()
     assert [line for line in rules(dockerd) if line[0] == "-"] == [line for line in before if line[0] == "-"]
 
 
 async def test_a_port_works_if_its_container_started_just_before_the_rules_were_flushed(
-    dockerd: Dockerd, keeper: Keeper, monkeypatch: pytest.MonkeyPatch
+    dockerd: Dockerd, reconciler: RulesRig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(service, "REVIEW_S", 0.0)
-    await keeper.check()
+    await reconciler.check()
     before = set(rules(dockerd))
     seen_by_nobody = dockerd.docker("run", "-d", "-p", "9090:80", *SERVER)
     to_port = {rule for rule in set(rules(dockerd)) - before if "DNAT" in rule or "DOCKER -d" in rule}
@@ -102,7 +102,7 @@ async def test_a_port_works_if_its_container_started_just_before_the_rules_were_
     dockerd.sh("nft", "flush", "ruleset")
 
     async def is_led() -> bool:
-        await keeper.check()
+        await reconciler.check()
         return to_port <= set(rules(dockerd))
 
     await eventually(is_led, "there is a way to its port")
@@ -123,19 +123,19 @@ async def test_a_container_that_starts_while_the_rules_are_compared_gets_its_own
             started.append(dockerd.docker("run", "-d", "-p", "9090:80", *SERVER))
         return await engine.firewall_view()
 
-    keeper = Keeper(dockerd, ask)
+    reconciler = RulesRig(dockerd, ask)
     try:
-        await keeper.check()
+        await reconciler.check()
         before = sorted(rules(dockerd))
         dockerd.sh("nft", "flush", "ruleset")
-        await keeper.check()
+        await reconciler.check()
         starts = True
-        await keeper.look()
-        await eventually(keeper.look, "nothing is left to correct")
+        await reconciler.reconcile()
+        await eventually(reconciler.reconcile, "nothing is left to correct")
         dockerd.docker("rm", "-f", *started)
         assert sorted(rules(dockerd)) == before
     finally:
-        await keeper.stop()
+        await reconciler.stop()
 
 
 _SENDER = """
@@ -145,7 +145,7 @@ s = socket.socket(type=socket.SOCK_DGRAM); s.bind(("", 4444)); s.sendto(b"x", (s
 
 
 async def test_a_udp_client_reaches_a_port_that_was_published_after_its_first_packet(
-    dockerd: Dockerd, keeper: Keeper
+    dockerd: Dockerd, reconciler: RulesRig
 ) -> None:
     """The kernel would treat later packets like the first."""
     addr = dockerd.sh("hostname", "-I").split()[0]
@@ -156,34 +156,34 @@ async def test_a_udp_client_reaches_a_port_that_was_published_after_its_first_pa
         (flow,) = [line for line in known if "sport=4444 dport=9053" in line]
         return re.findall(r"src=(\S+)", flow)[1]
 
-    await keeper.check()
+    await reconciler.check()
     assert led() == addr
     container = dockerd.docker("run", "-d", "-p", "9053:53/udp", *SERVER)
-    await keeper.check()
+    await reconciler.check()
     there = "{{.NetworkSettings.IPAddress}}"
     assert led() == dockerd.docker("inspect", "--format", there, container)
 
 
 async def test_a_daemon_started_after_a_flush_makes_the_basic_rules_and_names_the_remedy(
-    dockerd: Dockerd, keeper: Keeper
+    dockerd: Dockerd, reconciler: RulesRig
 ) -> None:
     dockerd.sh("nft", "flush", "ruleset")
-    _, (finding,) = await keeper.check()
+    _, (finding,) = await reconciler.check()
     assert "restart the engine" in finding.text
     dockerd.docker("network", "create", "late")
     dockerd.docker("run", "--rm", "--network", "late", "-p", "9091:80", IMAGE, "true")
     dockerd.kill()
     dockerd.start()
-    assert (await keeper.check())[1] == []
+    assert (await reconciler.check())[1] == []
 
 
 async def test_no_iptables_rules_are_made_for_an_engine_that_uses_none(
-    dockerd: Dockerd, keeper: Keeper, monkeypatch: pytest.MonkeyPatch
+    dockerd: Dockerd, reconciler: RulesRig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("pyswarm.overlay.linux.dockerd.makes_rules", lambda _arguments, _configuration: False)
     dockerd.sh("nft", "flush", "ruleset")
     try:
-        assert await keeper.check() == (0, [])
+        assert await reconciler.check() == (0, [])
         assert rules(dockerd) == []
     finally:
         dockerd.kill()

@@ -334,10 +334,10 @@ async def test_a_wiped_etcd_is_refilled_without_effect_on_hosts(
     for key, value in half.items():
         await eventually(lambda k=key, v=value: client.txn([], [(k, v)], []), "etcd is back")  # type: ignore[misc]
 
-    async def read_anew() -> bool:
+    async def reread() -> bool:
         return seen.sample("pyswarm_etcd_revision") == (await client.list(KEYS.root)).revision
 
-    await eventually(read_anew, "the watcher has read the half-filled etcd")
+    await eventually(reread, "the watcher has read the half-filled etcd")
     assert len(seen.states) == delivered, "the state of a half-filled etcd was delivered"
     with pytest.raises(EtcdUnavailable):
         await writer.sync(state_of(9), (1, 10))

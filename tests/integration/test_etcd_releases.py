@@ -29,16 +29,16 @@ class Cluster:
         self.runners: dict[str, EtcdRunner] = {}
         self.releases: dict[str, tuple[int, int]] = {}
         self.plan = EtcdPlan()
-        self.keeper: EtcdController | None = None
+        self.controller: EtcdController | None = None
 
     async def join(self, release: tuple[int, int]) -> EtcdHost:
         """One more manager, with that etcd."""
         host = EtcdHost(self._pki, self._folder, f"127.0.2.{len(self.hosts) + 1}")
         self.hosts.append(host)
         await self.start(host, release)
-        if self.keeper is None:
+        if self.controller is None:
             limits = EtcdTimeouts(broken_after_s=20, join_timeout_s=20)
-            self.keeper = EtcdController(host.identity, self._persist, limits=limits)
+            self.controller = EtcdController(host.identity, self._persist, limits=limits)
         return host
 
     async def start(self, host: EtcdHost, release: tuple[int, int]) -> None:
@@ -66,13 +66,13 @@ class Cluster:
             runner.apply(assignment_for(plan, node_id))
 
     async def _tick(self) -> EtcdStep:
-        assert self.keeper is not None
+        assert self.controller is not None
         addrs = {host.node_id: host.ip for host in self.hosts}
         ports = {host.node_id: (host.client_port, host.peer_port) for host in self.hosts}
         managers = EtcdHosts(
             self.hosts[0].node_id, addrs, frozenset(addrs), releases=dict(self.releases), ports=ports
         )
-        return await self.keeper.tick(self.plan, managers, dict.fromkeys(addrs, "manager"))
+        return await self.controller.tick(self.plan, managers, dict.fromkeys(addrs, "manager"))
 
     async def settle(self) -> None:
         """Waits until every manager has a member, and nothing is left to do."""
@@ -84,8 +84,8 @@ class Cluster:
 
     async def close(self) -> None:
         """Ends every process."""
-        if self.keeper is not None:
-            await self.keeper.close()
+        if self.controller is not None:
+            await self.controller.close()
         for runner in self.runners.values():
             await runner.stop()
 

@@ -8,7 +8,7 @@ from contextlib import ExitStack
 
 import pytest
 from support.env import wait_until
-from support.mesh_net import Server, ask, put_way_out
+from support.mesh_net import Server, ask, put_egress_bridge
 from support.mesh_world import HOSTS, A, B, World
 from support.overlay_net import Space
 
@@ -35,12 +35,12 @@ class Senders:
         self._spaces: dict[str, Space] = {"switch": world.net.switch, "one": world.one, "three": world.three}
         self._spaces["c"] = world.c
 
-    def ask(self, patience_s: float = 2.0) -> dict[str, str]:
+    def ask(self, timeout_s: float = 2.0) -> dict[str, str]:
         """Returns who answers each of them."""
 
         def one(number: int, place: str, addr: str) -> str:
             source = 4500 + number
-            return ask(self._spaces[place], addr, 5300, kind="udp", source=source, patience_s=patience_s)[0]
+            return ask(self._spaces[place], addr, 5300, kind="udp", source=source, timeout_s=timeout_s)[0]
 
         with ThreadPoolExecutor() as pool:
             asked = {name: pool.submit(one, number, *way) for number, (name, way) in enumerate(WAYS.items())}
@@ -133,7 +133,7 @@ def test_a_reused_address_reaches_the_new_task(world: World, senders: Senders) -
     with ExitStack() as stack:
         heir = world.net.container(world.one, "10.50.0.21")
         stack.callback(world.net.remove, heir)
-        put_way_out(heir, world.one, "172.18.0.21")
+        put_egress_bridge(heir, world.one, "172.18.0.21")
         stack.callback(Server(heir, "heir", 80).stop)
         world.update({}, ONLY_UDP)
         world.one.tell("introduce", [f"task-{A}-n1", A, "172.18.0.21"])

@@ -36,7 +36,7 @@ def test_frames_of_a_machine_outside_the_cluster_are_dropped(world: World) -> No
 
     try:
         with capture(world.one.name, "-i", "pswin", "tcp and dst port 80") as lines:
-            assert ask(stranger, A, 80, patience_s=0.5) == ("error", "TimeoutError")
+            assert ask(stranger, A, 80, timeout_s=0.5) == ("error", "TimeoutError")
             assert reached(world.three, HOSTS[2], 8080) == {"a", "b"}, "a member's arrive"
             assert "169.254.224.2" not in read_until(lines, "169.254.224.3")
     finally:
@@ -127,7 +127,7 @@ def test_networks_stay_apart_and_reach_the_outside_without_the_engines_rules(wor
     world.net.switch.ip("route", "add", "172.18.0.0/16", "via", HOSTS[0])
     try:
         assert ask(world.a, CLIENT, 84) == ("outside", HOSTS[0]), "under the address of its host"
-        assert ask(world.net.switch, "172.18.0.9", 81, patience_s=0.5)[0] == "error", "it is not published"
+        assert ask(world.net.switch, "172.18.0.9", 81, timeout_s=0.5)[0] == "error", "it is not published"
         assert reached(world.net.switch, HOSTS[0], 8080) == {"a", "b"}, "this is"
     finally:
         server.stop()
@@ -169,8 +169,8 @@ def test_containers_on_an_internal_network_reach_only_their_hosts_resolver(world
         world.one.tell("update", closed)
         world.one.tell("reconcile")
         for port in (85, 8080):
-            assert ask(world.a, gateway, port, patience_s=0.5)[0] == "error"
-        assert ask(world.a, RESOLVER_ADDR, 85, patience_s=0.5)[0] == "error"
+            assert ask(world.a, gateway, port, timeout_s=0.5)[0] == "error"
+        assert ask(world.a, RESOLVER_ADDR, 85, timeout_s=0.5)[0] == "error"
         assert world.a.sh(sys.executable, "-c", _QUERY, RESOLVER_ADDR).strip() == "answered"
         # Newer engines ask for names this way, as the container has no other route.
         assert world.a.sh(sys.executable, "-c", _QUERY, gateway).strip() == "answered"

@@ -100,7 +100,7 @@ def test_published_ports_work_while_the_engines_jump_is_missing(world: World) ->
         for addr in HOSTS:
             # If the jump were needed, nothing would get through. One packet that a busy machine loses is sent
             # again after a second.
-            answers = ask_often(world.net.switch, addr, 8080, OFTEN, patience_s=1.5)
+            answers = ask_often(world.net.switch, addr, 8080, OFTEN, timeout_s=1.5)
             assert {server for server, _ in answers} == {"a", "b"}, addr
     finally:
         for host in world.net.hosts:

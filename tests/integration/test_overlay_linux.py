@@ -65,9 +65,9 @@ def settled(world: World) -> None:
         host.tell("attach", NETWORK)
 
 
-def reaches(container: Space, addr: str, patience_s: int = 1) -> bool:
+def reaches(container: Space, addr: str, timeout_s: int = 1) -> bool:
     done = subprocess.run(
-        container.inside("busybox", "ping", "-c", "1", "-W", str(patience_s), addr),
+        container.inside("busybox", "ping", "-c", "1", "-W", str(timeout_s), addr),
         capture_output=True,
         check=False,
     )

@@ -178,7 +178,7 @@ def test_only_published_ports_can_be_reached_through_the_mesh(world: World) -> N
         assert ask(world.two, A, 81) == ("error", "ConnectionRefusedError")
     finally:
         world.two.sh("nft", "delete", "table", "ip", "rogue")
-    assert ask(world.two, "169.254.224.1", 22, patience_s=1) == ("error", "TimeoutError"), "nor the host itself"
+    assert ask(world.two, "169.254.224.1", 22, timeout_s=1) == ("error", "TimeoutError"), "nor the host itself"
 
 
 def test_connections_to_an_ended_task_are_refused_at_once(world: World) -> None:
@@ -202,7 +202,7 @@ def test_a_host_s_own_127_0_0_1_is_not_opened_to_containers(world: World) -> Non
         world.a.ip("route", "add", "127.0.0.1/32", "via", "172.18.0.1", "dev", "eth1")
         world.a.sh("sh", "-c", "echo 1 > /proc/sys/net/ipv4/conf/eth1/route_localnet")
         assert ask(world.one, "127.0.0.1", 83)[0] == "loopback"
-        assert ask(world.a, "127.0.0.1", 83, patience_s=1)[0] == "error"
+        assert ask(world.a, "127.0.0.1", 83, timeout_s=1)[0] == "error"
     finally:
         server.stop()
         world.a.ip("route", "del", "127.0.0.1/32", ok=False)
@@ -415,7 +415,7 @@ def test_only_the_tunnel_stays_when_nothing_is_published(world: World) -> None:
     own = Server(world.two, "own", 2222)
     try:
         for space in (world.one, world.a):
-            assert ask(space, "169.254.224.2", 2222, patience_s=0.5)[0] == "error"
+            assert ask(space, "169.254.224.2", 2222, timeout_s=0.5)[0] == "error"
         assert ask(world.one, HOSTS[1], 2222)[0] == "own"
     finally:
         own.stop()

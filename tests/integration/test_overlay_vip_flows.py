@@ -71,10 +71,10 @@ async def test_a_new_connection_from_the_same_port_avoids_a_lost_task(container:
     """A busy client reuses its ports while the kernel still remembers unanswered connections."""
     service = await started(container, ADDRS[0])
 
-    def connect(patience_s: float) -> str:
+    def connect(timeout_s: float) -> str:
         with entered(container.netns), socket.socket(socket.AF_INET, socket.SOCK_STREAM) as sock:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            sock.settimeout(patience_s)
+            sock.settimeout(timeout_s)
             sock.bind((ADDRS[0], 40000))
             sock.connect((VIP, 80))
             return sock.recv(100).decode()

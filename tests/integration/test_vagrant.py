@@ -112,8 +112,8 @@ DEPLOY = "pyswarm stack deploy --compose-file stack.yml sample"
 
 
 def test_the_first_machine_founds_the_cluster_and_keeps_its_tokens(machine: Machine) -> None:
-    founded = machine.provision("manager", MANAGERS[0])
-    assert founded == [INSTALL, f"pyswarm swarm init --advertise-addr {MANAGERS[0]}", DEPLOY]
+    bootstrapped = machine.provision("manager", MANAGERS[0])
+    assert bootstrapped == [INSTALL, f"pyswarm swarm init --advertise-addr {MANAGERS[0]}", DEPLOY]
     assert (machine.folder / "tokens" / "worker").read_text() == "token of a worker\n"
 
 

@@ -22,7 +22,7 @@ PROPOSE_TIMEOUT_S = 2.0
 #: More time than the loop takes at once to apply entries.
 _BUSY_S = 0.006
 #: A client turns to another manager when one says nothing for this long.
-PATIENCE_S = 4.0
+TIMEOUT_S = 4.0
 
 
 class Gone(Exception):
@@ -98,11 +98,11 @@ class WallClock:
 
     def now(self) -> float:
         """Seconds since the epoch, as this machine believes."""
-        return self.offset_s + self._loop.look()
+        return self.offset_s + self._loop.read_clock()
 
     def monotonic(self) -> float:
         """Seconds since the simulation began."""
-        return self._loop.look()
+        return self._loop.read_clock()
 
     async def sleep(self, delay_s: float) -> None:
         """Sleeps on the simulated clock."""
@@ -227,7 +227,7 @@ class Cluster:
             on_failure=lambda exc: self._failed(machine, manager, exc),
             disk=SimDisk(machine.platter, process),
             driver=driver,
-            monotonic=lambda: self._look(rng),
+            monotonic=lambda: self._read_clock(rng),
         )
         manager = Manager(process, store, node, driver)
         store.bind(lambda command: node.propose(command, timeout_s=PROPOSE_TIMEOUT_S))
@@ -236,11 +236,11 @@ class Cluster:
         self.counts["starts"] += 1
         self._loop.spawn(process, self._start(machine, manager))
 
-    def _look(self, rng: random.Random) -> float:
+    def _read_clock(self, rng: random.Random) -> float:
         """Reads the clock; now and then the machine was busy with something else meanwhile."""
         if rng.random() < self.busy_odds:
             self._loop.pass_time(_BUSY_S)
-        return self._loop.look()
+        return self._loop.read_clock()
 
     async def _start(self, machine: Machine, manager: Manager) -> None:
         try:
@@ -329,7 +329,7 @@ class Cluster:
             self._hang_up(manager)
 
     async def call(
-        self, machine: Machine, action: Callable[[], Coroutine[Any, Any, T]], patience_s: float = PATIENCE_S
+        self, machine: Machine, action: Callable[[], Coroutine[Any, Any, T]], timeout_s: float = TIMEOUT_S
     ) -> T:
         """Runs something in a machine's process; raises Gone when no answer comes."""
         manager = machine.manager
@@ -351,7 +351,7 @@ class Cluster:
         manager.calls.append(answer)
         self._loop.spawn(manager.process, act())
         try:
-            async with asyncio.timeout(patience_s):
+            async with asyncio.timeout(timeout_s):
                 return await answer
         except TimeoutError as exc:
             raise Gone("no answer") from exc

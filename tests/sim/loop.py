@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 
 T = TypeVar("T")
 
-_LOOK_S = 1e-6
+_CLOCK_READ_S = 1e-6
 
 
 class PowerCut(BaseException):
@@ -69,9 +69,9 @@ class SimLoop(asyncio.AbstractEventLoop):
         """Seconds since the simulation began."""
         return self._now
 
-    def look(self) -> float:
+    def read_clock(self) -> float:
         """Returns the time and moves it a little, for code that looks until it has changed."""
-        self._now += _LOOK_S
+        self._now += _CLOCK_READ_S
         return self._now
 
     def pass_time(self, seconds: float) -> None:

@@ -24,7 +24,7 @@ _ACKNOWLEDGED_AFTER_S = 0.5
 _SETTLE_LIMIT_S = 8.0
 _NOTICE_LIMIT_S = 8.0
 _REPAIR_LIMIT_S = 15.0
-_LOOK_S = 0.05
+_POLL_S = 0.05
 #: With fewer members the others are no majority.
 _FEWEST = 3
 _CHANGE_TIMEOUT_S = 3.0
@@ -108,7 +108,7 @@ class Setbacks:
         while not machine.refused and not (self._is_confirmed(machine) and self._applied(machine) >= known):
             if self._cluster.now() > deadline:
                 self._checks.fail(f"{machine.name} was put back, and neither stopped nor got what it forgot")
-            await asyncio.sleep(_LOOK_S)
+            await asyncio.sleep(_POLL_S)
         self._checks.recovered(machine.name)
         self._cluster.start(leader)
         if machine.refused:
@@ -165,7 +165,7 @@ class Setbacks:
         self._workload.quiet = quiet
         deadline, since, seen = self._cluster.now() + _SETTLE_LIMIT_S, self._cluster.now(), None
         while self._cluster.now() < deadline:
-            await asyncio.sleep(_LOOK_S)
+            await asyncio.sleep(_POLL_S)
             leader = self._cluster.leader()
             state = None if leader is None else self._state(leader, quiet)
             if state is None or state != seen:
@@ -202,7 +202,7 @@ class Setbacks:
         while machine.process is not None:
             if self._cluster.now() > deadline:
                 self._checks.fail(f"{machine.name} goes on with a disk it cannot use")
-            await asyncio.sleep(_LOOK_S)
+            await asyncio.sleep(_POLL_S)
 
     async def _replace(self, machine: Machine) -> None:
         """Does what an operator does: removes the member, empties its folder and lets it join."""
@@ -223,7 +223,7 @@ class Setbacks:
         for other in self._cluster.machines.values():
             if not other.refused:
                 self._cluster.start(other)
-        await asyncio.sleep(_LOOK_S)
+        await asyncio.sleep(_POLL_S)
 
     async def _take_out(self, machine: Machine) -> bool:
         leader = self._cluster.leader()

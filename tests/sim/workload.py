@@ -14,7 +14,7 @@ from pyswarm.common.types import Config, ConfigSpec, timestamp
 from pyswarm.manager.state.entry import decode_outcomes, encode_entry, encode_record
 from pyswarm.manager.state.transaction import Transaction
 from sim.checks import Checks, value_of
-from sim.cluster import PATIENCE_S, PROPOSE_TIMEOUT_S, Cluster, Gone, Machine
+from sim.cluster import PROPOSE_TIMEOUT_S, TIMEOUT_S, Cluster, Gone, Machine
 from sim.linearizable import ANY, Operation
 
 _READ_TIMEOUT_S = 1.0
@@ -59,9 +59,9 @@ class Workload:
             candidates = self._cluster.up()
         return self._rng.choice(candidates) if candidates else None
 
-    def _patience(self) -> float:
+    def _timeout(self) -> float:
         """Returns how long a client waits. Some soon turn to a new leader, while the old one still runs."""
-        return self._rng.choice((0.2, 0.2, 1.0, PATIENCE_S))
+        return self._rng.choice((0.2, 0.2, 1.0, TIMEOUT_S))
 
     def _moment(self) -> float:
         """Returns a number that orders events more finely than any clock."""
@@ -100,7 +100,7 @@ class Workload:
             return value_of(manager.store.view.configs.get(key))
 
         invoked_at = self._moment()
-        value = await self._cluster.call(machine, act, self._patience())
+        value = await self._cluster.call(machine, act, self._timeout())
         self._checks.record(key, Operation("read", value, invoked_at, self._moment()))
         self.counts["reads"] += 1
         return value
@@ -129,7 +129,7 @@ class Workload:
         async def act() -> dict[str, str | None]:
             return await manager.store.update(lambda tx: _put_all(tx, values), reason="simulation")
 
-        return await self._outcome(values, lambda: self._cluster.call(machine, act, self._patience()))
+        return await self._outcome(values, lambda: self._cluster.call(machine, act, self._timeout()))
 
     async def _outcome(
         self, values: dict[str, str], write: Callable[[], Awaitable[dict[str, str | None] | None]]

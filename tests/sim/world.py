@@ -113,7 +113,7 @@ class World:
         await self._go_on(rng.uniform(*_TROUBLE_S), clients + troubles)
         self.note("-- healed --")
         self.faults.heal()
-        await self._look_over(clients + troubles)
+        await self._inspect(clients + troubles)
 
     async def _go_on(self, seconds: float, tasks: "list[asyncio.Task[None]]") -> None:
         until = self.loop.time() + seconds
@@ -133,7 +133,7 @@ class World:
 
     # -- the end ------------------------------------------------------------------------------------------
 
-    async def _look_over(self, tasks: "list[asyncio.Task[None]]") -> None:
+    async def _inspect(self, tasks: "list[asyncio.Task[None]]") -> None:
         deadline = self.loop.time() + _PROGRESS_S
         key = "last"
         while True:

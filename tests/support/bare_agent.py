@@ -32,7 +32,7 @@ _KINDS = {"task": Task, "network": Network, "secret": Secret, "config": Config}
 
 
 PERIOD_S = 0.2
-PATIENT_PERIOD_S = 60.0
+LONG_PERIOD_S = 60.0
 _HOSTS = itertools.cycle(range(1, 255))
 
 
@@ -130,9 +130,9 @@ async def agent_of(cluster: TestCluster) -> AsyncIterator[BareAgent]:
 
 
 @pytest.fixture
-async def patient() -> AsyncIterator[TestCluster]:
+async def long_timeout() -> AsyncIterator[TestCluster]:
     """Like ``dispatching``, for tests whose agent is silent while they are busy: it always counts as ready."""
-    async with dispatching(heartbeat_s=PATIENT_PERIOD_S) as running:
+    async with dispatching(heartbeat_s=LONG_PERIOD_S) as running:
         yield running
 
 

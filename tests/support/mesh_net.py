@@ -8,7 +8,7 @@ from typing import Any
 from support.outside import PYTHON
 from support.overlay_net import Net, OverlayHost, Space, mac_of, run, state
 
-WAY_OUT = "pswgw"
+EGRESS_BRIDGE = "pswgw"
 _FIREWALL = """\
 iptables -P FORWARD DROP
 iptables -N DOCKER-USER
@@ -60,22 +60,22 @@ for _ in range(int(sys.argv[6])):
 """
 
 
-def give_way_out(host: OverlayHost) -> None:
+def add_egress(host: OverlayHost) -> None:
     """Makes the engine's egress bridge and its firewall."""
-    host.ip("link", "add", WAY_OUT, "type", "bridge")
-    host.ip("addr", "add", "172.18.0.1/16", "dev", WAY_OUT)
-    host.ip("link", "set", WAY_OUT, "up")
+    host.ip("link", "add", EGRESS_BRIDGE, "type", "bridge")
+    host.ip("addr", "add", "172.18.0.1/16", "dev", EGRESS_BRIDGE)
+    host.ip("link", "set", EGRESS_BRIDGE, "up")
     host.sh("sh", "-ec", _FIREWALL)
 
 
-def put_way_out(container: Space, host: OverlayHost, addr: str) -> None:
+def put_egress_bridge(container: Space, host: OverlayHost, addr: str) -> None:
     """Connects a container to the egress bridge, with its default route there."""
     veth = f"g{container.name[-8:]}"
     run(
         *f"ip link add {veth} netns {host.name} type veth".split(),
         *f"peer name eth1 netns {container.name}".split(),
     )
-    host.ip("link", "set", veth, "master", WAY_OUT, "up")
+    host.ip("link", "set", veth, "master", EGRESS_BRIDGE, "up")
     container.ip("addr", "add", f"{addr}/16", "dev", "eth1")
     container.ip("link", "set", "eth1", "up")
     container.ip("route", "add", "default", "via", "172.18.0.1")
@@ -110,20 +110,20 @@ def ask_often(
     *,
     kind: str = "tcp",
     source: int = 0,
-    patience_s: float = 2.0,
+    timeout_s: float = 2.0,
 ) -> list[Answer]:
     """Returns the answers to one connection after the other; ``source`` is the port to ask from, 0 for any."""
-    options = [kind, addr, str(port), str(source), str(patience_s), str(count)]
+    options = [kind, addr, str(port), str(source), str(timeout_s), str(count)]
     argv = space.inside(*PYTHON, _CLIENT, *options)
     said = subprocess.run(argv, capture_output=True, text=True, timeout=120, check=True).stdout.splitlines()
     return [(server, seen) for server, seen in (line.split() for line in said)]
 
 
 def ask(
-    space: Space, addr: str, port: int, *, kind: str = "tcp", source: int = 0, patience_s: float = 2.0
+    space: Space, addr: str, port: int, *, kind: str = "tcp", source: int = 0, timeout_s: float = 2.0
 ) -> Answer:
     """Returns the answer to one connection."""
-    return ask_often(space, addr, port, 1, kind=kind, source=source, patience_s=patience_s)[0]
+    return ask_often(space, addr, port, 1, kind=kind, source=source, timeout_s=timeout_s)[0]
 
 
 def mesh_state(
@@ -159,4 +159,14 @@ def traces(host: OverlayHost) -> str:
     return re.sub(r"packets \d+ bytes \d+", "", "\n".join(kept))
 
 
-__all__ = ["Net", "Server", "ask", "ask_often", "give_way_out", "mac_of", "mesh_state", "put_way_out", "traces"]
+__all__ = [
+    "Net",
+    "Server",
+    "add_egress",
+    "ask",
+    "ask_often",
+    "mac_of",
+    "mesh_state",
+    "put_egress_bridge",
+    "traces",
+]

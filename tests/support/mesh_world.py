@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from functools import partial
 
 from support.env import require_binary, require_root, wait_until
-from support.mesh_net import Server, ask_often, give_way_out, mesh_state, put_way_out
+from support.mesh_net import Server, add_egress, ask_often, mesh_state, put_egress_bridge
 from support.overlay_net import NETWORK, Net, Space, three_hosts
 
 A, B, C = "10.50.0.11", "10.50.0.12", "10.50.0.13"
@@ -25,10 +25,10 @@ class World:
         self.one, self.two, self.three = net.hosts
         net.switch.ip("addr", "add", f"{CLIENT}/24", "dev", "br0")
         for host in net.hosts:
-            give_way_out(host)
+            add_egress(host)
         self.a, self.b, self.c = (net.container(h, a) for h, a in zip(net.hosts, (A, B, C), strict=True))
         for space, host in zip((self.a, self.b, self.c), net.hosts, strict=True):
-            put_way_out(space, host, "172.18.0.9")
+            put_egress_bridge(space, host, "172.18.0.9")
         self.servers = [Server(self.a, "a", 80), Server(self.b, "b", 80), Server(self.a, "private", 81)]
 
     def introduce(self) -> None:

@@ -56,10 +56,10 @@ async def serving_users(folder: Path) -> AsyncIterator[UserApi]:
         rig.node.control = cluster.client()
         port = free_port("127.0.0.1")
         connect = partial(rig.backend.callers.let_in, rig.server)
-        door = TLSListener("127.0.0.1", port, SwarmUsers(rig.backend), connect)
+        listener = TLSListener("127.0.0.1", port, SwarmUsers(rig.backend), connect)
         rig.backend.users_port = port
-        await door.start()
+        await listener.start()
         try:
             yield UserApi(rig, cluster, port, folder)
         finally:
-            await door.stop()
+            await listener.stop()

@@ -1,7 +1,7 @@
 """Files on their way into containers and out of them, as the archives that engines send and take.
 
-Paths are understood as ``cp`` does: a folder is copied into a folder that exists, or becomes the new one;
-``FOLDER/.`` stands for what is in it.
+Paths are understood as ``cp`` does: a directory is copied into a directory that exists, or becomes the new one;
+``DIRECTORY/.`` stands for what is in it.
 """
 
 import base64

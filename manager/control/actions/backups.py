@@ -1,4 +1,5 @@
-"""Makes backups of the swarm: on the leader while it runs, or from the folder of a manager that is gone."""
+"""Makes backups of the swarm: on the leader while it runs, or from the data directory of a manager that is
+gone."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator

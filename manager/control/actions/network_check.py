@@ -1,4 +1,4 @@
-"""Checks the data plane: every host looks at its own part, and probes all other hosts and their containers."""
+"""Checks the data plane: every host checks its own part, and probes all other hosts and their containers."""
 
 from collections.abc import Mapping, Sequence
 

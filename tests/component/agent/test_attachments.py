@@ -17,7 +17,7 @@ NET = a_network()
 ADDR = "10.77.1.9"
 
 
-def a_place(*nameservers: str, network: Network = NET) -> Task:
+def an_attachment(*nameservers: str, network: Network = NET) -> Task:
     task = a_task(NODE, networks=[(network, 9)])
     spec = TaskSpec(network_attachment_spec=NetworkAttachmentSpec(names=("mine",), nameservers=nameservers))
     return msgspec.structs.replace(task, service_id="", service_name="", slot=0, spec=spec)
@@ -32,7 +32,7 @@ def make(b: WorkerBench, network: Network = NET, addr: str = ADDR) -> None:
 
 
 async def test_a_place_on_a_network_exists_before_its_container_and_until_it_disconnects(tmp_path: Path) -> None:
-    place = a_place()
+    place = an_attachment()
     async with bench(tmp_path, assigned=[NET, place]) as b:
         attachment = await b.worker.attached(place.id)
         assert (attachment.network.name, attachment.addr) == (NET.spec.name, ADDR)
@@ -53,7 +53,7 @@ async def test_a_place_on_a_network_exists_before_its_container_and_until_it_dis
 
 async def test_a_container_that_soon_disconnects_gives_its_place_back_at_once(tmp_path: Path) -> None:
     """The engine's event arrives before its list shows the container, and a new container is waited for."""
-    place = a_place()
+    place = an_attachment()
     async with bench(tmp_path, assigned=[NET, place]) as b:
         await b.worker.attached(place.id)
         asked = b.engine.count("attached")
@@ -70,7 +70,7 @@ async def test_a_container_that_soon_disconnects_gives_its_place_back_at_once(tm
 
 async def test_a_container_whose_place_was_given_up_as_lost_is_disconnected(tmp_path: Path) -> None:
     """Its address may belong to another container by now, even if the managers never told it to stop."""
-    place = a_place()
+    place = an_attachment()
     async with bench(tmp_path, assigned=[NET, place]) as b:
         await b.worker.attached(place.id)
         make(b)
@@ -98,7 +98,7 @@ async def test_a_container_keeps_its_place_if_the_engine_refuses_to_show_it_afte
     tmp_path: Path,
 ) -> None:
     """Its address must not be given to another container."""
-    place, engine = a_place(), RefusingEngine()
+    place, engine = an_attachment(), RefusingEngine()
     async with bench(tmp_path, engine, assigned=[NET, place]) as b:
         await b.worker.attached(place.id)
         make(b)
@@ -113,7 +113,7 @@ async def test_a_container_keeps_its_place_if_the_engine_refuses_to_show_it_afte
 
 
 async def test_an_unused_place_on_a_network_is_given_back(tmp_path: Path) -> None:
-    place, other = a_place(), a_place()
+    place, other = an_attachment(), an_attachment()
     async with bench(tmp_path, assigned=[NET, place, other]) as b:
         await b.worker.attached(place.id)
         await b.worker.attached(other.id)
@@ -127,7 +127,7 @@ async def test_an_unused_place_on_a_network_is_given_back(tmp_path: Path) -> Non
 async def test_a_container_is_disconnected_when_its_place_is_removed_or_its_node_leaves(
     tmp_path: Path,
 ) -> None:
-    place = a_place()
+    place = an_attachment()
     async with bench(tmp_path, assigned=[NET, place]) as b:
         await b.worker.attached(place.id)
         make(b)
@@ -136,7 +136,7 @@ async def test_a_container_is_disconnected_when_its_place_is_removed_or_its_node
         await b.reaches(place, None)
         assert not b.engine.places
         assert "mine" in b.engine.found
-    place = a_place()
+    place = an_attachment()
     async with bench(tmp_path / "again", assigned=[NET, place]) as b:
         await b.worker.attached(place.id)
         make(b)
@@ -149,8 +149,8 @@ async def test_a_container_is_disconnected_when_its_place_is_removed_or_its_node
 async def test_a_container_on_two_networks_finds_names_and_virtual_ips_of_both(tmp_path: Path) -> None:
     """Otherwise the container would get only the names and virtual IPs of one of its networks."""
     other_net = a_network("other", 4098, "10.78.1.0/24")
-    first = a_place("192.0.2.53")
-    second = a_place(NET.gateway, RESOLVER_ADDR, network=other_net)
+    first = an_attachment("192.0.2.53")
+    second = an_attachment(NET.gateway, RESOLVER_ADDR, network=other_net)
     both = sorted([NET.id, other_net.id])
     async with bench(tmp_path, assigned=[NET, other_net, first]) as b:
         await b.worker.attached(first.id)
@@ -183,7 +183,7 @@ async def test_a_services_container_connected_to_another_network_finds_names_of_
     tmp_path: Path,
 ) -> None:
     other_net = a_network("other", 4098, "10.78.1.0/24")
-    task, place = a_task(NODE, networks=[(NET, 7)]), a_place(network=other_net)
+    task, place = a_task(NODE, networks=[(NET, 7)]), an_attachment(network=other_net)
     async with bench(tmp_path, assigned=[NET, other_net, task, place]) as b:
         await b.reaches(task, S.RUNNING)
         await b.worker.attached(place.id, b.engine.found[task.container_name].id)
@@ -191,7 +191,7 @@ async def test_a_services_container_connected_to_another_network_finds_names_of_
 
 
 async def test_a_renamed_container_is_reported_with_its_new_name(tmp_path: Path) -> None:
-    place = a_place()
+    place = an_attachment()
     async with bench(tmp_path, assigned=[NET, place]) as b:
         await b.worker.attached(place.id)
         make(b)
@@ -207,7 +207,7 @@ async def test_a_renamed_container_is_reported_with_its_new_name(tmp_path: Path)
 
 
 async def test_a_container_is_reported_as_stopped_until_it_runs_again(tmp_path: Path) -> None:
-    place = a_place()
+    place = an_attachment()
     async with bench(tmp_path, assigned=[NET, place]) as b:
         await b.worker.attached(place.id)
         make(b)

@@ -26,8 +26,10 @@ def path(tmp_path: Path) -> Iterator[Path]:
 
 def keepers(path: Path) -> list[int]:
     """Returns the processes that hold the socket at ``path``."""
-    door = os.fsencode(path.with_name("keeper.sock"))
-    return [int(found.parent.name) for found in Path("/proc").glob("[0-9]*/cmdline") if door in _read(found)]
+    holder_socket = os.fsencode(path.with_name("keeper.sock"))
+    return [
+        int(found.parent.name) for found in Path("/proc").glob("[0-9]*/cmdline") if holder_socket in _read(found)
+    ]
 
 
 def _read(path: Path) -> bytes:
@@ -81,11 +83,11 @@ def test_the_keeper_of_the_socket_ends_when_its_folder_is_removed(
 ) -> None:
     monkeypatch.setattr(socketkeeper, "CHECK_INTERVAL_S", 0.05)
     path.parent.mkdir()
-    door = socket.socket(socket.AF_UNIX)
-    door.bind(str(path))
-    door.listen()
+    holder_socket = socket.socket(socket.AF_UNIX)
+    holder_socket.bind(str(path))
+    holder_socket.listen()
     path.unlink()
-    socketkeeper.main(0, door.detach(), str(path))
+    socketkeeper.main(0, holder_socket.detach(), str(path))
 
 
 def test_a_group_that_is_configured_later_may_use_the_same_socket(path: Path) -> None:

@@ -86,7 +86,7 @@ class Api:
         self.gone.set()
 
 
-class Door:
+class ListenerRig:
     """The listener, and how to connect to it."""
 
     def __init__(self, port: int, api: Api) -> None:
@@ -106,20 +106,20 @@ class Door:
 
 
 @asynccontextmanager
-async def listening(folder: Path, connect: Connect, api: Api) -> AsyncIterator[Door]:
+async def listening(folder: Path, connect: Connect, api: Api) -> AsyncIterator[ListenerRig]:
     """A listener that connects its clients with ``connect``."""
     port = free_port("127.0.0.1")
     files = saved(OURS.identity("manager"), folder / "server")
     listener = TLSListener("127.0.0.1", port, OwnAuthority(files), connect)
     await listener.start()
     try:
-        yield Door(port, api)
+        yield ListenerRig(port, api)
     finally:
         await listener.stop()
 
 
 @pytest.fixture
-async def door(tmp_path: Path) -> AsyncIterator[Door]:
+async def listener(tmp_path: Path) -> AsyncIterator[ListenerRig]:
     api, path = Api(), tmp_path / "docker.sock"
     server = await asyncio.start_unix_server(api, str(path))
     async with listening(tmp_path, lambda _origin: asyncio.open_unix_connection(str(path)), api) as made:
@@ -127,8 +127,10 @@ async def door(tmp_path: Path) -> AsyncIterator[Door]:
     server.close()
 
 
-async def test_a_client_that_stops_sending_still_gets_the_whole_answer(door: Door, tmp_path: Path) -> None:
-    async with door.client(OURS.identity("worker"), tmp_path / "client") as client:
+async def test_a_client_that_stops_sending_still_gets_the_whole_answer(
+    listener: ListenerRig, tmp_path: Path
+) -> None:
+    async with listener.client(OURS.identity("worker"), tmp_path / "client") as client:
         await client.greet()
         assert await client.hear() == b"ready"
         client.say(b"x" * 300_000)
@@ -173,8 +175,8 @@ async def test_neither_a_slow_client_nor_a_slow_api_fills_the_gateways_memory(tm
         return torrent, cast(StreamWriter, busy)
 
     async with (
-        listening(tmp_path, connect, Api()) as door,
-        door.client(OURS.identity("worker"), tmp_path / "client") as client,
+        listening(tmp_path, connect, Api()) as listener,
+        listener.client(OURS.identity("worker"), tmp_path / "client") as client,
     ):
         await client.greet()
         assert await client.hear()
@@ -183,62 +185,68 @@ async def test_neither_a_slow_client_nor_a_slow_api_fills_the_gateways_memory(tm
         await busy.waited_for.wait()
 
 
-async def test_a_client_that_says_nothing_is_let_go(door: Door, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_client_that_says_nothing_is_let_go(
+    listener: ListenerRig, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(tls_listener, "HANDSHAKE_LIMIT_S", 0.1)
     async with asyncio.timeout(LIMIT_S):
-        reader, writer = await asyncio.open_connection("127.0.0.1", door.port)
+        reader, writer = await asyncio.open_connection("127.0.0.1", listener.port)
         with closing(writer):
             assert await reader.read() == b""
 
 
 async def test_connections_beyond_the_limit_are_closed_until_others_end(
-    door: Door, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    listener: ListenerRig, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(tls_listener, "MAX_CONNECTIONS", 1)
     identity = OURS.identity("worker")
 
     async def is_served() -> bool:
-        async with door.client(identity, tmp_path / "other") as client:
+        async with listener.client(identity, tmp_path / "other") as client:
             try:
                 await client.greet()
             except (ssl.SSLError, OSError):
                 return False
             return await client.hear() == b"ready"
 
-    async with door.client(identity, tmp_path / "client") as client:
+    async with listener.client(identity, tmp_path / "client") as client:
         await client.greet()
         assert not await is_served()
     await eventually(is_served, "there is room again")
 
 
-async def test_a_client_that_disconnects_abruptly_ends_its_request(door: Door, tmp_path: Path) -> None:
-    async with door.client(OURS.identity("worker"), tmp_path / "client") as client:
+async def test_a_client_that_disconnects_abruptly_ends_its_request(listener: ListenerRig, tmp_path: Path) -> None:
+    async with listener.client(OURS.identity("worker"), tmp_path / "client") as client:
         await client.greet()
         client.say(b"half")
         assert await client.hear() == b"ready"
     async with asyncio.timeout(LIMIT_S):
-        await door.api.gone.wait()
-    assert door.api.heard == [b"half"]
+        await listener.api.gone.wait()
+    assert listener.api.heard == [b"half"]
 
 
-async def test_the_kernel_asks_whether_a_silent_client_is_still_there(door: Door, tmp_path: Path) -> None:
-    async with door.client(OURS.identity("worker"), tmp_path / "client") as client:
+async def test_the_kernel_asks_whether_a_silent_client_is_still_there(
+    listener: ListenerRig, tmp_path: Path
+) -> None:
+    async with listener.client(OURS.identity("worker"), tmp_path / "client") as client:
         await client.greet()
         rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
-        (timer,) = [row[5] for row in rows if int(row[1].partition(":")[2], 16) == door.port and row[3] == "01"]
+        (timer,) = [
+            row[5] for row in rows if int(row[1].partition(":")[2], 16) == listener.port and row[3] == "01"
+        ]
         kind, _, hundredths = timer.partition(":")
         assert (kind, int(hundredths, 16) <= 6000) == ("02", True), "the timer for that, within a minute"
 
 
 @pytest.mark.parametrize("identity", [None, Pki().identity("manager")], ids=["no certificate", "another CA's"])
 async def test_clients_without_a_valid_certificate_do_not_reach_the_api(
-    door: Door, tmp_path: Path, identity: TLSIdentity | None
+    listener: ListenerRig, tmp_path: Path, identity: TLSIdentity | None
 ) -> None:
-    async with door.client(identity, tmp_path / "client") as client:
+    async with listener.client(identity, tmp_path / "client") as client:
         await client.greet()  # with TLS 1.3, a client is refused only after that
         with pytest.raises(ssl.SSLError):
             await client.hear()
-    assert door.api.heard == []
+    assert listener.api.heard == []
 
 
 def test_an_unusable_certificate_file_is_named(tmp_path: Path) -> None:

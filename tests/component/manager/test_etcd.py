@@ -16,7 +16,7 @@ from pyswarm.overlay.etcd.controller import EtcdHosts, EtcdPlan
 from pyswarm.overlay.etcd.plan import EtcdStep, Settled, Wait
 
 
-class Keeper:
+class Controller:
     """Counts how often it is called."""
 
     def __init__(self) -> None:
@@ -35,13 +35,13 @@ class Rig:
     def __init__(self) -> None:
         self.clock = VirtualClock()
         self.store, _ = local_store(self.clock)
-        self.keeper = Keeper()
+        self.controller = Controller()
 
     async def looks_in(self, seconds: float) -> int:
         """The number of calls while time passes."""
-        before = self.keeper.looks
+        before = self.controller.looks
         await self.clock.advance(seconds)
-        return self.keeper.looks - before
+        return self.controller.looks - before
 
 
 def found(tx: Transaction) -> None:
@@ -53,7 +53,7 @@ def found(tx: Transaction) -> None:
 async def rig() -> AsyncIterator[Rig]:
     rig = Rig()
     await rig.store.update(found)
-    running = asyncio.ensure_future(keep(rig.keeper, rig.store, "n", rig.clock, {}))
+    running = asyncio.ensure_future(keep(rig.controller, rig.store, "n", rig.clock, {}))
     await rig.clock.settle()
     yield rig
     running.cancel()
@@ -65,7 +65,7 @@ async def test_a_healthy_etcd_is_checked_seldom(rig: Rig) -> None:
 
 
 async def test_an_etcd_that_changes_is_checked_each_second(rig: Rig) -> None:
-    rig.keeper.step = Wait("a member is not healthy yet")
+    rig.controller.step = Wait("a member is not healthy yet")
     await rig.clock.advance(CHECK_INTERVAL_S)
     assert await rig.looks_in(10 * TICK_S) == 10
 

@@ -206,8 +206,8 @@ async def test_connections_that_say_nothing_leave_room_for_hosts_that_join(
     swarm: Swarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(join_listener, "MAX_OPEN_EACH", 5)
-    with monkeypatch.context() as impatient:
-        impatient.setattr(join_listener, "HANDSHAKE_LIMIT_S", 0.5)
+    with monkeypatch.context() as short_timeout:
+        short_timeout.setattr(join_listener, "HANDSHAKE_LIMIT_S", 0.5)
         silent = [await asyncio.open_connection("127.0.0.1", swarm.port) for _ in range(20)]
         closed = [asyncio.ensure_future(reader.read()) for reader, _ in silent]
         await eventually(lambda: sum(each.done() for each in closed) >= 15, "those beyond the limit are closed")

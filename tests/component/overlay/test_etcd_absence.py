@@ -47,7 +47,7 @@ class World:
         await self.store.update(lambda tx: tx.delete(gone), reason="test")
 
     @property
-    def in_force(self) -> set[str]:
+    def applied(self) -> set[str]:
         """The networks that the host has in force."""
         return set(self.states[-1].networks)
 
@@ -63,7 +63,7 @@ async def world() -> AsyncIterator[World]:
     await made.make(1)
     await made.make(2)
     await made.clock.advance(1)
-    assert made.in_force == {"n1", "n2"}
+    assert made.applied == {"n1", "n2"}
     yield made
     syncing.cancel()
     await asyncio.gather(syncing, return_exceptions=True)
@@ -90,11 +90,11 @@ async def test_hosts_keep_their_networks_while_etcd_is_away_and_then_get_all_cha
     world.etcd.come_back()
     await world.clock.advance(BACK_S)
     assert world.sample("pyswarm_etcd_connected")
-    assert world.in_force == {"n2", "n3"}
+    assert world.applied == {"n2", "n3"}
     assert world.sample("pyswarm_etcd_resyncs_total") - resyncs == (1 if forgotten else 0)
     await world.make(4)
     await world.clock.advance(1)
-    assert world.in_force == {"n2", "n3", "n4"}
+    assert world.applied == {"n2", "n3", "n4"}
 
 
 async def test_outside_changes_to_etcd_are_repaired_while_the_store_keeps_changing(world: World) -> None:
@@ -110,7 +110,7 @@ async def test_only_changed_entries_are_written_to_etcd_and_removed_ones_deleted
     written = len(world.etcd.history)
     await world.remove(1)
     await world.clock.advance(1)
-    assert world.in_force == {"n2"}
+    assert world.applied == {"n2"}
     changes = {change.key.rpartition(b"/")[2] for _, change in world.etcd.history[written:]}
     assert changes == {b"n1", b"synced", b"fence"}
 
@@ -137,4 +137,4 @@ async def test_the_store_may_change_while_it_is_compared_with_etcd(
     await world.make(20)
     await world.clock.advance(1)
     assert pauses >= 20, "others run after each object"
-    assert world.in_force == {f"n{number}" for number in (*range(2, 19), 20, 21)}
+    assert world.applied == {f"n{number}" for number in (*range(2, 19), 20, 21)}

@@ -58,11 +58,11 @@ class Networks:
     def watched(self):
         return WatchedDevices()
 
-    def entries_in_place(self):
+    def applied_entries(self):
         return ()
 
 
-class Keeper:
+class FakeReconciler:
     """Stands for the mesh's keeper, and remembers what it was brought to last. ``refusals`` are raised when it is
     to be removed, ``failure`` at each pass."""
 
@@ -92,13 +92,14 @@ class Host:
 
     def __init__(self, clock=None, thread=None):
         clock, metrics, thread = clock or SystemClock(), OverlayMetrics(None), thread or KernelThread("test")
-        self.thread, self.desired, self.networks, self.keeper = thread, DesiredState(), Networks(), Keeper()
+        self.thread, self.desired, self.networks = thread, DesiredState(), Networks()
+        self.reconciler = FakeReconciler()
         self.applied_state, self.told = AppliedState(lambda fence, _asked: self.told.append(fence)), []
         self.forwarding = Forwarding(
             clock=clock,
             thread=thread,
             reconciler=self.networks,
-            mesh=MeshService(self.keeper, thread.run),
+            mesh=MeshService(self.reconciler, thread.run),
             desired=self.desired,
             order=UpdateOrder(),
             applied_state=self.applied_state,
@@ -123,7 +124,7 @@ async def test_names_that_are_behind_do_not_bring_back_ports_of_a_removed_servic
     host.desired.take(WITHOUT_SERVICES)
     # Names and virtual IPs still follow the state before.
     await host.forwarding.make_entries(WITH_A_PORT)
-    assert host.keeper.state is host.desired.state
+    assert host.reconciler.state is host.desired.state
 
 
 async def test_frames_of_another_program_with_the_same_vni_are_not_refused_after_a_failed_join(host) -> None:
@@ -131,20 +132,20 @@ async def test_frames_of_another_program_with_the_same_vni_are_not_refused_after
     host.networks.failures = {"n": OverlayError("VNI 4097 belongs to another device")}
     with pytest.raises(OverlayError, match="VNI 4097"):
         await host.forwarding.attach(NETWORK)
-    assert host.keeper.guarded == {NETWORK.vni}, "before it was tried"
+    assert host.reconciler.guarded == {NETWORK.vni}, "before it was tried"
     await host.forwarding.check()
-    assert not host.keeper.guarded
+    assert not host.reconciler.guarded
 
 
 async def test_published_ports_that_could_not_be_removed_are_removed_the_next_time(host) -> None:
     host.desired.take(WITH_A_PORT)
-    host.keeper.refusals = [OverlayError("iptables refused it")]
+    host.reconciler.refusals = [OverlayError("iptables refused it")]
     with pytest.raises(OverlayError):
         await host.forwarding.leave_mesh()
     await host.forwarding.check()
-    assert host.keeper.state is None, "no pass brings them back"
+    assert host.reconciler.state is None, "no pass brings them back"
     await host.forwarding.leave_mesh()
-    assert host.keeper.removed
+    assert host.reconciler.removed
 
 
 class SlowKernel(VirtualClock, KernelThread):
@@ -186,15 +187,15 @@ async def test_published_ports_follow_a_withdrawn_task_at_once_though_many_other
         return following.desired.state
 
     first = await bring(1, at_once=True)
-    assert following.keeper.state is first
+    assert following.reconciler.state is first
     await bring(2)
-    assert following.keeper.state is first, "a stream of new tasks is followed with pauses"
+    assert following.reconciler.state is first, "a stream of new tasks is followed with pauses"
     withdrawn = await bring(3, at_once=True)
-    assert following.keeper.state is withdrawn
+    assert following.reconciler.state is withdrawn
     last = await bring(4)
-    assert following.keeper.state is withdrawn, "the next ones wait again"
+    assert following.reconciler.state is withdrawn, "the next ones wait again"
     await clock.advance(1)
-    assert following.keeper.state is last
+    assert following.reconciler.state is last
 
 
 async def test_the_kernel_is_looked_at_after_an_outside_change_though_the_state_is_followed(
@@ -213,7 +214,7 @@ async def test_the_kernel_is_looked_at_after_an_outside_change_though_the_state_
 
 
 async def test_a_state_is_not_in_force_while_published_ports_cannot_be_put_in_order(following, clock) -> None:
-    following.keeper.failure = OverlayError("nftables refused it")
+    following.reconciler.failure = OverlayError("nftables refused it")
     for number in (1, 2):
         synced = Synced((1, number))
         following.applied_state.names_applied(synced)
@@ -221,7 +222,7 @@ async def test_a_state_is_not_in_force_while_published_ports_cannot_be_put_in_or
         following.forwarding.follow(at_once=True)
         await clock.settle()
     assert following.told == []
-    following.keeper.failure = None
+    following.reconciler.failure = None
     await clock.advance(RETRY_S)
     assert following.told == [(1, 2)]
 

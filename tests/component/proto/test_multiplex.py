@@ -84,7 +84,7 @@ async def test_a_slow_call_does_not_delay_others(echo: EchoServer, calls: Multip
 
 
 async def test_each_call_has_its_own_time_limit(echo: EchoServer, calls: Multiplexer) -> None:
-    patient = asyncio.ensure_future(calls.call("Wait", b"", 600))
+    slow_caller = asyncio.ensure_future(calls.call("Wait", b"", 600))
     limit_s = 0.05
     while not echo.ended:  # on a busy machine the time may be up before the method begins
         exc = await refusal(calls.call("Wait", b"", limit_s))
@@ -94,7 +94,7 @@ async def test_each_call_has_its_own_time_limit(echo: EchoServer, calls: Multipl
         limit_s *= 2
     await eventually(lambda: echo.running == 1, "only the patient one is left")
     echo.release.set()
-    await patient
+    await slow_caller
 
 
 async def test_a_method_is_told_how_long_its_caller_waits(calls: Multiplexer) -> None:

@@ -221,8 +221,8 @@ async def test_a_call_that_waited_too_long_does_not_begin(
     monkeypatch.setattr(peers, "MAX_UNREAD_BYTES", peers.MIN_CHARGE_BYTES)
     stream = raw_stream(channel)
     slow = calls_pb2.Call(id=1, method="Wait", timeout_s=0.3)
-    late, patient = (calls_pb2.Call(id=n, method="Echo", timeout_s=s) for n, s in ((2, 0.05), (3, 60)))
-    await stream.write(calls_pb2.Calls(calls=[slow, late, patient]))
+    late, slow_caller = (calls_pb2.Call(id=n, method="Echo", timeout_s=s) for n, s in ((2, 0.05), (3, 60)))
+    await stream.write(calls_pb2.Calls(calls=[slow, late, slow_caller]))
     assert [answer.id for answer in (await stream.read()).answers] == [3]
     assert echo.shared == ["Wait", "Echo"]
 
@@ -328,14 +328,14 @@ async def test_unsent_cancellations_count_towards_the_limit_of_calls(monkeypatch
 async def test_a_new_stream_is_opened_if_several_calls_in_a_row_time_out() -> None:
     channel = StuckChannel()
     calls = Multiplexer(channel, SERVICE)  # type: ignore[arg-type]
-    patient = asyncio.ensure_future(calls.call("Wait", b"", 60))
+    slow_caller = asyncio.ensure_future(calls.call("Wait", b"", 60))
     for _ in range(SILENT_LIMITS):
         assert (await refusal(calls.call("Echo", b"", 0.01))).code() is grpc.StatusCode.DEADLINE_EXCEEDED
         assert len(channel.streams) == 1
     await refusal(calls.call("Echo", b"", 0.01))
     assert len(channel.streams) == 2
     assert not channel.cancelled, "somebody still waits on the first"
-    patient.cancel()
+    slow_caller.cancel()
     await eventually(lambda: channel.cancelled == 1, "the first one is given up")
     await calls.close()
 

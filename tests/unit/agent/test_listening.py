@@ -112,12 +112,12 @@ def test_netlink_and_proc_list_the_same_tcp_listeners(monkeypatch: pytest.Monkey
         socket.create_server(("::1", 0), family=socket.AF_INET6),
     ):
         asked = {found for found in read_sockets()[0] if found.protocol == "tcp"}
-        monkeypatch.setattr(listening, "tcp_listeners", _no_such_door)
+        monkeypatch.setattr(listening, "tcp_listeners", _no_such_socket)
         read = {found for found in read_sockets()[0] if found.protocol == "tcp"}
         ours = {found for found in asked & read if found.port == server.getsockname()[1]}
     assert len(ours) == 1
     assert len(asked & read) >= 2
 
 
-def _no_such_door(_family: int) -> list[tuple[str, int, int]]:
+def _no_such_socket(_family: int) -> list[tuple[str, int, int]]:
     raise FileNotFoundError

@@ -169,13 +169,13 @@ class FullDisk(TaskDB):
 
 
 async def test_a_write_to_a_full_disk_waits_until_there_is_space(tmp_path: Path) -> None:
-    class Impatient(SystemClock):
+    class ShortTimeout(SystemClock):
         async def sleep(self, delay_s: float) -> None:
             await asyncio.sleep(0.001)
 
     tasks = TaskGroupOwner("test")
     db = FullDisk(tmp_path / "tasks.db")
-    journal = TaskJournal(db, Impatient(), tasks)
+    journal = TaskJournal(db, ShortTimeout(), tasks)
     await journal.open()
     waiting = asyncio.ensure_future(journal.durable(journal.save(PutTask(record()))))
     done, _ = await asyncio.wait([waiting], timeout=0.05)

@@ -170,7 +170,7 @@ def with_etcd(**minors: int) -> EtcdHosts:
 
 
 def test_etcd_is_founded_where_the_oldest_is_since_the_others_can_join_it() -> None:
-    for managers, founder in (
+    for managers, first_member in (
         (with_etcd(a=5, b=4, c=5), "b"),
         (with_etcd(a=4, b=4, c=5), "a"),
         (with_etcd(b=5), "a"),  # which has not reported its release
@@ -178,7 +178,7 @@ def test_etcd_is_founded_where_the_oldest_is_since_the_others_can_join_it() -> N
     ):
         step = next_step(EtcdPlan(), managers, EtcdHealth(False))
         assert isinstance(step, Bootstrap)
-        assert step.plan.members[0].node_id == founder
+        assert step.plan.members[0].node_id == first_member
 
 
 @pytest.mark.parametrize(

@@ -72,16 +72,16 @@ def test_workers_may_call_only_the_methods_that_agents_need(method: str) -> None
 
 @pytest.mark.parametrize("method", sorted(ROLES))
 def test_an_unknown_manager_may_call_only_raft_and_the_methods_of_agents(method: str) -> None:
-    door = RoleInterceptor("c1", is_removed=lambda _node_id: False, role_of=lambda _node_id: None)
+    interceptor = RoleInterceptor("c1", is_removed=lambda _node_id: False, role_of=lambda _node_id: None)
     let_in = method.split("/")[1] in (*FOR_AGENTS, "pyswarm.v1.Raft")
     with nullcontext() if let_in else pytest.raises(Unavailable, match="does not know node m1"):
-        door.check(method, PeerIdentity("m1", "manager", "c1"), {})
+        interceptor.check(method, PeerIdentity("m1", "manager", "c1"), {})
 
 
 @pytest.mark.parametrize(("certified", "known_as"), [("manager", "worker"), ("worker", "manager")])
 def test_who_was_a_manager_or_only_just_became_one_has_no_managers_rights(certified: str, known_as: str) -> None:
-    door = RoleInterceptor("c1", is_removed=lambda _node_id: False, role_of=lambda _node_id: known_as)
+    interceptor = RoleInterceptor("c1", is_removed=lambda _node_id: False, role_of=lambda _node_id: known_as)
     peer = PeerIdentity("m1", certified, "c1")
     with pytest.raises(PermissionDenied, match="worker"):
-        door.check("/pyswarm.v1.Control/CreateService", peer, {})
-    door.check("/pyswarm.v1.Dispatcher/Heartbeat", peer, {})
+        interceptor.check("/pyswarm.v1.Control/CreateService", peer, {})
+    interceptor.check("/pyswarm.v1.Dispatcher/Heartbeat", peer, {})

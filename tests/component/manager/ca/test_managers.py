@@ -138,7 +138,7 @@ class Host:
             await self._manager.stop()
 
 
-async def founded(host: Host) -> tuple[Cluster, Membership]:
+async def bootstrapped(host: Host) -> tuple[Cluster, Membership]:
     """Starts the first manager of a new cluster, with an etcd that somebody else runs."""
     membership, identity, bootstrap = new_cluster(
         host.addr,
@@ -164,7 +164,7 @@ async def hosts(tmp_path: Path) -> AsyncIterator[list[Host]]:
     """Three managers."""
     hosts = [Host(tmp_path / str(number), number) for number in (1, 2, 3)]
     first = hosts[0]
-    cluster, _ = await founded(first)
+    cluster, _ = await bootstrapped(first)
     for host in hosts[1:]:
         joined = await join_cluster(
             [first.endpoint],
@@ -222,7 +222,7 @@ async def test_three_managers_take_up_a_new_root_and_go_on(hosts: list[Host]) ->
 
 async def test_a_manager_alone_whose_certificate_has_expired_is_rescued_with_a_new_one(tmp_path: Path) -> None:
     host = Host(tmp_path, 1)
-    cluster, membership = await founded(host)
+    cluster, membership = await bootstrapped(host)
     client = ControlClient(host.identity, host.endpoint)
     await eventually(client.list_nodes, "the manager leads", 30.0)
     await client.close()

@@ -34,7 +34,7 @@ from pyswarm.manager.volumes import keep
 from pyswarm.proto.errors import SessionInvalid
 from pyswarm.proto.v1 import dispatcher_pb2 as pb
 
-cluster, agent = bare_agent.patient, bare_agent.agent
+cluster, agent = bare_agent.long_timeout, bare_agent.agent
 
 
 async def test_tasks_of_other_nodes_are_neither_seen_nor_reported_on(

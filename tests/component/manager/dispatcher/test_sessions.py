@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 from support import bare_agent
 from support.bare_agent import (
-    PATIENT_PERIOD_S,
+    LONG_PERIOD_S,
     PERIOD_S,
     BareAgent,
     new_task,
@@ -40,7 +40,7 @@ from pyswarm.manager.dispatcher import silence
 from pyswarm.proto.errors import SessionInvalid
 from pyswarm.proto.v1 import dispatcher_pb2 as pb
 
-cluster, agent = bare_agent.patient, bare_agent.agent
+cluster, agent = bare_agent.long_timeout, bare_agent.agent
 
 
 @pytest.fixture(autouse=True)
@@ -55,7 +55,7 @@ async def test_a_session_makes_the_node_ready_and_tells_it_the_managers_and_etcd
     cluster.managers[0].etcd[agent.node_id] = (["192.0.2.9:2379"], b"plan", "too new")
     message = await agent.open()
     assert {(p.node_id, p.addr) for p in message.managers} == {(m.seat.node_id, m.addr) for m in cluster.managers}
-    assert message.heartbeat_period_ms == PATIENT_PERIOD_S * 1000
+    assert message.heartbeat_period_ms == LONG_PERIOD_S * 1000
     assert list(message.etcd_endpoints) == ["192.0.2.9:2379"]
     assert (message.etcd_assignment, message.etcd_refusal) == (b"plan", "too new")
     assert message.root_ca == cluster.pki.root_pem
@@ -126,7 +126,7 @@ async def test_a_manager_that_does_not_lead_sends_agents_to_the_leader(cluster: 
 
 
 async def test_a_manager_that_loses_its_lead_ends_sessions_and_names_the_new_leader() -> None:
-    async with running_cluster(managers=2, heartbeat_s=PATIENT_PERIOD_S) as cluster:
+    async with running_cluster(managers=2, heartbeat_s=LONG_PERIOD_S) as cluster:
         running = cluster.owner.spawn(cluster.managers[0].dispatcher.run(), "dispatcher")
         await asyncio.sleep(0)
         agent = BareAgent(cluster, await cluster.add_worker())

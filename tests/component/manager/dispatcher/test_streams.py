@@ -25,7 +25,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.proto.v1 import dispatcher_pb2 as pb
 
-cluster, agent = bare_agent.patient, bare_agent.agent
+cluster, agent = bare_agent.long_timeout, bare_agent.agent
 
 
 async def test_agents_get_assignments_as_the_store_changes(cluster: TestCluster, agent: BareAgent) -> None:

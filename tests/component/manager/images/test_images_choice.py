@@ -57,13 +57,13 @@ async def test_a_new_leader_waits_for_the_node_that_has_the_image_of_a_new_servi
         waits = await interrupt(hosts, "w1", monkeypatch)
         queries._expected_s.clear()
         monkeypatch.setattr(broker, "FOLLOW_S", 600.0)
-        leading_anew = asyncio.ensure_future(queries.run())
+        new_leader = asyncio.ensure_future(queries.run())
         creating = asyncio.ensure_future(hosts.service())
         await waits.wait()
         hosts.reconnect("w1")
         service, _ = await creating
         assert service.spec.pyswarm.image_key == key
-        leading_anew.cancel()
+        new_leader.cancel()
 
 
 async def test_nobody_waits_for_a_node_whose_image_could_not_count(

@@ -201,15 +201,15 @@ async def test_a_new_service_finds_the_data_of_a_removed_one_with_its_name() -> 
 
     await store.update(remove)
     again = replace(SERVICE, id="s2")
-    anew = task(mount("data"), slot=2, service=again)
-    assert index(store).nodes_for(anew) is None
-    assert index(store).preferred(anew) == {"h2"}
+    recreated = task(mount("data"), slot=2, service=again)
+    assert index(store).nodes_for(recreated) is None
+    assert index(store).preferred(recreated) == {"h2"}
     # A service with another name uses any unclaimed volume.
     other = replace(SERVICE, id="s3", spec=ServiceSpec(name="other"))
     assert index(store).preferred(task(mount("data"), service=other)) == {"h1", "h2"}
     await store.update(lambda tx: tx.create(again))
-    await placed(store, anew, "h3")
-    assert index(store).nodes_for(anew) == {"h3"}
+    await placed(store, recreated, "h3")
+    assert index(store).nodes_for(recreated) == {"h3"}
     assert index(store).preferred(task(mount("data"), service=other)) == {"h1", "h2"}
     assert store.view.volumes.get(volume_id("h2", "data")).claims == ()  # type: ignore[union-attr]
 

@@ -68,9 +68,9 @@ class Cluster:
         self.managers = {h.node_id: h.ip for h in self.hosts}
         self.plan = EtcdPlan()
         self.seen: list[EtcdPlan] = []
-        self.keeper = self.new_keeper(self.hosts[0].identity, broken_after_s=5)
+        self.controller = self.new_controller(self.hosts[0].identity, broken_after_s=5)
 
-    def new_keeper(self, identity: TLSIdentity, broken_after_s: float) -> EtcdController:
+    def new_controller(self, identity: TLSIdentity, broken_after_s: float) -> EtcdController:
         """Makes a new keeper, as a new leader does. On a busy machine etcd may need longer to answer."""
         limits = EtcdTimeouts(
             broken_after_s=broken_after_s * pace(), join_timeout_s=10 * pace(), down_timeout_s=3 * pace()
@@ -90,7 +90,7 @@ class Cluster:
         ports = {h.node_id: (h.client_port, h.peer_port) for h in self.hosts}
         roles = dict.fromkeys((*self.managers, self.reader.node_id), "manager")
         leader = next(n for n in self.managers if n in alive)
-        return await self.keeper.tick(self.plan, EtcdHosts(leader, self.managers, alive, {}, ports), roles)
+        return await self.controller.tick(self.plan, EtcdHosts(leader, self.managers, alive, {}, ports), roles)
 
     async def settle(self, members: int, what: str) -> None:
         """Ticks until nothing is left to do."""
@@ -102,7 +102,7 @@ class Cluster:
 
     async def close(self) -> None:
         """Ends every process."""
-        await self.keeper.close()
+        await self.controller.close()
         for runner in self.runners.values():
             await runner.stop()
 
@@ -127,7 +127,7 @@ async def test_etcd_follows_the_managers_as_they_join_leave_and_are_lost(cluster
     watcher.start()
     watcher.set_endpoints(cluster.plan.client_endpoints)
     try:
-        await EtcdWriter(cluster.keeper.client).sync(state_of("first"), (1, 1))
+        await EtcdWriter(cluster.controller.client).sync(state_of("first"), (1, 1))
 
         async def has(name: str) -> bool:
             return bool(states) and states[-1] == state_of(name)
@@ -148,14 +148,14 @@ async def test_etcd_follows_the_managers_as_they_join_leave_and_are_lost(cluster
 
         # The leader's host is lost for good. There is no quorum, so etcd is founded anew on the remaining manager.
         await cluster.runners.pop(cluster.hosts[0].node_id).stop()
-        await cluster.keeper.close()
-        cluster.keeper = cluster.new_keeper(demoted.identity, broken_after_s=4)
+        await cluster.controller.close()
+        cluster.controller = cluster.new_controller(demoted.identity, broken_after_s=4)
         del cluster.managers[cluster.hosts[0].node_id]
         await cluster.settle(1, "a new generation")
         assert cluster.plan.generation >= 2
         watcher.set_endpoints(cluster.plan.client_endpoints)
         assert states == [state_of("first")]
-        await EtcdWriter(cluster.keeper.client).sync(state_of("second"), (2, 1))
+        await EtcdWriter(cluster.controller.client).sync(state_of("second"), (2, 1))
         await eventually(lambda: has("second"), "the third reads what was filled in again")
         assert states == [state_of("first"), state_of("second")]
     finally:
@@ -168,13 +168,13 @@ async def test_an_etcd_process_that_dies_is_restarted(cluster: Cluster) -> None:
     host = cluster.hosts[0]
     first = pid_of(host)
     assert first is not None
-    await cluster.keeper.client.txn([], [(b"/pyswarm/v1/nodes/x", b"{}")], [])
+    await cluster.controller.client.txn([], [(b"/pyswarm/v1/nodes/x", b"{}")], [])
     os.kill(first, signal.SIGKILL)
 
     async def restarted() -> bool:
         return (
             pid_of(host) not in (None, first)
-            and await cluster.keeper.client.get(b"/pyswarm/v1/nodes/x") is not None
+            and await cluster.controller.client.get(b"/pyswarm/v1/nodes/x") is not None
         )
 
     await eventually(restarted, "etcd runs again with its data")
@@ -183,16 +183,16 @@ async def test_an_etcd_process_that_dies_is_restarted(cluster: Cluster) -> None:
 
     # The alarm of missing space must not cost the data.
     alarm = rpc_pb2.AlarmRequest(action=rpc_pb2.AlarmRequest.ACTIVATE, memberID=0, alarm=rpc_pb2.NOSPACE)
-    await cluster.keeper.client.call(lambda link, t: link.maintenance.Alarm(alarm, timeout=t))
+    await cluster.controller.client.call(lambda link, t: link.maintenance.Alarm(alarm, timeout=t))
     with pytest.raises(EtcdError):
-        await cluster.keeper.client.txn([], [(b"/pyswarm/v1/nodes/y", b"{}")], [])
+        await cluster.controller.client.txn([], [(b"/pyswarm/v1/nodes/y", b"{}")], [])
     await cluster.settle(1, "the alarm is cleared")
-    await cluster.keeper.client.txn([], [(b"/pyswarm/v1/nodes/y", b"{}")], [])
+    await cluster.controller.client.txn([], [(b"/pyswarm/v1/nodes/y", b"{}")], [])
     assert cluster.plan.generation == 1
     await cluster.runners[host.node_id].stop()
     assert not (host.folder / "etcd.pid").exists()
     with pytest.raises(EtcdError):
-        await cluster.keeper.client.get(b"/pyswarm/v1/nodes/x")
+        await cluster.controller.client.get(b"/pyswarm/v1/nodes/x")
 
 
 async def test_a_missing_etcd_program_is_reported(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -13,7 +13,7 @@ from pyswarm.overlay.etcd.errors import EtcdUnavailable
 
 ADDRS = {"a": "192.0.2.1", "b": "192.0.2.2", "c": "192.0.2.3"}
 RELEASES = {"a": (3, 5), "b": (3, 5), "c": (3, 4)}
-LOOK_S = 4.0
+POLL_S = 4.0
 
 
 class Etcd:
@@ -60,9 +60,9 @@ async def test_an_older_etcd_that_was_down_for_long_is_founded_anew_once(monkeyp
     roles: Mapping[str, str] = dict.fromkeys(ADDRS, "manager")
 
     async def members_after(seconds: float) -> set[str]:
-        for _ in range(int(seconds / LOOK_S)):
+        for _ in range(int(seconds / POLL_S)):
             await leader.tick(etcd.plan, managers, roles)
-            await clock.advance(LOOK_S)
+            await clock.advance(POLL_S)
         return {member.node_id for member in etcd.plan.members}
 
     assert await members_after(60) == {"a", "b", "c"}
@@ -73,4 +73,4 @@ async def test_an_older_etcd_that_was_down_for_long_is_founded_anew_once(monkeyp
     assert etcd.founders == ["c", "c"]
     # Its failure is forgotten: it may miss a question like any other member.
     etcd.down = {"c"}
-    assert await members_after(LOOK_S) == {"a", "b", "c"}
+    assert await members_after(POLL_S) == {"a", "b", "c"}

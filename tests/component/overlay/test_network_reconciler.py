@@ -40,9 +40,9 @@ class Host:
     def __init__(self) -> None:
         self.engine, self.overlay, self.clock = FakeEngine(), Overlay(), VirtualClock()
         self.tasks = TaskGroupOwner("test")
-        self.keeper = JoinedNetworks(self.engine, self.overlay, self.clock, self.tasks, tuple)
+        self.reconciler = JoinedNetworks(self.engine, self.overlay, self.clock, self.tasks, tuple)
         for network in (APP, BACK):
-            self.keeper.know(network)
+            self.reconciler.know(network)
 
 
 @pytest.fixture
@@ -54,11 +54,11 @@ async def host() -> AsyncIterator[Host]:
 
 async def test_a_network_that_the_engine_does_not_remove_at_first_goes_later(host: Host) -> None:
     """An engine refuses it while a container on it is still being cleaned up."""
-    host.keeper.use(ONE)
-    await host.keeper.bring_up(ONE)
+    host.reconciler.use(ONE)
+    await host.reconciler.bring_up(ONE)
     host.engine.busy_networks = 3
-    host.keeper.forget(APP.id)
-    host.keeper.release(ONE)
+    host.reconciler.forget(APP.id)
+    host.reconciler.release(ONE)
     await until(lambda: host.engine.count("network-remove") == 1, "the first try")
     assert host.engine.networks
     await host.clock.advance(10)
@@ -66,32 +66,32 @@ async def test_a_network_that_the_engine_does_not_remove_at_first_goes_later(hos
 
 
 async def test_a_network_that_is_used_again_while_it_is_taken_down_stays(host: Host) -> None:
-    host.keeper.use(ONE)
-    await host.keeper.bring_up(ONE)
+    host.reconciler.use(ONE)
+    await host.reconciler.bring_up(ONE)
     host.engine.busy_networks = 1
-    host.overlay.before = lambda: host.keeper.use(TWO)
-    host.keeper.release(ONE)
+    host.overlay.before = lambda: host.reconciler.use(TWO)
+    host.reconciler.release(ONE)
     await host.clock.advance(10)
     await until(lambda: host.engine.count("network-remove") == 1, "it to be taken down")
-    await host.keeper.bring_up(TWO)
+    await host.reconciler.bring_up(TWO)
     await host.clock.advance(60)
     assert set(host.overlay.networks) == set(host.engine.networks) == {APP.id}
 
 
 async def test_a_host_that_leaves_tries_again_and_names_the_networks_that_stay(host: Host) -> None:
     async def leave() -> list[str]:
-        leaving = asyncio.ensure_future(host.keeper.leave_all())
+        leaving = asyncio.ensure_future(host.reconciler.leave_all())
         while not leaving.done():
             await host.clock.advance(1)
         return leaving.result()
 
-    host.keeper.use(ONE)
-    await host.keeper.bring_up(ONE)
+    host.reconciler.use(ONE)
+    await host.reconciler.bring_up(ONE)
     host.engine.busy_networks = 2
     assert await leave() == []
     assert not host.engine.networks
-    host.keeper.use(ONE)
-    await host.keeper.bring_up(ONE)
+    host.reconciler.use(ONE)
+    await host.reconciler.bring_up(ONE)
     host.engine.busy_networks = 1000
     assert await leave() == ["app"]
 
@@ -99,16 +99,16 @@ async def test_a_host_that_leaves_tries_again_and_names_the_networks_that_stay(h
 async def test_a_network_whose_tasks_ended_meanwhile_is_not_restored(host: Host) -> None:
     await host.engine.ensure_network(local(BACK))
     for task in (ONE, BEHIND):
-        host.keeper.use(task)
-    host.overlay.before = lambda: host.keeper.release(BEHIND)
-    await host.keeper.restore()
-    await host.keeper.sweep()
+        host.reconciler.use(task)
+    host.overlay.before = lambda: host.reconciler.release(BEHIND)
+    await host.reconciler.restore()
+    await host.reconciler.sweep()
     await until(lambda: set(host.engine.networks) == {APP.id}, "the other one to be removed")
     assert set(host.overlay.networks) == {APP.id}
 
 
 async def test_devices_of_a_network_that_is_being_taken_down_are_left_to_that(host: Host) -> None:
     await host.engine.ensure_network(local(BACK))
-    await host.keeper.sweep()
+    await host.reconciler.sweep()
     assert host.overlay.kept == {BACK.id}
     await until(lambda: not host.engine.networks, "it to be removed")

@@ -5,7 +5,7 @@ from support.virtual_clock import VirtualClock
 from pyswarm.overlay.vips.service import CHECK_PAUSE_S, VipService
 
 
-class CountedLooks(VipService):
+class CountedPasses(VipService):
     """Counts how often all tables are to be read."""
 
     looks = 0
@@ -18,7 +18,7 @@ class CountedLooks(VipService):
 
 async def test_tables_that_keep_changing_are_not_read_continuously() -> None:
     clock = VirtualClock()
-    service = CountedLooks(None, lambda _client: None, clock=clock)
+    service = CountedPasses(None, lambda _client: None, clock=clock)
     service.start()
     try:
         service.damaged()
