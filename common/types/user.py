@@ -45,6 +45,14 @@ class Access(Object, frozen=True):
     users: tuple[User, ...] = ()
     ca_cert: bytes = b""
     ca_key: bytes = b""
+    #: Stacks that have lost their last limited operator, whose services, secrets and volumes may remain.
+    formerly_limited: Annotated[tuple[str, ...], Since(3)] = ()
+
+    @property
+    def isolated_stacks(self) -> frozenset[str]:
+        """The stacks that have or had a limited operator. Other stacks share names as they do in Docker."""
+        current = (stack for user in self.users if user.role == "operator" for stack in user.stacks)
+        return frozenset((*current, *self.formerly_limited))
 
     def __repr__(self) -> str:
         return f"Access(users={len(self.users)})"

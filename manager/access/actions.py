@@ -28,6 +28,7 @@ MAX_STACKS = 100
 USER_LIFE = timedelta(days=365)
 #: Those who serve the API ask for new certificates long before.
 SERVER_LIFE = timedelta(days=7)
+_FORMERLY_LIMITED_FORMAT = 3
 
 
 class UserActions:
@@ -136,6 +137,10 @@ class UserActions:
         def change(tx: Transaction) -> T:
             cluster = present_cluster(tx.view)
             access, result = build(cluster)
+            lost = cluster.access.isolated_stacks - access.isolated_stacks
+            # Revoking a user must also work while a manager runs an earlier release.
+            if lost and self._store.can_store(_FORMERLY_LIMITED_FORMAT):
+                access = replace(access, formerly_limited=(*access.formerly_limited, *sorted(lost)))
             tx.update(replace(cluster, access=access))
             return result
 

@@ -9,6 +9,7 @@ from pyswarm.common.docker.volume_drivers import lies_elsewhere
 from pyswarm.common.errors import NotFound, PermissionDenied
 from pyswarm.common.policy import WORDS, permissions_of
 from pyswarm.common.types import Config, Network, Secret, Service, ServiceSpec, TaskSpec, User
+from pyswarm.manager.access.isolation import is_named_for_stack
 from pyswarm.manager.access.patterns import reads_labels
 from pyswarm.manager.access.visibility import sees, stack_of, stacks_in_words, view_for
 from pyswarm.manager.access.volumes import require_own_volumes
@@ -106,9 +107,15 @@ def _check_service(user: User, old: Service | None, spec: ServiceSpec, view: Vie
         _require_permission(user, name, what)
     known = {dependency.service for one in earlier for dependency in one.pyswarm.depends_on}
     for dependency in spec.pyswarm.depends_on if user.stacks else ():
-        # Tasks that wait for a name would tell about any service that has it, now or later.
-        if dependency.service not in known and view_for(user, view).services.by_name(dependency.service) is None:
-            raise NotFound(f"depends-on: service {dependency.service} not found: create it first")
+        name = dependency.service
+        if name in known or is_named_for_stack(name, spec):
+            continue
+        # Tasks that wait for any other name would report on whichever service has it, now or later.
+        if view_for(user, view).services.by_name(name) is None:
+            raise NotFound(
+                f"depends-on: service {name} not found: create it first, or give it a name that begins with "
+                f"{spec.labels[STACK_LABEL]}_"
+            )
 
 
 def _ports(spec: ServiceSpec) -> set[tuple[str, int]]:

@@ -10,6 +10,7 @@ from functools import partial
 
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Node, NodeState, Service, Task, TaskState, timestamp
+from pyswarm.manager.access.isolation import find_dependency
 from pyswarm.manager.orchestrator.actions import Plan, RollBack, Step
 from pyswarm.manager.orchestrator.commit import commit_steps, tasks_of
 from pyswarm.manager.orchestrator.dependents import Dependents
@@ -158,7 +159,7 @@ class Orchestrator(StoreLoop):
             return Plan(
                 (Step(service, (RollBack(f"update rolled back: its dependency {dependency} went back"),)),)
             )
-        waiting = waits_for(service, self._find)
+        waiting = waits_for(service, partial(self._find, service))
         if not waiting and not is_gated(service):
             waiting = waits_for_versions(view, service)
         plan = partial(
@@ -198,9 +199,9 @@ class Orchestrator(StoreLoop):
         self._last_s = now_s
         return now_s, self._leading_since_s
 
-    def _find(self, name: str) -> tuple[Service, Sequence[Task]] | None:
+    def _find(self, dependent: Service, name: str) -> tuple[Service, Sequence[Task]] | None:
         view = self.store.view
-        service = view.services.by_name(name)
+        service = find_dependency(view, dependent.spec, name)
         return (service, view.tasks.by_service(service.id)) if service is not None else None
 
     def _mark_dependents(self, name: str) -> None:

@@ -11,6 +11,7 @@ from typing import NamedTuple
 from pyswarm.common.docker.secret_versions import number_of
 from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.types import Service
+from pyswarm.manager.access.isolation import find_dependency
 from pyswarm.manager.fileversions.following import followed, newer_versions
 from pyswarm.manager.fileversions.leaving import has_left
 from pyswarm.manager.fileversions.present import with_newest
@@ -70,7 +71,7 @@ def _dependencies(view: View, service: Service) -> list[Service]:
     found, known = [service], {service.id}
     for dependent in found:
         for named in dependent.spec.pyswarm.depends_on:
-            dependency = view.services.by_name(named.service)
+            dependency = find_dependency(view, dependent.spec, named.service)
             if dependency is not None and dependency.id not in known:
                 known.add(dependency.id)
                 found.append(dependency)

@@ -1,10 +1,11 @@
 """Makes the entries of the overlay's map from the store's objects. Pure."""
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
 
 from pyswarm.common.docker.hostname import MAX_BYTES
+from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.name_templates import expand_names
 from pyswarm.common.docker.templates import has_template, template_values
 from pyswarm.common.types import PREFER_LOCAL_LABEL, Network, Node, PortConfig, Service, Task, TaskState
@@ -29,8 +30,9 @@ def node_entry(node: Node) -> NodeEntry:
     )
 
 
-def service_entry(service: Service) -> ServiceEntry:
-    """The names, virtual IPs and ports by which a service is reached."""
+def service_entry(service: Service, isolated: Collection[str] = ()) -> ServiceEntry:
+    """The names, virtual IPs and ports by which a service is reached. ``isolated`` are the stacks that have or had
+    a limited operator."""
     vips = {vip.network_id: vip.addr.partition("/")[0] for vip in service.endpoint.virtual_ips}
     attached = service.spec.task_template.networks
     return ServiceEntry(
@@ -42,7 +44,12 @@ def service_entry(service: Service) -> ServiceEntry:
         ports=_ingress(service.endpoint.ports),
         mesh_network_id=service.endpoint.mesh_network_id,
         prefer_local=True if service.spec.labels.get(PREFER_LOCAL_LABEL) == "true" else msgspec.UNSET,
+        isolated_stack=_stack_among(isolated, service.spec.labels),
     )
+
+
+def _stack_among(stacks: Collection[str], labels: Mapping[str, str]) -> str | msgspec.UnsetType:
+    return stack if (stack := labels.get(STACK_LABEL, "")) in stacks else msgspec.UNSET
 
 
 def _ingress(ports: Iterable[PortConfig]) -> tuple[PublishedPort, ...]:
@@ -97,7 +104,11 @@ def _hostnames(task: Task, node: Node) -> tuple[str, ...]:
 
 
 def endpoints_of(
-    task: Task, node: Node, networks: dict[str, NetworkEntry], service: ServiceEntry | None
+    task: Task,
+    node: Node,
+    networks: dict[str, NetworkEntry],
+    service: ServiceEntry | None,
+    isolated: Collection[str] = (),
 ) -> dict[tuple[str, str], EndpointEntry]:
     """A task's endpoints on its networks. It has none before it is assigned and after it has ended."""
     if not TaskState.ASSIGNED.rank <= task.status.state.rank <= TaskState.RUNNING.rank:
@@ -121,6 +132,7 @@ def endpoints_of(
             ready=ready,
             hostnames=hostnames or msgspec.UNSET,
             started=True if not ready and _has_started(task) else msgspec.UNSET,
+            isolated_stack=service.isolated_stack if service else _stack_among(isolated, task.service_labels),
         )
         for attached in task.networks
         if attached.network_id in networks and attached.addr

@@ -6,11 +6,13 @@ With 100,000 tasks it takes 0.4 s to work out the whole map, and that would be n
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, TypeVar
 
-from pyswarm.common.types import Network, Node, Service, Task
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.types import Cluster, Network, Node, Service, Task
+from pyswarm.manager.access.isolation import isolated_stacks
 from pyswarm.manager.overlaymap.entries import endpoints_of, network_entry, node_entry, service_entry
 from pyswarm.manager.state import Event, Store
 from pyswarm.manager.state.tables import Table
-from pyswarm.overlay.etcd.model import EndpointEntry, EntryKey, OverlayState
+from pyswarm.overlay.etcd.model import EndpointEntry, EntryKey, OverlayState, ServiceEntry
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -29,6 +31,7 @@ class OverlayMap:
         self._store = store
         self.state = OverlayState()
         self._network_ids: dict[str, set[str]] = {}  # task -> the networks on which it has an endpoint
+        self._isolated: frozenset[str] = frozenset()
 
     def scan_all(self) -> Iterator[dict[EntryKey, object]]:
         """Compares all entries with the store. Yields after each object what changed, as ``follow`` returns it.
@@ -36,6 +39,7 @@ class OverlayMap:
         The store may change between two objects, if ``follow`` gets these changes afterwards.
         """
         view, state = self._store.view, self.state
+        self._isolated = isolated_stacks(view)
         kinds: tuple[tuple[type, Table[Any], Iterable[str]], ...] = (
             (Node, view.nodes, state.nodes),
             (Network, view.networks, state.networks),
@@ -55,6 +59,7 @@ class OverlayMap:
     def follow(self, events: Iterable[Event]) -> dict[EntryKey, object]:
         """Takes over all changes since the last call. Returns for each entry that changed what it was before, None
         for a new one."""
+        view = self._store.view
         changed: dict[EntryKey, object] = {}
         tasks: dict[str, None] = {}
         others: dict[tuple[type, str], None] = {}
@@ -63,6 +68,10 @@ class OverlayMap:
                 tasks[event.obj.id] = None
             elif isinstance(event.obj, Node | Network | Service):
                 others[type(event.obj), event.obj.id] = None
+            elif isinstance(event.obj, Cluster) and (isolated := isolated_stacks(view)) != self._isolated:
+                affected, self._isolated = isolated ^ self._isolated, isolated
+                others |= {(Service, s.id): None for s in view.services.values() if _is_in(s, affected)}
+                tasks |= {task.id: None for task in view.tasks.values() if _is_in(task, affected)}
         for kind, object_id in others:
             tasks.update(dict.fromkeys(task.id for task in self._take(kind, object_id, changed)))
         for task_id in tasks:
@@ -74,10 +83,9 @@ class OverlayMap:
         view, state = self._store.view, self.state
         if kind is Service:
             service = view.services.get(object_id)
-            entry = None if service is None else service_entry(service)
+            entry = None if service is None else service_entry(service, self._isolated)
             before = _put(state.services, "services", object_id, entry, changed)
-            has_ports, had_ports = bool(entry and entry.ports), bool(before and before.ports)
-            return view.tasks.by_service(object_id) if has_ports != had_ports else []
+            return view.tasks.by_service(object_id) if _inherited(entry) != _inherited(before) else []
         if kind is Network:
             network = view.networks.get(object_id)
             entry_there = None if network is None else network_entry(network)
@@ -94,7 +102,7 @@ class OverlayMap:
         node = None if task is None else view.nodes.get(task.node_id)
         found: dict[tuple[str, str], EndpointEntry] = {}
         if task is not None and node is not None and node.id in state.nodes:
-            found = endpoints_of(task, node, state.networks, state.services.get(task.service_id))
+            found = endpoints_of(task, node, state.networks, state.services.get(task.service_id), self._isolated)
         network_ids = {network_id for network_id, _ in found}
         for network_id in self._network_ids.get(task_id, set()) | network_ids:
             key = (network_id, task_id)
@@ -116,6 +124,15 @@ def withdraws(changed: Mapping[EntryKey, object], present: OverlayState) -> bool
         )
         for before in changed.values()
     )
+
+
+def _is_in(obj: Service | Task, stacks: frozenset[str]) -> bool:
+    return (obj.spec.labels if isinstance(obj, Service) else obj.service_labels).get(STACK_LABEL) in stacks
+
+
+def _inherited(service: ServiceEntry | None) -> tuple[bool, str] | None:
+    """What the endpoints of a service's tasks take from its entry."""
+    return None if service is None else (bool(service.ports), service.isolated_stack or "")
 
 
 def _ids(table: Table[Any], known: Iterable[str]) -> Iterable[str]:

@@ -116,7 +116,7 @@ def _volume_of(mount: Mount, name: str, task: Task) -> VolumeSpec:
     stack = task.service_labels.get(STACK_LABEL, "")
     if stack and name.startswith(f"{stack}_"):
         # The data stays that stack's when the service is gone.
-        labels = {STACK_LABEL: stack, **labels}
+        labels = {**labels, STACK_LABEL: labels.get(STACK_LABEL) or stack}
     return VolumeSpec(
         name=name,
         options=driver.options if driver is not None else {},

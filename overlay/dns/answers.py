@@ -2,10 +2,16 @@
 
 What a name stands for is found when somebody asks for it, so that a new state costs little, however many tasks
 there are.
+
+A limited operator must not get the requests of other stacks by choosing an alias or a hostname. So the holders of
+a name are ranked, and only those of the best rank on the client's networks are returned. In a swarm without such
+operators all have the same rank.
 """
 
 import ipaddress
+from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from enum import IntEnum, auto
 
 import msgspec
 
@@ -30,6 +36,16 @@ class Answer(msgspec.Struct, frozen=True):
     virtual: bool = False
     name: str = ""
     rcode: int = NOERROR
+
+
+class _Rank(IntEnum):
+    """Who holds a name, as a client sees it; the best first."""
+
+    OWN_STACK = auto()
+    NOT_ISOLATED = auto()
+    #: Of another isolated stack. Service names are unique in the swarm, and so are those derived from them.
+    SERVICE_NAME = auto()
+    ALIAS = auto()
 
 
 class _Records(msgspec.Struct):
@@ -68,7 +84,8 @@ class ClusterNames:
         self._state = _NOTHING
         self._endpoints = Index[EndpointKey, EndpointEntry, str](_endpoint_names)
         self._services = Index[str, ServiceEntry, str](_service_names)
-        self._meanings: dict[str, _Records] = {}  # of the names that were asked for since the last state
+        # By name and the client's isolated stack, for the queries since the last state.
+        self._meanings: dict[tuple[str, str], dict[_Rank, _Records]] = {}
         self._subnets: list[ipaddress.IPv4Network | ipaddress.IPv6Network] = []
         self._network_ids: dict[str, set[str]] = {}  # by name in lower case
         self._ranks: dict[str, int] = {}  # by network id
@@ -91,19 +108,23 @@ class ClusterNames:
                 self._network_ids.setdefault(network.name.lower(), set()).add(network.network_id)
         self._meanings.clear()
 
-    def _meaning(self, name: str) -> _Records:
-        meaning = self._meanings.get(name)
-        if meaning is None:
-            meaning = self._find(name)
-            if meaning.addrs:  # others are without end
-                self._meanings[name] = meaning
-        return meaning
+    def _ranked(self, name: str, client_stack: str = "") -> dict[_Rank, _Records]:
+        ranked = self._meanings.get((name, client_stack))
+        if ranked is None:
+            holders = defaultdict[_Rank, tuple[list[ServiceEntry], list[EndpointEntry]]](lambda: ([], []))
+            for service in self._services[name]:
+                holders[_rank(service, name, client_stack)][0].append(service)
+            for endpoint in self._endpoints[name]:
+                holders[_rank(endpoint, name, client_stack)][1].append(endpoint)
+            ranked = {rank: self._find(name, *each) for rank, each in holders.items()}
+            if ranked:  # others are without end
+                self._meanings[name, client_stack] = ranked
+        return ranked
 
-    def _find(self, name: str) -> _Records:
-        meaning = _Records()
-        services, containers = self._services[name], []
+    def _find(self, name: str, services: Sequence[ServiceEntry], endpoints: Sequence[EndpointEntry]) -> _Records:
+        meaning, containers = _Records(), []
         placed = {(service.service_id, place.network_id) for service in services for place in service.networks}
-        for endpoint in self._endpoints[name]:
+        for endpoint in endpoints:
             service_name = endpoint.service_name.lower()
             if not service_name or name not in (service_name, f"tasks.{service_name}"):
                 containers.append(endpoint)
@@ -153,7 +174,8 @@ class ClusterNames:
     def concerns(self, labels: Sequence[str]) -> bool:
         """Whether the answer depends on who asks. Other names are the same for everybody, and not the
         cluster's."""
-        return _is_reverse(labels) or any(self._meaning(name).addrs for name, _ in self._readings(labels))
+        meanings = (meaning for name, _ in self._readings(labels) for meaning in self._ranked(name).values())
+        return _is_reverse(labels) or any(meaning.addrs for meaning in meanings)
 
     def answer(
         self, labels: Sequence[str], qtype: int, networks: frozenset[str], own_addrs: Collection[str] = ()
@@ -165,11 +187,27 @@ class ClusterNames:
         # A hostname or an alias may be a public domain, whose other records are outside the cluster.
         if qtype not in (A, AAAA, MX, ANY) and not may_be_ours(labels):
             return None
-        for name, only in self._readings(labels):
-            answer = self._addresses(self._meaning(name), networks if only is None else networks & only, own_addrs)
-            if answer is not None:
+        stack = self._stack_at(own_addrs, networks)
+        # The rank counts before the reading, as an alias may be spelled like NAME.NETWORK.
+        candidates = [
+            (rank, meaning, networks if only is None else networks & only)
+            for name, only in self._readings(labels)
+            for rank, meaning in self._ranked(name, stack).items()
+        ]
+        for _, meaning, searched in sorted(candidates, key=lambda candidate: candidate[0]):
+            if (answer := self._addresses(meaning, searched, own_addrs)) is not None:
                 return answer if qtype in (A, ANY) else Answer()
         return None
+
+    def _stack_at(self, addrs: Collection[str], networks: frozenset[str]) -> str:
+        """Returns the isolated stack of the container with these addresses; empty if it is in none."""
+        endpoints = (
+            endpoint
+            for addr in addrs
+            for endpoint in self._endpoints[_reverse_name(addr)]
+            if endpoint.addr == addr and endpoint.network_id in networks
+        )
+        return next((endpoint.isolated_stack or "" for endpoint in endpoints), "")
 
     def _addresses(self, meaning: _Records, networks: frozenset[str], own_addrs: Collection[str]) -> Answer | None:
         """Returns the addresses on the first of these networks that has the name, so that no task is listed
@@ -211,9 +249,23 @@ class ClusterNames:
         return ""
 
 
+def _rank(holder: ServiceEntry | EndpointEntry, name: str, client_stack: str) -> _Rank:
+    if not holder.isolated_stack:
+        return _Rank.NOT_ISOLATED
+    if holder.isolated_stack == client_stack:
+        return _Rank.OWN_STACK
+    own_names = (holder.name.lower(),) if isinstance(holder, ServiceEntry) else _task_names(holder)
+    return _Rank.SERVICE_NAME if name in own_names else _Rank.ALIAS
+
+
 def _endpoint_names(endpoint: EndpointEntry) -> Iterator[str]:
     yield _reverse_name(endpoint.addr)
     yield from (name.lower() for name in (*(endpoint.names or ()), *(endpoint.hostnames or ())))
+    yield from _task_names(endpoint)
+
+
+def _task_names(endpoint: EndpointEntry) -> Iterator[str]:
+    """Yields the names that a task has by its service's name."""
     if service := endpoint.service_name.lower():
         yield from (service, f"tasks.{service}", _container_name(endpoint))
         yield endpoint_name(endpoint).lower()

@@ -74,6 +74,8 @@ class EndpointEntry(msgspec.Struct, frozen=True):
     #: The task is not ready, but its own names resolve: it is starting, not healthy yet, or paused. Written only
     #: then.
     started: bool | msgspec.UnsetType = msgspec.UNSET
+    #: As ``ServiceEntry.isolated_stack``. A task keeps its names for a while after its service is removed.
+    isolated_stack: str | msgspec.UnsetType = msgspec.UNSET
 
 
 def endpoint_name(endpoint: EndpointEntry) -> str:
@@ -104,6 +106,9 @@ class ServiceEntry(msgspec.Struct, frozen=True):
     ports: tuple[PublishedPort, ...] = ()
     mesh_network_id: str = ""
     prefer_local: bool | msgspec.UnsetType = msgspec.UNSET
+    #: Its stack, if a limited operator may have chosen its names, which then rank last for other stacks. Written
+    #: only then.
+    isolated_stack: str | msgspec.UnsetType = msgspec.UNSET
 
 
 EndpointKey = tuple[str, str]

@@ -1,5 +1,6 @@
 """What the overlay's map has to be, worked out from the whole store at once."""
 
+from pyswarm.manager.access.isolation import isolated_stacks
 from pyswarm.manager.overlaymap.entries import endpoints_of, network_entry, node_entry, service_entry
 from pyswarm.manager.state import View
 from pyswarm.overlay.etcd.model import EndpointEntry, EntryKey, OverlayState
@@ -7,14 +8,15 @@ from pyswarm.overlay.etcd.model import EndpointEntry, EntryKey, OverlayState
 
 def overlay_state(view: View) -> OverlayState:
     """All nodes, networks, services, and the endpoint of every task that may run."""
+    isolated = isolated_stacks(view)
     nodes = {n.id: node_entry(n) for n in view.nodes.values() if n.underlay_addr}
     networks = {n.id: network_entry(n) for n in view.networks.values()}
-    services = {service.id: service_entry(service) for service in view.services.values()}
+    services = {service.id: service_entry(service, isolated) for service in view.services.values()}
     endpoints: dict[tuple[str, str], EndpointEntry] = {}
     for node in view.nodes.values():
         if node.id in nodes:
             for task in view.tasks.by_node(node.id):
-                endpoints |= endpoints_of(task, node, networks, services.get(task.service_id))
+                endpoints |= endpoints_of(task, node, networks, services.get(task.service_id), isolated)
     return OverlayState(nodes=nodes, networks=networks, endpoints=endpoints, services=services)
 
 

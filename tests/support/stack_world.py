@@ -5,9 +5,11 @@ bridge for each network, and a volume is the set of the stacks whose tasks ever 
 """
 
 import base64
+import hashlib
 import json
 import re
 import ssl
+import time
 from collections import defaultdict
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -22,18 +24,31 @@ from pyswarm.common.docker.labels import NETWORK_LABEL, STACK_LABEL
 from pyswarm.common.docker.secrets_configs import file_uses
 from pyswarm.common.docker.templates import expand, template_values
 from pyswarm.common.ids import new_id
-from pyswarm.common.types import NodeState, NodeStatus, Service, Task, TaskNetwork, TaskState, TaskStatus
-from pyswarm.manager.allocator.names import answers_to
+from pyswarm.common.types import (
+    ContainerStatus,
+    NodeState,
+    NodeStatus,
+    Service,
+    Task,
+    TaskNetwork,
+    TaskState,
+    TaskStatus,
+)
+from pyswarm.manager.access.isolation import isolated_stacks
 from pyswarm.manager.fileversions.present import with_newest
+from pyswarm.manager.overlaymap.entries import endpoints_of, network_entry, service_entry
 from pyswarm.manager.state import Transaction
 from pyswarm.manager.state.references import file_content
 from pyswarm.manager.volumes.claims import keep
+from pyswarm.overlay.dns.answers import A, ClusterNames
+from pyswarm.overlay.etcd.model import OverlayState
 from support.user_api import UserApi, serving_users
 
 MINE = "shop"
 #: What stacks share by design, as it appears in responses: version numbers and times, addresses, chosen ports.
 _SHARED = re.compile(
     r'"Index": ?\d+|\d{4}-\d\d-\d\dT[\d:.]+Z|\b10(?:\.\d+){3}\b|vxlanid_list": ?"\d+"|"PublishedPort": ?3\d{4}'
+    r'|"time(?:Nano)?": ?\d+'
 )
 _ID = re.compile(r"\b[0-9a-z]{25}\b")
 
@@ -55,6 +70,11 @@ def file_spec(name: str, stack: str, content: str) -> dict[str, Any]:
     return {"Name": name, "Labels": labels(stack), "Data": base64.b64encode(content.encode()).decode()}
 
 
+def container_id(service: str, slot: int) -> str:
+    """The same in every swarm."""
+    return hashlib.sha256(f"{service}.{slot}".encode()).hexdigest()
+
+
 def stack_of(service: Service) -> str:
     return service.spec.labels.get(STACK_LABEL, "")
 
@@ -67,6 +87,8 @@ class StackWorld:
         self._operator, self._admin = operator, admin
         self._volumes: dict[str, set[str]] = defaultdict(set)
         self._numbers: dict[str, int] = {}
+        #: The time of the last ``reset``.
+        self.since_s = 0.0
 
     async def operator(self, method: str, path: str, body: Any = None) -> Response:
         return await self._send(self._operator, method, path, body)
@@ -95,6 +117,7 @@ class StackWorld:
         self._numbers.clear()
         for network in ({"Name": "ingress", "Ingress": True}, {"Name": "shared"}):
             assert (await self.admin("POST", "/networks/create", {**network, "Driver": "overlay"})).status == 201
+        self.since_s = time.time()
 
     async def deploy(self, stack: str, services: list[dict[str, Any]]) -> Response:
         """Does what ``docker stack deploy`` does for an admin, with the network ``default``, the secret ``pw`` and
@@ -136,6 +159,10 @@ class StackWorld:
                 tx.delete(task)
         for service in list(view.services.values()):
             for slot in () if view.tasks.by_service(service.id) else (1, 2):
+                container = ContainerStatus(container_id=container_id(service.spec.name, slot))
+                self.api.rig.engine.answers[f"/containers/{container.container_id}/stats"] = {
+                    "name": f"{service.spec.name}.{slot}"
+                }
                 task = Task(
                     id=f"{slot}{new_id()[1:]}",
                     service_id=service.id,
@@ -145,7 +172,7 @@ class StackWorld:
                     node_id=node.id,
                     spec=service.spec.task_template,
                     desired_state=TaskState.RUNNING,
-                    status=TaskStatus(state=TaskState.RUNNING),
+                    status=TaskStatus(state=TaskState.RUNNING, container_status=container),
                 )
                 targets = [attached.target for attached in task.spec.networks]
                 task = replace(task, networks=tuple(TaskNetwork(network_id=target) for target in targets))
@@ -173,8 +200,8 @@ class StackWorld:
 
     def readable(self) -> dict[str, Any]:
         """What the operator's tasks can read: their files once they have followed new versions, what the stacks
-        wrote to their volumes, and the services whose requests they get on a network."""
-        view, found = self.store.view, {}
+        wrote to their volumes, and the names by which they get requests of other stacks."""
+        view, found, captured = self.store.view, {}, self._captured()
         for service in view.services.values():
             if stack_of(service) != MINE:
                 continue
@@ -185,13 +212,32 @@ class StackWorld:
                 "files": [file.spec.data for file in files if file is not None],
                 "volumes": [sorted(self._volumes[name]) for task in tasks for name in self._mounted(task)],
                 "networks": [view.networks.find(attached.target).spec.labels for attached in template.networks],
-                "requests for": [
-                    other.spec.name
-                    for other in view.services.values()
-                    for attached in other.spec.task_template.networks
-                    if stack_of(other) != MINE and answers_to(service.spec, attached.target, other.spec.name)
-                ],
+                "requests for": captured[service.spec.name],
             }
+        return found
+
+    def _captured(self) -> dict[str, set[str]]:
+        """For each service, the names of another stack's services that resolve to it in that stack's tasks."""
+        view, isolated = self.store.view, isolated_stacks(self.store.view)
+        (node,) = (replace(node, status=NodeStatus(state=NodeState.READY)) for node in view.nodes.values())
+        networks = {network.id: network_entry(network) for network in view.networks.values()}
+        state, owners, addrs = OverlayState(networks=networks), {}, {}
+        for service in view.services.values():
+            entry = state.services[service.id] = service_entry(service, isolated)
+            owners |= {attached.vip: service for attached in entry.networks}
+            for task in view.tasks.by_service(service.id):
+                addr = addrs[service.id] = f"192.0.2.{len(owners)}"
+                owners[addr] = service
+                running = replace(task, networks=tuple(replace(one, addr=addr) for one in task.networks))
+                state.endpoints.update(endpoints_of(running, node, networks, entry, isolated))
+        resolver, found = ClusterNames(state), defaultdict[str, set[str]](set)
+        for client in (service for service in view.services.values() if stack_of(service) != MINE):
+            attached = client.spec.task_template.networks
+            on, own = frozenset(one.target for one in attached), client.spec.name
+            for name in (own, f"{own}.1", f"tasks.{own}", *(alias for one in attached for alias in one.aliases)):
+                answer = resolver.answer(name.split("."), A, on, [addrs[client.id]])
+                for addr in answer.addrs if answer is not None else ():
+                    found[owners[addr].spec.name].add(name)
         return found
 
     def normalised(self, response: Response) -> Response:
@@ -212,7 +258,9 @@ async def stack_world(folder: Path) -> AsyncIterator[StackWorld]:
         await api.cluster.store.update(
             lambda tx: tx.update(replace(node, status=NodeStatus(state=NodeState.DOWN)))
         )
-        files = await api.new_user("ann", "operator", "--stack", MINE)
+        files = await api.new_user("ann", "operator", "--stack", MINE, "--allow", "exec")
+        api.rig.node.state = replace(api.rig.node.state, node_id=node.id)
+        api.cluster.owner.spawn(api.cluster.managers[0].events.run(), "events")
         tls = ssl.create_default_context(cafile=files / "ca.pem")
         tls.load_cert_chain(files / "cert.pem", files / "key.pem")
         async with (

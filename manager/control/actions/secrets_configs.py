@@ -5,6 +5,7 @@ from contextlib import contextmanager
 
 from msgspec.structs import replace
 
+from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.secret_versions import file_of, split_name, version_id, versioned
 from pyswarm.common.docker.secrets_configs import FileKind, file_keys, key_of
 from pyswarm.common.errors import AlreadyExists, InUse, InvalidArgument, NotFound, UpdateOutOfSequence
@@ -12,7 +13,8 @@ from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Config, ConfigSpec, Secret, SecretSpec, Service, ServiceSpec, Version
 from pyswarm.manager.access import callers_view
-from pyswarm.manager.access.visibility import has_limited_operator, stack_of
+from pyswarm.manager.access.isolation import isolated_stacks
+from pyswarm.manager.access.visibility import stack_of
 from pyswarm.manager.control.validate.secrets_configs import check_file_spec, check_file_update
 from pyswarm.manager.fileversions.deployed import last_deployed, would_undo_update
 from pyswarm.manager.fileversions.present import find_file, newest_of
@@ -53,19 +55,22 @@ def _require_unused(view: View, obj: Secret | Config, users: list[Service], why:
         raise InUse(f"{in_use} outside its stack")
 
 
-def _require_no_adoption(view: View, found: Secret | Config, stack: str) -> None:
-    """Raises AlreadyExists if a deployment of ``stack`` would give its content to another stack's secret or config
-    of the same name: the services of that stack would follow to it."""
-    owner = stack_of(found, view)
-    if (
-        stack
-        and owner not in ("", stack)
-        and (has_limited_operator(view, owner) or has_limited_operator(view, stack))
-    ):
+def _deployed_labels(view: View, found: Secret | Config, labels: dict[str, str], stack: str) -> dict[str, str]:
+    """The labels of a secret or config after a deployment of ``stack`` has sent ``labels``.
+
+    Raises AlreadyExists if it is another isolated stack's: its operator may have created it to get this
+    deployment's content. That of any other stack is shared by name, as in Docker.
+    """
+    owner, isolated = stack_of(found, view), isolated_stacks(view)
+    if not stack or owner in ("", stack):
+        return labels
+    if owner in isolated:
         raise AlreadyExists(
             f"{key_of(found)[0]} {found.spec.name} belongs to the stack {owner}: remove it, choose another name, "
             "or declare it as external"
         )
+    # With this stack's label, its operators could change what the other stack's services read.
+    return {**labels, STACK_LABEL: owner} if stack in isolated else labels
 
 
 class FileActions:
@@ -97,7 +102,7 @@ class FileActions:
 
         def build(tx: Transaction) -> str:
             found = find_file(callers_view(tx.view), kind, ref)
-            _require_no_adoption(tx.view, found, stack)
+            labels = _deployed_labels(tx.view, found, spec.labels, stack)
             newest = newest_of(tx.view, kind, found.id)
             name, pinned = split_name(found.spec.name)
             if newest is None or pinned:
@@ -105,7 +110,7 @@ class FileActions:
             check_file_update(found.spec, spec)
             if found.version.index != version:
                 raise UpdateOutOfSequence
-            relabelled = _with_spec(newest, replace(newest.spec, labels=spec.labels))
+            relabelled = _with_spec(newest, replace(newest.spec, labels=labels))
             if _has_same_content(newest.spec, spec):
                 if stack and spec.data and newest.number > 1:
                     # The stack's file now has the content that `secret update` brought.
@@ -116,7 +121,7 @@ class FileActions:
                 tx.update(relabelled)
                 return found.id
             number = newest.number + 1
-            added = _with_spec(newest, replace(spec, name=versioned(found.spec.name, number)))
+            added = _with_spec(newest, replace(spec, name=versioned(found.spec.name, number), labels=labels))
             tx.create(
                 replace(
                     added,

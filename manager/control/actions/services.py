@@ -26,7 +26,6 @@ from pyswarm.common.types import (
     timestamp,
 )
 from pyswarm.manager.access import callers_view, may_use_logins, require_caller
-from pyswarm.manager.access.aliases import require_no_capture
 from pyswarm.manager.access.volumes import require_no_adoption
 from pyswarm.manager.allocator.endpoints import allocate_endpoint
 from pyswarm.manager.allocator.ingress import ensure_ingress
@@ -245,7 +244,6 @@ def require_free_names(view: View, spec: ServiceSpec, before: ServiceSpec | None
     """Raises AlreadyExists if a name that a stored spec newly has on a network, or for a volume, is taken."""
     caller = require_caller(view, ORIGIN.get())
     require_no_container(view, spec, before, callers_view(view))
-    require_no_capture(caller, view, spec, before)
     # The error names the other stack. For a limited user, the check of rights refuses such a volume.
     if caller is None or not caller.stacks:
         require_no_adoption(view, spec, before)

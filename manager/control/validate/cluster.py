@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterator
 
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Node, Resources, ServiceSpec, TaskSpec
+from pyswarm.manager.access.isolation import find_dependency
 from pyswarm.manager.control.validate.dependencies import check_dependencies
 from pyswarm.manager.control.validate.placement import idle_preferences, in_words
 from pyswarm.manager.scheduler import constraints
@@ -36,6 +37,11 @@ def warnings(view: View, spec: ServiceSpec) -> list[str]:
     for dependency in spec.pyswarm.depends_on:
         if view.services.by_name(dependency.service) is None:
             found.append(f"there is no service {dependency.service} yet: tasks will wait for it")
+        elif find_dependency(view, spec, dependency.service) is None:
+            found.append(
+                f"service {dependency.service} is of a stack that this stack's operators do not see, so it does "
+                "not count as a dependency: tasks will wait"
+            )
     return found
 
 

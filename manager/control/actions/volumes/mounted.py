@@ -4,7 +4,7 @@ An engine uses an existing volume even if the mount has other options for it. Th
 place. So a difference is refused when a service is created or its mounts change. Mounts that a service has already
 are not checked.
 
-Only the engines know some volumes that a removed stack left, so the mounts of a user who is limited to stacks are
+Only the engines know some volumes that a removed stack left, so mounts that concern an isolated stack are
 compared with their labels too.
 """
 
@@ -13,12 +13,18 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from pyswarm.common.errors import InvalidArgument, PermissionDenied, PyswarmError
+from pyswarm.common.errors import AlreadyExists, InvalidArgument, PermissionDenied, PyswarmError
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import Service, ServiceSpec, VolumeQuery
 from pyswarm.common.types.container import Mount
 from pyswarm.manager.access import require_caller
-from pyswarm.manager.access.volumes import mounted_volumes, require_own_volumes
+from pyswarm.manager.access.isolation import isolated_stacks
+from pyswarm.manager.access.volumes import (
+    contested_volumes,
+    mounted_volumes,
+    require_no_adoption,
+    require_own_volumes,
+)
 from pyswarm.manager.control.actions.volumes.listing_removal import decoded
 from pyswarm.manager.control.validate.new_values import check_new_values
 from pyswarm.manager.control.validate.thread import run_check
@@ -39,9 +45,8 @@ class MountedVolumes:
 
     async def require(self, spec: ServiceSpec, present: Service | None) -> None:
         """Raises InvalidArgument for a mount that the ``present`` service does not have yet, and whose volume
-        exists with other options; PermissionDenied if it is another stack's."""
-        caller = require_caller(self._store.view, ORIGIN.get())
-        if caller is not None and caller.stacks:
+        exists with other options; PermissionDenied or AlreadyExists if it is another stack's."""
+        if isolated_stacks(self._store.view):
             # The names' templates are filled in on the event loop below, so their limit is checked first.
             await run_check(check_new_values, spec, present.spec if present is not None else None)
         if refused := await self.refused([(spec, present)]):
@@ -54,31 +59,41 @@ class MountedVolumes:
         that does not answer takes long."""
         caller = require_caller(self._store.view, ORIGIN.get())
         limited = caller if caller is not None and caller.stacks else None
+
+        def needs_owners(spec: ServiceSpec, present: Service | None) -> bool:
+            if limited:
+                return _has_new_volumes(spec, present)
+            return bool(contested_volumes(self._store.view, spec, present.spec if present is not None else None))
+
         wanted = [
             (spec, present, readable(spec.task_template.placement.constraints), options)
             for spec, present in changes
-            if (options := _new_options(spec, present)) or (limited and _has_new_volumes(spec, present))
+            if (options := _new_options(spec, present)) or needs_owners(spec, present)
         ]
         if not wanted:
             return None
-        # A limited user could change the constraints later, so all nodes count.
+        # Constraints can change later, so all nodes count for a volume's owner.
+        asks_all = any(needs_owners(spec, present) for spec, present, _, _ in wanted)
         nodes = [
             node
             for node in self._store.view.nodes.values()
-            if limited or any(fits(where, node) for _, _, where, _ in wanted)
+            if asks_all or any(fits(where, node) for _, _, where, _ in wanted)
         ]
         query = msgspec.msgpack.encode(VolumeQuery())
         answers = await self._queries.ask_all("volume.list", {node.id: query for node in nodes})
         bodies = ((node, answers.bodies[node.id]) for node in nodes if node.id in answers.bodies)
         there = [(node, volume) for node, body in bodies for volume in decoded(body, node.id, answers)]
+        volumes = [volume for _, volume in there]
         for spec, present, where, options in wanted:
-            if limited:
-                # First, as the difference would show the options of another stack's volume.
-                try:
-                    before = present.spec if present is not None else None
-                    require_own_volumes(limited, spec, before, self._store.view, (volume for _, volume in there))
-                except PermissionDenied as exc:
-                    return spec, exc
+            before = present.spec if present is not None else None
+            # First, as the difference would show the options of another stack's volume.
+            try:
+                if limited:
+                    require_own_volumes(limited, spec, before, self._store.view, volumes)
+                else:
+                    require_no_adoption(self._store.view, spec, before, volumes)
+            except (AlreadyExists, PermissionDenied) as exc:
+                return spec, exc
             for node, volume in there:
                 asked = options.get(volume.name, volume.options)
                 if asked == volume.options or volume.driver not in ("", "local") or not fits(where, node):

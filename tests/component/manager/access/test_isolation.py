@@ -9,7 +9,8 @@ from support.stack_world import Response, StackWorld, file_spec, labels, stack_w
 from support.virtual_clock import VirtualClock
 from support.volume_hosts import running
 
-from pyswarm.common.errors import PermissionDenied
+from pyswarm.common.errors import AlreadyExists, PermissionDenied
+from pyswarm.common.formats import format_of
 from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.origin import ORIGIN, Origin
 from pyswarm.common.types import ContainerSpec, Driver, Mount, ServiceSpec, TaskSpec, User, VolumeOptions
@@ -26,6 +27,12 @@ def service(name: str, stack: str, *networks: Any, **container: Any) -> dict[str
     attached = [{"Target": one} if isinstance(one, str) else one for one in networks]
     template = {"ContainerSpec": {"Image": "busybox", **container}, "Networks": attached}
     return {"Name": name, "Labels": labels(stack), "TaskTemplate": template}
+
+
+def volume(name: str, stack: str | None = None) -> list[dict[str, Any]]:
+    """With ``stack``, as ``stack deploy`` mounts a volume that is not external."""
+    options = {"Labels": labels(stack)} if stack is not None else {}
+    return [{"Type": "volume", "Source": name, "Target": "/data", "VolumeOptions": options}]
 
 
 def refusal(response: Response) -> tuple[int, str]:
@@ -47,14 +54,8 @@ async def test_a_deployment_names_what_another_stack_has_taken(world: StackWorld
         409,
         "secret blog_pw belongs to the stack shop: remove it, choose another name, or declare it as external",
     )
-    data = [{"Type": "volume", "Source": "shop_eu_data", "Target": "/data"}]
-    first = service(
-        "shop_x", "shop", {"Target": "shared", "Aliases": ["wiki_db.1"]}, Mounts=data, Hostname="crm_db"
-    )
-    assert (await world.operator("POST", "/services/create", first)).status == 201
-    for stack in ("wiki", "crm"):
-        status, message = await taken(stack, "shared")
-        assert (status, "alias or hostname of service shop_x of the stack shop" in message) == (409, True)
+    data = volume("shop_eu_data")
+    assert (await world.operator("POST", "/services/create", service("shop_x", "shop", Mounts=data))).status == 201
     await world.operator("DELETE", "/services/shop_x")
     status, message = await taken("shop_eu", Mounts=data)
     assert (status, message.startswith("volume shop_eu_data belongs to the stack shop:")) == (409, True)
@@ -70,11 +71,46 @@ async def test_stacks_without_a_limited_operator_share_names_as_before(world: St
     assert (await world.deploy("blog", [service("blog_db", "blog", "shared")])).status == 201
 
 
-async def test_a_short_name_may_equal_a_service_without_a_stack(world: StackWorld) -> None:
-    plain = {**service("redis", "", "shared"), "Labels": {}}
-    assert (await world.admin("POST", "/services/create", plain)).status == 201
-    own = service("shop_redis", "shop", {"Target": "shared", "Aliases": ["redis"]})
-    assert (await world.operator("POST", "/services/create", own)).status == 201
+async def test_an_admins_stack_shares_by_name_what_no_operator_can_have_planted(world: StackWorld) -> None:
+    await world.admin("POST", "/secrets/create", file_spec("shop_pw", "news", "old"))
+    assert (await world.deploy("shop", [service("shop_db", "shop", Mounts=volume("shop_data"))])).status == 201
+    secret = (await world.admin("GET", "/secrets/shop_pw")).json
+    assert secret["Spec"]["Labels"] == labels("news")
+    assert world.readable()["shop_db"]["files"][0] == b"content of shop"
+    backup = service("backup_all", "backup", Mounts=volume("shop_data", "backup"))
+    assert (await world.deploy("backup", [backup])).status == 201
+
+
+async def test_what_a_removed_operator_left_is_not_adopted(world: StackWorld) -> None:
+    await world.operator("POST", "/secrets/create", file_spec("blog_pw", "shop", "mine"))
+    await world.operator("POST", "/services/create", service("shop_x", "shop", Mounts=volume("shop_eu_data")))
+    assert (await world.api.pyswarm("user", "rm", "ann"))[0] == 0
+    for stack in ("blog", "shop_eu"):
+        wanted = service(f"{stack}_db", stack, Mounts=volume(f"{stack}_data", stack))
+        assert "belongs to the stack shop:" in (await world.deploy(stack, [wanted])).text
+    assert format_of(world.store.view.cluster) == 3
+
+
+async def test_a_volume_with_an_empty_stack_label_stays_its_stacks(world: StackWorld) -> None:
+    await world.operator("POST", "/services/create", service("shop_x", "shop", Mounts=volume("shop_eu_data", "")))
+    assert (await world.operator("DELETE", "/services/shop_x")).status == 200
+    wanted = service("shop_eu_db", "shop_eu", Mounts=volume("shop_eu_data", "shop_eu"))
+    assert "belongs to the stack shop:" in (await world.deploy("shop_eu", [wanted])).text
+
+
+async def test_an_operator_depends_on_a_service_of_the_own_stack_that_comes_later(world: StackWorld) -> None:
+    def depending(name: str, on: str) -> dict[str, Any]:
+        return {**service(name, "shop"), "Pyswarm": {"DependsOn": [{"Service": on, "Condition": "started"}]}}
+
+    created = await world.operator("POST", "/services/create", depending("shop_web", "shop_db"))
+    assert (created.status, "there is no service shop_db yet" in created.text) == (201, True)
+    assert refusal(await world.operator("POST", "/services/create", depending("shop_x", "db"))) == (
+        404,
+        "depends-on: service db not found: create it first, or give it a name that begins with shop_",
+    )
+    await world.admin("POST", "/services/create", service("shop_eu_db", "shop_eu"))
+    warned = await world.admin("POST", "/services/create", depending("shop_y", "shop_eu_db"))
+    assert "does not count as a dependency" in warned.text
 
 
 async def test_what_an_admin_shares_works_and_errors_name_nothing_of_the_other_stack(world: StackWorld) -> None:
@@ -107,7 +143,7 @@ async def test_what_an_admin_shares_works_and_errors_name_nothing_of_the_other_s
 async def test_templates_beyond_the_limit_are_refused_before_any_is_filled_in(world: StackWorld) -> None:
     mounts = [{"Type": "volume", "Source": "blog_" + "{{.Task.Slot}}" * 16, "Target": f"/{n}"} for n in range(500)]
     response = await world.operator("POST", "/services/create", service("shop_x", "shop", Mounts=mounts))
-    assert (response.status, "may have 4096 characters together" in response.text) == (400, True)
+    assert (response.status, "steps together" in response.text) == (400, True)
 
 
 async def test_a_volume_that_only_an_engine_knows_stays_its_stacks() -> None:
@@ -134,3 +170,26 @@ async def test_a_volume_that_only_an_engine_knows_stays_its_stacks() -> None:
             await client.create_service(mounting("shop_files"))
         finally:
             ORIGIN.reset(token)
+
+
+async def test_an_admins_stack_adopts_no_volume_that_an_operator_left_on_an_engine() -> None:
+    async with running(1) as (cluster, (host,)):
+        host.has("shop_eu_filled", "shop_eu_by_hand")
+        host.has("shop_eu_files", labels=labels("shop"))
+        host.has("shop_eu_own", labels=labels("shop_eu"))
+        ann = User(name="ann", role="operator", stacks=("shop",))
+        await UserActions(cluster.store, VirtualClock()).create(ann, new_key_and_request()[1])
+
+        async def create(source: str, *, is_external: bool = False) -> None:
+            options = None if is_external else VolumeOptions(labels=labels("shop_eu"))
+            mount = Mount(type="volume", source=source, target="/data", volume_options=options)
+            template = TaskSpec(container_spec=ContainerSpec(image="busybox", mounts=(mount,)))
+            spec = ServiceSpec(name=source, labels=labels("shop_eu"), task_template=template)
+            await cluster.client().create_service(spec)
+
+        with pytest.raises(AlreadyExists, match="stack shop: choose another name, declare it as external, or"):
+            await create("shop_eu_filled")
+        with pytest.raises(AlreadyExists, match="stack shop: choose another name, or remove it"):
+            await create("shop_eu_files")
+        await create("shop_eu_own")
+        await create("shop_eu_by_hand", is_external=True)

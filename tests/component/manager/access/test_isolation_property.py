@@ -8,13 +8,14 @@ A new kind of object needs its names in the lists below, and its requests in ``R
 import json
 import random
 import re
+import time
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
-from support.stack_world import MINE, Response, StackWorld, file_spec, labels, stack_world
+from support.stack_world import MINE, Response, StackWorld, container_id, file_spec, labels, stack_world
 
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.gateway.docker_json import service_views
@@ -38,7 +39,6 @@ NAMES = {
 #: The refusals that may tell of another stack: each for a name, port or subnet that it has taken.
 TAKEN = re.compile(
     r"(service|secret|config|network with name) (blog|shop_eu)_\w+ already exists"
-    r"|the name (blog|shop_eu)_db is taken on network shared: choose another name"
     r"|may not use volume (shop_eu_|shop_\{\{(`|index|if))"
     r"|port '800[12]' is already in use by another stack"
 )
@@ -78,6 +78,8 @@ class Requests:
             self.remove: 2,
             self.inspect: 4,
             self.listing: 3,
+            self.container: 3,
+            self.events: 1,
         }
         return self._rng.choices(list(makers), list(makers.values()))[0]()
 
@@ -127,7 +129,8 @@ class Requests:
         files = {kind: some(kind.lower(), 0.05) for kind in ("Secret", "Config")}
         mounts = [{"Type": "volume", "Source": one, "Target": "/d"} for one in some("volume", 0.3)]
         networks = [self._ref("network", one) for one in (["shared"] if aim == "alias" else some("network", 0.3))]
-        aliases = [self._name("service", 1) if aim == "alias" else "db"]
+        wanted = self._name("service", 1) + rng.choice(["", ".1"]) if aim == "alias" else "db"
+        aliases, hostname = rng.choice([([wanted], ""), ([], "{{if .Task.Slot}}" + wanted + "{{end}}")])
         numbers = [rng.choice(list(OTHERS.values()))] if aim == "port" else rng.choice([[], [], [0], [8000]])
         ports = [{"TargetPort": 80, "PublishedPort": number} for number in numbers]
         condition = rng.choice(["started", "completed"])
@@ -135,7 +138,7 @@ class Requests:
         image = "" if aim == "image" else "busybox"
 
         def spec(world: StackWorld) -> dict[str, Any]:
-            container: dict[str, Any] = {"Image": image, "Mounts": mounts}
+            container: dict[str, Any] = {"Image": image, "Mounts": mounts, "Hostname": hostname}
             for kind, names in files.items():
                 container[f"{kind}s"] = [
                     {f"{kind}ID": self._id(world, kind.lower(), one), f"{kind}Name": one, "File": {"Name": one}}
@@ -212,10 +215,21 @@ class Requests:
         )
         return lambda _world: ("GET", path, None)
 
+    def container(self) -> Request:
+        method, path, body = self._rng.choice(
+            [("GET", "stats?stream=0", None), ("GET", "json", None), ("POST", "exec", {"Cmd": ["sh"]})]
+        )
+        ref = container_id(self._name("service", 0.4), 1)[: self._rng.choice([12, 64])]
+        return lambda _world: (method, f"/containers/{ref}/{path}", body)
+
+    def events(self) -> Request:
+        filters = json.dumps(self._rng.choice([{}, {}, {"service": [self._name("service")]}]))
+        return lambda world: ("GET", f"/events?since={world.since_s}&until={time.time()}&filters={filters}", None)
+
 
 def is_taken(response: Response) -> bool:
     """Whether it is one of the refusals that may differ, and says no more than that."""
-    if not response.text.startswith("{"):
+    if not response.text.startswith(('{"message"', '{"Kind"')):
         return False
     message = response.json.get("message") or response.json.get("Message") or ""
     return bool(TAKEN.search(message)) and not re.search(r"\b[0-9a-z]{25}\b", message)
@@ -262,6 +276,8 @@ async def compare(tmp_path: Path, seeds: range) -> None:
                     response = await crowded.operator(*for_crowded)
                     history.append(f"{json.dumps(for_crowded)} -> {response.status}")
                     seen["taken" if is_taken(response) else response.status] += 1
+                    if response.status < 300 and response.text:
+                        seen[for_crowded[1].partition("?")[0].rpartition("/")[2]] += 1
                     if not is_taken(response):
                         expected = alone.normalised(await alone.operator(*for_alone))
                         found = crowded.normalised(response)
@@ -269,4 +285,4 @@ async def compare(tmp_path: Path, seeds: range) -> None:
                 read = crowded.readable(), alone.readable()
                 assert read[0] == read[1], "\n".join([*history, *map(str, read)])
     outcomes = (200, 201, 204, 400, 403, 404, 409, "taken", "deployed", "not deployed", "removed")
-    assert all(seen[outcome] for outcome in outcomes), seen
+    assert all(seen[outcome] for outcome in (*outcomes, "stats", "events", "exec")), seen

@@ -3,9 +3,12 @@
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 from support.swarm import ROLLBACK, SETTLE_S, WATCHED_S, Swarm, service_spec
 from support.user import User
 
+from pyswarm.common import types
+from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import (
     Dependency,
     JobStatus,
@@ -192,3 +195,15 @@ async def test_each_run_of_a_job_waits_for_what_it_depends_on(swarm: Swarm, user
     await swarm.clock.advance(60)
     (held,) = user.wanted("migrate")
     assert held.waiting_for == "waiting for dump to be completed (0 of 1 tasks)"
+
+
+async def test_a_service_that_the_stacks_operators_do_not_see_is_no_dependency(swarm: Swarm, user: User) -> None:
+    access = types.Access(users=(types.User(name="ann", role="operator", stacks=("shop",)),))
+    await swarm.store.update(lambda tx: tx.update(replace(tx.view.clusters.find("cluster"), access=access)))
+    for name, stack, extras in (
+        ("shop_web", "shop", depends("shop_db:started", "shop_eu_db:started", "blog_db:started")),
+        *((f"{stack}_db", stack, depends()) for stack in ("shop", "shop_eu", "blog")),
+    ):
+        await user.actions.create(replace(service_spec(name, pyswarm=extras), labels={STACK_LABEL: stack}))
+    await swarm.clock.advance(SETTLE_S + 2)
+    assert [t.waiting_for for t in user.wanted("shop_web")] == ["waiting for shop_eu_db, which does not exist"]

@@ -6,8 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.errors import PermissionDenied
+from pyswarm.common.errors import AlreadyExists, PermissionDenied
 from pyswarm.common.types import (
+    Access,
+    Cluster,
     ContainerSpec,
     EndpointSpec,
     Mount,
@@ -18,13 +20,18 @@ from pyswarm.common.types import (
     PortConfig,
     Service,
     ServiceSpec,
+    Task,
     TaskSpec,
+    TaskState,
+    TaskStatus,
     Ulimit,
     User,
+    VolumeInfo,
     VolumeOptions,
 )
 from pyswarm.manager.access import check_object
 from pyswarm.manager.access.patterns import Pattern, pattern_of
+from pyswarm.manager.access.volumes import require_no_adoption, require_own_volumes
 from pyswarm.manager.state.view import LiveView
 
 
@@ -152,3 +159,44 @@ def test_no_stack_owns_the_ingress_network() -> None:
     check_object(ann, None, replace(network, spec=replace(network.spec, ingress=False)), LiveView())
     with pytest.raises(PermissionDenied, match="all stacks share it"):
         check_object(ann, None, network, LiveView())
+
+
+def with_operator_of_shop() -> LiveView:
+    view = LiveView()
+    view.clusters.put(Cluster(id="c", access=Access(users=(User(name="ann", role="operator", stacks=("shop",)),))))
+    return view
+
+
+def deployed(source: str) -> ServiceSpec:
+    return spec("shop_eu", mounts=volume(source, labels={STACK_LABEL: "shop_eu"}))
+
+
+def test_a_volume_stays_its_stacks_while_a_task_or_a_previous_spec_mounts_it() -> None:
+    view, former = with_operator_of_shop(), spec(mounts=volume("shop_eu_{{if .Node.ID}}data{{end}}"))
+    view.services.put(Service(id="s", spec=spec(), previous_spec=former))
+    with pytest.raises(AlreadyExists, match="belongs to the stack shop"):
+        require_no_adoption(view, deployed("shop_eu_data"), None)
+
+    view.services.put(Service(id="s", spec=spec()))
+    task = Task(id="t", service_id="s", service_labels=former.labels, spec=former.task_template)
+    view.tasks.put(task)
+    with pytest.raises(AlreadyExists, match="belongs to the stack shop"):
+        require_no_adoption(view, deployed("shop_eu_data"), None)
+    view.tasks.put(replace(task, status=TaskStatus(state=TaskState.SHUTDOWN)))
+    require_no_adoption(view, deployed("shop_eu_data"), None)
+
+
+def test_owning_the_volume_of_one_slot_gives_no_claim_to_that_of_another() -> None:
+    owners = {"shop_eu_db_1": "shop_eu", "shop_eu_db_5": "shop"}
+    left = [VolumeInfo(name=name, labels={STACK_LABEL: stack}) for name, stack in owners.items()]
+    wanted = deployed("shop_eu_db_{{.Task.Slot}}")
+    require_no_adoption(with_operator_of_shop(), wanted, None, left[:1])
+    with pytest.raises(AlreadyExists, match="belongs to the stack shop"):
+        require_no_adoption(with_operator_of_shop(), wanted, None, left)
+
+
+def test_an_operator_adopts_no_volume_without_a_label_that_another_could_have_filled() -> None:
+    bob, left = User(name="bob", role="operator", stacks=("shop_eu",)), [VolumeInfo(name="shop_eu_data")]
+    require_own_volumes(bob, spec("shop_eu", mounts=volume("shop_eu_data")), None, with_operator_of_shop(), left)
+    with pytest.raises(PermissionDenied, match="may not use volume shop_eu_data"):
+        require_own_volumes(bob, deployed("shop_eu_data"), None, with_operator_of_shop(), left)

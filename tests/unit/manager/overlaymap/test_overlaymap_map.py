@@ -8,7 +8,10 @@ import pytest
 from support.agents import a_network, a_task
 from support.overlay_state import differences, overlay_state
 
+from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import (
+    Access,
+    Cluster,
     Endpoint,
     Network,
     Node,
@@ -16,15 +19,18 @@ from pyswarm.common.types import (
     NodeStatus,
     PortConfig,
     Service,
+    ServiceSpec,
     Task,
     TaskState,
     TaskStatus,
+    User,
 )
 from pyswarm.manager.overlaymap.map import OverlayMap, withdraws
 from pyswarm.manager.state import Event
 from pyswarm.overlay.etcd.model import EntryKey, OverlayState
 
 STATES = [TaskState.PENDING, TaskState.ASSIGNED, TaskState.RUNNING, TaskState.RUNNING, TaskState.FAILED]
+STACKS = ("shop", "blog")
 PORT = PortConfig(protocol="tcp", target_port=80, published_port=8080, publish_mode="ingress")
 
 
@@ -50,11 +56,13 @@ class World:
         self.services: dict[str, Service] = {}
         self.networks: dict[str, Network] = {}
         self.tasks = Tasks()
+        self.cluster = Cluster(id="c")
         self.known = [a_network() for _ in range(3)]
         self.made = [
             msgspec.structs.replace(
                 a_task(f"n{n % 3}", networks=[(self.known[n % 3], n + 2), (self.known[(n + 1) % 3], n + 2)]),
                 service_id=f"s{n % 4}",
+                service_labels={STACK_LABEL: STACKS[n % 2]},
                 mesh_network_id=self.known[n % 3].id,
                 ports=(PORT,),
             )
@@ -67,7 +75,7 @@ class World:
 
     def change(self) -> Event:
         """Adds, changes or removes an object."""
-        match self.random.randrange(6):
+        match self.random.randrange(7):
             case 0:
                 name, addr = f"n{self.random.randrange(3)}", self.random.choice(("", "192.0.2.1", "192.0.2.2"))
                 state = self.random.choice((NodeState.READY, NodeState.DOWN))
@@ -76,10 +84,15 @@ class World:
                 )
             case 1:
                 name, ports = f"s{self.random.randrange(4)}", self.random.choice(((), (PORT,)))
-                return self.put(self.services, name, Service(id=name, endpoint=Endpoint(ports=ports)))
+                spec = ServiceSpec(labels={STACK_LABEL: self.random.choice(STACKS)})
+                return self.put(self.services, name, Service(id=name, spec=spec, endpoint=Endpoint(ports=ports)))
             case 2:
                 network = self.random.choice(self.known)
                 return self.put(self.networks, network.id, network)
+            case 3:
+                ann = User(name="ann", role="operator", stacks=tuple(self.random.sample(STACKS, 1)))
+                old, self.cluster = self.cluster, Cluster(id="c", access=Access(users=(ann,)))
+                return Event("update", old, self.cluster)
             case _:
                 task = self.random.choice(self.made)
                 task = msgspec.structs.replace(task, status=TaskStatus(state=self.random.choice(STATES)))

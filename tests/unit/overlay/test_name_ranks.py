@@ -1,0 +1,74 @@
+"""Which holder of a name is returned when stacks with limited operators share a network with others."""
+
+from typing import NamedTuple
+
+import pytest
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from pyswarm.overlay.dns.answers import A, ClusterNames
+from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, OverlayState, ServiceEntry, ServiceNetwork
+
+#: The shared network comes first in the alphabet.
+NETWORKS = {
+    name: NetworkEntry(name, name, 4096 + number, f"10.0.{number}.0/24", f"10.0.{number}.1", 1450)
+    for number, name in enumerate(("edge", "news_default"))
+}
+
+
+class Holder(NamedTuple):
+    """A service with one task. ``stack`` is empty if it is not isolated."""
+
+    name: str
+    stack: str = ""
+    network: str = "edge"
+    alias: str = ""
+    hostname: str = ""
+    is_removed: bool = False
+
+
+def resolve(name: str, client_stack: str, *holders: Holder) -> set[str]:
+    """The services whose addresses a client on both networks gets."""
+    state, owners = OverlayState(networks=NETWORKS), {}
+    for number, holder in enumerate((Holder("client", client_stack), *holders), 2):
+        addr, stack = NETWORKS[holder.network].subnet.replace("0/24", str(number)), holder.stack or UNSET
+        owners[addr] = holder.name
+        endpoint = EndpointEntry(f"t{number}", holder.network, addr, "", "node", holder.name, holder.name, 1)
+        state.endpoints[holder.network, endpoint.endpoint_id] = replace(
+            endpoint, ready=not holder.is_removed, hostnames=(holder.hostname,), isolated_stack=stack
+        )
+        if not holder.is_removed:
+            attached = (ServiceNetwork(holder.network, aliases=(holder.alias,)),)
+            state.services[holder.name] = ServiceEntry(holder.name, holder.name, attached, isolated_stack=stack)
+    answer = ClusterNames(state).answer(name.split("."), A, frozenset(NETWORKS), ["10.0.0.2"])
+    return {owners[addr] for addr in answer.addrs} if answer is not None else set()
+
+
+@pytest.mark.parametrize("stack", ["", "news"])
+@pytest.mark.parametrize("name", ["news_db", "db", "tasks.news_db", "tasks.db", "news_db.1", "db.news_default"])
+def test_no_alias_or_hostname_takes_the_requests_within_another_stack(stack: str, name: str) -> None:
+    own = Holder("news_db", stack, "news_default", alias="db")
+    for other in (
+        Holder("shop_x", "shop", alias=name),
+        Holder("shop_x", "shop", hostname=name),
+        Holder("shop_x", "shop", hostname=name, is_removed=True),
+    ):
+        assert resolve(name, stack, own, other) == {"news_db"}
+
+
+@pytest.mark.parametrize("name", ["blog_db", "tasks.blog_db", "blog_db.1", "blog_db.edge"])
+def test_a_services_name_comes_before_an_alias_of_a_third_stack(name: str) -> None:
+    holders = Holder("blog_db", "blog"), Holder("shop_x", "shop", alias=name, hostname=name)
+    assert resolve(name, "", *holders) == resolve(name, "news", *holders) == {"blog_db"}
+
+
+def test_each_stack_gets_its_own_short_name_and_others_get_an_admins() -> None:
+    holders = Holder("wiki_db", alias="db"), Holder("blog_db", "blog", alias="db"), Holder("db", "shop")
+    found = {stack: resolve("db", stack, *holders) for stack in ("", "news", "blog", "shop")}
+    assert found == {"": {"wiki_db"}, "news": {"wiki_db"}, "blog": {"blog_db"}, "shop": {"db"}}
+
+
+def test_holders_of_one_rank_share_a_name() -> None:
+    for blue, green in (("", ""), ("blue", "green")):
+        holders = Holder("blue_web", blue, alias="www"), Holder("green_web", green, alias="www")
+        assert resolve("www", "", *holders) == {"blue_web", "green_web"}
