@@ -98,6 +98,10 @@ _VOLUME = {
     "rm": Entry("volume.commands", "rm", "Remove one or more volumes", "remove"),
     "update": Entry("volume.commands", "update", "Change the size or other settings of a volume"),
 }
+_BACKUP = {
+    "key": Entry("backup.store", "key", "Print the recovery key"),
+    "store": Entry("backup.store", "store", "Manage the S3 stores of backups"),
+}
 _IMAGE = {
     "ls": Entry("image", "ls", "List images of all nodes", "list"),
     "prune": Entry("image", "prune", "Remove unused images on all nodes"),
@@ -158,6 +162,7 @@ def root(**_flags: object) -> None:
 
 
 for _name, _text, _example, _entries in (
+    ("backup", "Manage backups of volumes", "store ls", _BACKUP),
     ("config", "Manage configs", "create nginx.conf ./nginx.conf", _CONFIG),
     ("context", "Manage contexts", "use production", _CONTEXT),
     ("image", "Manage images of all nodes", "push shop:1", _IMAGE),

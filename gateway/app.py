@@ -18,6 +18,7 @@ from pyswarm.gateway.header_limit import HeaderLimitRunner
 from pyswarm.gateway.routes import (
     audit,
     backup,
+    backup_stores,
     containers,
     events,
     extensions,
@@ -60,6 +61,7 @@ ROUTES = (
     system,
     swarm,
     backup,
+    backup_stores,
     nodes,
     services,
     logs,

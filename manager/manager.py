@@ -10,15 +10,19 @@ from pathlib import Path
 import grpc.aio
 from prometheus_client import CollectorRegistry
 
+from pyswarm.common.backup_file import encode_backup
 from pyswarm.common.errors import FailedPrecondition, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.tls import SERVER_OPTIONS, TLSIdentity
 from pyswarm.manager.allocator import Allocator
+from pyswarm.manager.backupstores.buckets import Buckets
+from pyswarm.manager.backupstores.relay import RepositoryRelay
 from pyswarm.manager.ca.replacement import RootReplacement
 from pyswarm.manager.ca.service import CAServicer
-from pyswarm.manager.control.actions.backups import BackupsServicer
+from pyswarm.manager.control.actions.backup_stores import BackupStoreActions
+from pyswarm.manager.control.actions.backups import BackupsServicer, make_backup
 from pyswarm.manager.control.servicer import ControlServicer
 from pyswarm.manager.dispatcher import Dispatcher, DispatcherServicer
 from pyswarm.manager.dispatcher.withdrawals import Withdrawals
@@ -53,6 +57,8 @@ from pyswarm.manager.raft import (
     UnlockKeys,
 )
 from pyswarm.manager.raft.disk import Disk
+from pyswarm.manager.recovery.images import StoredImages
+from pyswarm.manager.recovery.sync import StoreSync
 from pyswarm.manager.scheduler import Scheduler
 from pyswarm.manager.state import Store
 from pyswarm.manager.state.metrics import StoreMetrics
@@ -107,6 +113,7 @@ class _Parts:
     events: EventFeed
     jobs: JobRunner
     operations: OperationLoop
+    store_sync: StoreSync
 
 
 class Manager:
@@ -148,6 +155,7 @@ class Manager:
         self._links = EngineLinks(self._store, clock)
         self._engines = EngineSockets(self._links, config.run_dir / "engines")
         self._streams = StreamHub(self._store, clock)
+        self._buckets = Buckets()
         self._layer_cache = LayerCache(config.data_dir / "images", clock)
         self._client = ControlClient(identity, config.advertise)
         self._supply = ImageSupply(self._layer_cache, self._client, identity.node_id, clock)
@@ -283,7 +291,19 @@ class Manager:
         queries = QueryBroker(self._store, raft, self._clock, is_reachable=group.is_reachable)
         jobs = JobRunner(self._store, queries, self._clock, self._identity.node_id)
         operations = OperationLoop(self._store, self._clock, jobs, KINDS, self._collectors)
-        return _Parts(raft, group, etcd, dispatcher, logs, queries, events, jobs, operations)
+        relay = RepositoryRelay(
+            self._store, queries, self._streams, self._buckets, self._clock, self._config.advertise
+        )
+        sync = self._make_store_sync(raft, relay)
+        return _Parts(raft, group, etcd, dispatcher, logs, queries, events, jobs, operations, sync)
+
+    def _make_store_sync(self, raft: RaftNode, relay: RepositoryRelay) -> StoreSync:
+        async def read_backup() -> bytes:
+            return encode_backup(await make_backup(self._store, raft, self._clock))
+
+        images = StoredImages(self._store, relay, self._buckets, self._supply, self._layer_cache, self._clock)
+        self._supply.fallback = images.load
+        return StoreSync(self._store, self._clock, self._buckets, read_backup, images.save)
 
     def _leaders_loops(self, parts: _Parts) -> Sequence[tuple[str, Component]]:
         """What runs while this manager leads, in the order in which it is started."""
@@ -307,6 +327,7 @@ class Manager:
             ("reaper", TaskReaper(store, clock)),
             ("rejoin", RejoinWatcher(store, clock, parts.queries)),
             ("operations", parts.operations),
+            ("backupstores", parts.store_sync),
             ("etcd", parts.etcd),
             ("roles", RoleKeeper(store, parts.group, clock)),
             ("ca", replacement),
@@ -367,6 +388,7 @@ class Manager:
             managers=parts.group,
             queries=parts.queries,
             engines=self._engines,
+            backup_stores=BackupStoreActions(self._store, raft, self._buckets, parts.store_sync.statuses),
         )
         self._control.add_to(server)
         dispatcher = DispatcherServicer(parts.dispatcher, parts.etcd.installed)

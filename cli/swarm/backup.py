@@ -15,8 +15,10 @@ from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_file, read
 from pyswarm.cli.shared.output import emit
 from pyswarm.cli.swarm.commands import print_join_command
 from pyswarm.cli.swarm.lock import print_unlock_command
+from pyswarm.cli.swarm.restore_from_store import restore_from_store
 from pyswarm.cli.user import print_users
 from pyswarm.common.backup_file import ENCRYPTED_MAGIC, MAX_BACKUP_BYTES, decode_backup
+from pyswarm.common.backupstores.s3_settings import is_s3_url
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.system.durable import write_durably
 
@@ -145,30 +147,45 @@ def _check(content: bytes, name: str) -> None:
         raise CliError(str(exc)) from exc
 
 
-@command("restore", "pyswarm swarm restore swarm.backup")
-@click.argument("path", metavar="FILE|-")
+@command(
+    "restore",
+    "pyswarm swarm restore swarm.backup\n"
+    "pyswarm swarm restore s3://s3.example.org/backups --s3-key-file s3.key --recovery-key-file recovery.key",
+)
+@click.argument("path", metavar="FILE|-|s3://HOST/BUCKET")
 @_PASSPHRASE
+@click.option("--s3-key-file", metavar="FILE", help="For a store: file with its key, as ACCESS_KEY:SECRET_KEY")
+@click.option("--recovery-key-file", metavar="FILE", help="For a store: file with the recovery key")
 @click.option("--advertise-addr", metavar="ADDR", default="", help='Advertised address ("<ip|interface>[:port]")')
 @click.option("--listen-addr", metavar="ADDR", default="", help="Listen address [0.0.0.0:2377]")
 @click.option("--force", "-f", is_flag=True, help="Restore even if a manager of the swarm still answers")
 @pass_client
 def restore(
-    client: Client, path: str, passphrase_file: str | None, advertise_addr: str, listen_addr: str, force: bool
+    client: Client,
+    path: str,
+    passphrase_file: str | None,
+    s3_key_file: str | None,
+    recovery_key_file: str | None,
+    advertise_addr: str,
+    listen_addr: str,
+    force: bool,
 ) -> None:
     """Start a swarm again from a backup, with this node as its only manager.
 
     To be run on a host that is in no swarm, and only when no manager of the swarm is left. If the file is
-    encrypted, it asks for the passphrase, or for the unlock key that the swarm had when the backup was made.
+    encrypted, it asks for the passphrase, or for the unlock key that the swarm had when the backup was made. From
+    a backup store it takes the newest backup, and asks for the recovery key.
     """
-    try:
-        content = read_input(path, MAX_BACKUP_BYTES)
-    except OSError as exc:
-        raise CliError(f"cannot read {path}: {exc.strerror}") from exc
-    content = _opened(content, path, passphrase_file)
-    _check(content, path)
     given = {"advertise-addr": advertise_addr, "listen-addr": listen_addr, "force": "true" if force else ""}
-    chosen = {name: value for name, value in given.items() if value}
-    node_id = client.post("/pyswarm/swarm/restore", content, **chosen)
+    query = {name: value for name, value in given.items() if value}
+    if is_s3_url(path):
+        if passphrase_file is not None:
+            raise UsageError("a store's backups have no passphrase: use --recovery-key-file")
+        node_id = restore_from_store(client, path, s3_key_file, recovery_key_file, query)
+    elif s3_key_file is not None or recovery_key_file is not None:
+        raise UsageError("--s3-key-file and --recovery-key-file need the URL of a store, which begins with s3://")
+    else:
+        node_id = client.post("/pyswarm/swarm/restore", _read_backup(path, passphrase_file), **query)
     emit(f"Swarm restored: current node ({node_id}) is its only manager.\n")
     emit("Nodes that knew a manager at this host's address rejoin automatically. On others:\n")
     print_join_command(client, "worker")
@@ -178,3 +195,13 @@ def restore(
         emit("These users were restored, with the rights and certificates that they had at the backup:\n")
         print_users(users)
         emit("\nRepeat each 'pyswarm user rm' and 'pyswarm user update' that came after it.")
+
+
+def _read_backup(path: str, passphrase_file: str | None) -> bytes:
+    try:
+        content = read_input(path, MAX_BACKUP_BYTES)
+    except OSError as exc:
+        raise CliError(f"cannot read {path}: {exc.strerror}") from exc
+    content = _opened(content, path, passphrase_file)
+    _check(content, path)
+    return content

@@ -26,12 +26,11 @@ class DiskStore:
         """Removes what a crash left of files that were being written."""
         shutil.rmtree(self._directory / _INCOMING, ignore_errors=True)
 
-    def put(self, key: str, data: bytes) -> None:
+    def put(self, key: str, data: bytes, *, use_reserve: bool = False) -> None:
         path, incoming = self._directory / key, self._directory / _INCOMING
         with self._errors():
             self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-            # Deleting backups needs a lock, so it has to fit into a store that takes nothing else.
-            if "/locks/" not in key and len(data) > self._free_bytes():
+            if not use_reserve and len(data) > self._free_bytes():
                 raise OSError(errno.ENOSPC, "")
             _make_directory(incoming)
             _make_directory(path.parent)

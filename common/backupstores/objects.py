@@ -10,8 +10,9 @@ class ObjectStore(Protocol):
     store is full or refuses the credentials. The messages name the store.
     """
 
-    def put(self, key: str, data: bytes) -> None:
-        """Stores an object durably, in place of any that has the key."""
+    def put(self, key: str, data: bytes, *, use_reserve: bool = False) -> None:
+        """Stores an object durably, in place of any that has the key. With ``use_reserve``, it may take the
+        space that a node keeps free."""
         ...
 
     def get(self, key: str, offset: int = 0, length: int = 0) -> bytes:

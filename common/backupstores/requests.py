@@ -53,6 +53,7 @@ class DiskRequest(msgspec.Struct, frozen=True):
     id: str
     addr: str
     volume_id: str
+    access: RepositoryAccess
     request: Request
 
 
@@ -69,7 +70,7 @@ def authorize(request: Request, access: RepositoryAccess) -> None:
         raise PermissionDenied("this node may only read the backups of this volume")
 
 
-def execute(store: ObjectStore, volume_id: str, request: Request, body: bytes) -> bytes:
+def execute(store: ObjectStore, volume_id: str, access: RepositoryAccess, request: Request, body: bytes) -> bytes:
     """Carries out a request that ``authorize`` has allowed, in the repository of a volume. Blocks.
 
     Returns the content for ``get``, the decimal number for ``size``, and restic's JSON for ``list``.
@@ -90,7 +91,8 @@ def execute(store: ObjectStore, volume_id: str, request: Request, body: bytes) -
             return store.get(key, request.offset, request.length or MAX_FILE_BYTES)
         case "put":
             _refuse_changes(store, root, request, body)
-            store.put(key, body)
+            # restic writes before it deletes, so a full store could otherwise never be emptied.
+            store.put(key, body, use_reserve=access is RepositoryAccess.DELETE)
         case "delete":
             store.delete(key)
     return b""

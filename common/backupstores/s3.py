@@ -67,7 +67,7 @@ class S3Store:
         except ValueError as exc:
             raise InvalidArgument(f"cannot use {self._name}: {excerpt(str(exc))}") from exc
 
-    def put(self, key: str, data: bytes) -> None:
+    def put(self, key: str, data: bytes, *, use_reserve: bool = False) -> None:
         with self._errors():
             self._client.put_object(*self._object(key), io.BytesIO(data), len(data), part_size=_PART_BYTES)
 

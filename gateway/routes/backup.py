@@ -48,12 +48,17 @@ async def _pieces(backend: Backend) -> AsyncGenerator[bytes, None]:
 
 async def restore(request: web.Request) -> web.Response:
     """Starts a swarm on this node from the backup in the body."""
-    backend = request.app[BACKEND]
     content = bytearray()
     async for piece in request.content.iter_any():
         content += piece
         if len(content) > MAX_BACKUP_BYTES:
             raise InvalidArgument(f"a backup has at most {MAX_BACKUP_BYTES} bytes")
+    return json_response(await restore_swarm(request, bytes(content)))
+
+
+async def restore_swarm(request: web.Request, content: bytes) -> str:
+    """Starts a swarm from a decrypted backup, with the options in the request's query. Returns the node's ID."""
+    backend = request.app[BACKEND]
     options = InitOptions(
         advertise_addr=request.query.get("advertise-addr", ""),
         listen_addr=request.query.get("listen-addr", ""),
@@ -61,11 +66,11 @@ async def restore(request: web.Request) -> web.Response:
     )
 
     async def run() -> str:
-        node_id = await backend.node.restore(bytes(content), options)
+        node_id = await backend.node.restore(content, options)
         await settled(backend)
         return node_id
 
-    return json_response(await backend.to_the_end(run(), "swarm-restore"))
+    return await backend.to_the_end(run(), "swarm-restore")
 
 
 ROUTES = (

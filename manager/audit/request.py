@@ -17,7 +17,14 @@ from pyswarm.manager.state.naming import name_of
 #: A method that changes something is called by a verb and a kind of object.
 _METHOD = re.compile(r"([A-Z][a-z]+)([A-Z]\w*)")
 #: Users know the cluster object as the swarm, and ask for the removal of several volumes at once.
-_KINDS = {"cluster": "swarm", "volumes": "volume", "images": "image", "userca": "user-ca"}
+_KINDS = {
+    "cluster": "swarm",
+    "volumes": "volume",
+    "images": "image",
+    "userca": "user-ca",
+    "backupstore": "backup-store",
+    "recoverykey": "recovery-key",
+}
 MAX_NAME_CHARS = 128
 
 

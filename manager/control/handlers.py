@@ -29,6 +29,7 @@ from pyswarm.common.types import (
 from pyswarm.manager.access import UserActions, callers_view
 from pyswarm.manager.audit import Auditor, AuditTrail
 from pyswarm.manager.ca.changes import CAChanges
+from pyswarm.manager.control.actions.backup_stores import BackupStoreActions
 from pyswarm.manager.control.actions.engine_reach import EngineReach
 from pyswarm.manager.control.actions.images import ImageActions
 from pyswarm.manager.control.actions.network_check import NetworkCheckActions
@@ -111,9 +112,11 @@ class Handlers:
         clock: Clock,
         queries: QueryBroker,
         engines: EngineSockets,
+        backup_stores: BackupStoreActions,
         managers: Managers | None,
     ) -> None:
         self._leader = leader
+        self._backup_stores = backup_stores
         self._nodes = NodeActions(store, raft, clock, managers)
         self._actions = Actions(store, raft, clock, CAChanges(identity, clock))
         self._clock = clock
@@ -354,6 +357,27 @@ class Handlers:
         """Logs the swarm out of a registry."""
         await self._registries.logout(request.ref)
         return pb.Empty()
+
+    @_handles(calls.ADD_BACKUP_STORE)
+    async def _add_backup_store(self, request: pb.AddBackupStoreRequest, _context: Context) -> pb.RecoveryKey:
+        """Adds an S3 store."""
+        return pb.RecoveryKey(key=await self._backup_stores.add(request.name, request.url, request.secret))
+
+    @_handles(calls.LIST_BACKUP_STORES)
+    async def _list_backup_stores(self, _request: pb.Empty, _context: Context) -> pb.ListReply:
+        """Lists the S3 stores."""
+        return pb.ListReply(objects=[encoded(status) for status in await self._backup_stores.list()])
+
+    @_handles(calls.REMOVE_BACKUP_STORE)
+    async def _remove_backup_store(self, request: pb.RemoveRequest, _context: Context) -> pb.Empty:
+        """Makes the swarm forget an S3 store."""
+        await self._backup_stores.remove(request.ref, force=request.force)
+        return pb.Empty()
+
+    @_handles(calls.READ_RECOVERY_KEY)
+    async def _read_recovery_key(self, _request: pb.Empty, _context: Context) -> pb.RecoveryKey:
+        """Returns the key that opens every backup."""
+        return pb.RecoveryKey(key=await self._backup_stores.recovery_key())
 
     @_handles(calls.REACH_ENGINE, local=lambda request: not request.manager_id)
     async def _reach_engine(self, request: pb.ReachEngineRequest, context: Context) -> pb.ReachEngineReply:

@@ -12,6 +12,7 @@ from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN, origin_in
 from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.manager.control.actions.backup_stores import BackupStoreActions
 from pyswarm.manager.control.actions.nodes import Managers
 from pyswarm.manager.control.handlers import HANDLERS, Context, Handler, Handlers
 from pyswarm.manager.enginelinks import EngineSockets
@@ -44,13 +45,22 @@ class ControlServicer:
         collectors: CollectorRegistry,
         queries: QueryBroker,
         engines: EngineSockets,
+        backup_stores: BackupStoreActions,
         managers: Managers | None = None,
     ) -> None:
         self._clock = clock
         no_leader = managers.no_leader if managers is not None else lambda: NO_LEADER
         self._leader = LeaderCalls(raft, identity, clock, no_leader)
         self._handlers = Handlers(
-            store, raft, identity, self._leader, clock=clock, queries=queries, engines=engines, managers=managers
+            store,
+            raft,
+            identity,
+            self._leader,
+            clock=clock,
+            queries=queries,
+            engines=engines,
+            backup_stores=backup_stores,
+            managers=managers,
         )
         self.auditor = self._handlers.auditor
         self._methods = {

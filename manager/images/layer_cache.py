@@ -7,8 +7,8 @@ the room, and when the manager starts again.
 import asyncio
 import hashlib
 import shutil
-from collections.abc import AsyncGenerator, Collection
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncGenerator, Collection, Iterator, Mapping
+from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO, Any
@@ -163,6 +163,20 @@ class LayerCache:
                     self._touch(digest)
         except OSError as exc:
             raise Unavailable(f"this manager cannot read the layer: {exc.strerror}") from exc
+
+    @contextmanager
+    def linked(self, names: Mapping[str, str]) -> Iterator[Path]:
+        """A temporary directory that has layers under the given ``names``, even if the cache removes them."""
+        directory = self._folder / f"linked-{new_id()}"
+        try:
+            directory.mkdir(mode=0o700, parents=True)
+            for digest, name in names.items():
+                (directory / name).hardlink_to(self._path(digest))
+            yield directory
+        except OSError as exc:
+            raise _no_room(exc) from exc
+        finally:
+            shutil.rmtree(directory, ignore_errors=True)
 
     def _touch(self, digest: str) -> None:
         if (layer := self._layers.get(digest)) is not None:

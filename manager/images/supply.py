@@ -5,7 +5,7 @@ asks one of them to send it; if that fails, the next one.
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from typing import Protocol
 
 from pyswarm.common.docker.image_content import ImageContent, configuration_for, content_described
@@ -57,6 +57,8 @@ class ImageSupply:
         self._tasks = TaskGroupOwner("images", on_failure=lambda _name, _error: None)
         self._gathering: dict[tuple[str, str], asyncio.Task[CachedImage]] = {}
         self._orders: dict[str, _Order] = {}
+        #: Brings the image with a key into the cache when no node has it, if it is in a backup store.
+        self.fallback: Callable[[str], Awaitable[CachedImage | None]] | None = None
 
     async def stop(self) -> None:
         """Ends all transfers to this manager."""
@@ -76,7 +78,12 @@ class ImageSupply:
         return await asyncio.shield(self._gathering[wanted])
 
     async def _gathered(self, name: str, key: str) -> CachedImage:
-        copies = sources(name, key, await self._leader.find_image(name, key), self._node_id)
+        try:
+            copies = sources(name, key, await self._leader.find_image(name, key), self._node_id)
+        except NotFound:
+            if key and self.fallback is not None and (stored := await self.fallback(key)):
+                return stored
+            raise
         failure: PyswarmError = Unavailable("no node could send the image")
         for copy in copies:
             found = self._layer_cache.image(copy.key)

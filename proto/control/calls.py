@@ -22,6 +22,8 @@ _DEFAULT_TIMEOUT_S = 10.0
 _REMOVE_TIMEOUT_S = 30.0
 #: All nodes are asked, and some may be slow.
 _ALL_NODES_TIMEOUT_S = 30.0
+#: A new backup store is tested.
+_STORE_TIMEOUT_S = 30.0
 
 
 class Effect(enum.Enum):
@@ -117,5 +119,11 @@ PUSH_IMAGE = Call("PushImage", pb.PushImageRequest, pb.PushImageReply, WRITE, "a
 FOLLOW_IMAGE = Call("FollowImage", pb.PushImageRequest, pb.PushImageReply, READ, None)
 FIND_IMAGE = Call("FindImage", pb.FindImageRequest, pb.ListReply, READ, None)
 GIVE_IMAGE = Call("GiveImage", pb.GiveImageRequest, pb.Empty, WRITE, None)
+ADD_BACKUP_STORE = Call(
+    "AddBackupStore", pb.AddBackupStoreRequest, pb.RecoveryKey, IDEMPOTENT, "admin", _STORE_TIMEOUT_S
+)
+LIST_BACKUP_STORES = Call("ListBackupStores", pb.Empty, pb.ListReply, READ, None)
+REMOVE_BACKUP_STORE = Call("RemoveBackupStore", pb.RemoveRequest, pb.Empty, WRITE, "admin")
+READ_RECOVERY_KEY = Call("ReadRecoveryKey", pb.Empty, pb.RecoveryKey, IDEMPOTENT, "admin")
 
 CALLS = tuple(value for value in list(globals().values()) if isinstance(value, Call))

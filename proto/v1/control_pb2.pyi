@@ -100,6 +100,22 @@ class RemoveRequest(_message.Message):
     force: bool
     def __init__(self, ref: _Optional[str] = ..., force: _Optional[bool] = ...) -> None: ...
 
+class AddBackupStoreRequest(_message.Message):
+    __slots__ = ("name", "url", "secret")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    URL_FIELD_NUMBER: _ClassVar[int]
+    SECRET_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    url: str
+    secret: str
+    def __init__(self, name: _Optional[str] = ..., url: _Optional[str] = ..., secret: _Optional[str] = ...) -> None: ...
+
+class RecoveryKey(_message.Message):
+    __slots__ = ("key",)
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    key: str
+    def __init__(self, key: _Optional[str] = ...) -> None: ...
+
 class LoginRegistryRequest(_message.Message):
     __slots__ = ("ref", "username", "auth")
     REF_FIELD_NUMBER: _ClassVar[int]

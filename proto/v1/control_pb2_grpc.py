@@ -248,6 +248,26 @@ class ControlStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.GiveImageRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
                 _registered_method=True)
+        self.AddBackupStore = channel.unary_unary(
+                '/pyswarm.v1.Control/AddBackupStore',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.AddBackupStoreRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RecoveryKey.FromString,
+                _registered_method=True)
+        self.ListBackupStores = channel.unary_unary(
+                '/pyswarm.v1.Control/ListBackupStores',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.FromString,
+                _registered_method=True)
+        self.RemoveBackupStore = channel.unary_unary(
+                '/pyswarm.v1.Control/RemoveBackupStore',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RemoveRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+                _registered_method=True)
+        self.ReadRecoveryKey = channel.unary_unary(
+                '/pyswarm.v1.Control/ReadRecoveryKey',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RecoveryKey.FromString,
+                _registered_method=True)
         self.Session = channel.stream_stream(
                 '/pyswarm.v1.Control/Session',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_calls__pb2.Calls.SerializeToString,
@@ -533,6 +553,31 @@ class ControlServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def AddBackupStore(self, request, context):
+        """The S3 stores of backups. A new one is tested first.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListBackupStores(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RemoveBackupStore(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ReadRecoveryKey(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def Session(self, request_iterator, context):
         """Any of the calls above, many of them on one stream.
         """
@@ -752,6 +797,26 @@ def add_ControlServicer_to_server(servicer, server):
                     servicer.GiveImage,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.GiveImageRequest.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+            ),
+            'AddBackupStore': grpc.unary_unary_rpc_method_handler(
+                    servicer.AddBackupStore,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.AddBackupStoreRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RecoveryKey.SerializeToString,
+            ),
+            'ListBackupStores': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListBackupStores,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.SerializeToString,
+            ),
+            'RemoveBackupStore': grpc.unary_unary_rpc_method_handler(
+                    servicer.RemoveBackupStore,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RemoveRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+            ),
+            'ReadRecoveryKey': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReadRecoveryKey,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RecoveryKey.SerializeToString,
             ),
             'Session': grpc.stream_stream_rpc_method_handler(
                     servicer.Session,
@@ -1896,6 +1961,114 @@ class Control:
             '/pyswarm.v1.Control/GiveImage',
             pyswarm_dot_proto_dot_v1_dot_control__pb2.GiveImageRequest.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AddBackupStore(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/AddBackupStore',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.AddBackupStoreRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.RecoveryKey.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListBackupStores(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/ListBackupStores',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RemoveBackupStore(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/RemoveBackupStore',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.RemoveRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReadRecoveryKey(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/ReadRecoveryKey',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.RecoveryKey.FromString,
             options,
             channel_credentials,
             insecure,

@@ -1,6 +1,7 @@
 """Stores with real programs: restic through our REST server, on a disk and on an S3 server."""
 
 import asyncio
+import hashlib
 import os
 import subprocess
 import threading
@@ -41,7 +42,7 @@ def s3(tmp_path: Path) -> Iterator[S3Server]:
 def served(store: ObjectStore, access: RepositoryAccess) -> AbstractAsyncContextManager[ServedRepository]:
     async def send(request: Request, body: bytes) -> bytes:
         authorize(request, access)
-        return await asyncio.to_thread(execute, store, VOLUME, request, body)
+        return await asyncio.to_thread(execute, store, VOLUME, access, request, body)
 
     return serve_repository(send, repository_password(KEY, VOLUME), SystemClock())
 
@@ -112,12 +113,13 @@ async def test_a_store_that_is_away_ends_restic_with_the_reason(
             await restic(repository, "init")
 
 
-def test_a_full_disk_takes_only_locks(tmp_path: Path) -> None:
+def test_a_full_disk_takes_only_what_deleting_backups_needs(tmp_path: Path) -> None:
     store = DiskStore(tmp_path, "h2", lambda: 3)
+    request = Request("put", "index", hashlib.sha256(b"1234").hexdigest())
     with pytest.raises(FailedPrecondition, match=r"the backup store on h2 .* is full"):
-        store.put("volumes/v/data/aa/aa", b"1234")
-    store.put("volumes/v/locks/aa", b"1234")
-    assert store.sizes("volumes") == {"volumes/v/locks/aa": 4}
+        execute(store, VOLUME, RepositoryAccess.APPEND, request, b"1234")
+    execute(store, VOLUME, RepositoryAccess.DELETE, request, b"1234")
+    assert store.sizes("volumes") == {f"volumes/{VOLUME}/index/{request.name}": 4}
 
 
 def test_a_full_s3_server_is_named_and_keeps_what_it_has(tmp_path: Path) -> None:

@@ -30,6 +30,9 @@ from pyswarm.common.types import (
     NodeRole,
     NodeSpec,
 )
+from pyswarm.manager.backupstores.buckets import Buckets
+from pyswarm.manager.backupstores.relay import RepositoryRelay
+from pyswarm.manager.control.actions.backup_stores import BackupStoreActions
 from pyswarm.manager.control.actions.nodes import Managers
 from pyswarm.manager.control.servicer import ControlServicer
 from pyswarm.manager.dispatcher import Dispatcher, DispatcherServicer
@@ -214,6 +217,7 @@ class TestCluster:
             collectors=collectors,
             queries=queries,
             engines=engines,
+            backup_stores=BackupStoreActions(store, raft, Buckets(), list),
             managers=self.group(raft) if self.group is not None else None,
         )
         etcd: dict[str, tuple[list[str], bytes, str]] = {}
@@ -252,6 +256,7 @@ class TestCluster:
         await server.start()
         seat = Seat(identity.node_id, f"127.0.0.1:{port}")
         # Its address is known only now.
+        RepositoryRelay(store, queries, streams, Buckets(), SystemClock(), seat.addr)
         supply._leader = ControlClient(identity, seat.addr, retry_timeout_s=0.3)
         self.clients.append(supply._leader)
         manager = TestManager(

@@ -124,7 +124,7 @@ def test_nothing_is_overwritten_with_other_content(tmp_path: Path) -> None:
 
     def put(kind: FileType, body: bytes, named_after: bytes | None = None) -> None:
         name = "" if kind == "config" else hashlib.sha256(named_after or body).hexdigest()
-        execute(store, "v1", Request("put", kind, name), body)
+        execute(store, "v1", RepositoryAccess.APPEND, Request("put", kind, name), body)
 
     put("keys", b"key")
     put("config", b"config")

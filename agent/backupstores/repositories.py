@@ -1,0 +1,98 @@
+"""Takes restic's requests to the store that has the repository, and serves those for this node's disk."""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import AbstractAsyncContextManager
+from functools import partial
+
+import msgspec
+from msgspec.structs import replace
+
+from pyswarm.common.backupstores.objects import ObjectStore
+from pyswarm.common.backupstores.requests import (
+    DISK_SERVICE,
+    RELAY_SERVICE,
+    DiskRequest,
+    RelayRequest,
+    Request,
+    authorize,
+    execute,
+    read_file,
+)
+from pyswarm.common.backupstores.rest import ServedRepository, serve_repository
+from pyswarm.common.decoding import UNREADABLE_DATA
+from pyswarm.common.errors import InvalidArgument, Unavailable
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.common.types.backup_store import RepositoryGrant
+from pyswarm.proto.streams import connect_manager
+
+
+class Repositories:
+    """``disk`` is the store on this node. ``managers`` returns their addresses in the order in which to ask them
+    about a name, the leader's last."""
+
+    def __init__(
+        self,
+        disk: ObjectStore,
+        identity: Callable[[], TLSIdentity],
+        managers: Callable[[str], Sequence[str]],
+        clock: Clock,
+    ) -> None:
+        self._disk = disk
+        self._identity = identity
+        self._managers = managers
+        self._clock = clock
+        # The leader gets their errors.
+        self._tasks = TaskGroupOwner("backup-store", on_failure=lambda _name, _error: None)
+        #: The managers whose last request failed. They are asked after the others.
+        self._failing: set[str] = set()
+
+    async def stop(self) -> None:
+        """Ends the requests for this node's disk."""
+        await self._tasks.stop()
+
+    def open(self, grant: RepositoryGrant) -> AbstractAsyncContextManager[ServedRepository]:
+        """Serves a repository to this node's restic, as far as the grant allows."""
+        is_local = not grant.repository.store and grant.repository.node_id == self._identity().node_id
+        send = self._execute_here if is_local else self._relay
+        return serve_repository(partial(send, replace(grant, password="")), grant.password, self._clock)
+
+    async def _execute_here(self, grant: RepositoryGrant, request: Request, body: bytes) -> bytes:
+        authorize(request, grant.access)
+        return await asyncio.to_thread(
+            execute, self._disk, grant.repository.volume_id, grant.access, request, body
+        )
+
+    async def _relay(self, grant: RepositoryGrant, request: Request, body: bytes) -> bytes:
+        managers = self._managers(grant.repository.volume_id)
+        if not managers:
+            raise Unavailable("this node knows no manager that could relay its backups")
+        if self._failing.issuperset(managers):
+            self._failing.clear()
+        addr = min(managers, key=self._failing.__contains__) if grant.repository.store else managers[-1]
+        asked = msgspec.msgpack.encode(RelayRequest(grant, request))
+        try:
+            async with connect_manager(self._identity(), addr, RELAY_SERVICE, asked) as stream:
+                await stream.write(body)
+                await stream.write_eof()
+                return await read_file(stream)
+        except Unavailable:
+            self._failing.add(addr)
+            raise
+
+    async def accept(self, query: bytes) -> bytes:
+        """Answers the leader's query ``DISK_QUERY`` at once. The file travels on a stream."""
+        try:
+            asked = msgspec.msgpack.decode(query, type=DiskRequest)
+        except UNREADABLE_DATA as exc:
+            raise InvalidArgument(f"the query cannot be read: {exc}") from exc
+        self._tasks.spawn(self._serve(asked), "request")
+        return b""
+
+    async def _serve(self, asked: DiskRequest) -> None:
+        async with connect_manager(self._identity(), asked.addr, DISK_SERVICE, asked.id.encode()) as stream:
+            body = await read_file(stream)
+            work = partial(execute, self._disk, asked.volume_id, asked.access, asked.request, body)
+            await stream.write(await asyncio.to_thread(work))

@@ -1,0 +1,52 @@
+"""The part of ``pyswarm swarm restore`` that reads the keys to a backup store."""
+
+import sys
+from datetime import datetime
+
+import click
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.shared.errors import CliError, UsageError
+from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_input
+from pyswarm.cli.shared.output import emit, warn
+from pyswarm.common.backupstores.keys import parse_recovery_key
+from pyswarm.common.backupstores.s3_settings import parse_credentials, parse_s3_url
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.text_files import text_of
+
+
+def restore_from_store(
+    client: Client, url: str, s3_key_file: str | None, recovery_key_file: str | None, query: dict[str, str]
+) -> str:
+    """Has the daemon start the swarm from its newest backup in the store. Returns the node's ID."""
+    if s3_key_file is None:
+        raise UsageError("a store needs --s3-key-file")
+    try:
+        parse_s3_url(url)
+        credentials = parse_credentials(_read(s3_key_file), s3_key_file)
+        recovery_key = parse_recovery_key(_recovery_key_text(recovery_key_file))
+    except InvalidArgument as exc:
+        raise CliError(str(exc)) from exc
+    keys = {"AccessKey": credentials.access_key, "SecretKey": credentials.secret_key, "RecoveryKey": recovery_key}
+    answer = client.request("POST", "/pyswarm/swarm/restore-from-store", query, {"URL": url, **keys})
+    warn(answer)
+    emit(f"Using the swarm's backup of {datetime.fromisoformat(answer['SavedAt']):%Y-%m-%d %H:%M:%S} UTC.")
+    return str(answer["NodeID"])
+
+
+def _recovery_key_text(path: str | None) -> str:
+    if path is not None:
+        try:
+            return text_of(_read(path))
+        except UnicodeDecodeError as exc:
+            raise CliError(f"cannot read {path}: it is not UTF-8") from exc
+    if sys.stdin is None or not sys.stdin.isatty():
+        raise UsageError("a store needs --recovery-key-file")
+    return str(click.prompt("Recovery key", hide_input=True, err=True))
+
+
+def _read(path: str) -> bytes:
+    try:
+        return read_input(path, MAX_CREDENTIAL_BYTES)
+    except OSError as exc:
+        raise CliError(f"cannot read {path}: {exc.strerror}") from exc

@@ -1,0 +1,98 @@
+"""``/pyswarm/backup-stores``: the S3 stores of backups, and the recovery key. Only admins may use them."""
+
+import asyncio
+
+import msgspec
+from aiohttp import web
+
+from pyswarm.common.backupstores.keys import parse_recovery_key
+from pyswarm.common.backupstores.swarm_backups import SwarmBackup, load_newest
+from pyswarm.common.types.backup_store import BackupStore, BackupStoreStatus, S3Credentials
+from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
+from pyswarm.gateway.docker_json.fields import convert, decode_json
+from pyswarm.gateway.routes.backup import restore_swarm
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2 as pb
+
+
+class _NewStore(msgspec.Struct, rename={"name": "Name", "url": "URL", "secret": "Secret"}):
+    name: str = ""
+    url: str = ""
+    secret: str = ""
+
+
+class _Source(msgspec.Struct, rename="pascal"):
+    """A store and the keys to it."""
+
+    url: str = msgspec.field(name="URL", default="")
+    access_key: str = ""
+    secret_key: str = ""
+    recovery_key: str = ""
+
+
+async def listing(request: web.Request) -> web.Response:
+    """Lists the stores, the default one first."""
+    control = await request.app[BACKEND].control()
+    reply = await control.call(calls.LIST_BACKUP_STORES, pb.Empty())
+    statuses = [msgspec.msgpack.decode(data, type=BackupStoreStatus) for data in reply.objects]
+    return json_response(
+        [
+            {
+                "Name": status.name,
+                "URL": status.url,
+                "Default": status.is_default,
+                "SwarmSavedAt": status.saved_at,
+                "UpToDate": status.is_current,
+                "Error": status.error,
+            }
+            for status in statuses
+        ]
+    )
+
+
+async def add(request: web.Request) -> web.Response:
+    """Adds a store, or gives one another key or URL."""
+    given = convert(decode_json(await request.read()), _NewStore, "store")
+    control = await request.app[BACKEND].control()
+    asked = pb.AddBackupStoreRequest(name=given.name, url=given.url, secret=given.secret)
+    return json_response({"RecoveryKey": (await control.call(calls.ADD_BACKUP_STORE, asked)).key})
+
+
+async def remove(request: web.Request) -> web.Response:
+    """Makes the swarm forget a store."""
+    control = await request.app[BACKEND].control()
+    asked = pb.RemoveRequest(ref=request.match_info["name"], force=flag(request, "force"))
+    await control.call(calls.REMOVE_BACKUP_STORE, asked)
+    return web.Response(status=204)
+
+
+async def recovery_key(request: web.Request) -> web.Response:
+    """Returns the recovery key."""
+    control = await request.app[BACKEND].control()
+    return json_response({"RecoveryKey": (await control.call(calls.READ_RECOVERY_KEY, pb.Empty())).key})
+
+
+async def restore_from_store(request: web.Request) -> web.Response:
+    """Starts a swarm on this node from its newest backup in a store."""
+    source = convert(decode_json(await request.read()), _Source, "store")
+    backup = await asyncio.to_thread(_load, source)
+    node_id = await restore_swarm(request, backup.content)
+    return json_response({"NodeID": node_id, "SavedAt": backup.saved_at, "Warnings": backup.warnings})
+
+
+def _load(source: _Source) -> SwarmBackup:
+    # Imported here, as the library takes time and memory, and a gateway needs it only for this.
+    from pyswarm.common.backupstores.s3 import S3Store
+
+    key = parse_recovery_key(source.recovery_key)
+    credentials = S3Credentials(access_key=source.access_key, secret_key=source.secret_key)
+    return load_newest(S3Store(BackupStore(name="", url=source.url, credentials=credentials)), key)
+
+
+ROUTES = (
+    Route("GET", "/pyswarm/backup-stores", listing),
+    Route("POST", "/pyswarm/backup-stores/add", add),
+    Route("DELETE", "/pyswarm/backup-stores/{name}", remove),
+    Route("GET", "/pyswarm/recovery-key", recovery_key),
+    Route("POST", "/pyswarm/swarm/restore-from-store", restore_from_store),
+)

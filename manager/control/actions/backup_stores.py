@@ -1,0 +1,140 @@
+"""Adds, lists and removes S3 stores."""
+
+import asyncio
+import re
+from collections.abc import Callable, Sequence
+
+from msgspec.structs import replace
+
+from pyswarm.common.backupstores import swarm_backups
+from pyswarm.common.backupstores.objects import ObjectStore
+from pyswarm.common.backupstores.s3_settings import parse_credentials, parse_s3_url
+from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, PyswarmError
+from pyswarm.common.ids import new_id
+from pyswarm.common.text import excerpt
+from pyswarm.common.types import Secret
+from pyswarm.common.types.backup_store import BackupStore, BackupStoreStatus
+from pyswarm.manager.access.actions import present_cluster
+from pyswarm.manager.backupstores.buckets import Buckets
+from pyswarm.manager.backupstores.choice import require_store, stores_of
+from pyswarm.manager.backupstores.grants import ensure_recovery_key
+from pyswarm.manager.fileversions.present import find_file
+from pyswarm.manager.leading.leadership import RaftLeadership
+from pyswarm.manager.state import Store, Transaction, View
+
+MAX_STORES = 10
+#: How long the test of a new store may take. The caller waits longer.
+PROBE_TIMEOUT_S = 20.0
+_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62}")
+
+
+class BackupStoreActions:
+    """Runs on the leader only. ``statuses`` is that of ``StoreSync``."""
+
+    def __init__(
+        self,
+        store: Store,
+        raft: RaftLeadership,
+        buckets: Buckets,
+        statuses: Callable[[], Sequence[BackupStoreStatus]],
+    ) -> None:
+        self._store = store
+        self._raft = raft
+        self._buckets = buckets
+        self._statuses = statuses
+
+    async def list(self) -> Sequence[BackupStoreStatus]:
+        """The stores, the default one first."""
+        await self._raft.read_barrier()
+        return self._statuses()
+
+    async def recovery_key(self) -> str:
+        """The key that opens every backup of this swarm."""
+        await self._raft.read_barrier()
+        return await ensure_recovery_key(self._store)
+
+    async def add(self, name: str, url: str, secret_ref: str) -> str:
+        """Tests a store and adds it, or gives an existing one another key or URL. Returns the recovery key."""
+        if not _NAME.fullmatch(name):
+            raise InvalidArgument(
+                f'"{excerpt(name)}" is not a valid name of a store: use at most 63 letters, digits, "_", "." and '
+                '"-", and begin with a letter or digit'
+            )
+        parse_s3_url(url)
+        await self._raft.read_barrier()
+        secret = find_file(self._store.view, "secret", secret_ref)
+        content = secret.spec.data if isinstance(secret, Secret) else b""
+        new = BackupStore(name=name, url=url, credentials=parse_credentials(content, f"secret {secret.spec.name}"))
+        _check_addition(self._store.view, new)
+        await self._probe(new)
+        key = await ensure_recovery_key(self._store)
+
+        def build(tx: Transaction) -> None:
+            _check_addition(tx.view, new)
+            stores = {store.name: store for store in stores_of(tx.view).stores}
+            stores[name] = replace(new, created_at=stores[name].created_at if name in stores else tx.now)
+            _set_stores(tx, tuple(stores.values()))
+
+        await self._store.update(build, reason="add backup store")
+        return key
+
+    async def _probe(self, new: BackupStore) -> None:
+        known = stores_of(self._store.view)
+        moves = any(old.name == new.name and not _same_location(old, new) for old in known.stores)
+
+        def probe(bucket: ObjectStore) -> None:
+            if moves and not swarm_backups.saved_times(bucket, known.recovery_key):
+                raise AlreadyExists(
+                    f"backup store {new.name} already exists, and {new.url} does not have its backups: "
+                    "copy them there first, or choose another name"
+                )
+            _use_every_right(bucket)
+
+        try:
+            async with asyncio.timeout(PROBE_TIMEOUT_S):
+                await self._buckets.run(new, probe)
+        except TimeoutError as exc:
+            raise FailedPrecondition(f"{new.url} has not answered for {PROBE_TIMEOUT_S:g} s") from exc
+        except PyswarmError as exc:
+            # The client would take a retryable error for one of the managers, and try again.
+            raise (FailedPrecondition(str(exc)) if exc.retryable else exc) from None
+
+    async def remove(self, name: str, *, force: bool) -> None:
+        """Makes the swarm forget a store. Nothing in the bucket is deleted."""
+
+        def build(tx: Transaction) -> None:
+            removed = require_store(tx.view, name)
+            _set_stores(tx, tuple(store for store in stores_of(tx.view).stores if store != removed))
+
+        await self._store.update(build, reason="remove backup store")
+
+
+def _check_addition(view: View, new: BackupStore) -> None:
+    others = [store for store in stores_of(view).stores if store.name != new.name]
+    for other in others:
+        if _same_location(other, new):
+            raise AlreadyExists(f"{new.url} is already the backup store {other.name}")
+    if len(others) >= MAX_STORES:
+        raise FailedPrecondition(f"the swarm has {MAX_STORES} backup stores, which is the limit: remove one first")
+
+
+def _same_location(one: BackupStore, other: BackupStore) -> bool:
+    first, second = parse_s3_url(one.url), parse_s3_url(other.url)
+    return (first.endpoint, first.bucket, first.prefix) == (second.endpoint, second.bucket, second.prefix)
+
+
+def _use_every_right(bucket: ObjectStore) -> None:
+    """A missing right would otherwise show only in the first backup, or when old ones are removed."""
+    key, content = f"probes/{new_id()}", b"pyswarm tests whether it can use this store\n"
+    bucket.sizes("probes")
+    bucket.put(key, content)
+    try:
+        if bucket.get(key) != content:
+            raise FailedPrecondition("the store does not return what was written to it")
+    finally:
+        bucket.delete(key)
+
+
+def _set_stores(tx: Transaction, stores: tuple[BackupStore, ...]) -> None:
+    cluster = present_cluster(tx.view)
+    tx.update(replace(cluster, backup_stores=replace(cluster.backup_stores, stores=stores)))
