@@ -1,7 +1,7 @@
 """Lets managers connect to this node's engine, for users who enter containers here.
 
 The leader names the manager, and this node opens all streams to it, as nobody can connect to a node. A link is not
-part of the session with the leader: what runs on it goes on when another manager leads.
+part of the session with the leader: what runs on it continues when the leader changes.
 """
 
 import asyncio

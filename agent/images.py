@@ -134,7 +134,9 @@ class SwarmImages:
                         self._keys = {**dict(list(self._keys.items())[-MOST_REMEMBERED:]), version: key}
                         break
                     except grpc.aio.AioRpcError as exc:
-                        log.info("a manager does not say what an image is", reason=str(error_from_rpc(exc, addr)))
+                        log.info(
+                            "cannot resolve an image through a manager", reason=str(error_from_rpc(exc, addr))
+                        )
         return self._keys.get(version, "")
 
     async def _take_for(self, task: Task, named: bool) -> ReceivedImage:
@@ -163,7 +165,7 @@ class SwarmImages:
             layers = [ImageLayer(layer.digest, layer.size) for layer in image.layers]
             present = await self._store.present([layer.digest for layer in layers])
             progress.total_bytes = sum(layer.size for layer in layers[present:])
-            log.info("taking an image from the swarm", image=wanted.image, layers=len(layers) - present)
+            log.info("fetching an image from the swarm", image=wanted.image, layers=len(layers) - present)
             name = name_in_store(wanted.image) if named else ""
             archive = loadable(name, image.configuration, layers, present, supplier.read)
             loaded = await self._store.load(archive, name)
@@ -235,9 +237,9 @@ class SwarmImages:
                 await call.done_writing()
                 await call.read()
             except grpc.aio.AioRpcError as exc:
-                log.info("an image was not taken", image=order.name, reason=str(error_from_rpc(exc)))
+                log.info("cannot fetch an image from the swarm", image=order.name, reason=str(error_from_rpc(exc)))
             except asyncio.InvalidStateError:
-                log.info("an image was not taken", image=order.name, reason="the call has ended")
+                log.info("cannot fetch an image from the swarm", image=order.name, reason="the call has ended")
             finally:
                 call.cancel()
 
@@ -346,7 +348,7 @@ class _Supplier:
                 error, failures = error_from_rpc(exc, self._addr), failures + 1
                 if failures > len(self._managers):
                     raise error from exc
-                log.info("another manager has to pass the image on", reason=str(error))
+                log.info("fetching the image through another manager", reason=str(error))
                 self._managers.sort(key=lambda addr: addr == self._addr)
                 await self.describe()
 

@@ -151,7 +151,7 @@ def outside(url: str) -> str:
 
 def run_service() -> None:
     """Creates a network across the hosts, and a published service on it."""
-    say("A network across all hosts, and a service on it, published on port 8080 of every host")
+    say("An overlay network, and a service on it that publishes port 8080")
     run("h1", "pyswarm network create -d overlay --attachable app")
     run(
         "h1",
@@ -166,12 +166,12 @@ def run_service() -> None:
 
 def reach_it() -> None:
     """Uses the published port on every host, and the service's name in a container."""
-    say("Every host answers on the published port, to anybody")
+    say("Routing mesh: every host serves the published port")
     for host in HOSTS:
         outside(f"http://{value('ip', host)}:8080/")
     run("h1", "wget -qO- http://127.0.0.1:8080/")
     task = next(t for t in tasks_of("web") if t["node"] == "h1")
-    say("Containers find a service by its name: one address of its own, or with tasks. those of all its tasks")
+    say("Service discovery: web resolves to a virtual IP, tasks.web to all its tasks")
     for command in ("nslookup web", "ping -c 1 web", "wget -qO- http://web/", "nslookup tasks.web"):
         run("h1", f"docker exec {task['container']} {command}")
 
@@ -210,14 +210,14 @@ def cross_hosts() -> None:
 
 def change_it() -> None:
     """Scales the service, and updates it task by task."""
-    say("Scale it, and change it while it runs")
+    say("Scaling, and a rolling update")
     run("h1", "pyswarm service scale web=12")
     run("h1", "pyswarm service update --env-add A=1 --update-parallelism 4 web")
 
 
 def read_logs() -> None:
     """Reads the logs of all tasks on all hosts in one stream, which also includes tasks that start meanwhile."""
-    say("The logs of a service's tasks, wherever they run; scaled meanwhile")
+    say("The logs of all tasks of a service, while it is scaled")
     loop = "'i=0; while true; do i=$((i + 1)); echo tick $i; sleep 1; done'"
     run("h1", f"pyswarm service create --quiet --name clock --replicas 2 busybox:latest sh -c {loop}")
     print("h1$ pyswarm service logs -f clock", flush=True)
@@ -246,7 +246,7 @@ def deploy_stack() -> None:
     )
     run("h1", "docker stack services hits")
     run("h1", "pyswarm secret ls")
-    say("The web server asks its backend by name, reads its secret, and knows who asks")
+    say("The web server finds its backend by name, reads its secret, and sees the client's IP")
     for host in HOSTS[:3]:
         outside(f"http://{value('ip', host)}:8081/cgi-bin/hits")
     run("h1", "docker stack rm hits")

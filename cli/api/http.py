@@ -21,7 +21,7 @@ _PEER = struct.Struct("3i")
 WriteBody = Callable[[Callable[[bytes], None]], None]
 
 
-class HungUp(ConnectionResetError):
+class ConnectionClosed(ConnectionResetError):
     """The server closed the connection before an answer was complete."""
 
 
@@ -98,7 +98,7 @@ class Connection:
 
     def _reply(self, method: str) -> "Reply":
         if self._answers is None:
-            raise HungUp
+            raise ConnectionClosed
         return Reply(self, self._answers, method)
 
     def close(self) -> None:
@@ -156,7 +156,7 @@ class Reply:
         if len(line) == _LONGEST_LINE_BYTES:
             raise NotHTTP("the response is not HTTP")
         if not line.endswith(b"\n"):
-            raise HungUp
+            raise ConnectionClosed
         return line.decode("latin-1").rstrip("\r\n")
 
     def read(self) -> bytes:
@@ -178,7 +178,7 @@ class Reply:
                 self._end()
             return data
         if not data:
-            raise HungUp
+            raise ConnectionClosed
         self._left -= len(data)
         if not self._left:
             self._after_piece()

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from pyswarm.cli.api.endpoint import TlsFiles
-from pyswarm.cli.api.http import ConnectionFailed, HungUp, Stream
+from pyswarm.cli.api.http import ConnectionClosed, ConnectionFailed, Stream
 from pyswarm.cli.remote.address import parse_address
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_file
@@ -122,7 +122,7 @@ class _TlsStream(RawIOBase):
     def _receive(self) -> bytes:
         data = self._sock.recv(_RECEIVE_BYTES)
         if not data:
-            raise HungUp  # without the closing message of TLS, so data may be missing
+            raise ConnectionClosed  # without the closing message of TLS, so data may be missing
         return data
 
     def readable(self) -> bool:
@@ -156,7 +156,7 @@ class _TlsStream(RawIOBase):
             try:
                 self._tls.write(data)
             except ssl.SSLError as exc:
-                raise HungUp from exc
+                raise ConnectionClosed from exc
             encrypted = self._outgoing.read()
         self._sock.sendall(encrypted)
 

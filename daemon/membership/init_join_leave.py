@@ -315,7 +315,7 @@ class NodeService:
             self._refuse_locked()
             if membership.role != "manager":
                 raise FailedPrecondition(
-                    "This node is a worker: the managers learn of a new address by themselves within seconds"
+                    "This node is a worker: the managers learn of a new address automatically within seconds"
                 )
             if addr:
                 port = port_of(membership.listen_addr)
@@ -328,7 +328,7 @@ class NodeService:
             except TimeoutError as exc:
                 raise Unavailable(
                     f"no leader has accepted {addr} for this manager's address within {READY_TIMEOUT_S:g} s; it "
-                    "keeps retrying. If most managers have other addresses now, there will be no leader: run "
+                    "keeps retrying. If most managers have new addresses, there will be no leader: run "
                     "'pyswarm swarm init --force-new-cluster' on one of them"
                 ) from exc
             return addr

@@ -3,7 +3,7 @@
 from pyswarm.manager.state.entry import Stored
 from pyswarm.manager.state.event import Event
 from pyswarm.manager.state.loop import StoreLoop
-from pyswarm.manager.state.machine import StateDamaged
+from pyswarm.manager.state.machine import CorruptStateError
 from pyswarm.manager.state.store import Store
 from pyswarm.manager.state.tables import Table, TaskTable
 from pyswarm.manager.state.transaction import MAX_CHANGES, ChangeTooLarge, Transaction
@@ -11,6 +11,17 @@ from pyswarm.manager.state.view import View
 from pyswarm.manager.state.watch import ResyncRequired, Watch
 
 __all__ = [
-    "MAX_CHANGES", "ChangeTooLarge", "Event", "ResyncRequired", "StateDamaged", "Store",
-    "StoreLoop", "Stored", "Table", "TaskTable", "Transaction", "View", "Watch",
+    "MAX_CHANGES",
+    "ChangeTooLarge",
+    "CorruptStateError",
+    "Event",
+    "ResyncRequired",
+    "Store",
+    "StoreLoop",
+    "Stored",
+    "Table",
+    "TaskTable",
+    "Transaction",
+    "View",
+    "Watch",
 ]  # fmt: skip

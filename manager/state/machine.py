@@ -25,7 +25,7 @@ from pyswarm.manager.state.view import LiveView
 DEDUPE_WINDOW = 4096
 
 
-class StateDamaged(PyswarmError):
+class CorruptStateError(PyswarmError):
     """A snapshot cannot be read. The manager must not go on with half a state."""
 
     code = "state_damaged"
@@ -132,7 +132,7 @@ class Machine:
         return serialise
 
     def restore(self, data: bytes, index: int) -> None:
-        """Replaces the whole state. If it raises StateDamaged or NewerRelease, the state stays as it was."""
+        """Replaces the whole state. If it raises CorruptStateError or NewerRelease, the state stays as it was."""
         view = LiveView()
         try:
             body = fmt.decode_snapshot(data)
@@ -148,7 +148,7 @@ class Machine:
                         obj = self._shared.task(obj, None, view, version)
                     table.put(obj)
         except (*UNREADABLE_DATA, KeyError) as exc:
-            raise StateDamaged(f"the snapshot at index {index} cannot be read: {exc}") from exc
+            raise CorruptStateError(f"the snapshot at index {index} cannot be read: {exc}") from exc
         view.applied = index
         self.read = max(self.read, fmt.schema_of(data))
         self.view = view

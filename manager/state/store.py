@@ -213,7 +213,7 @@ class Store:
     def restore(self, data: bytes, index: int) -> None:
         """For Raft: replaces the whole state, after which watchers have to start over.
 
-        If it raises StateDamaged or NewerRelease, nothing changed.
+        If it raises CorruptStateError or NewerRelease, nothing changed.
         """
         self._machine.restore(data, index)
         for watch in self._watches:

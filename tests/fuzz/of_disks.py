@@ -12,7 +12,7 @@ from pyswarm.manager.raft import RaftStorageError, records, snapshots
 from pyswarm.manager.raft.disk import Disk
 from pyswarm.manager.raft.entries import REGULAR, SnapshotInfo
 from pyswarm.manager.raft.keys import Keyring
-from pyswarm.manager.state.machine import Machine, StateDamaged
+from pyswarm.manager.state.machine import CorruptStateError, Machine
 
 GOLDEN = Path(__file__).parent.parent / "golden" / "state"
 FILE = Path("fuzzed")
@@ -90,6 +90,6 @@ TARGETS: dict[str, Target] = {
         (RaftStorageError,),
         share=8,
     ),
-    "snapshot": Target(restore, lambda: golden("snapshot_v1.hex"), (StateDamaged, NewerRelease), "msgpack"),
+    "snapshot": Target(restore, lambda: golden("snapshot_v1.hex"), (CorruptStateError, NewerRelease), "msgpack"),
     "backup": Target(read_backup, lambda: golden("backup_v1.hex"), share=8),
 }

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from pyswarm.cli.api.host import UnixTransport
-from pyswarm.cli.api.http import Connection, HungUp, NotHTTP
+from pyswarm.cli.api.http import Connection, ConnectionClosed, NotHTTP
 
 LENGTH = b"HTTP/1.1 200 OK\r\nServer: pyswarm/1\r\nContent-Length: 6\r\n\r\n"
 CHUNKED = b"HTTP/1.1 200 OK\r\ntransfer-encoding: Chunked\r\n\r\n"
@@ -85,7 +85,7 @@ def test_answers_without_a_body_are_read_as_empty(method: str, answer: bytes, tm
 
 @pytest.mark.parametrize("answer", [b"", LENGTH[:30], LENGTH + b"abc", CHUNKED, CHUNKED + b"4\r\nab"])
 def test_an_answer_that_breaks_off_is_an_error(answer: bytes, tmp_path: Path) -> None:
-    with answering(tmp_path, answer, 1000) as connection, pytest.raises(HungUp):
+    with answering(tmp_path, answer, 1000) as connection, pytest.raises(ConnectionClosed):
         connection.request("GET", "/", {}, None).read()
 
 

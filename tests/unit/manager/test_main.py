@@ -14,7 +14,7 @@ from pyswarm.common.errors import (
 from pyswarm.common.runtime.parent_pipe import EXIT_FATAL
 from pyswarm.manager.main import exit_code
 from pyswarm.manager.raft import RaftStorageError
-from pyswarm.manager.state import StateDamaged
+from pyswarm.manager.state import CorruptStateError
 
 
 @pytest.mark.parametrize("failure", [Unavailable("x"), NotLeader(), Leaderless("x"), OutcomeUnknown("x")])
@@ -22,6 +22,6 @@ def test_the_manager_is_started_again_after_a_temporary_failure(failure: Pyswarm
     assert exit_code(failure) == 1
 
 
-@pytest.mark.parametrize("kind", [FailedPrecondition, LeftBehind, RaftStorageError, StateDamaged])
+@pytest.mark.parametrize("kind", [FailedPrecondition, LeftBehind, RaftStorageError, CorruptStateError])
 def test_the_manager_is_not_started_again_after_a_permanent_failure(kind: type[PyswarmError]) -> None:
     assert exit_code(kind("x")) == EXIT_FATAL

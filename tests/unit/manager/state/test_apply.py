@@ -30,7 +30,7 @@ from pyswarm.common.types import (
     Version,
     timestamp,
 )
-from pyswarm.manager.state import Event, StateDamaged, Store, entry
+from pyswarm.manager.state import CorruptStateError, Event, Store, entry
 from pyswarm.manager.state.machine import DEDUPE_WINDOW, Machine
 
 GOLDEN = Path(__file__).parents[3] / "golden" / "state"
@@ -57,7 +57,7 @@ async def test_snapshot_restores_state_and_window(clock: VirtualClock) -> None:
     for index, command in enumerate(proposer.log[:2], start=2):
         other.apply(index, command)
     assert other.view.services.find("web").version.index == 1, "the first request was answered before"
-    with pytest.raises(StateDamaged):
+    with pytest.raises(CorruptStateError):
         other.restore(data[:-7], 1)
     assert other.view.services.by_name("web") is not None
 
