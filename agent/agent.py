@@ -27,6 +27,9 @@ from pyswarm.agent.secrets_configs import FOLDER, MemoryDirectories, TaskFiles
 from pyswarm.agent.session import LeaderSession
 from pyswarm.agent.taskdb import TaskDB, TaskJournal
 from pyswarm.agent.tmpfs import TmpfsFolders
+from pyswarm.agent.volumes.host import HostVolumes
+from pyswarm.agent.volumes.monitor import VolumeMonitor
+from pyswarm.agent.volumes.store import VolumeStore
 from pyswarm.agent.worker import Worker
 from pyswarm.common.errors import PyswarmError, Unavailable
 from pyswarm.common.formats import NEWEST_FORMAT
@@ -69,6 +72,7 @@ class Agent:
         managers: Sequence[str],
         engine: Engine,
         overlay: DataPlane,
+        volumes: VolumeStore,
         data_dir: str,
         run_dir: str,
         swarm_socket: str,
@@ -109,6 +113,8 @@ class Agent:
             Path(data_dir) / IMAGES,
         )
         self._logs = LogFeed(engine, clock)
+        self._volumes = HostVolumes(engine, volumes)
+        self._volume_monitor = VolumeMonitor(self._volumes, clock, collectors, self._description_changed)
         self._worker = Worker(
             node_id=identity.node_id,
             engine=engine,
@@ -121,13 +127,21 @@ class Agent:
             reports=self._reports,
             files=TaskFiles(folders or TmpfsFolders(Path(run_dir) / FOLDER), self._tasks),
             logs=self._logs,
+            volumes=self._volumes,
             describe=lambda: self.description,
             swarm_socket=swarm_socket,
         )
         self._links = ManagerLinks(engine, lambda: self._identity)
         self._jobs = Jobs(clock, lambda: self._identity)
         self._queries = QueryFeed(
-            engine, clock, overlay, self._links, self._images, proofs=proofs, jobs=self._jobs
+            engine,
+            clock,
+            overlay,
+            self._links,
+            self._images,
+            proofs=proofs,
+            volumes=self._volumes,
+            jobs=self._jobs,
         )
         self._health = EngineMonitor(
             engine,
@@ -166,6 +180,7 @@ class Agent:
         self._started = True
         self._tasks.spawn(self._health.run(), "engine")
         self._tasks.spawn(self._host.run(), "host")
+        self._tasks.spawn(self._volume_monitor.run(), "volumes")
         self._tasks.spawn(self._run_session(), "session")
 
     async def _run_session(self) -> None:
@@ -325,7 +340,12 @@ class Agent:
         description = with_format(self._host.added_to(self._health.description), NEWEST_FORMAT)
         description = with_credentials(description, self._credentials)
         engine_error = description.engine_error or self.disk_error
-        return msgspec.structs.replace(description, engine_error=engine_error, role_error=self._role_error)
+        return msgspec.structs.replace(
+            description,
+            engine_error=engine_error,
+            role_error=self._role_error,
+            volume_space=self._volume_monitor.space,
+        )
 
     @property
     def disk_error(self) -> str:

@@ -12,6 +12,7 @@ from pyswarm.agent.networks import JoinedNetworks
 from pyswarm.agent.secrets_configs import TaskFiles
 from pyswarm.agent.task_images import TaskImages
 from pyswarm.agent.taskdb import TaskJournal
+from pyswarm.agent.volumes.task_volumes import TaskVolumes
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import NodeDescription
 
@@ -25,6 +26,7 @@ class NodeContext(msgspec.Struct, frozen=True, kw_only=True):
     files: TaskFiles
     logs: LogFeed
     binds: BindSources
+    volumes: TaskVolumes
     journal: TaskJournal
     clock: Clock
     metrics: AgentMetrics

@@ -2,7 +2,7 @@
 whether its part of the data plane is in order, and having it listen to another manager or send an image there."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, TypeVar
 
 import grpc.aio
@@ -15,10 +15,10 @@ from pyswarm.agent.execsignals import send_signal
 from pyswarm.agent.images import SwarmImages
 from pyswarm.agent.jobs import Jobs
 from pyswarm.agent.leaderstreams import keep_listening
+from pyswarm.agent.volumes.host import HostVolumes
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.docker.image import with_tag
 from pyswarm.common.docker.image_content import declared_volumes
-from pyswarm.common.docker.labels import has_label
 from pyswarm.common.errors import InvalidArgument, PyswarmError, Unavailable
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
@@ -33,12 +33,11 @@ from pyswarm.common.types import (
     ImageOrder,
     ImageQuery,
     NetworkCheckQuery,
-    VolumeInfo,
     VolumePrune,
     VolumeQuery,
 )
 from pyswarm.common.types.operation import JobOrder
-from pyswarm.common.types.volume import is_anonymous
+from pyswarm.common.types.volume import VolumeResize
 from pyswarm.proto.errors import SessionInvalid, error_from_rpc
 from pyswarm.proto.v1 import nodequery_pb2 as pb
 from pyswarm.proto.v1 import nodequery_pb2_grpc
@@ -68,11 +67,13 @@ class QueryFeed:
         images: SwarmImages | None = None,
         *,
         proofs: Sequence[NodeProof] = (),
+        volumes: HostVolumes | None = None,
         jobs: Jobs | None = None,
     ) -> None:
         self._jobs = jobs
         self._engine = engine
         self._proofs = proofs
+        self._volumes = volumes
         self._overlay = overlay
         self._links = links
         self._images = images
@@ -84,6 +85,7 @@ class QueryFeed:
         self._kinds: dict[str, Callable[[bytes], Awaitable[bytes]]] = {
             "volume.list": self._list_volumes,
             "volume.inspect": self._list_volumes,
+            "volume.grow": self._grow_volume,
             "volume.remove": self._remove_volume,
             "volume.prune": self._prune_volumes,
             "node.proofs": self._show_proofs,
@@ -218,53 +220,27 @@ class QueryFeed:
     async def _show_proofs(self, _body: bytes) -> bytes:
         return msgspec.msgpack.encode(list(self._proofs))
 
+    @property
+    def _host_volumes(self) -> HostVolumes:
+        if self._volumes is None:
+            raise Unavailable("this node keeps no volumes")
+        return self._volumes
+
     async def _list_volumes(self, body: bytes) -> bytes:
-        query = _decoded(body, VolumeQuery)
-        return msgspec.msgpack.encode(await self._engine.volumes(query.name))
+        return msgspec.msgpack.encode(await self._host_volumes.all(_decoded(body, VolumeQuery).name))
+
+    async def _grow_volume(self, body: bytes) -> bytes:
+        order = _decoded(body, VolumeResize)
+        await self._host_volumes.grow(order.name, order.size_bytes)
+        return b""
 
     async def _remove_volume(self, body: bytes) -> bytes:
         query = _decoded(body, VolumeQuery)
-        await self._engine.remove_volume(query.name, force=query.force)
+        await self._host_volumes.remove(query.name, force=query.force)
         return b""
 
     async def _prune_volumes(self, body: bytes) -> bytes:
-        """Removes the volumes that no container uses, but for those that the cluster keeps."""
-        order = _decoded(body, VolumePrune)
-        sizes = await self._sizes()
-        gone: list[VolumeInfo] = []
-        for volume in await self._engine.volumes():
-            if not _is_covered(volume, order):
-                continue
-            try:
-                await self._engine.remove_volume(volume.name, force=False)
-            except PyswarmError as exc:
-                # A container has begun to use it since it was listed, or its driver refuses.
-                log.info("a volume was not pruned", volume=volume.name, reason=str(exc))
-                continue
-            gone.append(msgspec.structs.replace(volume, size_bytes=sizes.get(volume.name, 0)))
-        return msgspec.msgpack.encode(gone)
-
-    async def _sizes(self) -> Mapping[str, int]:
-        """The sizes of volumes, or none: they take long on a host with much data, and pruning can do without."""
-        try:
-            return await self._engine.volume_sizes()
-        except PyswarmError as exc:
-            log.info("the sizes of volumes are not known", reason=str(exc))
-            return {}
-
-
-def _is_covered(volume: VolumeInfo, order: VolumePrune) -> bool:
-    """Whether to prune a volume. As with the engine's prune, data that a driver or its options keep elsewhere
-    stays."""
-    return (
-        not volume.used_by
-        and volume.driver == "local"
-        and not volume.options
-        and volume.name not in order.keep
-        and (not order.anonymous or is_anonymous(volume.name, volume.labels))
-        and all(has_label(volume.labels, text) for text in order.labels)
-        and not any(has_label(volume.labels, text) for text in order.without)
-    )
+        return msgspec.msgpack.encode(await self._host_volumes.prune(_decoded(body, VolumePrune)))
 
 
 def _decoded(body: bytes, of: type[_Q]) -> _Q:

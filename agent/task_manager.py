@@ -225,13 +225,14 @@ class TaskManager(TaskDriver):
         filled = with_swarm_socket(expanded(task, context.describe()), context.swarm_socket)
         await context.binds.require(filled.spec.container_spec.mounts)
         mounts = await context.files.place(task, context.describe())
-        container = await context.engine.create(
-            filled,
-            context.networks.attachments(task),
-            egress=context.networks.needs_egress(task),
-            mounts=mounts,
-            image=providing.result(),
-        )
+        async with context.volumes.provided(filled) as with_volumes:
+            container = await context.engine.create(
+                with_volumes,
+                context.networks.attachments(task),
+                egress=context.networks.needs_egress(task),
+                mounts=mounts,
+                image=providing.result(),
+            )
         self._made, self._must_inspect = container, False
         self._enter(TaskState.READY, container)
 
@@ -261,6 +262,7 @@ class TaskManager(TaskDriver):
         if not container.started:  # else an agent started it that ended before it could store that
             # The files are gone if the host was restarted after the container was created.
             await self._context.files.place(self.task, self._context.describe())
+            await self._context.volumes.mount(self.task)
             self._starting = True
             try:
                 await self._context.engine.start(name)

@@ -20,6 +20,8 @@ from pyswarm.agent.task_images import TaskImages
 from pyswarm.agent.task_manager import TaskManager
 from pyswarm.agent.taskdb import Contents, DropNetwork, PutNetwork, PutTask, TaskJournal, TaskRecord
 from pyswarm.agent.transitions import may_be_outdated, stopped
+from pyswarm.agent.volumes.host import HostVolumes
+from pyswarm.agent.volumes.task_volumes import TaskVolumes
 from pyswarm.common.docker.secrets_configs import key_of
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
@@ -68,6 +70,7 @@ class Worker:
         reports: StatusReports,
         files: TaskFiles,
         logs: LogFeed,
+        volumes: HostVolumes,
         describe: Callable[[], NodeDescription],
         swarm_socket: str,
     ) -> None:
@@ -95,6 +98,7 @@ class Worker:
             files=files,
             logs=logs,
             binds=BindSources(),
+            volumes=TaskVolumes(engine, volumes),
             journal=journal,
             clock=clock,
             metrics=metrics,

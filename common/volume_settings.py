@@ -4,6 +4,7 @@ Each has one name: as an option of a mount (``volume-opt=size=10G``), in a stack
 of ``volume update`` and in the API. All of these follow from its row in ``SETTINGS``.
 """
 
+import re
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
@@ -19,6 +20,9 @@ BTRFS, XFS = "btrfs", "xfs"
 #: The smallest volume of each file system that can be made and grown.
 MIN_SIZE_BYTES = {BTRFS: 256 * MIB, XFS: 300 * MIB}
 MAX_SIZE_BYTES = 1024 * 1024 * GIB
+FILE_SYSTEM_PACKAGES = {BTRFS: "btrfs-progs", XFS: "xfsprogs"}
+#: The names that the engine accepts; each is a safe name for a directory.
+VOLUME_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}")
 
 
 class Setting(NamedTuple):

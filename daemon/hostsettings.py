@@ -1,5 +1,7 @@
 """The settings in this host's configuration that the parts of the daemon use. Pure."""
 
+from pathlib import Path
+
 import msgspec
 
 from pyswarm.agent.engine_monitor import ENGINE_TIMEOUT_S
@@ -20,6 +22,12 @@ class HostSettings(msgspec.Struct, frozen=True, kw_only=True):
     log_level: str = "info"
     mtu: int = 0
     dns: tuple[str, ...] = ()
+    volume_dir: str = ""
+    volume_floor_bytes: int | None = None
+
+    def volumes_for(self, data_dir: Path) -> Path:
+        """The directory of volumes and backups. It is outside ``data_dir``, which leaving and cleaning empty."""
+        return Path(self.volume_dir or f"{data_dir.absolute()}-volumes")
 
 
 class Defaults(msgspec.Struct, frozen=True, kw_only=True):

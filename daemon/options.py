@@ -17,6 +17,7 @@ import msgspec
 
 from pyswarm.agent.engine_monitor import ENGINE_TIMEOUT_S
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.sizes import parse_size
 from pyswarm.common.system.listener import DOCKER_GROUP
 from pyswarm.common.text import excerpt, is_number
 from pyswarm.common.version import VERSION
@@ -43,6 +44,10 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
 
     data_dir: str = "/var/lib/pyswarm"
     run_dir: str = "/run/pyswarm"
+    #: Empty: beside the data directory.
+    volume_dir: str = ""
+    #: None: it depends on the size of the disk.
+    volume_min_free: int | None = None
     engine: str = "unix:///var/run/docker.sock"
     engine_timeout: int = int(ENGINE_TIMEOUT_S)
     log_level: str = "info"
@@ -73,7 +78,12 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     def host_settings(self) -> HostSettings:
         """The settings that hold in whatever swarm this host is."""
         return HostSettings(
-            engine_timeout_s=self.engine_timeout, log_level=self.log_level, mtu=self.mtu, dns=self.dns
+            engine_timeout_s=self.engine_timeout,
+            log_level=self.log_level,
+            mtu=self.mtu,
+            dns=self.dns,
+            volume_dir=self.volume_dir,
+            volume_floor_bytes=self.volume_min_free,
         )
 
     @property
@@ -147,6 +157,13 @@ def _seconds(text: str) -> int:
     return int(text)
 
 
+def _size(text: str) -> int:
+    try:
+        return parse_size(text)
+    except ValueError:
+        raise ValueError("must be a size, such as 5G") from None
+
+
 def _name_server(text: str) -> str:
     try:
         return str(ipaddress.ip_address(text))
@@ -211,6 +228,10 @@ class _Option(NamedTuple):
 _OPTIONS = (
     _Option("data-dir", "FOLDER", _text, "state that survives a reboot"),
     _Option("run-dir", "FOLDER", _text, "sockets and pid files"),
+    _Option("volume-dir", "FOLDER", _text,
+            "volumes with a size, and backups; the data directory's path with -volumes added, if not given"),
+    _Option("volume-min-free", "BYTES", _size,
+            "space that they leave free on their disk; a tenth of it, from 1G to 10G, if not given"),
     _Option("engine", "URL", _text, "the Docker Engine"),
     _Option("engine-timeout", "SECONDS", _seconds,
             "how long the engine may be down before this host's tasks are rescheduled", number=True),

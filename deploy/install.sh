@@ -31,7 +31,7 @@ usage: deploy/install.sh [--with-packages] [--upgrade] [SOURCE]
 Installs pyswarm on this host, and starts its daemon where systemd runs.
 
   SOURCE           a clone's directory, a wheel, or a git repository's URL, also URL@BRANCH [the clone this is in]
-  --with-packages  install what is missing (Docker Engine, etcd, nftables, ...) with apt
+  --with-packages  install what is missing (Docker Engine, etcd, nftables, restic, ...) with apt
   --upgrade        replace the pyswarm that is installed; containers and the cluster go on
   --uninstall      leave the swarm, and remove pyswarm and all that it made on this host
   --force          with --uninstall: also where the host is a manager, and the swarm's state may be lost
@@ -64,6 +64,14 @@ missing_packages() {
   has setpriv || echo util-linux
   has python3 && python3 -c 'import ensurepip' 2>/dev/null || echo python3-venv
   ! is_url "$1" || has git || echo git
+}
+
+# The same for those that only volumes with a size, backups and moves need.
+missing_volume_packages() {
+  has mkfs.btrfs || echo btrfs-progs
+  has mkfs.xfs || echo xfsprogs
+  has restic || echo restic
+  has rsync || echo rsync
 }
 
 # While it is there, Debian's packages start no service.
@@ -106,7 +114,10 @@ install_packages() {
 
 need_packages() {
   local missing
-  mapfile -t missing < <(missing_packages "$1")
+  mapfile -t missing < <(
+    missing_packages "$1"
+    ! ((with_packages)) || missing_volume_packages
+  )
   ((${#missing[@]})) || return 0
   ((with_packages)) || fail "these Debian packages are missing: ${missing[*]}
 Add --with-packages to have them installed, or run

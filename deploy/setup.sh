@@ -6,7 +6,8 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 packages=(docker.io etcd-server etcd-client iproute2 nftables iptables busybox-static iperf3 tcpdump procps
-  util-linux e2fsprogs python3-venv docker-registry vagrant mmdebstrap openssl openssh-client openssh-server)
+  util-linux e2fsprogs python3-venv docker-registry vagrant mmdebstrap openssl openssh-client openssh-server
+  btrfs-progs xfsprogs restic rsync)
 case ${1:-} in
   python) packages=() ;;
   systemd) packages+=(dpkg-dev) ;;

@@ -1,6 +1,9 @@
 """Decides how much of a disk or a volume may be used. Pure."""
 
-from pyswarm.common.volume_settings import GIB
+from msgspec.structs import replace
+
+from pyswarm.common.types.node import VolumeSpace
+from pyswarm.common.volume_settings import GIB, MIB
 
 #: Above this part of its size, a volume is reported as nearly full.
 WARN_RATIO = 0.8
@@ -21,3 +24,10 @@ def is_nearly_full(used_bytes: int, size_bytes: int) -> bool:
 def has_room_for_snapshots(used_bytes: int, size_bytes: int) -> bool:
     """Whether a volume may have snapshots."""
     return used_bytes <= size_bytes * DROP_RATIO
+
+
+def is_news(space: VolumeSpace, reported: VolumeSpace | None) -> bool:
+    """Whether to report the node's space. Each report is stored, so small changes of the free space are not."""
+    if reported is None or replace(space, free_bytes=reported.free_bytes) != reported:
+        return True
+    return abs(space.free_bytes - reported.free_bytes) > max(reported.free_bytes // 20, 64 * MIB)

@@ -6,7 +6,6 @@ So whenever a daemon is killed, the volume exists with all its parts or not at a
 
 import asyncio
 import os
-import re
 import shutil
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -23,15 +22,15 @@ from pyswarm.agent.volumes.space import default_floor_bytes
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound, VolumeInUse
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.sizes import human_bytes
 from pyswarm.common.system.durable import rename_durably, write_durably
 from pyswarm.common.system.programs import ProgramFailed, require_program, run_program
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import timestamp
-from pyswarm.common.volume_settings import BTRFS, check_size
+from pyswarm.common.volume_settings import BTRFS, VOLUME_NAME, check_size
 
-#: The names that the engine accepts; each is a safe name for a directory.
-_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}")
+log = get_logger("agent")
 
 
 class VolumeDamaged(FailedPrecondition):
@@ -65,6 +64,8 @@ class VolumeStore:
         self._floor_bytes = floor_bytes
         self._locks = WeakValueDictionary[str, asyncio.Lock]()
         self._reserving = asyncio.Lock()
+        self._recovering = asyncio.Lock()
+        self._is_recovered = False
 
     @property
     def backups_dir(self) -> Path:
@@ -77,7 +78,7 @@ class VolumeStore:
 
     def paths(self, name: str) -> VolumePaths:
         """Where the volume's files are or would be. Raises InvalidArgument for a name that no volume can have."""
-        if not _NAME.fullmatch(name):
+        if not VOLUME_NAME.fullmatch(name):
             raise InvalidArgument(f'invalid volume name "{excerpt(name)}"')
         return VolumePaths(self.directory / "volumes" / name)
 
@@ -86,13 +87,13 @@ class VolumeStore:
     def names(self) -> list[str]:
         """The names of all volumes, including damaged and incomplete ones."""
         try:
-            return sorted(filter(_NAME.fullmatch, os.listdir(self.directory / "volumes")))
+            return sorted(filter(VOLUME_NAME.fullmatch, os.listdir(self.directory / "volumes")))
         except FileNotFoundError:
             return []
 
     def has(self, name: str) -> bool:
         """Whether there is anything of such a volume."""
-        return _NAME.fullmatch(name) is not None and self.paths(name).directory.exists()
+        return VOLUME_NAME.fullmatch(name) is not None and self.paths(name).directory.exists()
 
     def get(self, name: str) -> SizedVolume:
         """The volume's record. Raises NotFound and VolumeDamaged."""
@@ -145,6 +146,7 @@ class VolumeStore:
         paths, kind = self.paths(name), FILE_SYSTEMS[file_system]
         check_size(size_bytes, file_system)
         require_program(kind.make[0])
+        await self.recovered()
         if self.has(name):
             raise AlreadyExists(f"volume {name} exists on {os.uname().nodename}")
         volume = SizedVolume(
@@ -244,6 +246,7 @@ class VolumeStore:
         """Deletes the volume with its data, if it exists. Raises VolumeInUse."""
         if not self.has(name):
             return
+        await self.recovered()
         paths = self.paths(name)
         try:
             await loop.unmount(paths.image, paths.mount_point)
@@ -254,12 +257,15 @@ class VolumeStore:
             rename_durably(paths.directory, gone.directory)
             await _delete(gone)
 
-    async def remove_unfinished(self) -> None:
-        """Deletes what a killed daemon left of volumes that it was making or removing. Call it before any other
-        change."""
-        with _reported("unfinished volumes cannot be removed"):
-            for directory in self.directory.glob("tmp/*"):
-                await _delete(VolumePaths(directory))
+    async def recovered(self) -> None:
+        """Returns once that is deleted which a killed daemon left of volumes that it was making or removing."""
+        async with self._recovering:
+            for directory in () if self._is_recovered else list(self.directory.glob("tmp/*")):
+                try:
+                    await _delete(VolumePaths(directory))
+                except (OSError, FailedPrecondition) as exc:
+                    log.warning("an unfinished volume stays", directory=str(directory), reason=str(exc))
+            self._is_recovered = True
 
     def _temporary(self) -> Path:
         """An unused path in ``tmp``."""

@@ -1,6 +1,6 @@
 """What volume drivers do with their options. Pure."""
 
-from pyswarm.common.types.container import Driver
+from pyswarm.common.types.container import Driver, Mount
 
 #: File system types, as the driver ``local`` passes them to mount(8), that are not on a disk of the host.
 _NOT_OF_A_HOST = frozenset(
@@ -14,3 +14,9 @@ def lies_elsewhere(driver: Driver | None) -> bool:
     if driver is None:
         return False
     return driver.name not in ("", "local") or driver.options.get("type", "").lower() in _NOT_OF_A_HOST
+
+
+def local_options(mount: Mount) -> dict[str, str]:
+    """A mount's options for a volume of the driver ``local``; empty for any other mount."""
+    driver = mount.volume_options.driver_config if mount.volume_options is not None else None
+    return driver.options if mount.type == "volume" and driver is not None and driver.name in ("", "local") else {}

@@ -117,6 +117,19 @@ class HostRoute(Object, frozen=True):
 #: How many of its listening ports and routes a node reports at most: the lowest, and the widest. More are refused.
 MAX_LISTENING = 4096
 MAX_ROUTES = 128
+MAX_REPORTED_VOLUMES = 256
+
+
+class VolumeSpace(Object, frozen=True):
+    """What a node has for volumes with a size."""
+
+    #: Above the space that its disk keeps free. It is reported again when it has changed by a twentieth.
+    free_bytes: int = 0
+    #: Those that it has the programs for.
+    file_systems: tuple[str, ...] = ()
+    #: The bytes of its volumes, by name. They are not part of ``free_bytes``.
+    sizes: dict[str, int] = {}
+    nearly_full: tuple[str, ...] = ()
 
 
 class NodeDescription(Object, frozen=True):
@@ -139,6 +152,8 @@ class NodeDescription(Object, frozen=True):
     routes: tuple[HostRoute, ...] = ()
     #: The largest packet of a container that reaches other hosts without being split; 0 if not known.
     mtu: int = 0
+    #: Stored only once the swarm has other things of that format.
+    volume_space: Annotated[VolumeSpace | None, Since(3)] = None
 
 
 #: The message of a node that is down because the swarm was restored without it.

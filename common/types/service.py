@@ -339,6 +339,8 @@ class Service(Object, frozen=True):
     pull_auth: GivenAuth = GivenAuth()
     previous_pull_auth: GivenAuth = GivenAuth()
     spec_after: int = 0
+    #: The sources of the mounts whose options are settings for pyswarm: ``manager/volumes/managed.py``.
+    managed_volumes: Annotated[tuple[str, ...], Since(3)] = ()
 
     @property
     def has_new_build(self) -> bool:

@@ -8,6 +8,7 @@ from pyswarm.common.types.base import EPOCH, Object, Since, Version
 from pyswarm.common.types.container import Driver
 from pyswarm.common.types.node import GenericResource
 from pyswarm.common.types.service import PortConfig, RegistryAuth, TaskSpec
+from pyswarm.common.types.volume import TaskVolume
 
 
 class TaskState(StrEnum):
@@ -165,6 +166,8 @@ class Task(Object, frozen=True):
     image_key: Annotated[str, Since(3)] = ""
     #: In a stop-first update: the id of the slot's running task, which is stopped once this one is prepared.
     replaces: Annotated[str, Since(3)] = ""
+    #: Those of its volumes that have a ``uid``, as they were when the task was placed.
+    volumes: Annotated[tuple[TaskVolume, ...], Since(3)] = ()
 
     @property
     def is_wanted(self) -> bool:

@@ -65,6 +65,15 @@ class Volume(Object, frozen=True):
     has_data: Annotated[bool, Since(3)] = False
 
 
+class TaskVolume(Object, frozen=True):
+    """What an agent needs to know of a stored volume that a task mounts."""
+
+    name: str = ""
+    size_bytes: int = 0
+    file_system: str = "btrfs"
+    has_data: bool = False
+
+
 class VolumeUsage(Object, frozen=True):
     """How full a volume with a size is. Snapshots and the file system's own structures count as used."""
 

@@ -58,6 +58,11 @@ def _configuration(facts: Facts) -> Iterator[Problem]:
 def _programs(facts: Facts) -> Iterator[Problem]:
     for program, package in facts.missing_programs:
         yield _broken(f"{program} is not installed: run 'apt-get install {package}'")
+    if packages := facts.missing_volume_packages:
+        yield _warning(
+            "volumes with a size, backups and moves need programs that are not installed: "
+            f"run 'apt-get install {' '.join(packages)}'"
+        )
     for feature in facts.missing_features:
         yield _broken(f"this kernel has no {feature}: use a distribution's own kernel, with all its modules")
 

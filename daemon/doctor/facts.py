@@ -68,6 +68,8 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     hostname: str = "h1"
     config_error: str = ""
     missing_programs: tuple[tuple[str, str], ...] = ()
+    #: The Debian packages that only volumes with a size, backups and moves need.
+    missing_volume_packages: tuple[str, ...] = ()
     missing_features: tuple[str, ...] = ()
     engine: EngineFacts = EngineFacts()
     daemon_runs: bool = True

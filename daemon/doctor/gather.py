@@ -19,6 +19,7 @@ from pyswarm.agent.hostfacts import routes_now
 from pyswarm.common.docker.engine_settings import engine_settings
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PyswarmError
 from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.common.system.programs import PACKAGES, find_program
 from pyswarm.common.types import ENGINE_NETWORKS
 from pyswarm.daemon.addresses import choose_advertise_addr, host_addresses, port_of
 from pyswarm.daemon.doctor.facts import DiskSpace, EngineFacts, Facts
@@ -66,6 +67,7 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> F
         hostname=socket.gethostname(),
         config_error=config_error,
         missing_programs=tuple(preflight.missing_programs(manager=membership is None or _manages(membership))),
+        missing_volume_packages=tuple(dict.fromkeys(p for name, p in PACKAGES.items() if not find_program(name))),
         missing_features=tuple(await asyncio.to_thread(lambda: list(missing_features()))),
         engine=engine,
         daemon_runs=bool(daemon_pid),

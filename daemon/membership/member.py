@@ -7,6 +7,7 @@ from prometheus_client import CollectorRegistry
 
 from pyswarm.agent.agent import Agent
 from pyswarm.agent.engine import DockerEngine
+from pyswarm.agent.volumes.store import VolumeStore
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.tls import TLSIdentity
@@ -77,6 +78,7 @@ class MemberServices:
             engine_timeout_s=settings.engine_timeout_s,
             mtu=settings.mtu,
             overlay=self.overlay,
+            volumes=VolumeStore(settings.volumes_for(folders.data), clock, settings.volume_floor_bytes),
             data_dir=str(folders.agent),
             run_dir=str(folders.run),
             swarm_socket=str(folders.containers_socket),

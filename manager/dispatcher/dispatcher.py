@@ -49,6 +49,7 @@ from pyswarm.manager.dispatcher.withdrawals import Withdrawals
 from pyswarm.manager.leading.leadership import RaftLeadership, not_leader
 from pyswarm.manager.state import Store, Transaction
 from pyswarm.manager.state.requester import acting_for
+from pyswarm.manager.volumes.managed import MANAGED_FORMAT
 from pyswarm.proto.errors import SessionInvalid
 from pyswarm.proto.v1 import dispatcher_pb2 as pb
 
@@ -179,7 +180,8 @@ class Dispatcher:
     ) -> AgentSession:
         self._require_active()
         node_id = caller.node_id
-        given = decode_description(description)
+        whole = decode_description(description)
+        given = self._storable(whole)
         if underlay_addr:
             check_underlay_addr(underlay_addr)
         if self._store.view.nodes.get(node_id) is None:
@@ -208,6 +210,7 @@ class Dispatcher:
         if old is not None:
             old.end(None)
         session = self._sessions[node_id] = AgentSession(node_id, is_locked=caller.is_locked)
+        session.withheld = whole if whole != given else None
         self._withdrawals.opened(node_id)
         self._heard(node_id)
         self._count()
@@ -220,15 +223,24 @@ class Dispatcher:
         self._heartbeats.inc()
         if description:
             await self._describe(session, decode_description(description))
+        elif session.withheld is not None and self._store.format >= MANAGED_FORMAT:
+            await self._describe(session, session.withheld)
         return self._period_s()
 
-    async def _describe(self, session: AgentSession, given: NodeDescription) -> None:
+    def _storable(self, given: NodeDescription) -> NodeDescription:
+        """The description without what would raise the store's format, and so keep earlier managers out."""
+        return given if self._store.format >= MANAGED_FORMAT else replace(given, volume_space=None)
+
+    async def _describe(self, session: AgentSession, whole: NodeDescription) -> None:
+        given = self._storable(whole)
+
         def build(tx: Transaction) -> None:
             node = tx.view.nodes.get(session.node_id)
             if node is not None:
                 tx.update(described(node, given, tx.now, is_locked=session.is_locked))
 
         await self._store.update(build, reason="node description")
+        session.withheld = whole if whole != given else None
 
     async def assignments(self, node_id: str, session_id: str) -> AsyncGenerator[pb.AssignmentsMessage, None]:
         """Yields the complete set, then changes, each numbered; ends when the session does."""

@@ -5,6 +5,7 @@ import asyncio
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.types import NodeDescription
 from pyswarm.manager.dispatcher.assignments import AssignmentSet
 from pyswarm.manager.dispatcher.batching import BatchTrigger
 
@@ -37,6 +38,8 @@ class AgentSession:
         self.node_id = node_id
         #: Whether the manager on the node is locked.
         self.is_locked = is_locked
+        #: The node's description, while the store cannot take all of it.
+        self.withheld: NodeDescription | None = None
         #: Set when the session message may differ from the last one sent, and at the end.
         self.message_ready = asyncio.Event()
         self.feed: Feed | None = None

@@ -17,12 +17,14 @@ from pyswarm.common.types import Task, TaskState, TaskStatus
 from pyswarm.manager.dispatcher.batching import BatchTrigger
 from pyswarm.manager.dispatcher.macs import networks_with
 from pyswarm.manager.state import MAX_CHANGES, Store, Transaction
-from pyswarm.manager.volumes import release_rejected
+from pyswarm.manager.volumes import note_created, release_rejected
 
 #: Statuses that cannot be stored, and why.
 Refused = dict[str, PyswarmError]
 
 log = get_logger("dispatcher")
+
+_HAS_CONTAINER = (TaskState.READY, TaskState.STARTING, TaskState.RUNNING, TaskState.COMPLETE, TaskState.FAILED)
 
 
 class StatusReport(msgspec.Struct, frozen=True):
@@ -126,6 +128,8 @@ class StatusWriter:
                 tx.update(replace(task, status=status, networks=networks))
                 if status.state is TaskState.REJECTED:
                     release_rejected(tx, task)
+                elif status.state in _HAS_CONTAINER:
+                    note_created(tx, task)
 
         try:
             await self._store.update(build, reason="task status")

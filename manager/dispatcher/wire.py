@@ -22,7 +22,15 @@ from pyswarm.common.types import (
     TaskState,
     TaskStatus,
 )
-from pyswarm.common.types.node import MAX_LISTENING, MAX_ROUTES, GenericResource, PluginDescription
+from pyswarm.common.types.node import (
+    MAX_LISTENING,
+    MAX_REPORTED_VOLUMES,
+    MAX_ROUTES,
+    GenericResource,
+    PluginDescription,
+    VolumeSpace,
+)
+from pyswarm.common.volume_settings import FILE_SYSTEM_PACKAGES, VOLUME_NAME
 from pyswarm.manager.allocator.attachments import AttachmentWish
 from pyswarm.manager.allocator.subnets import MAX_MTU, MIN_MTU, SHORTEST_PREFIX
 from pyswarm.manager.dispatcher.assignments import AssignmentChange
@@ -118,7 +126,19 @@ def decode_description(data: bytes) -> NodeDescription:
         role_error=one_line(given.role_error, MAX_TEXT_CHARS),
         routes=_routes(given.routes),
         mtu=given.mtu if MIN_MTU <= given.mtu <= MAX_MTU else 0,
+        volume_space=_volume_space(given.volume_space) if given.volume_space is not None else None,
     )
+
+
+def _volume_space(space: VolumeSpace) -> VolumeSpace:
+    names = (*space.sizes, *space.nearly_full)
+    if (
+        max(len(space.sizes), len(space.nearly_full)) > MAX_REPORTED_VOLUMES
+        or not all(0 <= size < 2**63 for size in (space.free_bytes, *space.sizes.values()))
+        or not all(map(VOLUME_NAME.fullmatch, names))
+    ):
+        raise InvalidArgument("the node's description has impossible volumes")
+    return replace(space, file_systems=tuple(name for name in FILE_SYSTEM_PACKAGES if name in space.file_systems))
 
 
 def _listening(ports: tuple[str, ...]) -> tuple[str, ...]:

@@ -7,6 +7,7 @@ from pyswarm.common.docker.architecture import architecture
 from pyswarm.common.node_formats import read_by
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Platform
 from pyswarm.common.types.cluster import Policy
+from pyswarm.common.volume_settings import FILE_SYSTEM_PACKAGES
 from pyswarm.manager.scheduler import constraints
 from pyswarm.manager.scheduler.nodes import NodeLoad
 from pyswarm.manager.scheduler.requirements import TaskRequirements
@@ -215,6 +216,47 @@ class VolumesFilter(Filter):
         return f"the volume data is on another node on {count(nodes)}"
 
 
+class FileSystemFilter(Filter):
+    """The node has the programs that make the file systems of the task's new volumes."""
+
+    name = "file systems"
+
+    @property
+    def applies(self) -> bool:
+        return bool(self.requirements.new_volumes)
+
+    def check(self, load: NodeLoad) -> bool:
+        space = load.node.description.volume_space
+        return space is None or all(v.file_system in space.file_systems for v in self.requirements.new_volumes)
+
+    def explain(self, nodes: int) -> str:
+        return f"{self.packages} not installed on {count(nodes)}"
+
+    @property
+    def packages(self) -> str:
+        """The packages that the task needs."""
+        return " or ".join(sorted({FILE_SYSTEM_PACKAGES[v.file_system] for v in self.requirements.new_volumes}))
+
+
+class VolumeSpaceFilter(Filter):
+    """The node has the task's new volumes already, or the space for them. One that has not reported its space yet
+    passes, and rejects the task itself if need be."""
+
+    name = "volume space"
+    changes_with_load = True
+
+    @property
+    def applies(self) -> bool:
+        return bool(self.requirements.new_volumes)
+
+    def check(self, load: NodeLoad) -> bool:
+        left = load.free_for_volumes(self.requirements.new_volumes)
+        return left is None or left >= 0 or left == load.free_for_volumes()
+
+    def explain(self, nodes: int) -> str:
+        return f"insufficient disk space for volumes on {count(nodes)}"
+
+
 class PolicyFilter(Filter):
     """The swarm's present policy allows the node to run what the task asks for."""
 
@@ -257,6 +299,7 @@ class NodeFilters:
                 MaxReplicasFilter(requirements),
             ),
             *(VolumesFilter(requirements), PolicyFilter(requirements, policy)),
+            *(FileSystemFilter(requirements), VolumeSpaceFilter(requirements)),
         )
         self.in_order = tuple(f for f in every if f.applies)
         self._with_load = tuple(f for f in self.in_order if f.changes_with_load)

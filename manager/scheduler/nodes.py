@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.types import Node, Resources, Task, TaskState
 from pyswarm.common.types.node import GenericResource
+from pyswarm.common.types.volume import TaskVolume
 from pyswarm.manager.scheduler.failures import Failures
 from pyswarm.manager.scheduler.generic import GenericStock
 from pyswarm.manager.scheduler.requirements import host_ports
@@ -23,7 +24,17 @@ Rank = tuple[int, int, str]
 class NodeLoad:
     """A node, what is free on it, and how many tasks are to run there."""
 
-    __slots__ = ("by_service", "generic", "host_ports", "id", "node", "reserved_cpus", "reserved_memory", "tasks")
+    __slots__ = (
+        "by_service",
+        "generic",
+        "host_ports",
+        "id",
+        "node",
+        "reserved_cpus",
+        "reserved_memory",
+        "tasks",
+        "volumes",
+    )
 
     def __init__(self, node: Node) -> None:
         #: The node's id, copied: ranking reads thousands of them, and few of the nodes are in the processor's
@@ -37,6 +48,8 @@ class NodeLoad:
         self.generic = GenericStock()
         self.reserved_cpus = 0
         self.reserved_memory = 0
+        #: By task, the volumes that may not exist yet.
+        self.volumes: dict[str, tuple[TaskVolume, ...]] = {}
 
     def rank(self, service_id: str) -> Rank:
         """The node's rank for a task of a service; the lowest is taken. No two nodes have the same rank.
@@ -53,6 +66,16 @@ class NodeLoad:
             nano_cpus=total.nano_cpus - self.reserved_cpus,
             memory_bytes=total.memory_bytes - self.reserved_memory,
         )
+
+    def free_for_volumes(self, wanted: Iterable[TaskVolume] = ()) -> int | None:
+        """The bytes that are left once the volumes of its tasks and the ``wanted`` ones exist; None if the node
+        has not reported its space."""
+        space = self.node.description.volume_space
+        if space is None:
+            return None
+        volumes = (*wanted, *(volume for volumes in self.volumes.values() for volume in volumes))
+        new = {v.name: v.size_bytes for v in volumes if not v.has_data and v.name not in space.sizes}
+        return space.free_bytes - sum(new.values())
 
     def free_generic(self, kind: str) -> int:
         """How many of a kind of generic resource no task has."""
@@ -76,6 +99,10 @@ class NodeLoad:
         self.reserved_memory += sign * reserved.memory_bytes
         if task.generic_resources:
             self.generic.add(task.generic_resources, sign)
+        if sign < 0:
+            self.volumes.pop(task.id, None)
+        elif task.volumes:
+            self.volumes[task.id] = task.volumes
         for key in host_ports(task):
             self.host_ports[key] += sign
         if task.is_wanted:

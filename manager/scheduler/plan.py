@@ -24,6 +24,7 @@ from pyswarm.manager.scheduler.nodes import ClusterLoad, NodeLoad
 from pyswarm.manager.scheduler.requirements import TaskRequirements, requirements_of
 from pyswarm.manager.scheduler.spread import levels_of
 from pyswarm.manager.volumes.index import VolumeIndex
+from pyswarm.manager.volumes.managed import MANAGED_FORMAT
 
 
 class Snapshot:
@@ -48,8 +49,13 @@ class Snapshot:
         self.visible = visible
 
     def requirements_of(self, task: Task, data_nodes: frozenset[str] | None = None) -> TaskRequirements:
-        """What a task asks for, which depends on whether its secrets and configs are templates."""
-        return requirements_of(task, data_nodes, self.templated)
+        """What a task asks for, which depends on whether its secrets and configs are templates, and on
+        whether its volumes exist."""
+        found = requirements_of(task, data_nodes, self.templated)
+        if not self.volumes.has_settings(task):
+            return found
+        newest = max(found.format, MANAGED_FORMAT)
+        return msgspec.structs.replace(found, format=newest, new_volumes=self.volumes.to_create(task))
 
     def use_policy(self, policy: Policy) -> bool:
         """Sets the swarm's policy; returns whether it changed."""
@@ -61,6 +67,8 @@ class Snapshot:
 
     def place(self, task: Task, node_id: str, claimed: tuple[GenericResource, ...] = ()) -> None:
         """Counts a task that is about to be assigned to a node, with the generic resources it is given."""
+        if volumes := self.volumes.to_create(task):
+            task = msgspec.structs.replace(task, volumes=volumes)
         self.cluster.place(task, node_id, claimed)
         self.volumes.place(task, node_id)
 
@@ -107,7 +115,9 @@ def plan_placements(waiting: Iterable[Task], snapshot: Snapshot, now_s: float) -
         owner = task.service_id or task.id
         # The swarm's log driver may have changed between two tasks of one spec.
         logs = task.log_driver.name if task.log_driver is not None else ""
-        groups = kinds.setdefault((owner, task.spec_version, task.ports, logs), [])
+        groups = kinds.setdefault(
+            (owner, task.spec_version, task.ports, logs, snapshot.volumes.to_create(task)), []
+        )
         group = next((tasks for tasks in groups if _is_alike(tasks[0].spec, task.spec)), None)
         if group is None:
             groups.append([task])

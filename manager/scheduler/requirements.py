@@ -14,6 +14,7 @@ from pyswarm.common.policy import permissions_of
 from pyswarm.common.types import Platform, Task
 from pyswarm.common.types.container import Driver, HostOptions, Privileges
 from pyswarm.common.types.service import TaskSpec
+from pyswarm.common.types.volume import TaskVolume
 
 _NO_OPTIONS, _NO_PRIVILEGES = HostOptions(), Privileges()
 #: Drivers every engine has without a plugin.
@@ -41,6 +42,8 @@ class TaskRequirements(msgspec.Struct, frozen=True):
     format: int = 1
     #: The nodes that have the data of its volumes; None when it may go to any node.
     data_nodes: frozenset[str] | None = None
+    #: The volumes with a size that the node has to create unless it has them.
+    new_volumes: tuple[TaskVolume, ...] = ()
 
     def of_no_service(self) -> "TaskRequirements":
         """The same for a service that has no task yet."""

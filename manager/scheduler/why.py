@@ -2,11 +2,13 @@
 
 from collections.abc import Callable, Iterable, Sequence
 
+from pyswarm.common.sizes import human_bytes
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Rejection, Task, TaskDiagnosis, TaskState
 from pyswarm.manager.scheduler.filters import (
     AgentFilter,
     ConstraintFilter,
     EngineFilter,
+    FileSystemFilter,
     Filter,
     HostPortFilter,
     MaxReplicasFilter,
@@ -17,6 +19,7 @@ from pyswarm.manager.scheduler.filters import (
     ReadyFilter,
     ResourceFilter,
     VolumesFilter,
+    VolumeSpaceFilter,
     count,
     explain,
 )
@@ -253,6 +256,20 @@ def _volumes_hint(condition: Filter, _: Sequence[NodeLoad], snapshot: Snapshot) 
     return f"the data is on {_list([f'{_name(node)} ({_state(node)})' for node in held])}"
 
 
+def _file_system_hint(condition: Filter, nodes: Sequence[NodeLoad], _: Snapshot) -> str:
+    assert isinstance(condition, FileSystemFilter)  # noqa: S101 - its own hint
+    return f"install the package {condition.packages} on {_list([_name(load.node) for load in nodes])}"
+
+
+def _volume_space_hint(condition: Filter, nodes: Sequence[NodeLoad], _: Snapshot) -> str:
+    needed = sum(volume.size_bytes for volume in condition.requirements.new_volumes)
+    free, name = max((max(load.free_for_volumes() or 0, 0), _name(load.node)) for load in nodes)
+    return (
+        f"its volumes need {human_bytes(needed)}, and the most free is {human_bytes(free)} on {name}: "
+        "choose a smaller size, or free some space"
+    )
+
+
 def _policy_hint(condition: Filter, _: Sequence[NodeLoad], __: Snapshot) -> str:
     assert isinstance(condition, PolicyFilter)  # noqa: S101 - its own hint
     if condition.forbidden:
@@ -277,4 +294,6 @@ _HINTS: dict[type[Filter], Callable[[Filter, Sequence[NodeLoad], Snapshot], str]
     MaxReplicasFilter: _max_hint,
     VolumesFilter: _volumes_hint,
     PolicyFilter: _policy_hint,
+    FileSystemFilter: _file_system_hint,
+    VolumeSpaceFilter: _volume_space_hint,
 }

@@ -117,7 +117,7 @@ def kind_of(obj: Stored) -> str:
 def encode_object(obj: Stored) -> msgspec.Raw:
     """Encodes an object as it stands in entries and snapshots."""
     data = _encoder.encode(obj)
-    if isinstance(obj, Cluster) and data[0] == _LONG_MAP and data[1:3] < b"\x00\x10":
+    if isinstance(obj, Cluster | Service) and data[0] == _LONG_MAP and data[1:3] < b"\x00\x10":
         # msgspec chooses the header by the number of fields that the type has, which was smaller in the first
         # release. What has the same content has the same bytes.
         data = bytes([_SHORT_MAP | data[2]]) + data[3:]

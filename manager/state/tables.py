@@ -346,7 +346,9 @@ class LiveTaskTable(LiveTable[Task], TaskTable):
         """
         if obj.spec is not self._seen_spec:
             self._seen_spec, self._seen_format = obj.spec, format_of(obj.spec)
-        return max(self._seen_format, format_of(obj.status), 3 if obj.image_key or obj.replaces else 1)
+        return max(
+            self._seen_format, format_of(obj.status), 3 if obj.image_key or obj.replaces or obj.volumes else 1
+        )
 
 
 class LiveServiceTable(LiveTable[Service], ServiceTable):

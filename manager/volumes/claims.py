@@ -9,9 +9,10 @@ later service of the same name prefers these nodes.
 from msgspec.structs import replace
 
 from pyswarm.common.types import Service, Task, Volume, VolumeClaim
-from pyswarm.common.types.volume import RemovedNode
+from pyswarm.common.types.volume import RemovedNode, TaskVolume
 from pyswarm.manager.state import Transaction, View
 from pyswarm.manager.state.taskhistory import given_up
+from pyswarm.manager.volumes.managed import managed_volumes, with_mount_settings
 from pyswarm.manager.volumes.mounts import claim_of, follows, named_volumes, volume_id
 from pyswarm.manager.volumes.stranded import is_gone
 
@@ -61,6 +62,43 @@ def keep(tx: Transaction, task: Task, node_id: str) -> None:
     """Records where a task's slot keeps its data, in the transaction that places the task on ``node_id``."""
     for volume in claims_for(tx.view, task, node_id):
         _put(tx, volume)
+    if task.service_id and task.spec.container_spec.mounts:
+        _pass_settings(tx, task, node_id)
+
+
+def _pass_settings(tx: Transaction, task: Task, node_id: str) -> None:
+    """Gives the task's volumes the settings of its mounts, and the task what its agent needs to know of them."""
+    service = tx.view.services.get(task.service_id)
+    managed = {spec.name: spec for spec in managed_volumes(task, service.managed_volumes if service else ())}
+    known = []
+    for spec in named_volumes(task):
+        volume = stored = tx.view.volumes.find(volume_id(node_id, spec.name))
+        if spec.name in managed:
+            volume = with_mount_settings(volume, managed[spec.name])
+            volume = replace(volume, uid=volume.uid or volume_id(task.id, spec.name))
+        if volume != stored:
+            tx.update(volume)
+        if volume.uid or volume.has_data:
+            known.append(_for_task(volume))
+    if known:
+        tx.update(replace(task, volumes=tuple(known)))
+
+
+def _for_task(volume: Volume) -> TaskVolume:
+    return TaskVolume(
+        name=volume.spec.name,
+        size_bytes=volume.settings.size_bytes,
+        file_system=volume.settings.file_system,
+        has_data=volume.has_data,
+    )
+
+
+def note_created(tx: Transaction, task: Task) -> None:
+    """Records that the volumes of a task exist, as its container does."""
+    for given in task.volumes:
+        volume = tx.view.volumes.get(volume_id(task.node_id, given.name))
+        if volume is not None and not volume.has_data:
+            tx.update(replace(volume, has_data=True))
 
 
 def _put(tx: Transaction, volume: Volume) -> None:
@@ -99,6 +137,8 @@ def move_claims(tx: Transaction, volume: Volume, node_id: str) -> None:
         tx.delete(volume)
     object_id = volume_id(node_id, name)
     target = tx.view.volumes.get(object_id) or Volume(id=object_id, spec=volume.spec, node_id=node_id)
+    if volume.uid and not target.uid and not staying:
+        target = replace(target, uid=volume.uid, settings=volume.settings, has_data=volume.has_data)
     kept = (other for other in target.claims if not any(_same_slot(other, claim) for claim in moved))
     _put(tx, replace(target, claims=(*kept, *moved)))
 
@@ -149,7 +189,7 @@ def release_volume(tx: Transaction, node_id: str, name: str) -> None:
         return
     kept = tuple(c for c in volume.claims if _is_used(tx.view, c, node_id))
     if kept:
-        tx.update(replace(volume, claims=kept))
+        tx.update(replace(volume, claims=kept, has_data=False))
     else:
         tx.delete(volume)
 
@@ -167,10 +207,10 @@ def give_up_volume(tx: Transaction, node_id: str, name: str) -> None:
 
 def release_rejected(tx: Transaction, task: Task) -> None:
     """Gives up the claims that were made for a rejected task. Its container never ran, so these volumes have no
-    data, and may not even exist."""
+    data unless that is known, and may not even exist."""
     for spec in named_volumes(task):
         volume = tx.view.volumes.get(volume_id(task.node_id, spec.name))
-        if volume is None or all(claim.first_task != task.id for claim in volume.claims):
+        if volume is None or volume.has_data or all(claim.first_task != task.id for claim in volume.claims):
             continue
         kept = tuple(c for c in volume.claims if c.first_task != task.id or _is_used(tx.view, c, task.node_id))
         if kept:

@@ -4,6 +4,8 @@ from collections.abc import Callable, Iterable
 from typing import TypeVar
 
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Service, Task, Volume
+from pyswarm.common.types.volume import TaskVolume
+from pyswarm.manager.volumes.managed import as_requested, managed_volumes
 from pyswarm.manager.volumes.mounts import follows, named_volumes
 
 K = TypeVar("K")
@@ -29,6 +31,8 @@ class VolumeIndex:
         self._remembered: dict[_SlotKey, dict[str, None]] = {}
         #: The services whose tasks do not follow their data.
         self._free: set[str] = set()
+        #: The ``managed_volumes`` of the services that have any.
+        self._managed: dict[str, tuple[str, ...]] = {}
         self._services = {service.id for service in services}
         for volume in volumes:
             self.observe_volume(None, volume)
@@ -64,6 +68,10 @@ class VolumeIndex:
             (self._services.discard if service is None else self._services.add)(service_id)
             for volume in volumes:
                 self._offer(volume)
+        if service is not None and service.managed_volumes:
+            self._managed[service_id] = service.managed_volumes
+        else:
+            self._managed.pop(service_id, None)
         if service is None or follows(service.spec.pyswarm):
             self._free.discard(service_id)
         else:
@@ -96,6 +104,18 @@ class VolumeIndex:
             volume = self._volumes.get((spec.name, node_id))
             if volume is not None:
                 self._offer(volume)
+
+    def has_settings(self, task: Task) -> bool:
+        """Whether the task's agent has to know the settings of volumes."""
+        return task.service_id in self._managed and bool(managed_volumes(task, self._managed[task.service_id]))
+
+    def to_create(self, task: Task) -> tuple[TaskVolume, ...]:
+        """The task's volumes with a size in which its slot has no data yet."""
+        if task.service_id not in self._managed:
+            return ()
+        held = {name for name, _ in self._locations(task)}
+        wanted = map(as_requested, managed_volumes(task, self._managed[task.service_id]))
+        return tuple(volume for volume in wanted if volume.size_bytes and volume.name not in held)
 
     def nodes_for(self, task: Task) -> frozenset[str] | None:
         """The node that has the data of the task's slot; an empty set if its volumes are on several nodes; None if

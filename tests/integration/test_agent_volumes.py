@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Iterator
 import msgspec
 import pytest
 from support.dockerd import Dockerd, real_engine
+from support.sized_volumes import plain_volumes
 
 from pyswarm.agent.engine import DockerEngine, EngineUnavailable
 from pyswarm.agent.queries import QueryFeed
@@ -59,7 +60,7 @@ async def test_pruning_reports_the_sizes_of_the_removed_volumes(engine: DockerEn
             "run", "--rm", "-v", f"{name}:/v", "busybox:latest", "sh", "-c", "head -c 4096 /dev/zero >/v/f"
         )
     anonymous = dockerd.docker("volume", "create")
-    feed = QueryFeed(engine, SystemClock())
+    feed = QueryFeed(engine, SystemClock(), volumes=plain_volumes(engine))
 
     async def prune(**order: object) -> dict[str, int]:
         body = msgspec.msgpack.encode(VolumePrune(keep=("kept",), **order))  # type: ignore[arg-type]

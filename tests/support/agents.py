@@ -11,6 +11,7 @@ from prometheus_client import CollectorRegistry
 from pyswarm.agent.agent import Agent
 from pyswarm.agent.engine import Engine
 from pyswarm.agent.secrets_configs import MemoryDirectories
+from pyswarm.agent.volumes.store import VolumeStore
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock, SystemClock
@@ -228,6 +229,7 @@ def an_agent(
         managers=managers,
         engine=engine,
         overlay=overlay or RememberingOverlay(),
+        volumes=VolumeStore(folder / "volumes", clock or SystemClock(), floor_bytes=0),
         data_dir=str(folder),
         run_dir=str(folder / "run"),
         swarm_socket=str(folder / "run" / "docker.sock"),

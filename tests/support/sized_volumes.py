@@ -4,8 +4,12 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from pyswarm.agent.engine import Engine
+from pyswarm.agent.volumes.host import HostVolumes
 from pyswarm.agent.volumes.store import VolumeStore
 from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.types import ContainerSpec, ReplicatedMode, ServiceMode, ServiceSpec, TaskSpec
+from pyswarm.common.types.container import Driver, Mount, VolumeOptions
 from support.env import require_binary, require_root
 
 
@@ -19,6 +23,22 @@ async def volume_store(directory: Path) -> AsyncIterator[VolumeStore]:
     try:
         yield store
     finally:
-        await store.remove_unfinished()
+        await VolumeStore(directory, SystemClock()).recovered()
         for name in store.names():
             await store.remove(name)
+
+
+def plain_volumes(engine: Engine) -> HostVolumes:
+    """The volumes of an engine, on a host that has none with a size."""
+    return HostVolumes(engine, VolumeStore(Path("/proc/no-volumes"), SystemClock()))
+
+
+def sized_spec(name: str, replicas: int = 1, source: str = "data", **options: str) -> ServiceSpec:
+    """A service that mounts a volume with these options at /data."""
+    volume = VolumeOptions(driver_config=Driver(options=options))
+    mount = Mount(type="volume", source=source, target="/data", volume_options=volume)
+    return ServiceSpec(
+        name=name,
+        mode=ServiceMode(replicated=ReplicatedMode(replicas=replicas)),
+        task_template=TaskSpec(container_spec=ContainerSpec(image="busybox:latest", mounts=(mount,))),
+    )

@@ -15,6 +15,7 @@ from pyswarm.common.types import (
 from support.fake_engine import FakeEngine
 from support.feed_hosts import FeedHost, all_ready
 from support.managers import TestCluster, eventually, running_cluster
+from support.sized_volumes import plain_volumes
 
 SERVICE = "s" * 25
 
@@ -24,7 +25,7 @@ class Host(FeedHost):
 
     def __init__(self, identity: TLSIdentity) -> None:
         self.engine = FakeEngine()
-        super().__init__(identity, QueryFeed(self.engine, SystemClock()))
+        super().__init__(identity, QueryFeed(self.engine, SystemClock(), volumes=plain_volumes(self.engine)))
 
     def has(self, *names: str, **fields: Any) -> None:
         for name in names:

@@ -26,6 +26,7 @@ from support.agents import RememberingOverlay
 from support.deadline import Deadline
 from support.fake_engine import FakeEngine
 from support.fake_folders import FakeFolders
+from support.sized_volumes import plain_volumes
 from support.virtual_clock import VirtualClock
 
 S = TaskState
@@ -68,6 +69,7 @@ class WorkerBench:
             reports=self.reports,
             files=TaskFiles(folders, self._tasks),
             logs=self.logs,
+            volumes=plain_volumes(engine),
             describe=lambda: msgspec.structs.replace(self.health.description, routes=self.routes),
             swarm_socket=SWARM_SOCKET,
         )

@@ -148,7 +148,17 @@ class VirtualMachine(Host):
     @classmethod
     def make_folder(cls) -> None:
         # To unpack the last three takes an emulated processor a quarter of an hour.
-        packages = ("udev", "kmod", "etcd-server", "nftables", "python3-venv")
+        packages = (
+            "udev",
+            "kmod",
+            "etcd-server",
+            "nftables",
+            "python3-venv",
+            "btrfs-progs",
+            "xfsprogs",
+            "restic",
+            "rsync",
+        )
         run(str(HERE / "root.sh"), str(cls.folder), *packages)
         run(str(HERE / "disk.sh"), str(cls.folder))
 

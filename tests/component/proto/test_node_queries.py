@@ -8,6 +8,7 @@ import msgspec
 import pytest
 from support.fake_engine import FakeEngine
 from support.managers import TestCluster, eventually
+from support.sized_volumes import plain_volumes
 from support.volume_hosts import Host, running
 
 from pyswarm.agent import queries
@@ -126,7 +127,8 @@ async def test_waiting_callers_get_an_error_when_leadership_ends() -> None:
 
 
 async def test_a_node_refuses_questions_that_it_does_not_know() -> None:
-    feed = QueryFeed(FakeEngine(), SystemClock())
+    engine = FakeEngine()
+    feed = QueryFeed(engine, SystemClock(), volumes=plain_volumes(engine))
     answer = await feed.answer(pb.NodeQuery(id="q", kind="exec.start"))
     assert (answer.error, answer.error_code) == (
         'this node cannot answer "exec.start"; it may run an older version', "invalid_argument",
@@ -138,7 +140,7 @@ async def test_a_node_refuses_questions_that_it_does_not_know() -> None:
 async def test_an_answer_too_large_for_a_manager_is_refused_by_the_node(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(queries, "MAX_ANSWER_BYTES", 1000)
     engine = FakeEngine()
-    feed = QueryFeed(engine, SystemClock())
+    feed = QueryFeed(engine, SystemClock(), volumes=plain_volumes(engine))
     asked = pb.NodeQuery(id="q", kind="volume.list", body=msgspec.msgpack.encode(VolumeQuery()))
     assert not (await feed.answer(asked)).error
     engine.stored["data"] = VolumeInfo(name="data", labels={"long": "x" * 1000})

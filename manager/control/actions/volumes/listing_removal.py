@@ -22,6 +22,7 @@ from pyswarm.common.types import (
     VolumeQuery,
     VolumeSpec,
 )
+from pyswarm.common.types.volume import VolumeUsage
 from pyswarm.common.volume_settings import BTRFS, MAX_SIZE_BYTES, MIN_SIZE_BYTES
 from pyswarm.manager.access import require_caller
 from pyswarm.manager.control.actions.volumes.filters import Filters, check_filters, passes, prune_order
@@ -31,7 +32,7 @@ from pyswarm.manager.nodequery import Answers, QueryBroker
 from pyswarm.manager.nodequery.broker import NodeUnreachable
 from pyswarm.manager.state import Store, Transaction, View
 from pyswarm.manager.volumes import give_up_volume, release_volume, volume_id
-from pyswarm.manager.volumes.stranded import stranded_volumes
+from pyswarm.manager.volumes.stranded import hostname_of, stranded_volumes
 
 _MAX_SHOWN = 10
 #: The time for a removal in addition to that of a question. Callers wait longer.
@@ -74,7 +75,7 @@ class VolumeActions:
                 known = (v for v in view.volumes.values() if v.node_id == node_id)
                 here: Iterable[VolumeInfo] = (_remembered(v) for v in known)
             else:
-                here = decoded(answers.bodies[node_id], node_id, answers)
+                here = _with_lost(decoded(answers.bodies[node_id], node_id, answers), view, node_id)
             for volume in (v for v in here if name in ("", v.name)):
                 claims = _claims(view, node_id, volume.name)
                 stored = view.volumes.get(volume_id(node_id, volume.name))
@@ -247,9 +248,29 @@ def _claims(view: View, node_id: str, name: str) -> tuple[VolumeClaim, ...]:
     return tuple(found)
 
 
+def _with_lost(found: list[VolumeInfo], view: View, node_id: str) -> list[VolumeInfo]:
+    """Adds the volumes that the node should have and has not, so that they can be given up."""
+    names = {volume.name for volume in found}
+    lost = (v for v in view.volumes.values() if v.node_id == node_id and v.has_data and v.spec.name not in names)
+    return found + [
+        replace(
+            _remembered(v), usage=VolumeUsage(problem=f"volume {v.spec.name} is missing on {hostname_of(view, v)}")
+        )
+        for v in lost
+    ]
+
+
 def _remembered(volume: Volume) -> VolumeInfo:
     spec = volume.spec
-    return VolumeInfo(name=spec.name, driver=spec.driver, scope="local", labels=spec.labels, options=spec.options)
+    settings = volume.settings
+    usage = (
+        VolumeUsage(size_bytes=settings.size_bytes, file_system=settings.file_system)
+        if settings.size_bytes
+        else None
+    )
+    return VolumeInfo(
+        name=spec.name, driver=spec.driver, scope="local", labels=spec.labels, options=spec.options, usage=usage
+    )
 
 
 def decoded(body: bytes, node_id: str, answers: Answers) -> list[VolumeInfo]:

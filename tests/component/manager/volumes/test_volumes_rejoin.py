@@ -10,6 +10,7 @@ import pytest
 from msgspec.structs import replace
 from support.fake_engine import FakeEngine
 from support.pki import Pki
+from support.sized_volumes import plain_volumes
 from support.swarm import SoleLeader, Swarm, service_spec
 
 from pyswarm.agent.queries import QueryFeed
@@ -66,7 +67,7 @@ class Hosts(Swarm):
         if node is None or node.status.is_away or node_id in self.silent:
             raise NodeUnreachable("the node is down")
         engine = self.engines.setdefault(node_id, FakeEngine())
-        feed = QueryFeed(engine, self.clock, proofs=self.proofs.get(node_id, ()))
+        feed = QueryFeed(engine, self.clock, volumes=plain_volumes(engine), proofs=self.proofs.get(node_id, ()))
         return (await feed.answer(NodeQuery(kind=kind, body=body))).body
 
     async def ask_all(self, kind: str, bodies: Mapping[str, bytes], *_limits: float, **_named: float) -> Answers:
