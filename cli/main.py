@@ -102,6 +102,11 @@ _BACKUP = {
     "key": Entry("backup.store", "key", "Print the recovery key"),
     "store": Entry("backup.store", "store", "Manage the S3 stores of backups"),
 }
+_OPERATION = {
+    "cancel": Entry("operation.commands", "cancel", "Cancel one or more operations"),
+    "ls": Entry("operation.commands", "ls", "List operations", "list"),
+    "wait": Entry("operation.commands", "wait", "Show the progress of an operation until it ends"),
+}
 _IMAGE = {
     "ls": Entry("image", "ls", "List images of all nodes", "list"),
     "prune": Entry("image", "prune", "Remove unused images on all nodes"),
@@ -168,6 +173,7 @@ for _name, _text, _example, _entries in (
     ("image", "Manage images of all nodes", "push shop:1", _IMAGE),
     ("network", "Manage networks", "create -d overlay app", _NETWORK),
     ("node", "Manage swarm nodes", "ls", _NODE),
+    ("operation", "Manage long operations on volumes", "ls", _OPERATION),
     ("secret", "Manage secrets", "create password ./password.txt", _SECRET),
     ("service", "Manage services", "create --name web --replicas 6 busybox:latest httpd -f", _SERVICE),
     ("stack", "Manage Swarm stacks", "deploy -c stack.yml app", _STACK),

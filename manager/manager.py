@@ -388,6 +388,7 @@ class Manager:
             managers=parts.group,
             queries=parts.queries,
             engines=self._engines,
+            progress=parts.operations.progress,
             backup_stores=BackupStoreActions(self._store, raft, self._buckets, parts.store_sync.statuses),
         )
         self._control.add_to(server)

@@ -30,6 +30,8 @@ class OperationSpec(Object, frozen=True):
     labels: dict[str, str] = {}
     #: The ids of the volumes that no other operation may use meanwhile. They need not exist.
     volumes: tuple[str, ...] = ()
+    #: The id of the operation that this one is a part of.
+    parent: str = ""
 
 
 class Operation(Object, frozen=True):

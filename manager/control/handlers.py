@@ -26,6 +26,7 @@ from pyswarm.common.types import (
     User,
     VolumeInfo,
 )
+from pyswarm.common.types.operation import Progress
 from pyswarm.manager.access import UserActions, callers_view
 from pyswarm.manager.audit import Auditor, AuditTrail
 from pyswarm.manager.ca.changes import CAChanges
@@ -35,6 +36,7 @@ from pyswarm.manager.control.actions.images import ImageActions
 from pyswarm.manager.control.actions.network_check import NetworkCheckActions
 from pyswarm.manager.control.actions.networks_cluster import COMMIT_RESERVE_S, Actions
 from pyswarm.manager.control.actions.nodes import Managers, NodeActions
+from pyswarm.manager.control.actions.operations import OperationActions
 from pyswarm.manager.control.actions.secrets_configs import FileActions
 from pyswarm.manager.control.actions.services import ServiceActions, StoredService
 from pyswarm.manager.control.actions.stack_check import StackCheck
@@ -114,6 +116,7 @@ class Handlers:
         engines: EngineSockets,
         backup_stores: BackupStoreActions,
         managers: Managers | None,
+        progress: Callable[[str], Progress],
     ) -> None:
         self._leader = leader
         self._backup_stores = backup_stores
@@ -123,6 +126,7 @@ class Handlers:
         self._files = FileActions(store)
         self._volumes = VolumeActions(store, raft, queries)
         self._volume_updates = VolumeUpdates(store, queries, self._volumes)
+        self._operations = OperationActions(store, raft, progress)
         self._checks = NetworkCheckActions(store, raft, queries)
         self._reach = EngineReach(store, queries, engines)
         self._copies = ImageCopies(store, queries)
@@ -307,6 +311,16 @@ class Handlers:
     async def _prune_volumes(self, request: pb.VolumesRequest, _context: Context) -> pb.ListReply:
         """Removes all volumes that no container or service needs."""
         return _volumes(*await self._volumes.prune(decode_filters(request.filters), request.node))
+
+    @_handles(calls.LIST_OPERATIONS)
+    async def _list_operations(self, request: pb.OperationRequest, _context: Context) -> pb.ListReply:
+        """Lists long operations, or one, with their progress."""
+        return pb.ListReply(objects=map(encoded, await self._operations.find(request.ref)))
+
+    @_handles(calls.CANCEL_OPERATION)
+    async def _cancel_operation(self, request: pb.OperationRequest, _context: Context) -> pb.ObjectReply:
+        """Cancels a long operation."""
+        return _object(await self._operations.cancel(request.ref))
 
     @_handles(calls.CHECK_NETWORKS)
     async def _check_networks(self, request: pb.CheckNetworksRequest, _context: Context) -> pb.ObjectReply:

@@ -1,6 +1,6 @@
 """Serves the calls of ``proto.control.calls``: forwards each to the leader, authorises, audits and counts it."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from functools import partial
 from typing import Any
 
@@ -12,6 +12,7 @@ from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN, origin_in
 from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.common.types.operation import Progress
 from pyswarm.manager.control.actions.backup_stores import BackupStoreActions
 from pyswarm.manager.control.actions.nodes import Managers
 from pyswarm.manager.control.handlers import HANDLERS, Context, Handler, Handlers
@@ -47,6 +48,7 @@ class ControlServicer:
         engines: EngineSockets,
         backup_stores: BackupStoreActions,
         managers: Managers | None = None,
+        progress: Callable[[str], Progress] = lambda _operation_id: Progress(),
     ) -> None:
         self._clock = clock
         no_leader = managers.no_leader if managers is not None else lambda: NO_LEADER
@@ -61,6 +63,7 @@ class ControlServicer:
             engines=engines,
             backup_stores=backup_stores,
             managers=managers,
+            progress=progress,
         )
         self.auditor = self._handlers.auditor
         self._methods = {

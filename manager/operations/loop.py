@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 
 from prometheus_client import CollectorRegistry, Counter
 
@@ -120,11 +121,13 @@ class OperationLoop(StoreLoop):
         return self._kinds[op.spec.kind]
 
     async def _step(self, op: Operation, busy: set[str]) -> None:
+        on_error: Callable[[str], Operation] = partial(steps.aborted, op)
         try:
             await self._stop_tasks(op)
             while not isinstance(step := self._kind(op).next_step(self.store.view, op), Run):
                 await self._wait(op, step.why)
             busy.update(order.node_id for order in step.orders)
+            on_error = step.on_error or on_error
             results = await self._run(op, step.orders)
             await self._save(op, lambda tx: step.then(tx, results))
             busy.clear()
@@ -137,7 +140,7 @@ class OperationLoop(StoreLoop):
                 await self.clock.sleep(RETRY_S * 2**op.retries)
                 await self._save(op, lambda _tx: steps.repeated(op))
             else:
-                await self._save(op, lambda _tx: steps.aborted(op, reason))
+                await self._save(op, lambda _tx: on_error(reason))
         except Exception:
             log.exception("an operation has failed", what=steps.title(op))
             await self._save(op, lambda _tx: steps.aborted(op, "internal error of the manager"))

@@ -35,10 +35,12 @@ class Order(NamedTuple):
 
 class Run(NamedTuple):
     """Has nodes do their jobs at once, at most one each. ``then`` gets the results in the same order, and returns
-    the operation as it is to be stored, together with whatever else it changes in the transaction."""
+    the operation as it is to be stored, together with whatever else it changes in the transaction.
+    ``on_error`` does so in place of a failure, for a step that the operation can do without."""
 
     orders: Sequence[Order]
     then: Callable[[Transaction, Sequence[bytes]], Operation]
+    on_error: Callable[[str], Operation] | None = None
 
 
 class Wait(NamedTuple):

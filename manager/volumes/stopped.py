@@ -5,6 +5,9 @@ from pyswarm.common.types.operation import Operation
 from pyswarm.manager.state import View
 from pyswarm.manager.volumes.mounts import named_volumes
 
+#: How the error of a task begins that an operation keeps from starting.
+HELD = "waiting for the "
+
 
 def tasks_using(view: View, volume: Volume) -> list[Task]:
     """The tasks that mount the volume and were not seen to have ended."""
@@ -23,7 +26,7 @@ def why_held(stopped: list[tuple[Volume, Operation]], task: Task, node_id: str) 
     for volume, op in stopped:
         has_data = task.slot and any((c.service_id, c.slot) == (task.service_id, task.slot) for c in volume.claims)
         if (has_data or node_id == volume.node_id) and _mounts(task, volume):
-            return f"waiting for the {op.spec.kind} of volume {volume.spec.name}"
+            return f"{HELD}{op.spec.kind} of volume {volume.spec.name}"
     return ""
 
 

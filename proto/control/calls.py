@@ -98,6 +98,8 @@ PRUNE_VOLUMES = Call("PruneVolumes", pb.VolumesRequest, pb.ListReply, WRITE, "ad
 ADOPT_VOLUME = Call(
     "AdoptVolume", pb.AdoptVolumeRequest, pb.WarningsReply, IDEMPOTENT, "admin", _ALL_NODES_TIMEOUT_S
 )
+LIST_OPERATIONS = Call("ListOperations", pb.OperationRequest, pb.ListReply, READ, None)
+CANCEL_OPERATION = Call("CancelOperation", pb.OperationRequest, pb.ObjectReply, IDEMPOTENT, "operator")
 CHECK_NETWORKS = Call("CheckNetworks", pb.CheckNetworksRequest, pb.ObjectReply, READ, None, _ALL_NODES_TIMEOUT_S)
 CHECK_STACK = Call("CheckStack", pb.CheckStackRequest, pb.CheckStackReply, READ, None)
 CREATE_USER = Call("CreateUser", pb.UserRequest, pb.ObjectReply, WRITE, "admin")

@@ -230,6 +230,12 @@ class AdoptVolumeRequest(_message.Message):
     slot: str
     def __init__(self, name: _Optional[str] = ..., node: _Optional[str] = ..., slot: _Optional[str] = ...) -> None: ...
 
+class OperationRequest(_message.Message):
+    __slots__ = ("ref",)
+    REF_FIELD_NUMBER: _ClassVar[int]
+    ref: str
+    def __init__(self, ref: _Optional[str] = ...) -> None: ...
+
 class WarningsReply(_message.Message):
     __slots__ = ("warnings",)
     WARNINGS_FIELD_NUMBER: _ClassVar[int]

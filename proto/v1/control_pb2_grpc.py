@@ -153,6 +153,16 @@ class ControlStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.AdoptVolumeRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.FromString,
                 _registered_method=True)
+        self.ListOperations = channel.unary_unary(
+                '/pyswarm.v1.Control/ListOperations',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.OperationRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.FromString,
+                _registered_method=True)
+        self.CancelOperation = channel.unary_unary(
+                '/pyswarm.v1.Control/CancelOperation',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.OperationRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+                _registered_method=True)
         self.CheckNetworks = channel.unary_unary(
                 '/pyswarm.v1.Control/CheckNetworks',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.CheckNetworksRequest.SerializeToString,
@@ -422,6 +432,19 @@ class ControlServicer:
     def AdoptVolume(self, request, context):
         """Makes a slot keep its data in another node's copy of its volume.
         """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListOperations(self, request, context):
+        """Long operations on volumes, with their progress.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def CancelOperation(self, request, context):
+        """Missing associated documentation comment in .proto file."""
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -702,6 +725,16 @@ def add_ControlServicer_to_server(servicer, server):
                     servicer.AdoptVolume,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.AdoptVolumeRequest.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.SerializeToString,
+            ),
+            'ListOperations': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListOperations,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.OperationRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.SerializeToString,
+            ),
+            'CancelOperation': grpc.unary_unary_rpc_method_handler(
+                    servicer.CancelOperation,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.OperationRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.SerializeToString,
             ),
             'CheckNetworks': grpc.unary_unary_rpc_method_handler(
                     servicer.CheckNetworks,
@@ -1448,6 +1481,60 @@ class Control:
             '/pyswarm.v1.Control/AdoptVolume',
             pyswarm_dot_proto_dot_v1_dot_control__pb2.AdoptVolumeRequest.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListOperations(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/ListOperations',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.OperationRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CancelOperation(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/CancelOperation',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.OperationRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -268,6 +268,7 @@ FOR_VIEWERS = (
     *("GET /networks", "GET /networks/", "GET /networks/{ref}"),
     *("GET /secrets", "GET /secrets/{ref}", "GET /configs", "GET /configs/{ref}"),
     *("GET /pyswarm/services/{ref}/why", "GET /events"),
+    *("GET /pyswarm/operations", "GET /pyswarm/operations/{ref}"),
     *("GET /containers/{ref}/json", "GET /containers/{ref}/stats"),
 )
 FOR_OPERATORS = (
@@ -277,6 +278,7 @@ FOR_OPERATORS = (
     *("POST /secrets/create", "POST /secrets/{ref}/update", "DELETE /secrets/{ref}"),
     *("POST /configs/create", "POST /configs/{ref}/update", "DELETE /configs/{ref}"),
     "POST /pyswarm/stacks/check",
+    "POST /pyswarm/operations/{ref}/cancel",
     "GET /distribution/{image}/json",
     *("POST /containers/{ref}/exec", "POST /exec/{id}/start", "POST /exec/{id}/resize"),
     *("GET /exec/{id}/json", "POST /pyswarm/exec/{id}/kill"),

@@ -1,0 +1,1 @@
+"""``pyswarm operation``, and the progress of the commands that begin one."""

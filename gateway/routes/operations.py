@@ -1,0 +1,71 @@
+"""``/pyswarm/operations``: long operations on volumes."""
+
+from typing import Any
+
+import msgspec
+from aiohttp import web
+
+from pyswarm.common.types.operation import Operation, OperationStatus, Progress
+from pyswarm.gateway.backend import BACKEND, Route, json_response
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2 as pb
+
+
+def operation_json(op: Operation, progress: Progress | None = None) -> dict[str, Any]:
+    """An operation as the API shows it."""
+    progress = progress or Progress()
+    return {
+        "ID": op.id,
+        "CreatedAt": msgspec.to_builtins(op.created_at),
+        "UpdatedAt": msgspec.to_builtins(op.updated_at),
+        "Kind": op.spec.kind,
+        "Name": op.spec.name,
+        "Labels": op.spec.labels,
+        "State": op.state.value,
+        "Step": op.step,
+        "Progress": {
+            "DoneBytes": progress.done_bytes,
+            "TotalBytes": progress.total_bytes,
+            "BytesPerSecond": progress.bytes_per_second,
+            "WaitsFor": progress.waits_for,
+        },
+        "Result": op.result,
+        "Warnings": op.warnings,
+        "Error": op.error,
+    }
+
+
+def operation_response(reply: pb.ObjectReply) -> web.Response:
+    """The answer to a request that has begun or changed an operation."""
+    return json_response(operation_json(msgspec.msgpack.decode(reply.object, type=Operation)))
+
+
+async def _listed(request: web.Request, ref: str) -> list[dict[str, Any]]:
+    control = await request.app[BACKEND].control()
+    reply = await control.call(calls.LIST_OPERATIONS, pb.OperationRequest(ref=ref))
+    found = (msgspec.msgpack.decode(encoded, type=OperationStatus) for encoded in reply.objects)
+    return [operation_json(status.operation, status.progress) for status in found]
+
+
+async def listing(request: web.Request) -> web.Response:
+    """Lists the operations, the newest first."""
+    return json_response(await _listed(request, ""))
+
+
+async def inspect(request: web.Request) -> web.Response:
+    """Shows one operation with its progress."""
+    return json_response((await _listed(request, request.match_info["ref"]))[0])
+
+
+async def cancel(request: web.Request) -> web.Response:
+    """Cancels an operation. It has ended once nodes have cleaned up."""
+    control = await request.app[BACKEND].control()
+    wanted = pb.OperationRequest(ref=request.match_info["ref"])
+    return operation_response(await control.call(calls.CANCEL_OPERATION, wanted))
+
+
+ROUTES = (
+    Route("GET", "/pyswarm/operations", listing, "viewer"),
+    Route("GET", "/pyswarm/operations/{ref}", inspect, "viewer"),
+    Route("POST", "/pyswarm/operations/{ref}/cancel", cancel, "operator"),
+)

@@ -1,0 +1,57 @@
+"""Lists and cancels long operations."""
+
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from pyswarm.common.errors import PermissionDenied
+from pyswarm.common.security.origin import ORIGIN
+from pyswarm.common.types.operation import Operation, OperationState, OperationStatus, Progress
+from pyswarm.manager.access import callers_view, require_caller
+from pyswarm.manager.leading.leadership import RaftLeadership
+from pyswarm.manager.operations import steps
+from pyswarm.manager.state import Store, Transaction, View
+
+#: Only admins begin these kinds of operations, and so only they cancel them.
+_FOR_ADMINS = frozenset({"move", "drain", "failover"})
+
+
+class OperationActions:
+    """Runs on the leader only; every method may raise NotLeader."""
+
+    def __init__(self, store: Store, raft: RaftLeadership, progress: Callable[[str], Progress]) -> None:
+        self._store = store
+        self._raft = raft
+        self._progress = progress
+
+    async def find(self, ref: str) -> list[OperationStatus]:
+        """The operation that ``ref`` names or, without one, all that the caller sees, the newest first."""
+        await self._raft.read_barrier()
+        view = callers_view(self._store.view)
+        found = [view.operations.find(ref)] if ref else list(view.operations.values())
+        return [self._status(view, op) for op in sorted(found, key=lambda op: op.created_at, reverse=True)]
+
+    def _status(self, view: View, op: Operation) -> OperationStatus:
+        """An operation that waits for a part of its own shows that part's progress."""
+        shown = next(iter(_parts(view, op)), op) if not op.state.ended else op
+        step = op.step if shown is op else f"{steps.title(shown)}: {shown.step}"
+        return OperationStatus(operation=replace(op, step=step, data=b""), progress=self._progress(shown.id))
+
+    async def cancel(self, ref: str) -> Operation:
+        """Cancels an operation, and those of its parts for which that is not too late."""
+
+        def build(tx: Transaction) -> Operation:
+            op, caller = callers_view(tx.view).operations.find(ref), require_caller(tx.view, ORIGIN.get())
+            if caller is not None and caller.role != "admin" and op.spec.kind in _FOR_ADMINS:
+                raise PermissionDenied(f"user {caller.name} may not cancel a {op.spec.kind}: ask an admin")
+            tx.update(steps.cancelled(op))
+            for part in _parts(tx.view, op):
+                if not part.is_committed:
+                    tx.update(steps.cancelled(part))
+            return replace(tx.view.operations.find(op.id), data=b"")
+
+        return await self._store.update(build, reason="cancel operation")
+
+
+def _parts(view: View, op: Operation) -> list[Operation]:
+    return [o for o in view.operations.values() if o.spec.parent == op.id and o.state is OperationState.RUNNING]
