@@ -14,6 +14,7 @@ from pyswarm.common.errors import PermissionDenied, Unavailable
 from pyswarm.common.security.origin import ORIGIN, Origin
 from pyswarm.common.types import ClusterEvent, Config, Network, Secret, Service, ServiceSpec, Task, User, Volume
 from pyswarm.common.types.operation import Operation
+from pyswarm.manager.access.isolation import find_dependency
 from pyswarm.manager.state import Stored, View
 from pyswarm.manager.state.references import file_versions
 from pyswarm.manager.state.tables import FileT, FileTable, Index, K, ServiceTable, Table, TaskTable, VolumeTable
@@ -89,17 +90,10 @@ def stacks_in_words(user: User) -> str:
     return f"the stack{'s' if len(user.stacks) > 1 else ''} {', '.join(user.stacks)}"
 
 
-def has_limited_operator(view: View, stack: str) -> bool:
-    """Whether the stack may hold what a limited operator put there. Other stacks share names as they do in Docker,
-    and as they did in release 0.2."""
-    users = view.cluster.access.users if view.cluster is not None else ()
-    return any(user.role == "operator" and stack in user.stacks for user in users)
-
-
 def _referred_to(spec: ServiceSpec, view: View) -> Iterable[str]:
     yield from (attachment.target for attachment in spec.task_template.networks)
     yield from (file_of(version) for _, version in file_keys(spec.task_template.container_spec))
-    needed = (view.services.by_name(dependency.service) for dependency in spec.pyswarm.depends_on)
+    needed = (find_dependency(view, spec, dependency.service) for dependency in spec.pyswarm.depends_on)
     yield from (service.id for service in needed if service is not None)
 
 

@@ -250,6 +250,14 @@ MUTANTS: tuple[Mutant, ...] = (
         "component/manager/orchestrator/test_dependencies.py",
     ),
     safeguard(
+        "dependency-shows-a-service",
+        "depending on a name does not make another stack's service visible",
+        "manager/access/visibility.py",
+        "find_dependency(view, spec, dependency.service)",
+        "view.services.by_name(dependency.service)",
+        _EXAMPLES,
+    ),
+    safeguard(
         "events-of-others",
         "an operator gets no events of other stacks",
         "manager/access/visibility.py",

@@ -111,6 +111,7 @@ async def test_an_operator_depends_on_a_service_of_the_own_stack_that_comes_late
     await world.admin("POST", "/services/create", service("shop_eu_db", "shop_eu"))
     warned = await world.admin("POST", "/services/create", depending("shop_y", "shop_eu_db"))
     assert "does not count as a dependency" in warned.text
+    assert "there is no service shop_eu_db yet" in (await update(world, "shop_y")).text
 
 
 async def test_what_an_admin_shares_works_and_errors_name_nothing_of_the_other_stack(world: StackWorld) -> None:
