@@ -40,7 +40,7 @@ class _Order:
 
     def __init__(self, copy: ImageCopy) -> None:
         self.copy = copy
-        self.news = asyncio.Event()
+        self.changed = asyncio.Event()
         self.ended = False
         self.failure: PyswarmError | None = None
 
@@ -101,9 +101,9 @@ class ImageSupply:
         try:
             await self._leader.give_image(copy.node_id, name, copy.key, self._node_id, order_id)
             while not order.ended:
-                order.news.clear()
-                await wait_at_most(order.news, self._clock, SILENCE_S)
-                if not order.news.is_set():
+                order.changed.clear()
+                await wait_at_most(order.changed, self._clock, SILENCE_S)
+                if not order.changed.is_set():
                     raise Unavailable(f"it has sent nothing for {SILENCE_S:g} s")
         finally:
             order.ended = True
@@ -135,7 +135,7 @@ class ImageSupply:
             raise
         finally:
             order.ended = True
-            order.news.set()
+            order.changed.set()
 
     async def _take(
         self, order: _Order, messages: AsyncIterator[pb.GivenData], content: ImageContent, lacking: Sequence[str]
@@ -166,7 +166,7 @@ class ImageSupply:
         message = await anext(messages, None)
         if order.ended:
             raise SessionInvalid("nobody is waiting for this image any more")
-        order.news.set()
+        order.changed.set()
         if message is not None:
             _check(message)
         return message
@@ -193,7 +193,7 @@ def configured(content: ImageContent, given: bytes) -> bytes:
     try:
         return configuration_for(content, given)
     except ValueError as exc:
-        raise InvalidArgument(f"the image's configuration is damaged: {exc}") from exc
+        raise InvalidArgument(f"the image's configuration is corrupt: {exc}") from exc
 
 
 def sources(name: str, key: str, copies: Sequence[ImageCopy], own: str) -> list[ImageCopy]:

@@ -266,8 +266,8 @@ def _nodes_of(view: View, tasks: Iterable[Task] | None) -> dict[str, Node]:
     be most of the work."""
     if tasks is None:
         return {node.id: node for node in view.nodes.values()}
-    places: Mapping[str, Node | None] = {task.node_id: view.nodes.get(task.node_id) for task in tasks}
-    return {node_id: node for node_id, node in places.items() if node is not None}
+    task_nodes: Mapping[str, Node | None] = {task.node_id: view.nodes.get(task.node_id) for task in tasks}
+    return {node_id: node for node_id, node in task_nodes.items() if node is not None}
 
 
 def _is_down(node: Node | None) -> bool:

@@ -70,8 +70,8 @@ class TaskReaper(StoreLoop):
             view = self.store.view
             service_id = key[0]
             tasks = _tasks_in(view, key)
-            places = {task.node_id: view.nodes.get(task.node_id) for task in tasks}
-            nodes = {node_id: node for node_id, node in places.items() if node is not None}
+            task_nodes = {task.node_id: view.nodes.get(task.node_id) for task in tasks}
+            nodes = {node_id: node for node_id, node in task_nodes.items() if node is not None}
             service, limit = view.services.get(service_id), _limit(view.cluster)
             steps.extend(plan_reap(tasks, service, nodes, limit, self.clock.now()))
             await self.slices.pause()
