@@ -45,6 +45,8 @@ class InitOptions(msgspec.Struct, frozen=True, kw_only=True):
     spec: ClusterSpec = ClusterSpec()
     given_settings: tuple[str, ...] = ()
     etcd_endpoints: tuple[str, ...] = ()
+    #: For a restore: the workers are lost too, so new hosts may have their addresses.
+    hosts_lost: bool = False
 
 
 class JoinOptions(msgspec.Struct, frozen=True, kw_only=True):

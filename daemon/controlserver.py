@@ -69,7 +69,10 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
 
         async def call() -> node_pb2.InitReply:
             options = InitOptions(
-                advertise_addr=first.advertise_addr, listen_addr=first.listen_addr, force_new_cluster=first.force
+                advertise_addr=first.advertise_addr,
+                listen_addr=first.listen_addr,
+                force_new_cluster=first.force,
+                hosts_lost=first.hosts_lost,
             )
             backup = b"".join(message.piece for message in messages)
             return node_pb2.InitReply(node_id=await self._node.restore(backup, options))

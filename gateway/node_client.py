@@ -88,6 +88,7 @@ class NodeClient:
                 advertise_addr=options.advertise_addr,
                 listen_addr=options.listen_addr,
                 force=options.force_new_cluster,
+                hosts_lost=options.hosts_lost,
             )
             for start in range(0, len(backup), PIECE_BYTES):
                 yield node_pb2.RestoreRequest(piece=backup[start : start + PIECE_BYTES])

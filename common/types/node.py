@@ -158,6 +158,8 @@ class NodeDescription(Object, frozen=True):
 
 #: The message of a node that is down because the swarm was restored without it.
 RESTORED_MESSAGE = "it was a manager before the swarm was restored"
+#: The same for a worker, when the swarm came from a backup store.
+RECOVERED_MESSAGE = "it has not been seen since the swarm was restored"
 
 
 class NodeStatus(Object, frozen=True):

@@ -137,6 +137,7 @@ class SwarmRestore:
             check_data_path_port(cluster.data_path_port)
         host = await describe_host(self._clock, addr, self._mtu)
         membership, identity, order = await restored_node(cluster, former.node, addr, listen, host)
+        order = msgspec.structs.replace(order, hosts_lost=options.hosts_lost)
         try:
             keys = self._lock.keyring()
             keys.protect(cluster.unlock_key, cluster.version.index)

@@ -56,13 +56,14 @@ async def restore(request: web.Request) -> web.Response:
     return json_response(await restore_swarm(request, bytes(content)))
 
 
-async def restore_swarm(request: web.Request, content: bytes) -> str:
+async def restore_swarm(request: web.Request, content: bytes, *, hosts_lost: bool = False) -> str:
     """Starts a swarm from a decrypted backup, with the options in the request's query. Returns the node's ID."""
     backend = request.app[BACKEND]
     options = InitOptions(
         advertise_addr=request.query.get("advertise-addr", ""),
         listen_addr=request.query.get("listen-addr", ""),
         force_new_cluster=flag(request, "force"),
+        hosts_lost=hosts_lost,
     )
 
     async def run() -> str:

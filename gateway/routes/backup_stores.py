@@ -76,7 +76,7 @@ async def restore_from_store(request: web.Request) -> web.Response:
     """Starts a swarm on this node from its newest backup in a store."""
     source = convert(decode_json(await request.read()), _Source, "store")
     backup = await asyncio.to_thread(_load, source)
-    node_id = await restore_swarm(request, backup.content)
+    node_id = await restore_swarm(request, backup.content, hosts_lost=True)
     return json_response({"NodeID": node_id, "SavedAt": backup.saved_at, "Warnings": backup.warnings})
 
 

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.durable import read_struct, remove_durably
 from pyswarm.common.types import ManagerStatus, Node, NodeRole, NodeState
-from pyswarm.common.types.node import RESTORED_MESSAGE
+from pyswarm.common.types.node import RECOVERED_MESSAGE, RESTORED_MESSAGE
 from pyswarm.manager.allocator.meshindex import free_mesh_index
 from pyswarm.manager.raft import RaftStorageError
 from pyswarm.manager.raft.disk import Disk
@@ -33,12 +33,14 @@ RESTORED_GRACE_S = 600.0
 class RescueOrder(msgspec.Struct, frozen=True):
     """The order to make this node the only manager. The ``id`` shows after a crash that the same rescue goes on.
     ``addr`` is this node's address. ``newcomer`` is set if the swarm does not know this node, because a backup was
-    restored on it. ``restored``: the swarm comes from a backup, and its former managers are lost."""
+    restored on it. ``restored``: the swarm comes from a backup, and its former managers are lost.
+    ``hosts_lost``: so are its workers."""
 
     id: str
     addr: str
     newcomer: Node | None = None
     restored: bool = False
+    hosts_lost: bool = False
 
 
 def load_order(path: Path) -> RescueOrder | None:
@@ -88,6 +90,10 @@ async def carry_out(store: Store, path: Path, node_id: str, manager_addr: str) -
                 if order.restored and node.manager_status is not None:
                     gone = node.status.turned(NodeState.DOWN, RESTORED_MESSAGE, tx.now)
                     changed = replace(changed, status=gone)
+                elif order.hosts_lost and not node.status.is_away:
+                    changed = replace(
+                        changed, status=node.status.turned(NodeState.DOWN, RECOVERED_MESSAGE, tx.now)
+                    )
                 elif order.newcomer is not None and node.underlay_addr == order.addr:
                     # The node that had this address is gone. It is marked at once, so that the new one does not
                     # have to wait until that is noticed.

@@ -3,7 +3,7 @@
 from datetime import datetime
 
 from pyswarm.common.types import Node, Volume
-from pyswarm.common.types.node import RESTORED_MESSAGE
+from pyswarm.common.types.node import RECOVERED_MESSAGE, RESTORED_MESSAGE
 from pyswarm.manager.state import View
 
 
@@ -34,7 +34,7 @@ def last_seen_at(view: View, volume: Volume) -> datetime:
 
 def down_since(view: View, node: Node) -> datetime:
     """Until when a node that is away is known to have run."""
-    if node.status.message == RESTORED_MESSAGE:
+    if node.status.message in (RESTORED_MESSAGE, RECOVERED_MESSAGE):
         # Its status has the time of the restore, and its host may have left long before that.
         started = (task.status.running_since for task in view.tasks.by_node(node.id))
         return max(filter(None, started), default=node.created_at)

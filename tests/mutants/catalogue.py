@@ -4,6 +4,7 @@ them.
 """
 
 import of_agents
+import of_backup_stores
 import of_calls
 import of_certificates
 import of_client
@@ -39,6 +40,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_isolation.MUTANTS,
     *of_revocation.MUTANTS,
     *of_images.MUTANTS,
+    *of_backup_stores.MUTANTS,
     *of_calls.MUTANTS,
     *of_limits.MUTANTS,
     *of_agents.MUTANTS,

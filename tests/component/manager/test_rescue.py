@@ -101,6 +101,13 @@ def replace_order(config: RaftConfig, order_id: str) -> RaftConfig:
     return RaftConfig(config.data_dir, config.node_id, config.addr, force_new_cluster=order_id)
 
 
+async def test_the_addresses_of_lost_workers_are_free_at_once(path: Path) -> None:
+    store, _ = await three_managers()
+    path.write_bytes(msgspec.msgpack.encode(msgspec.structs.replace(ORDER, restored=True, hosts_lost=True)))
+    await carry_out(store, path, "m1", "192.0.2.9:2377")
+    assert {node.id for node in store.view.nodes.values() if node.status.is_away} == {"m2", "m3", "w1"}
+
+
 async def test_after_a_rescue_the_other_managers_are_workers(path: Path) -> None:
     store, _ = await three_managers()
     before = store.view

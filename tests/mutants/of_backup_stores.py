@@ -1,0 +1,65 @@
+"""Safeguards of backup stores: what a node may do in them, and who gets their keys."""
+
+from safeguard import Mutant, safeguard
+
+_RELAY = "component/manager/backupstores/test_relay.py"
+_STORES = "unit/common/test_backupstores.py"
+
+MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "grant-of-another-node",
+        "a grant is for one node",
+        "manager/backupstores/grants.py",
+        "given.node_id != node_id or ",
+        "",
+        f"{_RELAY}::test_a_grant_is_for_one_node_one_volume_and_one_operation",
+    ),
+    safeguard(
+        "grant-for-any-volume",
+        "a grant is for one volume",
+        "manager/backupstores/grants.py",
+        "where.volume_id, ",
+        "",
+        f"{_RELAY}::test_a_grant_is_for_one_node_one_volume_and_one_operation",
+    ),
+    safeguard(
+        "grant-outlasts-operation",
+        "a worker's grant ends with its operation",
+        "manager/backupstores/grants.py",
+        "if operation.state.ended:",
+        "if False:",
+        f"{_RELAY}::test_a_grant_is_for_one_node_one_volume_and_one_operation",
+    ),
+    safeguard(
+        "worker-granted-deletion",
+        "only managers delete backups",
+        "manager/backupstores/grants.py",
+        "if given.access is RepositoryAccess.DELETE:",
+        "if False:",
+        f"{_RELAY}::test_a_worker_appends_on_another_nodes_disk_and_only_a_manager_deletes",
+    ),
+    safeguard(
+        "relay-unauthorized",
+        "the relay authorizes each request",
+        "manager/backupstores/relay.py",
+        "        authorize(asked.request, asked.grant.access)\n",
+        "",
+        f"{_RELAY}::test_a_worker_appends_on_another_nodes_disk_and_only_a_manager_deletes",
+    ),
+    safeguard(
+        "repository-file-overwritten",
+        "a file of a repository never gets other content",
+        "common/backupstores/requests.py",
+        "            _refuse_changes(store, root, request, body)\n",
+        "",
+        f"{_STORES}::test_nothing_is_overwritten_with_other_content",
+    ),
+    safeguard(
+        "recovery-key-to-clients",
+        "clients get neither S3 keys nor the recovery key with the swarm",
+        "manager/control/replies.py",
+        "        obj = replace(obj, backup_stores=BackupStores())\n",
+        "",
+        f"{_STORES}::test_clients_and_logs_get_no_key",
+    ),
+)
