@@ -22,6 +22,7 @@ from pyswarm.agent.leave_notice import send_leave_notice
 from pyswarm.agent.logs import LogFeed
 from pyswarm.agent.metrics import AgentMetrics
 from pyswarm.agent.queries import QueryFeed
+from pyswarm.agent.replication.jobs import Replicator
 from pyswarm.agent.reports import StatusReports
 from pyswarm.agent.secrets_configs import FOLDER, MemoryDirectories, TaskFiles
 from pyswarm.agent.session import LeaderSession
@@ -133,6 +134,7 @@ class Agent:
         )
         self._links = ManagerLinks(engine, lambda: self._identity)
         self._jobs = Jobs(clock, lambda: self._identity)
+        Replicator(engine, self._volumes).register(self._jobs)
         self._queries = QueryFeed(
             engine,
             clock,

@@ -242,6 +242,16 @@ class VolumeStore:
                 await run_program("sync", "--file-system", (await self.mount(name)).live)
             await asyncio.to_thread(_write_record, paths, replace(volume, is_complete=is_complete))
 
+    async def rename(self, name: str, new_name: str) -> None:
+        """Renames a volume that no container uses; it stays mounted. Raises AlreadyExists."""
+        if name == new_name:
+            return
+        async with self.lock(name), self.lock(new_name):
+            if self.has(new_name):
+                raise AlreadyExists(f"volume {new_name} exists on {os.uname().nodename}")
+            with _reported(f"volume {name} cannot be renamed"):
+                rename_durably(self.paths(name).directory, self.paths(new_name).directory)
+
     async def remove(self, name: str) -> None:
         """Deletes the volume with its data, if it exists. Raises VolumeInUse."""
         if not self.has(name):

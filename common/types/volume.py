@@ -6,6 +6,7 @@ from datetime import datetime
 from typing import Annotated
 
 from pyswarm.common.types.base import EPOCH, Object, Since, Version
+from pyswarm.common.types.replication import Replication, StandbyStatus
 
 
 class VolumeClaim(Object, frozen=True):
@@ -36,6 +37,8 @@ class VolumeSettings(Object, frozen=True):
     size_bytes: int = 0
     #: Of a volume with a size: ``btrfs`` or ``xfs``.
     file_system: str = "btrfs"
+    #: The number of standby copies on other nodes: 0 or 1.
+    standby: int = 0
 
 
 class RemovedNode(Object, frozen=True):
@@ -63,6 +66,7 @@ class Volume(Object, frozen=True):
     settings: Annotated[VolumeSettings, Since(3)] = VolumeSettings()
     #: The volume is known to exist on its node. If it is missing there, it was lost and is not made again.
     has_data: Annotated[bool, Since(3)] = False
+    replication: Annotated[Replication, Since(3)] = Replication()
 
 
 class TaskVolume(Object, frozen=True):
@@ -105,6 +109,7 @@ class VolumeInfo(Object, frozen=True):
     usage: VolumeUsage | None = None
     #: What the swarm has stored about it, if anything.
     stored: Volume | None = None
+    standby: StandbyStatus | None = None
 
 
 class VolumeResize(Object, frozen=True):

@@ -139,6 +139,7 @@ def move_claims(tx: Transaction, volume: Volume, node_id: str) -> None:
     target = tx.view.volumes.get(object_id) or Volume(id=object_id, spec=volume.spec, node_id=node_id)
     if volume.uid and not target.uid and not staying:
         target = replace(target, uid=volume.uid, settings=volume.settings, has_data=volume.has_data)
+        target = replace(target, replication=volume.replication)
     kept = (other for other in target.claims if not any(_same_slot(other, claim) for claim in moved))
     _put(tx, replace(target, claims=(*kept, *moved)))
 

@@ -1,0 +1,85 @@
+"""Copies of volumes on other nodes: what the swarm stores about them, and what it exchanges with nodes."""
+
+from datetime import datetime
+from typing import Annotated
+
+import msgspec
+
+from pyswarm.common.types.base import Object
+
+#: An epoch that a node reports. The limit leaves room for counting on.
+Epoch = Annotated[int, msgspec.Meta(ge=0, lt=2**32)]
+
+
+class Replication(Object, frozen=True):
+    """The state of a volume's copies."""
+
+    #: Grows whenever a copy on another node becomes the volume. Of two copies, the higher epoch is the newer one.
+    epoch: int = 0
+    #: The node with the standby; empty until the first copy is complete.
+    standby_node_id: str = ""
+    #: The standby has all that was written before this time, by the leader's clock.
+    copied_at: datetime | None = None
+    #: Whether the standby is older than it should be.
+    is_late: bool = False
+    #: Why the last round has failed, or why none can be done.
+    error: str = ""
+    #: A node that has the volume with a higher epoch, as after a restore of the swarm. No task runs meanwhile.
+    newer_node_id: str = ""
+    #: ``HOST/NAME`` of the volume in which a former host last kept its unsent writes.
+    unsent: str = ""
+
+
+class ReplicaOrder(Object, frozen=True):
+    """The volume that a job is about, as the swarm knows it."""
+
+    uid: str = ""
+    name: str = ""
+    epoch: int = 0
+    size_bytes: int = 0
+    labels: dict[str, str] = {}
+    #: The node that receives the copy.
+    target_id: str = ""
+    #: When the round of a standby began, by the leader's clock.
+    began_at_s: int = 0
+
+
+class Replica(Object, frozen=True):
+    """What a node has of a volume: one that tasks can mount (``is_live``), or a received copy."""
+
+    uid: str = ""
+    name: str = ""
+    epoch: Epoch = 0
+    is_live: bool = False
+    #: The nodes for whose next round it keeps a snapshot.
+    target_ids: tuple[str, ...] = ()
+    #: ``began_at_s`` of the round that made the copy, or 0.
+    copied_at_s: Annotated[int, msgspec.Meta(ge=0, lt=2**33)] = 0
+
+
+class StandbyStatus(Object, frozen=True):
+    """A volume's standby as users see it. It has no age until its first copy is complete. Not stored."""
+
+    is_wanted: bool = False
+    hostname: str = ""
+    age_s: int | None = None
+    epoch: int = 0
+    warnings: tuple[str, ...] = ()
+
+
+class FailoverVolume(Object, frozen=True):
+    """A volume of a failover, with the age of its copy. That is None for the copy of a later epoch."""
+
+    name: str = ""
+    age_s: int | None = None
+
+
+class FailoverPlan(Object, frozen=True):
+    """What a failover would do now. ``source`` and ``target`` are host names. Not stored."""
+
+    source: str = ""
+    target: str = ""
+    source_is_up: bool = False
+    volumes: tuple[FailoverVolume, ...] = ()
+    #: Names the volume and its epoch, so that a confirmation cannot apply to a later state.
+    token: str = ""

@@ -1,0 +1,55 @@
+"""Hosts with real btrfs volumes that a real manager has replicate. Only their engines are fakes."""
+
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+
+from pyswarm.agent.replication.jobs import Replicator
+from pyswarm.agent.volumes.host import HostVolumes
+from pyswarm.common.ids import new_id
+from pyswarm.common.types import Volume, VolumeSpec
+from pyswarm.common.types.volume import VolumeSettings
+from pyswarm.common.volume_settings import BTRFS, MIN_SIZE_BYTES
+from pyswarm.manager.operations.kinds import KINDS
+from pyswarm.manager.volumes import volume_id
+from support.job_hosts import JobCluster, running
+from support.sized_volumes import volume_store
+
+SIZE_BYTES = MIN_SIZE_BYTES[BTRFS]
+
+
+class ReplicaCluster:
+    """``volumes`` and ``ids`` belong to the hosts h1, h2 and so on."""
+
+    def __init__(self, jobs: JobCluster, volumes: list[HostVolumes]) -> None:
+        self.jobs, self.volumes, self.store = jobs, volumes, jobs.store
+        self.ids = [host.node_id for host in jobs.hosts]
+
+    async def create(self, name: str = "data", settings: VolumeSettings | None = None) -> Volume:
+        """Makes and stores a volume on h1."""
+        await self.volumes[0].store.create(name, SIZE_BYTES)
+        volume = Volume(
+            id=volume_id(self.ids[0], name),
+            spec=VolumeSpec(name=name),
+            node_id=self.ids[0],
+            uid=new_id(),
+            has_data=True,
+            settings=settings or VolumeSettings(size_bytes=SIZE_BYTES),
+        )
+        await self.store.update(lambda tx: tx.create(volume))
+        return volume
+
+    def live(self, position: int, name: str = "data") -> Path:
+        """What a container on that host would see."""
+        return self.volumes[position].store.paths(name).live
+
+
+@asynccontextmanager
+async def replica_cluster(directory: Path, hosts: int) -> AsyncIterator[ReplicaCluster]:
+    async with AsyncExitStack() as stack:
+        stores = [await stack.enter_async_context(volume_store(directory / f"h{n + 1}")) for n in range(hosts)]
+        jobs = await stack.enter_async_context(running(hosts, KINDS))
+        volumes = [HostVolumes(host.engine, store) for host, store in zip(jobs.hosts, stores, strict=True)]
+        for host, own in zip(jobs.hosts, volumes, strict=True):
+            Replicator(host.engine, own).register(host.jobs)
+        yield ReplicaCluster(jobs, volumes)
