@@ -10,9 +10,9 @@ import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.base import command, may_be_stale, pass_client
-from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.output import Row, each, emit, list_rows
-from pyswarm.cli.shared.units import ago, parse_time
+from pyswarm.cli.shared.units import ago, parse_size, parse_time
 from pyswarm.common.system.durable import write_durably
 
 _COLUMNS = {
@@ -28,6 +28,9 @@ _ROLE = (
 )
 _STACK = "Limit the user to this stack (repeatable)"
 _ALLOW = "Allow an operator's services a host feature, such as bind; 'exec' allows service exec"
+_ALLOWANCE = click.option(
+    "--volume-allowance", metavar="BYTES", help="Total size of the volumes of a limited user's stacks [10G]"
+)
 _FOLDER = click.option("-o", "--output", metavar="DIRECTORY", help="Where to write the files [./NAME]")
 
 
@@ -36,17 +39,24 @@ _FOLDER = click.option("-o", "--output", metavar="DIRECTORY", help="Where to wri
 @click.option("--role", required=True, metavar="viewer|operator|admin", help=_ROLE)
 @click.option("--stack", multiple=True, metavar="STACK", help=_STACK)
 @click.option("--allow", multiple=True, metavar="NAME", help=_ALLOW)
+@_ALLOWANCE
 @_FOLDER
 @pass_client
 def create(
-    client: Client, name: str, role: str, stack: tuple[str, ...], allow: tuple[str, ...], output: str | None
+    client: Client,
+    name: str,
+    role: str,
+    stack: tuple[str, ...],
+    allow: tuple[str, ...],
+    volume_allowance: str | None,
+    output: str | None,
 ) -> None:
     """Create a user, and write a client certificate to a directory.
 
     Anyone who has these files can act as the user, and the swarm keeps no copy. They are valid for a year.
     """
     folder = _prepared(output or name)
-    body = {"Name": name, "Role": role, "Stacks": stack, "Allowed": allow}
+    body = {"Name": name, "Role": role, "Stacks": stack, "Allowed": allow, **_allowance(volume_allowance)}
     _save(client, client.post("/pyswarm/users/create", body), folder)
 
 
@@ -55,6 +65,7 @@ def create(
 @click.option("--role", metavar="viewer|operator|admin", help=_ROLE)
 @click.option("--stack", multiple=True, metavar="STACK", help=f"{_STACK}; '' for all")
 @click.option("--allow", multiple=True, metavar="NAME", help=f"{_ALLOW}; '' for none")
+@_ALLOWANCE
 @click.option("--renew", is_flag=True, help="Write a new certificate and revoke the old one")
 @_FOLDER
 @pass_client
@@ -64,11 +75,13 @@ def update(
     role: str | None,
     stack: tuple[str, ...],
     allow: tuple[str, ...],
+    volume_allowance: str | None,
     renew: bool,
     output: str | None,
 ) -> None:
     """Change a user's permissions, or renew the certificate."""
     body: dict[str, Any] = {"Role": role} if role is not None else {}
+    body |= _allowance(volume_allowance)
     for field, given in (("Stacks", stack), ("Allowed", allow)):
         if given:
             body[field] = [text for text in given if text]
@@ -79,6 +92,13 @@ def update(
     else:
         client.post(path, body)
         emit(name)
+
+
+def _allowance(text: str | None) -> dict[str, int]:
+    try:
+        return {"VolumeAllowanceBytes": parse_size(text)} if text is not None else {}
+    except ValueError as exc:
+        raise UsageError(f'invalid argument for "--volume-allowance" flag: {exc}') from exc
 
 
 @command("ls", "pyswarm user ls")

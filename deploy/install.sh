@@ -349,6 +349,7 @@ uninstall_pyswarm() {
   ! systemd_runs || systemctl daemon-reload
   say "pyswarm is removed from this host."
   [[ ! -e $BACKUPS ]] || say "Backups of the swarm stay in $BACKUPS."
+  [[ ! -e /var/lib/pyswarm-volumes ]] || say "Volumes with a size, and backups of volumes, stay in /var/lib/pyswarm-volumes."
 }
 
 with_packages=0 upgrade=0 uninstall=0 force=0 source=''

@@ -1,7 +1,9 @@
 """How each file system is made, mounted and grown."""
 
+import os
 from pathlib import Path
 from typing import NamedTuple
+from uuid import UUID
 
 from pyswarm.agent.volumes.loop import SECTOR_BYTES
 from pyswarm.common.volume_settings import BTRFS, XFS
@@ -29,6 +31,22 @@ FILE_SYSTEMS = {
         mount_options="noatime,nodev,nodiscard",
     ),
 }
+
+
+#: Where a btrfs file system has its UUID, in the first superblock.
+_BTRFS_UUID_OFFSET = 0x10020
+
+
+def uncommitted_bytes(image: Path) -> int:
+    """The data that a mounted btrfs has taken since its last commit. ``df`` lacks it for up to 30 s, in which a
+    volume can fill up."""
+    try:
+        with image.open("rb", buffering=0) as file:
+            uuid = UUID(bytes=os.pread(file.fileno(), 16, _BTRFS_UUID_OFFSET))
+        data = Path("/sys/fs/btrfs", str(uuid), "allocation", "data")
+        return sum(int((data / name).read_text()) for name in ("bytes_reserved", "bytes_may_use"))
+    except (OSError, ValueError):
+        return 0
 
 
 class VolumePaths(NamedTuple):

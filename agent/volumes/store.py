@@ -17,7 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from pyswarm.agent.volumes import loop
-from pyswarm.agent.volumes.file_systems import FILE_SYSTEMS, VolumePaths
+from pyswarm.agent.volumes.file_systems import FILE_SYSTEMS, VolumePaths, uncommitted_bytes
 from pyswarm.agent.volumes.space import default_floor_bytes
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound, VolumeInUse
 from pyswarm.common.ids import new_id
@@ -112,10 +112,12 @@ class VolumeStore:
 
     def used_bytes(self, volume: SizedVolume) -> int | None:
         """The part of its size that can no longer be written to; None unless the volume is mounted."""
-        mount_point = self.paths(volume.name).mount_point
-        if not os.path.ismount(mount_point):
+        paths = self.paths(volume.name)
+        if not os.path.ismount(paths.mount_point):
             return None
-        return max(volume.size_bytes - shutil.disk_usage(mount_point).free, 0)
+        pending = uncommitted_bytes(paths.image) if volume.file_system == BTRFS else 0
+        free = shutil.disk_usage(paths.mount_point).free - pending
+        return volume.size_bytes - min(max(free, 0), volume.size_bytes)
 
     def free_bytes(self) -> int:
         """The space above the floor, which volumes and backups may take."""

@@ -27,6 +27,8 @@ class User(Object, frozen=True):
     certificate: str = ""
     created_at: datetime = EPOCH
     expires_at: datetime = EPOCH
+    #: With ``stacks``: the sum of the sizes up to which the user may create and grow their volumes.
+    volume_allowance_bytes: Annotated[int, Since(3)] = 10 * 1024**3
 
 
 class UserCertificate(Object, frozen=True):

@@ -19,6 +19,7 @@ class _Rights(msgspec.Struct, rename="pascal"):
     role: str | None = None
     stacks: tuple[str, ...] | None = None
     allowed: tuple[str, ...] | None = None
+    volume_allowance_bytes: int | None = None
 
 
 async def listing(request: web.Request) -> web.Response:
@@ -79,6 +80,7 @@ def _shown(user: User) -> dict[str, Any]:
         "Role": user.role,
         "Stacks": user.stacks,
         "Allowed": user.allowed,
+        **({"VolumeAllowanceBytes": user.volume_allowance_bytes} if user.stacks else {}),
         "CreatedAt": user.created_at,
         "ExpiresAt": user.expires_at,
         "Revoked": not user.certificate,

@@ -71,7 +71,13 @@ class UserActions:
         def build(cluster: Cluster) -> tuple[Access, UserCertificate]:
             access = cluster.access
             former = _find(access, wanted.name)
-            changed = replace(former, role=wanted.role, stacks=wanted.stacks, allowed=wanted.allowed)
+            changed = replace(
+                former,
+                role=wanted.role,
+                stacks=wanted.stacks,
+                allowed=wanted.allowed,
+                volume_allowance_bytes=wanted.volume_allowance_bytes,
+            )
             certificate = b""
             if csr_pem:
                 changed, certificate = self._certified(cluster.id, access, changed, csr_pem)
@@ -165,6 +171,8 @@ def check_user(user: User) -> None:
         raise InvalidArgument("an admin may do everything: stacks and permissions are for the other roles")
     if len(user.stacks) > MAX_STACKS or not all(user.stacks):
         raise InvalidArgument(f"a user's stacks must have names, and there may be {MAX_STACKS} of them")
+    if not 0 <= user.volume_allowance_bytes < 2**63:
+        raise InvalidArgument("a user's allowance for volumes must be 0 or more bytes")
     for name in user.allowed:
         if name not in (*PERMISSIONS, *USER_PERMISSIONS):
             known = ", ".join((*PERMISSIONS, *USER_PERMISSIONS))

@@ -9,6 +9,7 @@ from pyswarm.common.docker.volume_drivers import lies_elsewhere
 from pyswarm.common.errors import NotFound, PermissionDenied
 from pyswarm.common.policy import WORDS, permissions_of
 from pyswarm.common.types import Config, Network, Secret, Service, ServiceSpec, TaskSpec, User
+from pyswarm.manager.access.allowance import needs_more_space, require_allowance
 from pyswarm.manager.access.isolation import is_named_for_stack
 from pyswarm.manager.access.patterns import reads_labels
 from pyswarm.manager.access.visibility import sees, stack_of, stacks_in_words, view_for
@@ -83,7 +84,10 @@ def check_object(user: User | None, old: Stored | None, new: Stored, view: View)
         return
     require_owner(user, new, view)
     if isinstance(new, Service):
-        _check_service(user, old if isinstance(old, Service) else None, new.spec, view)
+        before = old if isinstance(old, Service) else None
+        _check_service(user, before, new.spec, view)
+        if user.stacks and needs_more_space(before, new, view):
+            require_allowance(user, view)
     elif isinstance(new, Secret | Config) and old is None and new.number > 1:
         _check_followers(user, new, view)
 

@@ -1,7 +1,7 @@
 """Converts changes of the store to Docker's events. Pure.
 
 Most changes of the store make no event. A service counts as updated when its spec or the state of its update
-changes, a node when its spec, its state or its role among the managers does.
+changes, a node when its spec, its state, its role among the managers or its number of nearly full volumes does.
 """
 
 from datetime import datetime
@@ -130,7 +130,14 @@ def _node_changes(old: Node, new: Node) -> dict[str, str]:
     _pair(changes, "state", old.status.state.value, new.status.state.value)
     if old.manager_status is not None and new.manager_status is not None:
         _pair(changes, "reachability", _reachability(old), _reachability(new))
+    _pair(changes, "volumes.nearly-full", _nearly_full(old), _nearly_full(new))
     return changes
+
+
+def _nearly_full(node: Node) -> str:
+    """How many volumes are nearly full. Their names are not for all users who see the node."""
+    space = node.description.volume_space
+    return str(len(space.nearly_full) if space is not None else 0)
 
 
 def _reachability(node: Node) -> str:

@@ -47,6 +47,8 @@ from pyswarm.manager.orchestrator.version_watch import continues_watch
 from pyswarm.manager.registries import ANONYMOUS
 from pyswarm.manager.state import Store, Transaction, View
 from pyswarm.manager.volumes import release_service
+from pyswarm.manager.volumes.managed import MANAGED_FORMAT, with_managed_mounts
+from pyswarm.manager.volumes.settings import check_mounts
 
 #: Most credentials for a registry have a few hundred bytes, but some contain long tokens.
 MAX_AUTH_CHARS = 64 * 1024
@@ -69,6 +71,10 @@ class ServiceActions:
         self._store = store
         self._clock = clock
 
+    @property
+    def _is_upgraded(self) -> bool:
+        return self._store.can_store(MANAGED_FORMAT)
+
     async def create(self, spec: ServiceSpec, registry_auth: str = "") -> StoredService:
         """Stores a new service. One without a name gets one."""
         if not spec.name:
@@ -81,7 +87,7 @@ class ServiceActions:
 
         def build(tx: Transaction) -> Service:
             own = _own_auth(tx.view, auth or "")
-            return add_service(tx, spec, NewService(service_id, ingress_id, now, own))
+            return add_service(tx, spec, NewService(service_id, ingress_id, now, own, self._is_upgraded))
 
         return await self._store_service(build, "service create")
 
@@ -145,6 +151,9 @@ class ServiceActions:
             if is_rollback and not spec.mode.is_job:
                 leave(tx, service, spec.task_template)
                 changed = replace(changed, update_status=rolling_back(tx.now))
+            changed = with_managed_mounts(changed, service, is_upgraded=self._is_upgraded)
+            if not is_rollback:
+                check_mounts(callers_view(tx.view), changed, service)
             changed = allocate_endpoint(tx.view, changed, callers_view(tx.view))
             tx.update(changed)
             return changed
@@ -214,6 +223,8 @@ class NewService(NamedTuple):
     ingress_id: str
     now: datetime
     auth: GivenAuth
+    #: Whether all managers know of volumes with settings.
+    is_upgraded: bool
 
 
 def add_service(tx: Transaction, spec: ServiceSpec, new: NewService) -> Service:
@@ -235,6 +246,8 @@ def add_service(tx: Transaction, spec: ServiceSpec, new: NewService) -> Service:
         job_status=JobStatus(last_execution=new.now) if spec.mode.is_job else None,
         pull_auth=new.auth,
     )
+    service = with_managed_mounts(service, None, is_upgraded=new.is_upgraded)
+    check_mounts(visible, service, None)
     service = allocate_endpoint(tx.view, service, visible)
     tx.create(service)
     return service

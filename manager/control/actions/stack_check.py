@@ -41,6 +41,8 @@ from pyswarm.manager.state import Store, Transaction, View
 from pyswarm.manager.state.loop import Slices
 from pyswarm.manager.state.references import missing_files
 from pyswarm.manager.volumes import release_service
+from pyswarm.manager.volumes.managed import MANAGED_FORMAT, with_managed_mounts
+from pyswarm.manager.volumes.settings import check_mounts
 
 
 class Refusal(NamedTuple):
@@ -76,9 +78,13 @@ class StackCheck:
                 release_service(tx, service)
                 tx.delete(service)
         made: dict[FileKey, str] = {}
+        is_upgraded = self._store.can_store(MANAGED_FORMAT)
         steps: list[tuple[str, str, Callable[[], Network | Service]]] = [
             *(("network", spec.name, lambda spec=spec: _add_network(tx, spec)) for spec in networks),
-            *(("service", spec.name, lambda spec=spec: _put_service(tx, spec, made)) for spec in services),
+            *(
+                ("service", spec.name, lambda spec=spec: _put_service(tx, spec, made, is_upgraded))
+                for spec in services
+            ),
         ]
         newest = 1
         for position, (kind, name, put) in enumerate(steps):
@@ -119,7 +125,7 @@ def _add_network(tx: Transaction, spec: NetworkSpec) -> Network:
     return network
 
 
-def _put_service(tx: Transaction, spec: ServiceSpec, made: dict[FileKey, str]) -> Service:
+def _put_service(tx: Transaction, spec: ServiceSpec, made: dict[FileKey, str], is_upgraded: bool) -> Service:
     present = callers_view(tx.view).services.by_name(spec.name)
     visible = callers_view(tx.view, present)
     spec = with_newest(visible, spec)
@@ -128,12 +134,14 @@ def _put_service(tx: Transaction, spec: ServiceSpec, made: dict[FileKey, str]) -
             made[use.key] = _add_file(tx, use, spec.labels.get(STACK_LABEL, ""))
     spec = _with_file_ids(spec, made)
     if present is None:
-        service = add_service(tx, spec, NewService(new_id(), new_id(), tx.now, GivenAuth()))
+        service = add_service(tx, spec, NewService(new_id(), new_id(), tx.now, GivenAuth(), is_upgraded))
     else:
         stored = changed_spec(spec, visible, present)
         require_free_names(tx.view, stored, present.spec)
         ensure_ingress(tx, spec, new_id())
-        service = allocate_endpoint(tx.view, replace(present, spec=stored), callers_view(tx.view))
+        service = with_managed_mounts(replace(present, spec=stored), present, is_upgraded=is_upgraded)
+        check_mounts(callers_view(tx.view), service, present)
+        service = allocate_endpoint(tx.view, service, callers_view(tx.view))
         tx.update(service)
     check_object(require_caller(tx.view, ORIGIN.get()), present, service, tx.view)
     return service

@@ -30,6 +30,7 @@ from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.nodequery import Answers, QueryBroker
 from pyswarm.manager.nodequery.broker import NodeUnreachable
+from pyswarm.manager.operations.steps import require_idle, running_on
 from pyswarm.manager.state import Store, Transaction, View
 from pyswarm.manager.volumes import give_up_volume, release_volume, volume_id
 from pyswarm.manager.volumes.stranded import hostname_of, stranded_volumes
@@ -143,6 +144,7 @@ class VolumeActions:
         try:
             if failed is not None:
                 raise failed
+            require_idle(self._store.view, volume_id(volume.node_id, volume.name))
             await self._queries.ask(volume.node_id, "volume.remove", query, REMOVAL_EXTRA_S)
         except NotFound:
             pass  # it is removed already, perhaps by an earlier try
@@ -187,7 +189,8 @@ class VolumeActions:
         kept = (v for v in view.volumes.values() if v.node_id == node_id and _claims(view, node_id, v.spec.name))
         # A host that has joined again may have the only copy of the data that a slot waits for.
         awaited = (v for v in stranded_volumes(view) if _claims(view, v.node_id, v.spec.name))
-        return replace(order, keep=tuple(dict.fromkeys(v.spec.name for v in (*kept, *awaited))))
+        busy = (v for v in view.volumes.values() if v.node_id == node_id and running_on(view, v.id))
+        return replace(order, keep=tuple(dict.fromkeys(v.spec.name for v in (*kept, *awaited, *busy))))
 
 
 def _not_found(ref: str, warnings: Sequence[str]) -> NotFound:

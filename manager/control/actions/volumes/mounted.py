@@ -13,10 +13,13 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
+from pyswarm.common.docker.volume_drivers import local_options
 from pyswarm.common.errors import AlreadyExists, InvalidArgument, PermissionDenied, PyswarmError
 from pyswarm.common.security.origin import ORIGIN
-from pyswarm.common.types import Service, ServiceSpec, VolumeQuery
+from pyswarm.common.text import excerpt
+from pyswarm.common.types import Service, ServiceSpec, VolumeInfo, VolumeQuery
 from pyswarm.common.types.container import Mount
+from pyswarm.common.volume_settings import engine_options
 from pyswarm.manager.access import require_caller
 from pyswarm.manager.access.isolation import isolated_stacks
 from pyswarm.manager.access.volumes import (
@@ -95,14 +98,33 @@ class MountedVolumes:
             except (AlreadyExists, PermissionDenied) as exc:
                 return spec, exc
             for node, volume in there:
-                asked = options.get(volume.name, volume.options)
-                if asked == volume.options or volume.driver not in ("", "local") or not fits(where, node):
+                if volume.name not in options or volume.driver not in ("", "local") or not fits(where, node):
                     continue
-                return spec, InvalidArgument(
-                    f"volume {volume.name} is on {node.description.hostname or node.id} with other options: "
-                    f"{_difference(volume.options, asked)}; remove it, or give the new one another name"
-                )
+                if conflict := _conflict(volume, options[volume.name], node.description.hostname or node.id):
+                    return spec, InvalidArgument(conflict)
         return None
+
+
+def _conflict(volume: VolumeInfo, asked: Mapping[str, str], hostname: str) -> str:
+    """Why the volume cannot be mounted with these options; empty if it can."""
+    name, present, wanted = volume.name, volume.options, engine_options(asked)
+    if volume.usage is not None:
+        # It grows to the mount's size, or keeps a larger one.
+        present = {"fs": volume.usage.file_system} if "fs" in asked and volume.usage.file_system else {}
+        wanted |= {"fs": asked["fs"].strip().lower()} if present else {}
+    elif "size" in asked and not present and not wanted:
+        return (
+            f"volume {name} is on {hostname} without a size: give it one with "
+            f"'pyswarm volume update {hostname}/{name} --size {excerpt(asked['size'])}'"
+        )
+    elif "size" in asked:
+        wanted["size"] = asked["size"]
+    if present == wanted:
+        return ""
+    return (
+        f"volume {name} is on {hostname} with other options: {_difference(present, wanted)}; "
+        "remove it, or give the new one another name"
+    )
 
 
 def _has_new_volumes(spec: ServiceSpec, present: Service | None) -> bool:
@@ -120,12 +142,8 @@ def _new_options(spec: ServiceSpec, present: Service | None) -> dict[str, dict[s
 def _local_options(mount: Mount) -> dict[str, str]:
     """A mount's options for a new volume of the driver ``local``. Those with templates are left out, as only the
     nodes can fill them in."""
-    driver = mount.volume_options.driver_config if mount.volume_options is not None else None
-    if mount.type != "volume" or not mount.source or driver is None:
-        return {}
-    if any("{{" in text for text in (mount.source, *driver.options.values())):
-        return {}
-    return dict(driver.options) if driver.name in ("", "local") else {}
+    options = local_options(mount)
+    return options if mount.source and not any("{{" in text for text in (mount.source, *options.values())) else {}
 
 
 def _difference(present: Mapping[str, str], wanted: Mapping[str, str]) -> str:

@@ -6,12 +6,16 @@ import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, Unavailable
+from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import Volume
 from pyswarm.common.types.volume import VolumeResize, VolumeSettings
 from pyswarm.common.volume_settings import SETTINGS, with_options
+from pyswarm.manager.access import require_caller
+from pyswarm.manager.access.allowance import require_allowance
 from pyswarm.manager.control.actions.volumes.listing_removal import VolumeActions
 from pyswarm.manager.nodequery import QueryBroker
 from pyswarm.manager.nodequery.broker import NodeUnreachable
+from pyswarm.manager.operations.steps import require_idle
 from pyswarm.manager.state import Store, Transaction, View
 from pyswarm.manager.volumes.settings import check_settings
 from pyswarm.manager.volumes.stranded import hostname_of
@@ -36,6 +40,9 @@ class VolumeUpdates:
         volume = await self._volumes.resolve(ref)
         size_bytes = _changed(self._store.view, volume, options).settings.size_bytes
         if size_bytes > volume.settings.size_bytes:
+            view = self._store.view
+            require_idle(view, volume.id)
+            require_allowance(require_caller(view, ORIGIN.get()), view, size_bytes - volume.settings.size_bytes)
             await self._grow(volume, size_bytes)
 
         def build(tx: Transaction) -> Volume:

@@ -1,0 +1,114 @@
+"""Volumes with a size on a real host."""
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from support.cluster import Cluster
+from support.env import wait_until
+
+pytestmark = pytest.mark.e2e
+
+#: Each start adds a line to what the volume has.
+COUNT = 'trap "exit 0" TERM; echo x >> /data/starts; sync /data/starts; while :; do sleep 60 & wait; done'
+STACK = """
+version: "3.8"
+services:
+  db:
+    image: busybox:latest
+    command: [sh, -c, {command}]
+    volumes: ["data:/data"]
+    deploy: {{restart_policy: {{delay: 1s}}}}
+volumes:
+  data:
+    driver_opts: {{size: 300M, fs: xfs}}
+"""
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[Cluster]:
+    with Cluster.on_a_new_lab("size", hosts=1, managers=1) as formed:
+        yield formed
+
+
+def pyswarm(cluster: Cluster, *argv: str) -> str:
+    return cluster.lab.sh("h1", "pyswarm", *argv).stdout
+
+
+def create(cluster: Cluster, name: str, mount: str) -> None:
+    pyswarm(
+        cluster, "service", "create", "-d", "--name", name, "--restart-delay", "1s",
+        "--mount", f"target=/data,{mount}", "busybox:latest", "sh", "-c", COUNT,
+    )  # fmt: skip
+
+
+def inside(cluster: Cluster, service: str, script: str) -> str:
+    """What the script prints in the service's task; empty while none runs."""
+    found = cluster.running(service)
+    argv = ("exec", found[0].container, "sh", "-c", script) if found else ()
+    return cluster.lab.docker("h1", *argv, check=False).stdout.strip() if argv else ""
+
+
+def size_mib(cluster: Cluster, service: str) -> int:
+    return int(inside(cluster, service, "df -Pm /data | awk 'NR == 2 {print $2}'") or 0)
+
+
+def has_started(cluster: Cluster, service: str, times: int) -> None:
+    wait_until(lambda: inside(cluster, service, "wc -l < /data/starts") == str(times), 60, f"start {times}")
+
+
+def test_a_size_is_hard_and_grows_while_in_use(cluster: Cluster) -> None:
+    create(cluster, "db", "source=data,volume-opt=size=256M")
+    has_started(cluster, "db", 1)
+    assert size_mib(cluster, "db") == 256
+    assert "No space left" in inside(cluster, "db", "fallocate -l 300M /data/large 2>&1; rm /data/large")
+
+    pyswarm(cluster, "volume", "update", "data", "--size", "512M")
+    assert size_mib(cluster, "db") == 512
+    assert pyswarm(cluster, "volume", "ls", "--format", "{{.Name}} {{.Size}}").strip().endswith(" / 512MiB")
+    for size, error in (
+        ("300M", "cannot shrink to 300MiB"),
+        ("900T", "free above its floor"),
+        ("0", "from 256MiB"),
+    ):
+        assert (
+            error
+            in cluster.lab.sh("h1", "pyswarm", "volume", "update", "data", "--size", size, check=False).stderr
+        )
+
+    pyswarm(cluster, "service", "create", "-d", "--name", "huge", "--mount",
+            "source=huge,target=/data,volume-opt=size=900T", "busybox:latest", "true")  # fmt: skip
+    wait_until(lambda: "its volumes need 900TiB" in pyswarm(cluster, "service", "why", "huge"), 30, "it waits")
+    pyswarm(cluster, "service", "rm", "db", "huge")
+    wait_until(lambda: not cluster.containers("h1"), 40, "no containers are left")
+    assert "Total reclaimed space: 512MiB" in pyswarm(cluster, "volume", "prune", "-a", "-f")
+
+
+@pytest.mark.long
+def test_a_volume_survives_a_reboot_and_its_loss_is_an_error(cluster: Cluster, tmp_path: Path) -> None:
+    (tmp_path / "stack.yml").write_text(STACK.format(command=json.dumps(COUNT)))
+    cluster.lab.sh(
+        "h1",
+        "docker",
+        "-H",
+        f"unix://{cluster.lab.socket('h1')}",
+        "stack",
+        "deploy",
+        "-c",
+        str(tmp_path / "stack.yml"),
+        "shop",
+    )
+    has_started(cluster, "shop_db", 1)
+    image = (
+        Path(json.loads(pyswarm(cluster, "volume", "inspect", "shop_data"))[0]["Mountpoint"]).parents[1]
+        / "disk.img"
+    )
+
+    cluster.lab.off("h1")
+    image.rename(image.with_suffix(".away"))
+    cluster.lab.up(1)
+    wait_until(lambda: any("disk.img: No such file" in t.err for t in cluster.tasks("shop_db")), 60, "rejected")
+    assert "disk.img: No such file" in cluster.lab.sh("h1", "pyswarm", "volume", "ls").stderr
+    image.with_suffix(".away").rename(image)
+    has_started(cluster, "shop_db", 2)
