@@ -10,6 +10,9 @@ import msgspec
 from prometheus_client import CollectorRegistry
 
 from pyswarm.agent.applied import AppliedFence
+from pyswarm.agent.backups.jobs import BackupJobs
+from pyswarm.agent.backups.sources import Sources
+from pyswarm.agent.backupstores import Repositories
 from pyswarm.agent.dataplane import DataPlane
 from pyswarm.agent.engine import DockerEngine, Engine, EngineEvent, EngineUnavailable
 from pyswarm.agent.engine_monitor import ENGINE_TIMEOUT_S, EngineMonitor
@@ -32,6 +35,7 @@ from pyswarm.agent.volumes.host import HostVolumes
 from pyswarm.agent.volumes.monitor import VolumeMonitor
 from pyswarm.agent.volumes.store import VolumeStore
 from pyswarm.agent.worker import Worker
+from pyswarm.common.backupstores.disk import DiskStore
 from pyswarm.common.errors import PyswarmError, Unavailable
 from pyswarm.common.formats import NEWEST_FORMAT
 from pyswarm.common.node_control import AttachOptions, ContainerAttachment
@@ -51,6 +55,8 @@ log = get_logger("agent")
 DATABASE = "tasks.db"
 #: The folder for layers on their way to other hosts.
 IMAGES = "images"
+#: The directory with a file for each pause of a backup that has not ended.
+PAUSES = "pauses"
 WITHDRAWN_TIMEOUT_S = 2.0
 LINGER_S = 0.2
 #: How long a user's container waits for its network.
@@ -135,6 +141,10 @@ class Agent:
         self._links = ManagerLinks(engine, lambda: self._identity)
         self._jobs = Jobs(clock, lambda: self._identity)
         Replicator(engine, self._volumes).register(self._jobs)
+        self._backup_disk = DiskStore(volumes.backups_dir, os.uname().nodename, volumes.free_bytes)
+        self._repositories = Repositories(
+            self._backup_disk, lambda: self._identity, lambda name: self._session.managers_for(name), clock
+        )
         self._queries = QueryFeed(
             engine,
             clock,
@@ -144,7 +154,13 @@ class Agent:
             proofs=proofs,
             volumes=self._volumes,
             jobs=self._jobs,
+            repositories=self._repositories,
         )
+        self._backup_sources: Sources | None = None
+        if isinstance(engine, DockerEngine):
+            self._backup_sources = Sources(self._volumes, engine.pauses(Path(run_dir) / PAUSES), clock)
+            backups = BackupJobs(self._volumes, self._backup_sources, self._repositories, lambda: self._identity)
+            backups.register(self._jobs)
         self._health = EngineMonitor(
             engine,
             clock,
@@ -180,8 +196,11 @@ class Agent:
         """Takes up what an earlier agent left, then looks for engine and leader."""
         self._worker.load(await self._journal.open())
         self._started = True
+        self._backup_disk.remove_unfinished()
         self._tasks.spawn(self._health.run(), "engine")
         self._tasks.spawn(self._host.run(), "host")
+        if self._backup_sources is not None:
+            self._tasks.spawn(self._backup_sources.remove_leftovers(), "backups")
         self._tasks.spawn(self._volume_monitor.run(), "volumes")
         self._tasks.spawn(self._run_session(), "session")
 
@@ -206,6 +225,7 @@ class Agent:
         await self._tasks.stop()
         await self._queries.stop()
         await self._jobs.stop()
+        await self._repositories.stop()
         await self._links.stop()
         await self._images.stop()
         await self._writing.stop()

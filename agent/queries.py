@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 import grpc.aio
 import msgspec
 
+from pyswarm.agent.backupstores import Repositories
 from pyswarm.agent.dataplane import DataPlane
 from pyswarm.agent.engine import Engine
 from pyswarm.agent.enginelink import ManagerLinks
@@ -16,6 +17,7 @@ from pyswarm.agent.images import SwarmImages
 from pyswarm.agent.jobs import Jobs
 from pyswarm.agent.leaderstreams import keep_listening
 from pyswarm.agent.volumes.host import HostVolumes
+from pyswarm.common.backupstores.requests import DISK_QUERY
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.docker.image import with_tag
 from pyswarm.common.docker.image_content import declared_volumes
@@ -69,6 +71,7 @@ class QueryFeed:
         proofs: Sequence[NodeProof] = (),
         volumes: HostVolumes | None = None,
         jobs: Jobs | None = None,
+        repositories: Repositories | None = None,
     ) -> None:
         self._jobs = jobs
         self._engine = engine
@@ -100,6 +103,8 @@ class QueryFeed:
             "image.list": self._list_images,
             "image.prune": self._prune_images,
         }
+        if repositories is not None:
+            self._kinds[DISK_QUERY] = repositories.accept
 
     async def serve(self, identity: TLSIdentity, addr: str) -> None:
         """Answers the leader at ``addr`` until cancelled."""

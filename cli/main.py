@@ -92,13 +92,19 @@ _CONFIG = {
 }
 _VOLUME = {
     "adopt": Entry("volume.commands", "adopt", "Make a slot use another node's copy of its volume"),
+    "backup": Entry("backup.commands", "create", "Back up a volume"),
     "inspect": Entry("volume.commands", "inspect", "Display detailed information on one or more volumes"),
     "ls": Entry("volume.commands", "ls", "List volumes of all nodes", "list"),
     "prune": Entry("volume.commands", "prune", "Remove unused volumes"),
+    "restore": Entry("backup.commands", "restore", "Create a volume from a backup or an archive"),
     "rm": Entry("volume.commands", "rm", "Remove one or more volumes", "remove"),
     "update": Entry("volume.commands", "update", "Change the size or other settings of a volume"),
 }
 _BACKUP = {
+    "download": Entry("backup.commands", "download", "Save a backup as a tar archive"),
+    "ls": Entry("backup.commands", "ls", "List backups", "list"),
+    "rm": Entry("backup.commands", "rm", "Remove one or more backups", "remove"),
+    "verify": Entry("backup.commands", "verify", "Read a backup and compare its checksums"),
     "key": Entry("backup.store", "key", "Print the recovery key"),
     "store": Entry("backup.store", "store", "Manage the S3 stores of backups"),
 }
@@ -167,7 +173,7 @@ def root(**_flags: object) -> None:
 
 
 for _name, _text, _example, _entries in (
-    ("backup", "Manage backups of volumes", "store ls", _BACKUP),
+    ("backup", "Manage backups of volumes", "ls", _BACKUP),
     ("config", "Manage configs", "create nginx.conf ./nginx.conf", _CONFIG),
     ("context", "Manage contexts", "use production", _CONTEXT),
     ("image", "Manage images of all nodes", "push shop:1", _IMAGE),

@@ -62,9 +62,14 @@ class Checksum:
         whole.update(self._last_block)
         return _trailer(whole.hexdigest())
 
+    @property
+    def has_trailer(self) -> bool:
+        """Whether the bytes so far end with a checksum."""
+        return self._last_block.startswith(_TRAILER_PREFIX)
+
     def verify(self) -> None:
         """Raises InvalidArgument unless the bytes so far are a whole archive, or that of another program."""
-        if self._last_block.startswith(_TRAILER_PREFIX):
+        if self.has_trailer:
             if self._last_block != _trailer(self._hash.hexdigest()):
                 raise InvalidArgument("the archive is corrupt: its checksum does not match; download it again")
         elif read_header(self._start) is not None:

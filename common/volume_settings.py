@@ -10,6 +10,8 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from pyswarm.common.backup_retention import DEFAULT_KEEP, parse_keep
+from pyswarm.common.durations import parse_duration
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.sizes import human_bytes, parse_size
 from pyswarm.common.text import excerpt
@@ -23,6 +25,7 @@ MAX_SIZE_BYTES = 1024 * 1024 * GIB
 FILE_SYSTEM_PACKAGES = {BTRFS: "btrfs-progs", XFS: "xfsprogs"}
 #: The names that the engine accepts; each is a safe name for a directory.
 VOLUME_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}")
+_DAY_S = 24 * 3600
 
 
 class Setting(NamedTuple):
@@ -51,9 +54,42 @@ def _file_system(text: str) -> str:
     return text.lower()
 
 
+def _seconds(text: str) -> float:
+    """A duration as Docker writes it, or a number of days; -1 for any other text."""
+    if days := re.fullmatch(r"([0-9]{1,4})d", text):
+        return int(days[1]) * _DAY_S
+    try:
+        return parse_duration(text) / 10**9
+    except ValueError:
+        return -1
+
+
+def _interval(text: str) -> int:
+    if (interval_s := _seconds(text)) and not 60 <= interval_s <= 365 * _DAY_S:
+        raise ValueError("a duration from 1m to 365d, such as 6h, or 0 for no schedule")
+    return int(interval_s)
+
+
+def parse_pause(text: str) -> float:
+    """The seconds for which a backup may pause containers. Raises ValueError with what the text must be."""
+    if not 0 <= (pause_s := _seconds(text)) <= 3600:
+        raise ValueError("a duration of at most 1h, such as 30s")
+    return pause_s
+
+
+def _keep(text: str) -> str:
+    return ",".join(f"{count}{unit}" for unit, count in parse_keep(text).items()) if text else ""
+
+
 SETTINGS = (
     Setting("size", "size_bytes", _size, "BYTES", "Grow the volume, or give a plain volume a size"),
     Setting("fs", "file_system", _file_system, "NAME", 'File system for a plain volume ("btrfs", "xfs")'),
+    Setting("backup-every", "backup_every_s", _interval, "DURATION", "Back up at this interval (0: never)"),
+    Setting("backup-keep", "backup_keep", _keep, "COUNTS", f"Scheduled backups to keep [{DEFAULT_KEEP}]"),
+    Setting("backup-to", "backup_to", str, "STORE", "Store for the volume's backups"),
+    Setting(
+        "backup-max-pause", "backup_max_pause_s", parse_pause, "DURATION", "Let scheduled backups pause containers"
+    ),
 )
 _BY_NAME = {setting.name: setting for setting in SETTINGS}
 
@@ -79,6 +115,11 @@ def own_options(options: Mapping[str, str]) -> dict[str, str]:
 def engine_options(options: Mapping[str, str]) -> dict[str, str]:
     """Those of a mount's volume options that are for the engine."""
     return {name: text for name, text in options.items() if name not in _BY_NAME}
+
+
+def has_snapshots(settings: VolumeSettings) -> bool:
+    """Whether the volume can be copied without pausing its containers."""
+    return bool(settings.size_bytes) and settings.file_system == BTRFS
 
 
 def check_size(size_bytes: int, file_system: str) -> None:

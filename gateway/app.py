@@ -36,6 +36,7 @@ from pyswarm.gateway.routes import (
     swarm,
     system,
     users,
+    volume_backups,
     volumes,
 )
 
@@ -74,6 +75,7 @@ ROUTES = (
     secrets_configs,
     extensions,
     stacks,
+    volume_backups,
     volumes,
     operations,
     images,

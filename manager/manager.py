@@ -17,6 +17,9 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.tls import SERVER_OPTIONS, TLSIdentity
 from pyswarm.manager.allocator import Allocator
+from pyswarm.manager.backups import BACKUP_KINDS
+from pyswarm.manager.backups.loop import BackupLoop
+from pyswarm.manager.backups.metrics import BackupMetrics
 from pyswarm.manager.backupstores.buckets import Buckets
 from pyswarm.manager.backupstores.relay import RepositoryRelay
 from pyswarm.manager.ca.replacement import RootReplacement
@@ -290,7 +293,8 @@ class Manager:
         logs = LogBroker(self._store, raft, clock=self._clock, collectors=self._collectors)
         queries = QueryBroker(self._store, raft, self._clock, is_reachable=group.is_reachable)
         jobs = JobRunner(self._store, queries, self._clock, self._identity.node_id)
-        operations = OperationLoop(self._store, self._clock, jobs, KINDS, self._collectors)
+        operations = OperationLoop(self._store, self._clock, jobs, KINDS | BACKUP_KINDS, self._collectors)
+        BackupMetrics(self._store, self._clock, self._collectors)
         relay = RepositoryRelay(
             self._store, queries, self._streams, self._buckets, self._clock, self._config.advertise
         )
@@ -327,6 +331,7 @@ class Manager:
             ("reaper", TaskReaper(store, clock)),
             ("rejoin", RejoinWatcher(store, clock, parts.queries)),
             ("operations", parts.operations),
+            ("backups", BackupLoop(store, clock, self._identity.node_id)),
             ("backupstores", parts.store_sync),
             ("etcd", parts.etcd),
             ("roles", RoleKeeper(store, parts.group, clock)),

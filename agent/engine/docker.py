@@ -7,6 +7,7 @@ import os
 import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
@@ -51,6 +52,7 @@ from pyswarm.agent.engine.imagestore import ImageStore, LocalImage, Otherwise
 from pyswarm.agent.engine.interruptions import Interruptions
 from pyswarm.agent.engine.localimages import LocalImages
 from pyswarm.agent.engine.logs import EngineLogs
+from pyswarm.agent.engine.pauses import EnginePauses
 from pyswarm.agent.engine.pulls import PULL_TIMEOUTS, PullTimeouts
 from pyswarm.agent.engine.versions import check_engine
 from pyswarm.agent.engine.volumes import EngineVolumes
@@ -406,6 +408,10 @@ class DockerEngine:
     async def remove_volume(self, name: str, *, force: bool) -> None:
         """Removes a volume with its data."""
         await self._volumes.remove(name, force=force)
+
+    def pauses(self, records: Path) -> EnginePauses:
+        """Pauses this engine's containers for backups, with a file in ``records`` for each pause."""
+        return EnginePauses(self._client, records)
 
     async def volume_sizes(self) -> Mapping[str, int]:
         """Bytes in each volume, by name."""

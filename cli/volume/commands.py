@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Callable
+from datetime import UTC, datetime
 from typing import Any
 from urllib.parse import quote
 
@@ -12,14 +13,14 @@ from pyswarm.cli.shared.base import command, is_confirmed, may_be_stale, pass_cl
 from pyswarm.cli.shared.errors import DaemonError, UsageError
 from pyswarm.cli.shared.output import Row, each, emit, list_rows, natural, parse_filters, warn
 from pyswarm.cli.shared.output import inspect as print_inspected
-from pyswarm.cli.shared.units import human_bytes
+from pyswarm.cli.shared.units import ago, human_bytes, parse_time
 from pyswarm.common.volume_settings import SETTINGS
 
 _COLUMNS = {
     "Driver": "DRIVER", "Name": "VOLUME NAME", "Node": "NODE", "UsedBy": "USED BY", "Scope": "SCOPE",
-    "Mountpoint": "MOUNTPOINT", "Labels": "LABELS", "Size": "USED / SIZE",
+    "Mountpoint": "MOUNTPOINT", "Labels": "LABELS", "Size": "USED / SIZE", "LastBackup": "LAST BACKUP",
 }  # fmt: skip
-_DEFAULT = ("Driver", "Name", "Node", "UsedBy", "Size")
+_DEFAULT = ("Driver", "Name", "Node", "UsedBy", "Size", "LastBackup")
 
 
 def _found(client: Client, **query: str) -> list[Any]:
@@ -58,6 +59,16 @@ def _size(volume: Any) -> str:
     )
 
 
+def _last_backup(volume: Any) -> str:
+    """How old the latest backup is, and whether the schedule has missed one."""
+    made_at, now = volume["Pyswarm"].get("LastBackupAt"), datetime.now(UTC)
+    every_s = volume["Pyswarm"].get("Settings", {}).get("BackupEvery", 0)
+    if made_at is None:
+        return "none yet" if every_s else ""
+    is_overdue = every_s and (now - parse_time(made_at)).total_seconds() > 2 * every_s
+    return ago(made_at, now) + (" (overdue)" if is_overdue else "")
+
+
 @command(
     "ls",
     "pyswarm volume ls\npyswarm volume ls --filter node=h2 --filter dangling=true -q",
@@ -87,6 +98,7 @@ def ls(client: Client, filters: tuple[str, ...], form: str | None, quiet: bool) 
             "Name": volume["Name"],
             "Node": volume["Pyswarm"]["Hostname"],
             "Size": _size(volume),
+            "LastBackup": _last_backup(volume),
             "UsedBy": _used_by(volume),
             "Scope": volume["Scope"],
             "Mountpoint": volume["Mountpoint"],

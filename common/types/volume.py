@@ -1,5 +1,6 @@
 """Volumes in which services keep data, as far as the cluster knows them."""
 
+import enum
 import re
 from collections.abc import Mapping
 from datetime import datetime
@@ -37,8 +38,23 @@ class VolumeSettings(Object, frozen=True):
     size_bytes: int = 0
     #: Of a volume with a size: ``btrfs`` or ``xfs``.
     file_system: str = "btrfs"
+    #: 0 without a schedule.
+    backup_every_s: int = 0
+    #: As in ``7d,4w``; empty for the default, as is ``backup_to``.
+    backup_keep: str = ""
+    backup_to: str = ""
+    #: For how long a scheduled backup may pause containers.
+    backup_max_pause_s: float = 0.0
     #: The number of standby copies on other nodes: 0 or 1.
     standby: int = 0
+
+
+class RestoreState(enum.Enum):
+    """Tasks wait for a volume whose restore is ``RUNNING``, and are pinned to it once that is ``COMPLETE``."""
+
+    NONE = ""
+    RUNNING = "running"
+    COMPLETE = "complete"
 
 
 class RemovedNode(Object, frozen=True):
@@ -66,6 +82,7 @@ class Volume(Object, frozen=True):
     settings: Annotated[VolumeSettings, Since(3)] = VolumeSettings()
     #: The volume is known to exist on its node. If it is missing there, it was lost and is not made again.
     has_data: Annotated[bool, Since(3)] = False
+    restore: Annotated[RestoreState, Since(3)] = RestoreState.NONE
     replication: Annotated[Replication, Since(3)] = Replication()
 
 
@@ -109,6 +126,7 @@ class VolumeInfo(Object, frozen=True):
     usage: VolumeUsage | None = None
     #: What the swarm has stored about it, if anything.
     stored: Volume | None = None
+    last_backup_at: datetime | None = None
     standby: StandbyStatus | None = None
 
 

@@ -237,6 +237,7 @@ def _shown(volume: VolumeInfo, own: str = "") -> dict[str, Any]:
                 {"ServiceID": claim.service_id, "ServiceName": claim.service_name, "Slot": claim.slot}
                 for claim in volume.claims
             ],
+            **({"LastBackupAt": volume.last_backup_at} if volume.last_backup_at is not None else {}),
             **({"Usage": msgspec.to_builtins(volume.usage)} if volume.usage is not None else {}),
             **(
                 {"Settings": msgspec.to_builtins(stored.settings)}

@@ -13,6 +13,7 @@ from pyswarm.common.docker.secrets_configs import file_keys, key_of
 from pyswarm.common.errors import PermissionDenied, Unavailable
 from pyswarm.common.security.origin import ORIGIN, Origin
 from pyswarm.common.types import ClusterEvent, Config, Network, Secret, Service, ServiceSpec, Task, User, Volume
+from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.operation import Operation
 from pyswarm.manager.access.isolation import find_dependency
 from pyswarm.manager.state import Stored, View
@@ -56,7 +57,9 @@ def view_for(user: User | None, view: View, service: Service | None = None) -> V
 def sees(user: User, obj: object, view: View) -> bool:
     """Whether a user may see an object: with ``stacks`` only what is theirs, the nodes, and networks that are
     nobody's. ``view`` is the whole store."""
-    if not user.stacks or not isinstance(obj, Service | Task | Network | Secret | Config | Volume | Operation):
+    if not user.stacks or not isinstance(
+        obj, Service | Task | Network | Secret | Config | Volume | Operation | Backup
+    ):
         return True
     return _sees_stack(user, stack_of(obj, view), is_network=isinstance(obj, Network))
 
@@ -80,7 +83,7 @@ def stack_of(obj: Stored, view: View) -> str:
         return (service.spec.labels if service is not None else obj.service_labels).get(STACK_LABEL, "")
     if isinstance(obj, Secret | Config):
         obj = (file_versions(view, key_of(obj)[0], file_of(obj.id)) or [obj])[-1]
-    if isinstance(obj, Service | Network | Secret | Config | Volume | Operation):
+    if isinstance(obj, Service | Network | Secret | Config | Volume | Operation | Backup):
         return obj.spec.labels.get(STACK_LABEL, "")
     return ""
 
@@ -144,6 +147,7 @@ class _LimitedView(View):
         self.configs = _Files(whole.configs, is_visible)
         self.volumes = _Volumes(whole.volumes, is_visible)
         self.operations = _LimitedTable(whole.operations, is_visible)
+        self.backups = _LimitedTable(whole.backups, is_visible)
 
     @property
     def index(self) -> int:

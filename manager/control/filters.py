@@ -40,6 +40,10 @@ def select(view: View, kind: str, filters: Filters) -> list[Stored]:
         return _files(view, "secret", filters)
     if kind == "config":
         return _files(view, "config", filters)
+    if kind == "backup" and not filters:
+        return [
+            *sorted((b for b in view.backups.values() if not b.is_removed), key=lambda b: (b.created_at, b.id))
+        ]
     if kind == "volume":
         # Only volumes in which services keep data; claims of removed services do not count.
         kept = (v for v in view.volumes.values() if any(claim.service_id in view.services for claim in v.claims))

@@ -1,9 +1,8 @@
 """The handlers of the Control service: what each call does, from its request to its reply."""
 
-from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import TypeVar
 
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.docker.secrets_configs import FileKind
@@ -40,13 +39,17 @@ from pyswarm.manager.control.actions.operations import OperationActions
 from pyswarm.manager.control.actions.secrets_configs import FileActions
 from pyswarm.manager.control.actions.services import ServiceActions, StoredService
 from pyswarm.manager.control.actions.stack_check import StackCheck
+from pyswarm.manager.control.actions.volumes.backups import VolumeBackups
 from pyswarm.manager.control.actions.volumes.copies import VolumeCopies
 from pyswarm.manager.control.actions.volumes.listing_removal import VolumeActions
 from pyswarm.manager.control.actions.volumes.mounted import MountedVolumes
 from pyswarm.manager.control.actions.volumes.update import VolumeUpdates
 from pyswarm.manager.control.actions.volumes.warnings import VolumeWarnings
 from pyswarm.manager.control.actions.why import WhyActions
+from pyswarm.manager.control.backup_handlers import BackupHandlers
 from pyswarm.manager.control.filters import decode_filters
+from pyswarm.manager.control.handler_table import Context
+from pyswarm.manager.control.handler_table import handles as _handles
 from pyswarm.manager.control.reads import Reads
 from pyswarm.manager.control.replies import encoded
 from pyswarm.manager.enginelinks import EngineSockets
@@ -58,50 +61,12 @@ from pyswarm.manager.registries import RegistryActions
 from pyswarm.manager.state import Store
 from pyswarm.manager.state.entry import SCHEMA
 from pyswarm.proto.control import calls
-from pyswarm.proto.control.calls import Call, Reply, Request
 from pyswarm.proto.v1 import control_pb2 as pb
 
 S = TypeVar("S", bound=Object)
 
 
-class Context(NamedTuple):
-    """What a handler knows about a call besides its request."""
-
-    #: How long the caller waits.
-    timeout_s: float
-    #: The node of the manager that forwarded the call; empty if none did.
-    forwarded_by: str
-    grpc: Any
-
-
-_Method = Callable[["Handlers", Request, Context], Awaitable[Reply]]
-
-
-@dataclass(frozen=True)
-class Handler(Generic[Request, Reply]):
-    """Answers a call on the leader, or on any manager if ``local`` is true of the request. A local call is not
-    audited."""
-
-    method: _Method[Request, Reply]
-    local: Callable[[Request], bool]
-
-
-HANDLERS: dict[Call[Any, Any], Handler[Any, Any]] = {}
-
-
-def _handles(
-    call: Call[Request, Reply], local: Callable[[Request], bool] = lambda _request: False
-) -> Callable[[_Method[Request, Reply]], _Method[Request, Reply]]:
-    """Registers a method as the handler of ``call``. The type checker compares its request and reply."""
-
-    def register(method: _Method[Request, Reply]) -> _Method[Request, Reply]:
-        HANDLERS[call] = Handler(method, local)
-        return method
-
-    return register
-
-
-class Handlers:
+class Handlers(BackupHandlers):
     """Decodes each request, has it carried out, and encodes the reply."""
 
     def __init__(
@@ -125,6 +90,7 @@ class Handlers:
         self._clock = clock
         self._files = FileActions(store)
         self._volumes = VolumeActions(store, raft, queries)
+        self._backups = VolumeBackups(store, self._volumes)
         self._volume_updates = VolumeUpdates(store, queries, self._volumes)
         self._operations = OperationActions(store, raft, progress)
         self._checks = NetworkCheckActions(store, raft, queries)

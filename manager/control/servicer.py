@@ -15,7 +15,8 @@ from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types.operation import Progress
 from pyswarm.manager.control.actions.backup_stores import BackupStoreActions
 from pyswarm.manager.control.actions.nodes import Managers
-from pyswarm.manager.control.handlers import HANDLERS, Context, Handler, Handlers
+from pyswarm.manager.control.handler_table import HANDLERS, Context, Handler
+from pyswarm.manager.control.handlers import Handlers
 from pyswarm.manager.enginelinks import EngineSockets
 from pyswarm.manager.leading.forward import NO_LEADER, LeaderCalls, forwarded_by
 from pyswarm.manager.leading.leadership import RaftLeadership

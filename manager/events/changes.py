@@ -11,11 +11,12 @@ from msgspec.structs import replace
 
 from pyswarm.common.docker.secret_versions import file_of, split_name
 from pyswarm.common.types import ClusterEvent, Config, Network, Node, Secret, Service
+from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.operation import Operation
 from pyswarm.manager.state.entry import Stored, kind_of
 
 #: The objects whose changes make events.
-Told = Service | Node | Network | Secret | Config | Operation
+Told = Service | Node | Network | Secret | Config | Operation | Backup
 Action = Literal["create", "update", "remove"]
 
 
@@ -25,6 +26,8 @@ def described(old: Stored | None, new: Stored | None, now_ns: int) -> ClusterEve
     obj = new if new is not None else old
     if not isinstance(obj, Told):
         return None
+    if isinstance(obj, Backup):
+        return _backup_changed(old, obj) if new is not None else None
     if isinstance(obj, Operation):
         return _operation_changed(old, obj) if new is not None else None
     if isinstance(obj, Secret | Config) and (obj.number > 1 or (new is not None and not obj.number)):
@@ -50,6 +53,14 @@ def _version_changed(old: Stored | None, file: Secret | Config) -> ClusterEvent 
         return None
     event = _event(file, "update", {"name": split_name(file.spec.name)[0]}, _ns(file.updated_at))
     return replace(event, id=file_of(file.id))
+
+
+def _backup_changed(old: Stored | None, backup: Backup) -> ClusterEvent | None:
+    """To users a backup is removed before its record is."""
+    if isinstance(old, Backup) and (old.is_removed or not backup.is_removed):
+        return None
+    attributes = {"name": f"{backup.spec.hostname}/{backup.spec.name}"}
+    return _event(backup, "create" if old is None else "remove", attributes, _ns(backup.updated_at))
 
 
 def _operation_changed(old: Stored | None, op: Operation) -> ClusterEvent | None:

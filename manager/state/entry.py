@@ -20,13 +20,14 @@ import msgspec
 from pyswarm.common.errors import NewerRelease
 from pyswarm.common.formats import NEWEST_FORMAT
 from pyswarm.common.types import Cluster, Config, Network, Node, Secret, Service, Task, Volume
+from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.operation import Operation
 
 #: The newest format that this release reads. It writes the oldest that can hold what is written.
 SCHEMA = NEWEST_FORMAT
 
 #: Every kind of stored object.
-Stored = Node | Service | Task | Network | Cluster | Secret | Config | Volume | Operation
+Stored = Node | Service | Task | Network | Cluster | Secret | Config | Volume | Operation | Backup
 
 KINDS: dict[str, type[Stored]] = {
     "cluster": Cluster,
@@ -38,6 +39,7 @@ KINDS: dict[str, type[Stored]] = {
     "task": Task,
     "volume": Volume,
     "operation": Operation,
+    "backup": Backup,
 }
 #: The kinds that every release knows. It cannot read a snapshot that names any other, even without objects.
 FIRST_KINDS = frozenset({"cluster", "node", "network", "secret", "config", "service", "task", "volume"})

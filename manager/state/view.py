@@ -6,6 +6,7 @@ from typing import cast
 
 from pyswarm.common.formats import NEWEST_FORMAT
 from pyswarm.common.types import Cluster, Config, Network, Secret
+from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.operation import Operation
 from pyswarm.manager.state.entry import Stored
 from pyswarm.manager.state.staged import (
@@ -45,6 +46,7 @@ class View(ABC):
     volumes: VolumeTable
     clusters: Table[Cluster]
     operations: Table[Operation]
+    backups: Table[Backup]
 
     @property
     @abstractmethod
@@ -70,6 +72,7 @@ class LiveView(View):
         self.volumes: LiveVolumeTable = LiveVolumeTable("volume")
         self.clusters: LiveTable[Cluster] = LiveTable("cluster")
         self.operations: LiveTable[Operation] = LiveTable("operation")
+        self.backups: LiveTable[Backup] = LiveTable("backup")
         self.applied = 0
         self.tables: Mapping[str, LiveTable[Stored]] = cast(
             Mapping[str, LiveTable[Stored]],
@@ -77,7 +80,7 @@ class LiveView(View):
                 t.kind: t
                 for t in (
                     *(self.volumes, self.clusters, self.nodes, self.networks, self.secrets, self.configs),
-                    *(self.services, self.tasks, self.operations),
+                    *(self.services, self.tasks, self.operations, self.backups),
                 )
             },
         )
@@ -113,13 +116,14 @@ class StagedView(View):
         self.volumes: StagedVolumeTable = StagedVolumeTable(live.volumes, LiveVolumeTable)
         self.clusters: StagedTable[Cluster] = StagedTable(live.clusters, LiveTable)
         self.operations: StagedTable[Operation] = StagedTable(live.operations, LiveTable)
+        self.backups: StagedTable[Backup] = StagedTable(live.backups, LiveTable)
         self.tables: Mapping[str, StagedTable[Stored]] = cast(
             Mapping[str, StagedTable[Stored]],
             {
                 t.kind: t
                 for t in (
                     *(self.volumes, self.clusters, self.nodes, self.networks, self.secrets, self.configs),
-                    *(self.services, self.tasks, self.operations),
+                    *(self.services, self.tasks, self.operations, self.backups),
                 )
             },
         )

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable
 from typing import TypeVar
 
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Service, Task, Volume
-from pyswarm.common.types.volume import TaskVolume
+from pyswarm.common.types.volume import RestoreState, TaskVolume
 from pyswarm.manager.volumes.managed import as_requested, managed_volumes
 from pyswarm.manager.volumes.mounts import follows, named_volumes
 
@@ -29,6 +29,8 @@ class VolumeIndex:
         self._unclaimed: dict[str, dict[str, None]] = {}
         #: The nodes on which a slot of a removed service had data, by the service's name instead of its id.
         self._remembered: dict[_SlotKey, dict[str, None]] = {}
+        #: The volumes that a restore has made, by name and node.
+        self._restored: dict[str, dict[str, None]] = {}
         #: The services whose tasks do not follow their data.
         self._free: set[str] = set()
         #: The ``managed_volumes`` of the services that have any.
@@ -44,6 +46,7 @@ class VolumeIndex:
         if old is not None:
             self._withdraw(old)
             self._volumes.pop(_key(old), None)
+            _drop(self._restored, *_key(old))
             for claim in old.claims:
                 _drop(self._of_service, claim.service_id, _key(old))
                 place = (claim.service_id, claim.slot, old.spec.name)
@@ -51,6 +54,8 @@ class VolumeIndex:
                     del self._held[place]
         if new is not None:
             self._volumes[_key(new)] = new
+            if new.restore is not RestoreState.NONE and new.removed_node is None:
+                self._restored.setdefault(new.spec.name, {})[new.node_id] = None
             for claim in new.claims:
                 if claim.service_id:
                     self._of_service.setdefault(claim.service_id, {})[_key(new)] = None
@@ -123,18 +128,27 @@ class VolumeIndex:
         held = {node_id for _, node_id in self._locations(task)}
         if not held:
             return None
+        if self._being_restored(task):
+            return frozenset()
         return frozenset(held) if len(held) == 1 else frozenset()
 
     def _locations(self, task: Task) -> list[tuple[str, str]]:
-        """The volumes in which the task's slot has data, each with its node."""
+        """The volumes in which the task's slot has data, or which were restored for it, each with its node."""
         if not task.spec.container_spec.mounts or not task.slot or task.service_id in self._free:
             return []
         found = []
         for spec in named_volumes(task):
             node_id = self._held.get((task.service_id, task.slot, spec.name))
+            if node_id is None and (restored := self._restored.get(spec.name)):
+                node_id = max((self._volumes[spec.name, each].created_at, each) for each in restored)[1]
             if node_id is not None:
                 found.append((spec.name, node_id))
         return found
+
+    def _being_restored(self, task: Task) -> str:
+        """The name of a volume that the task has to wait for; empty if there is none."""
+        locations = self._locations(task) if self._restored else ()
+        return next((key[0] for key in locations if self._volumes[key].restore is RestoreState.RUNNING), "")
 
     def preferred(self, task: Task) -> frozenset[str]:
         """The nodes to prefer for a task that may go anywhere: those on which an earlier service of the same name
@@ -153,6 +167,8 @@ class VolumeIndex:
         locations = self._locations(task)
         if not locations:
             return ""
+        if name := self._being_restored(task):
+            return f"volume {name} is being restored"
         if len({node_id for _, node_id in locations}) > 1:
             where = ", ".join(f"{name} on {self._host(name, node_id, find)}" for name, node_id in locations)
             return f"the data of slot {task.slot_name} is on different nodes: {where}"

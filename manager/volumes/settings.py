@@ -6,14 +6,15 @@ from pyswarm.common.sizes import human_bytes
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Service, ServiceSpec, Volume
 from pyswarm.common.types.volume import VolumeSettings
-from pyswarm.common.volume_settings import check_size, own_options, with_options
+from pyswarm.common.volume_settings import check_size, has_snapshots, own_options, with_options
 from pyswarm.manager.state import View
 from pyswarm.manager.volumes.managed import can_be_managed, changed_options, volumes_of_slot
 from pyswarm.manager.volumes.stranded import hostname_of
 
 
-def check_settings(_view: View, name: str, settings: VolumeSettings, present: VolumeSettings) -> None:
+def check_settings(view: View, name: str, settings: VolumeSettings, present: VolumeSettings) -> None:
     """Raises InvalidArgument if the volume cannot go from the ``present`` settings to these."""
+    _check_backups(view, name, settings, present)
     if not settings.size_bytes:
         if settings.file_system != present.file_system:
             raise InvalidArgument(f"volume {name} needs a size to have a file system of its own")
@@ -27,6 +28,19 @@ def check_settings(_view: View, name: str, settings: VolumeSettings, present: Vo
         )
     if present.size_bytes and settings.file_system != present.file_system:
         raise InvalidArgument(f"volume {name} has {present.file_system}, which cannot be changed: {remedy}")
+
+
+def _check_backups(view: View, name: str, settings: VolumeSettings, present: VolumeSettings) -> None:
+    if settings.backup_every_s and not settings.backup_max_pause_s and not has_snapshots(settings):
+        raise InvalidArgument(
+            f"volume {name} has no snapshots, so each backup pauses its containers: agree to that by setting "
+            "backup-max-pause, such as 30s"
+        )
+    stores = view.cluster.backup_stores.stores if view.cluster is not None else ()
+    if settings.backup_to not in ("", present.backup_to, *(store.name for store in stores)):
+        raise InvalidArgument(
+            f"backup store {excerpt(settings.backup_to)} not found: 'pyswarm backup store ls' lists the stores"
+        )
 
 
 def check_mounts(view: View, service: Service, present: Service | None) -> None:

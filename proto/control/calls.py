@@ -94,6 +94,15 @@ REMOVE_VOLUME = Call("RemoveVolume", pb.VolumesRequest, pb.Empty, WRITE, "admin"
 UPDATE_VOLUME = Call(
     "UpdateVolume", pb.UpdateVolumeRequest, pb.ObjectReply, WRITE, "operator", _ALL_NODES_TIMEOUT_S
 )
+BACKUP_VOLUME = Call(
+    "BackupVolume", pb.BackupVolumeRequest, pb.BackupOperation, WRITE, "operator", _ALL_NODES_TIMEOUT_S
+)
+RESTORE_VOLUME = Call(
+    "RestoreVolume", pb.RestoreVolumeRequest, pb.BackupOperation, WRITE, "operator", _ALL_NODES_TIMEOUT_S
+)
+VERIFY_BACKUP = Call("VerifyBackup", pb.ReadVolumeBackupRequest, pb.BackupOperation, WRITE, "operator")
+DOWNLOAD_BACKUP = Call("DownloadBackup", pb.ReadVolumeBackupRequest, pb.BackupOperation, WRITE, "operator")
+REMOVE_BACKUP = Call("RemoveBackup", pb.RemoveRequest, pb.Empty, WRITE, "operator")
 PRUNE_VOLUMES = Call("PruneVolumes", pb.VolumesRequest, pb.ListReply, WRITE, "admin", _ALL_NODES_TIMEOUT_S)
 ADOPT_VOLUME = Call(
     "AdoptVolume", pb.AdoptVolumeRequest, pb.WarningsReply, IDEMPOTENT, "admin", _ALL_NODES_TIMEOUT_S

@@ -38,6 +38,7 @@ from pyswarm.common.types import (
     Volume,
     VolumeInfo,
 )
+from pyswarm.common.types.backup import Backup
 from pyswarm.proto.control import calls
 from pyswarm.proto.control.base_client import (
     BaseClient,
@@ -205,6 +206,10 @@ class ControlClient(BaseClient):
         """Removes volumes that neither a container nor a service needs; returns those that were removed."""
         request = pb.VolumesRequest(node=node, filters=filter_values(filters))
         return decode_list(await self.call(calls.PRUNE_VOLUMES, request), VolumeInfo, warn)
+
+    async def list_backups(self) -> list[Backup]:
+        """The backups of volumes."""
+        return await self._list("backup", None, Backup)
 
     async def kept_volumes(self, filters: Filters | None = None) -> list[Volume]:
         """Volumes in which services keep data, filtered by ``node`` and ``name``. No node is asked."""

@@ -220,6 +220,51 @@ class UpdateVolumeRequest(_message.Message):
     settings: _containers.ScalarMap[str, str]
     def __init__(self, ref: _Optional[str] = ..., settings: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
+class BackupVolumeRequest(_message.Message):
+    __slots__ = ("ref", "store", "max_pause")
+    REF_FIELD_NUMBER: _ClassVar[int]
+    STORE_FIELD_NUMBER: _ClassVar[int]
+    MAX_PAUSE_FIELD_NUMBER: _ClassVar[int]
+    ref: str
+    store: str
+    max_pause: str
+    def __init__(self, ref: _Optional[str] = ..., store: _Optional[str] = ..., max_pause: _Optional[str] = ...) -> None: ...
+
+class RestoreVolumeRequest(_message.Message):
+    __slots__ = ("name", "backup", "node", "settings")
+    class SettingsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    BACKUP_FIELD_NUMBER: _ClassVar[int]
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    SETTINGS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    backup: str
+    node: str
+    settings: _containers.ScalarMap[str, str]
+    def __init__(self, name: _Optional[str] = ..., backup: _Optional[str] = ..., node: _Optional[str] = ..., settings: _Optional[_Mapping[str, str]] = ...) -> None: ...
+
+class ReadVolumeBackupRequest(_message.Message):
+    __slots__ = ("ref", "node")
+    REF_FIELD_NUMBER: _ClassVar[int]
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    ref: str
+    node: str
+    def __init__(self, ref: _Optional[str] = ..., node: _Optional[str] = ...) -> None: ...
+
+class BackupOperation(_message.Message):
+    __slots__ = ("operation", "node_id")
+    OPERATION_FIELD_NUMBER: _ClassVar[int]
+    NODE_ID_FIELD_NUMBER: _ClassVar[int]
+    operation: bytes
+    node_id: str
+    def __init__(self, operation: _Optional[bytes] = ..., node_id: _Optional[str] = ...) -> None: ...
+
 class AdoptVolumeRequest(_message.Message):
     __slots__ = ("name", "node", "slot")
     NAME_FIELD_NUMBER: _ClassVar[int]

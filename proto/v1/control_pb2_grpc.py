@@ -143,6 +143,31 @@ class ControlStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.UpdateVolumeRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
                 _registered_method=True)
+        self.BackupVolume = channel.unary_unary(
+                '/pyswarm.v1.Control/BackupVolume',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.BackupVolumeRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.BackupOperation.FromString,
+                _registered_method=True)
+        self.RestoreVolume = channel.unary_unary(
+                '/pyswarm.v1.Control/RestoreVolume',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RestoreVolumeRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.BackupOperation.FromString,
+                _registered_method=True)
+        self.VerifyBackup = channel.unary_unary(
+                '/pyswarm.v1.Control/VerifyBackup',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ReadVolumeBackupRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.BackupOperation.FromString,
+                _registered_method=True)
+        self.DownloadBackup = channel.unary_unary(
+                '/pyswarm.v1.Control/DownloadBackup',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ReadVolumeBackupRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.BackupOperation.FromString,
+                _registered_method=True)
+        self.RemoveBackup = channel.unary_unary(
+                '/pyswarm.v1.Control/RemoveBackup',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RemoveRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+                _registered_method=True)
         self.PruneVolumes = channel.unary_unary(
                 '/pyswarm.v1.Control/PruneVolumes',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.VolumesRequest.SerializeToString,
@@ -419,6 +444,37 @@ class ControlServicer:
     def UpdateVolume(self, request, context):
         """Changes settings of a volume, such as its size.
         """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def BackupVolume(self, request, context):
+        """These start operations.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RestoreVolume(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def VerifyBackup(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DownloadBackup(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RemoveBackup(self, request, context):
+        """Missing associated documentation comment in .proto file."""
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -715,6 +771,31 @@ def add_ControlServicer_to_server(servicer, server):
                     servicer.UpdateVolume,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.UpdateVolumeRequest.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.SerializeToString,
+            ),
+            'BackupVolume': grpc.unary_unary_rpc_method_handler(
+                    servicer.BackupVolume,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.BackupVolumeRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.BackupOperation.SerializeToString,
+            ),
+            'RestoreVolume': grpc.unary_unary_rpc_method_handler(
+                    servicer.RestoreVolume,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RestoreVolumeRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.BackupOperation.SerializeToString,
+            ),
+            'VerifyBackup': grpc.unary_unary_rpc_method_handler(
+                    servicer.VerifyBackup,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ReadVolumeBackupRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.BackupOperation.SerializeToString,
+            ),
+            'DownloadBackup': grpc.unary_unary_rpc_method_handler(
+                    servicer.DownloadBackup,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ReadVolumeBackupRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.BackupOperation.SerializeToString,
+            ),
+            'RemoveBackup': grpc.unary_unary_rpc_method_handler(
+                    servicer.RemoveBackup,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RemoveRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
             ),
             'PruneVolumes': grpc.unary_unary_rpc_method_handler(
                     servicer.PruneVolumes,
@@ -1427,6 +1508,141 @@ class Control:
             '/pyswarm.v1.Control/UpdateVolume',
             pyswarm_dot_proto_dot_v1_dot_control__pb2.UpdateVolumeRequest.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def BackupVolume(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/BackupVolume',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.BackupVolumeRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.BackupOperation.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RestoreVolume(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/RestoreVolume',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.RestoreVolumeRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.BackupOperation.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def VerifyBackup(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/VerifyBackup',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ReadVolumeBackupRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.BackupOperation.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DownloadBackup(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/DownloadBackup',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ReadVolumeBackupRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.BackupOperation.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RemoveBackup(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/RemoveBackup',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.RemoveRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
             options,
             channel_credentials,
             insecure,

@@ -5,6 +5,7 @@ them.
 
 import of_agents
 import of_backup_stores
+import of_backups
 import of_calls
 import of_certificates
 import of_client
@@ -44,6 +45,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_calls.MUTANTS,
     *of_limits.MUTANTS,
     *of_agents.MUTANTS,
+    *of_backups.MUTANTS,
     *of_remote.MUTANTS,
     *of_client.MUTANTS,
 )

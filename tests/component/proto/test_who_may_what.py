@@ -268,6 +268,7 @@ FOR_VIEWERS = (
     *("GET /networks", "GET /networks/", "GET /networks/{ref}"),
     *("GET /secrets", "GET /secrets/{ref}", "GET /configs", "GET /configs/{ref}"),
     *("GET /pyswarm/services/{ref}/why", "GET /events"),
+    "GET /pyswarm/backups",
     *("GET /pyswarm/operations", "GET /pyswarm/operations/{ref}"),
     *("GET /containers/{ref}/json", "GET /containers/{ref}/stats"),
 )
@@ -278,6 +279,10 @@ FOR_OPERATORS = (
     *("POST /secrets/create", "POST /secrets/{ref}/update", "DELETE /secrets/{ref}"),
     *("POST /configs/create", "POST /configs/{ref}/update", "DELETE /configs/{ref}"),
     "POST /pyswarm/stacks/check",
+    *("POST /pyswarm/backups/{ref}/verify", "POST /pyswarm/backups/{ref}/download"),
+    *("POST /pyswarm/volumes/{name}/backup", "POST /pyswarm/volumes/{name}/restore"),
+    *(f"{method} /pyswarm/operations/{{ref}}/archive" for method in ("GET", "PUT")),
+    "DELETE /pyswarm/backups/{ref}",
     "POST /pyswarm/operations/{ref}/cancel",
     "GET /distribution/{image}/json",
     *("POST /containers/{ref}/exec", "POST /exec/{id}/start", "POST /exec/{id}/resize"),

@@ -25,6 +25,7 @@ from pyswarm.common.types import (
 from pyswarm.common.types.volume import VolumeUsage
 from pyswarm.common.volume_settings import BTRFS, MAX_SIZE_BYTES, MIN_SIZE_BYTES
 from pyswarm.manager.access import require_caller
+from pyswarm.manager.backups import records
 from pyswarm.manager.control.actions.volumes.filters import Filters, check_filters, passes, prune_order
 from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
 from pyswarm.manager.leading.leadership import RaftLeadership
@@ -70,6 +71,7 @@ class VolumeActions:
 
     def _shown(self, view: View, nodes: Mapping[str, Node], answers: Answers, name: str = "") -> list[VolumeInfo]:
         found: list[VolumeInfo] = []
+        backed_up_at = {backup.repository.volume_id: backup.started_at for backup in records.listed(view)}
         for node_id, node in nodes.items():
             hostname = node.description.hostname or node_id
             if node_id in answers.failed:
@@ -80,7 +82,8 @@ class VolumeActions:
             for volume in (v for v in here if name in ("", v.name)):
                 claims = _claims(view, node_id, volume.name)
                 stored = view.volumes.get(volume_id(node_id, volume.name))
-                found.append(replace(volume, node_id=node_id, hostname=hostname, claims=claims, stored=stored))
+                shown = replace(volume, node_id=node_id, hostname=hostname, claims=claims, stored=stored)
+                found.append(replace(shown, last_backup_at=backed_up_at.get(stored.uid) if stored else None))
         caller = require_caller(view, ORIGIN.get())
         if caller is not None and caller.stacks:
             return [volume for volume in found if _labels(volume).get(STACK_LABEL) in caller.stacks]

@@ -18,7 +18,6 @@ from pyswarm.agent.backupstores import Repositories
 from pyswarm.agent.queries import QueryFeed
 from pyswarm.common.backupstores import rest
 from pyswarm.common.backupstores.disk import DiskStore
-from pyswarm.common.backupstores.requests import DISK_QUERY
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, PermissionDenied, Unavailable
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.security.tls import TLSIdentity
@@ -72,8 +71,7 @@ class Swarm:
         disk = DiskStore(self.directory / identity.node_id, "keeper", lambda: self.free_bytes)
         leader_last = [manager.addr for manager in reversed(self.cluster.managers)]
         repositories = Repositories(disk, lambda: identity, lambda _name: leader_last, SystemClock())
-        feed = QueryFeed(FakeEngine(), SystemClock())
-        feed._kinds[DISK_QUERY] = repositories.accept
+        feed = QueryFeed(FakeEngine(), SystemClock(), repositories=repositories)
         self.cluster.owner.spawn(feed.serve(identity, leader_last[-1]), "queries")
         await eventually(lambda: identity.node_id in self.cluster.managers[0].queries.listening(), "it listens")
         return Host(identity.node_id, repositories)

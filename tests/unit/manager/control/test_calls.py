@@ -1,6 +1,6 @@
 """The table of the Control service's calls agrees with the protocol, and says who may make each call."""
 
-from pyswarm.manager.control.handlers import HANDLERS
+from pyswarm.manager.control.servicer import HANDLERS
 from pyswarm.proto.control.calls import CALLS, SERVICE, Effect
 from pyswarm.proto.multiplex import STREAM_METHOD
 
@@ -20,9 +20,10 @@ def test_every_call_has_a_handler() -> None:
 def test_operators_change_only_services_networks_secrets_and_configs() -> None:
     kinds, verbs = ("Service", "Network", "Secret", "Config"), ("Create", "Update", "Remove")
     free = {call.name for call in CALLS if call.role == "operator" and not call.permission}
-    assert free - {"UpdateVolume", "CancelOperation"} == {verb + kind for kind in kinds for verb in verbs} - {
-        "UpdateNetwork"
-    }
+    backups = {"BackupVolume", "RestoreVolume", "VerifyBackup", "DownloadBackup", "RemoveBackup"}
+    assert free - backups - {"UpdateVolume", "CancelOperation"} == {
+        verb + kind for kind in kinds for verb in verbs
+    } - {"UpdateNetwork"}
 
 
 def test_only_calls_that_store_no_object_go_unchecked() -> None:

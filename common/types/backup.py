@@ -1,0 +1,85 @@
+"""Backups of volumes, and the orders with which nodes make and read them."""
+
+from datetime import datetime
+from typing import Annotated
+
+import msgspec
+
+from pyswarm.common.types.backup_store import Repository, RepositoryGrant
+from pyswarm.common.types.base import EPOCH, Object, Since, Version
+from pyswarm.common.types.operation import StreamEnd
+from pyswarm.common.types.volume import VolumeSettings
+
+_Bytes = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
+
+
+class BackupSpec(Object, frozen=True):
+    """The volume as it was when it was backed up. ``labels`` have its stack."""
+
+    name: str = ""
+    hostname: str = ""
+    labels: dict[str, str] = {}
+    settings: VolumeSettings = VolumeSettings()
+
+
+class Snapshot(Object, frozen=True):
+    """A restic snapshot: the size of its files, and by how much its repository grew. A node reports this."""
+
+    id: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{64}\Z")]
+    size_bytes: _Bytes = 0
+    added_bytes: _Bytes = 0
+    #: How many device files were left out.
+    skipped_devices: _Bytes = 0
+
+
+class Backup(Object, frozen=True):
+    """The managers' record of a backup. Retention goes by these, never by what a repository lists, which a node
+    could have filled with false snapshots."""
+
+    id: str
+    snapshot: Snapshot
+    version: Version = Version()
+    created_at: datetime = EPOCH
+    updated_at: datetime = EPOCH
+    spec: Annotated[BackupSpec, Since(3)] = BackupSpec()
+    repository: Repository = Repository()
+    #: All that was written before this time is in the backup.
+    started_at: datetime = EPOCH
+    verified_at: datetime | None = None
+    #: Only scheduled backups expire.
+    is_scheduled: bool = False
+    #: Users no longer see it. The record stays until its data is deleted.
+    is_removed: bool = False
+
+
+class BackupOrder(Object, frozen=True):
+    """Has a node back up one of its volumes. With a ``max_pause_s`` of 0 it pauses no container."""
+
+    volume: str
+    grant: RepositoryGrant
+    max_pause_s: float = 0.0
+
+
+class ReadOrder(Object, frozen=True):
+    """Has a node read a backup: to verify it, or to send its archive on ``stream``."""
+
+    backup: Backup
+    grant: RepositoryGrant
+    stream: StreamEnd | None = None
+
+
+class RestoreOrder(Object, frozen=True):
+    """Has a node create a volume from a backup, or from the archive that comes on a stream."""
+
+    volume: str
+    settings: VolumeSettings = VolumeSettings()
+    labels: dict[str, str] = {}
+    backup: ReadOrder | None = None
+    archive: StreamEnd | None = None
+
+
+class PruneOrder(Object, frozen=True):
+    """Has a manager's node delete snapshots."""
+
+    grant: RepositoryGrant
+    snapshot_ids: tuple[str, ...] = ()

@@ -1,0 +1,148 @@
+"""``/pyswarm/backups``: backups of volumes, and the archives that are downloaded or restored."""
+
+from contextlib import AbstractAsyncContextManager
+from typing import Any
+
+import msgspec
+from aiohttp import web
+
+from pyswarm.common.errors import PyswarmError, Unavailable
+from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.operation import Operation, OperationStatus, StreamEnd
+from pyswarm.gateway.backend import BACKEND, Route, json_response
+from pyswarm.gateway.docker_json.fields import convert, decode_json
+from pyswarm.gateway.routes.operations import operation_json
+from pyswarm.proto.control import calls
+from pyswarm.proto.streams import ByteStream, connect_peer
+from pyswarm.proto.v1 import control_pb2 as pb
+
+_RETRY_INTERVAL_S = 1.0
+
+
+async def listing(request: web.Request) -> web.Response:
+    """The backups that the caller may see."""
+    control = await request.app[BACKEND].reader(request)
+    hostnames = {node.id: node.description.hostname for node in await control.list_nodes()}
+    return json_response([_shown(backup, hostnames) for backup in await control.list_backups()])
+
+
+def _shown(backup: Backup, hostnames: dict[str, str]) -> dict[str, Any]:
+    repository = backup.repository
+    return {
+        "ID": backup.id,
+        "Volume": backup.spec.name,
+        "Hostname": backup.spec.hostname,
+        "Labels": backup.spec.labels,
+        "CreatedAt": backup.started_at,
+        "VerifiedAt": backup.verified_at,
+        "Scheduled": backup.is_scheduled,
+        "SizeBytes": backup.snapshot.size_bytes,
+        "AddedBytes": backup.snapshot.added_bytes,
+        "Store": repository.store or f"node {hostnames.get(repository.node_id, repository.node_id)}",
+        "Repository": repository.volume_id,
+        "Snapshot": backup.snapshot.id,
+    }
+
+
+def _started(reply: pb.BackupOperation) -> web.Response:
+    operation = msgspec.msgpack.decode(reply.operation, type=Operation)
+    return json_response({**operation_json(operation), "NodeID": reply.node_id})
+
+
+async def create(request: web.Request) -> web.Response:
+    """Starts a backup of the volume of that name, on ``node`` or on the only node that has it."""
+    query = request.query
+    ref = f"{query.get('node', '')}/{request.match_info['name']}".removeprefix("/")
+    asked = pb.BackupVolumeRequest(ref=ref, store=query.get("store", ""), max_pause=query.get("max-pause", ""))
+    return _started(await (await request.app[BACKEND].control()).call(calls.BACKUP_VOLUME, asked))
+
+
+async def restore(request: web.Request) -> web.Response:
+    """Starts a restore from ``backup``, or else from an archive that is sent next. The body has settings."""
+    asked = pb.RestoreVolumeRequest(
+        name=request.match_info["name"],
+        backup=request.query.get("backup", ""),
+        node=request.query.get("node", ""),
+        settings=convert(decode_json(await request.read() or b"{}"), dict[str, str], "the volume's settings"),
+    )
+    return _started(await (await request.app[BACKEND].control()).call(calls.RESTORE_VOLUME, asked))
+
+
+async def read(request: web.Request) -> web.Response:
+    """Starts a verification, or a download whose archive is asked for next."""
+    call = calls.VERIFY_BACKUP if request.path.endswith("/verify") else calls.DOWNLOAD_BACKUP
+    asked = pb.ReadVolumeBackupRequest(ref=request.match_info["ref"], node=request.query.get("node", ""))
+    return _started(await (await request.app[BACKEND].control()).call(call, asked))
+
+
+async def remove(request: web.Request) -> web.Response:
+    """Removes a backup."""
+    control = await request.app[BACKEND].control()
+    await control.call(calls.REMOVE_BACKUP, pb.RemoveRequest(ref=request.match_info["ref"]))
+    return web.Response(status=204)
+
+
+async def _operation(request: web.Request) -> Operation:
+    """Raises NotFound for the operation of a stack that the caller does not see."""
+    control = await request.app[BACKEND].control()
+    reply = await control.call(calls.LIST_OPERATIONS, pb.OperationRequest(ref=request.match_info["ref"]))
+    return msgspec.msgpack.decode(reply.objects[0], type=OperationStatus).operation
+
+
+async def _stream(request: web.Request, operation: Operation) -> AbstractAsyncContextManager[ByteStream]:
+    """The manager joins it only with that of the ``node`` which the operation has ordered here."""
+    info = await request.app[BACKEND].node.info()
+    end = StreamEnd(addr=info.manager_addr, id=operation.id, peer=request.query.get("node", ""))
+    return connect_peer(TLSIdentity.load(info.certs_dir), end)
+
+
+async def get_archive(request: web.Request) -> web.StreamResponse:
+    """Sends the archive of a download. If that fails, the connection is closed and the operation says why."""
+    operation = await _operation(request)
+    response = web.StreamResponse(headers={"Content-Type": "application/x-tar"})
+    response.enable_chunked_encoding()
+    await response.prepare(request)
+    try:
+        await _send_archive(request, operation, response)
+        await response.write_eof()
+    except (PyswarmError, ConnectionError):
+        if request.transport is not None:
+            request.transport.close()
+    return response
+
+
+async def _send_archive(request: web.Request, operation: Operation, response: web.StreamResponse) -> None:
+    has_begun = False
+    while True:
+        try:
+            async with await _stream(request, operation) as stream:
+                async for data in stream:
+                    has_begun = True
+                    await response.write(data)
+            return
+        except Unavailable:
+            # The node comes late while the repository is pruned.
+            if has_begun or (await _operation(request)).state.ended:
+                raise
+        await request.app[BACKEND].clock.sleep(_RETRY_INTERVAL_S)
+
+
+async def put_archive(request: web.Request) -> web.Response:
+    """Passes the body on to the node that restores it."""
+    async with await _stream(request, await _operation(request)) as stream:
+        async for data in request.content.iter_any():
+            await stream.write(data)
+    return web.Response(status=204)
+
+
+ROUTES = (
+    Route("GET", "/pyswarm/backups", listing, "viewer"),
+    Route("POST", "/pyswarm/backups/{ref}/verify", read, "operator"),
+    Route("POST", "/pyswarm/backups/{ref}/download", read, "operator"),
+    Route("DELETE", "/pyswarm/backups/{ref}", remove, "operator"),
+    Route("POST", "/pyswarm/volumes/{name}/backup", create, "operator"),
+    Route("POST", "/pyswarm/volumes/{name}/restore", restore, "operator"),
+    Route("GET", "/pyswarm/operations/{ref}/archive", get_archive, "operator"),
+    Route("PUT", "/pyswarm/operations/{ref}/archive", put_archive, "operator"),
+)

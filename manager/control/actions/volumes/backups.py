@@ -1,0 +1,170 @@
+"""Starts the operations on backups of volumes that users ask for, and removes backups."""
+
+from collections import Counter
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound, Unavailable
+from pyswarm.common.node_formats import read_by
+from pyswarm.common.security.origin import ORIGIN
+from pyswarm.common.text import excerpt
+from pyswarm.common.types import (
+    ContainerSpec,
+    Mount,
+    Node,
+    NodeAvailability,
+    ServiceSpec,
+    TaskSpec,
+    User,
+    VolumeSpec,
+)
+from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.operation import Operation, StreamEnd
+from pyswarm.common.types.volume import VolumeSettings
+from pyswarm.common.volume_settings import VOLUME_NAME, parse_pause, with_options
+from pyswarm.manager.access import callers_view, require_caller
+from pyswarm.manager.access.allowance import require_allowance
+from pyswarm.manager.access.volumes import require_own_volumes
+from pyswarm.manager.backups import create, read, records, restore
+from pyswarm.manager.backupstores import ensure_recovery_key, require_store
+from pyswarm.manager.control.actions.volumes.listing_removal import VolumeActions
+from pyswarm.manager.operations.steps import JOBS_FORMAT, require_upgraded
+from pyswarm.manager.state import Store, Transaction, View
+from pyswarm.manager.volumes.settings import check_settings
+from pyswarm.manager.volumes.stranded import hostname_of
+
+
+class VolumeBackups:
+    """Runs on the leader only; every method may raise NotLeader. ``gateway_id`` is the manager's node at which the
+    request has entered the swarm."""
+
+    def __init__(self, store: Store, volumes: VolumeActions) -> None:
+        self._store = store
+        self._volumes = volumes
+
+    async def create(self, ref: str, store_name: str, max_pause: str) -> Operation:
+        """Starts a backup of the volume ``NAME`` or ``HOST/NAME``. Without ``max_pause`` nothing is paused."""
+        try:
+            max_pause_s = parse_pause(max_pause or "0")
+        except ValueError as exc:
+            raise InvalidArgument(f'invalid maximum pause "{excerpt(max_pause)}": it must be {exc}') from exc
+        if store_name:
+            require_store(self._store.view, store_name)
+        found = await self._volumes.resolve(ref)
+        await ensure_recovery_key(self._store)
+
+        def build(tx: Transaction) -> Operation:
+            volume = tx.view.volumes.find(found.id)
+            _require_working(tx.view.nodes.get(volume.node_id), hostname_of(tx.view, volume))
+            return create.begin(tx, volume, max_pause_s=max_pause_s, store_name=store_name)
+
+        return await self._store.update(build, reason="volume backup")
+
+    async def read(self, ref: str, node_ref: str, gateway_id: str, *, is_download: bool) -> tuple[Operation, str]:
+        """Starts the verification or the download of a backup, and says which node reads it."""
+
+        def build(tx: Transaction) -> tuple[Operation, str]:
+            backup = records.find_backup(callers_view(tx.view), ref)
+            # No further worker learns the repository's password, unless the user names one.
+            node = _named_node(tx.view, node_ref) or _home(tx.view, backup) or tx.view.nodes.find(gateway_id)
+            receiver = _gateway(tx.view, gateway_id) if is_download else None
+            return read.begin(tx, backup, node.id, receiver), node.id
+
+        return await self._store.update(build, reason="backup read")
+
+    async def remove(self, ref: str) -> None:
+        """Removes a backup. Its data is deleted when no operation uses the volume's backups."""
+
+        def build(tx: Transaction) -> None:
+            tx.update(replace(records.find_backup(callers_view(tx.view), ref), is_removed=True))
+
+        await self._store.update(build, reason="backup remove")
+
+    async def restore(
+        self, name: str, backup_ref: str, node_ref: str, options: Mapping[str, str], gateway_id: str
+    ) -> tuple[Operation, str]:
+        """Starts a restore from a backup or, without one, from the archive that the gateway will send. Says which
+        node gets the volume."""
+        if len(name) < 2 or not VOLUME_NAME.fullmatch(name):
+            raise InvalidArgument(
+                f'invalid volume name "{excerpt(name)}": it must have 2 to 255 of [a-zA-Z0-9][a-zA-Z0-9_.-]'
+            )
+        caller = require_caller(self._store.view, ORIGIN.get())
+        if caller is not None:
+            container = ContainerSpec(mounts=(Mount(type="volume", source=name),))
+            mounting = ServiceSpec(task_template=TaskSpec(container_spec=container))
+            require_own_volumes(caller, mounting, None, self._store.view)
+        existing, _ = await self._volumes.find({}, name=name)
+
+        def build(tx: Transaction) -> tuple[Operation, str]:
+            view = tx.view
+            backup = records.find_backup(callers_view(view), backup_ref) if backup_ref else None
+            if here := next((volume for volume in existing if _works(view.nodes.get(volume.node_id))), None):
+                raise AlreadyExists(
+                    f"volume {name} exists on {here.hostname}, and a restore always makes a new one: "
+                    "choose another name"
+                )
+            was = backup.spec.settings if backup is not None else VolumeSettings()
+            settings = with_options(
+                VolumeSettings(size_bytes=was.size_bytes, file_system=was.file_system), options
+            )
+            check_settings(view, name, settings, VolumeSettings())
+            if settings.size_bytes:
+                require_allowance(caller, view, settings.size_bytes)
+            node = _named_node(view, node_ref) or _node_for(view, backup)
+            spec = VolumeSpec(name=name, labels=_stack_label(view, name, caller, backup))
+            return restore.begin(tx, backup or _gateway(view, gateway_id), spec, settings, node), node.id
+
+        return await self._store.update(build, reason="volume restore")
+
+
+def _works(node: Node | None) -> bool:
+    return node is not None and not node.status.is_away
+
+
+def _require_working(node: Node | None, hostname: str) -> None:
+    if node is None or not _works(node):
+        raise FailedPrecondition(f"{hostname} is down or has left the swarm: check it with 'pyswarm node ls'")
+    require_upgraded(node)
+
+
+def _named_node(view: View, ref: str) -> Node | None:
+    if not ref:
+        return None
+    node = view.nodes.find(ref)
+    _require_working(node, ref)
+    return node
+
+
+def _home(view: View, backup: Backup) -> Node | None:
+    """The node that has the backup's volume, if it works."""
+    nodes = (view.nodes.get(v.node_id) for v in view.volumes.values() if v.uid == backup.repository.volume_id)
+    return next(filter(_works, nodes), None)
+
+
+def _node_for(view: View, backup: Backup | None) -> Node:
+    """Where a restored volume goes: beside the original, or else to the node with the fewest volumes."""
+    home = _home(view, backup) if backup is not None else None
+    counts = Counter(volume.node_id for volume in view.volumes.values())
+    active = (node for node in view.nodes.values() if node.spec.availability is NodeAvailability.ACTIVE)
+    nodes = [node for node in active if _works(node) and read_by(node.description) >= JOBS_FORMAT]
+    if not nodes:
+        raise NotFound("no node is active, ready and upgraded: name one with --node")
+    return min(nodes, key=lambda node: (node != home, counts[node.id], node.description.hostname))
+
+
+def _gateway(view: View, node_id: str) -> StreamEnd:
+    status = view.nodes.find(node_id).manager_status
+    if status is None or not status.addr:
+        raise Unavailable("this manager's address is not known yet; try again in a moment")
+    return StreamEnd(addr=status.addr, peer=node_id)
+
+
+def _stack_label(view: View, name: str, caller: User | None, backup: Backup | None) -> dict[str, str]:
+    """A new volume belongs to the stack with whose name its own begins, as if that had deployed it."""
+    labels = [*(service.spec.labels for service in view.services.values()), backup.spec.labels if backup else {}]
+    known = caller.stacks if caller and caller.stacks else [each.get(STACK_LABEL, "") for each in labels]
+    stack = max((stack for stack in known if stack and name.startswith(f"{stack}_")), key=len, default="")
+    return {STACK_LABEL: stack} if stack else {}

@@ -1,0 +1,44 @@
+"""Which method answers each call of the Control service."""
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import Any, Generic, NamedTuple
+
+from pyswarm.proto.control.calls import Call, Reply, Request
+
+
+class Context(NamedTuple):
+    """What a handler knows about a call besides its request."""
+
+    #: How long the caller waits.
+    timeout_s: float
+    #: The node of the manager that forwarded the call; empty if none did.
+    forwarded_by: str
+    grpc: Any
+
+
+_Method = Callable[[Any, Request, Context], Awaitable[Reply]]
+
+
+@dataclass(frozen=True)
+class Handler(Generic[Request, Reply]):
+    """Answers a call on the leader, or on any manager if ``local`` is true of the request. A local call is not
+    audited."""
+
+    method: _Method[Request, Reply]
+    local: Callable[[Request], bool]
+
+
+HANDLERS: dict[Call[Any, Any], Handler[Any, Any]] = {}
+
+
+def handles(
+    call: Call[Request, Reply], local: Callable[[Request], bool] = lambda _request: False
+) -> Callable[[_Method[Request, Reply]], _Method[Request, Reply]]:
+    """Registers a method as the handler of ``call``. The type checker compares its request and reply."""
+
+    def register(method: _Method[Request, Reply]) -> _Method[Request, Reply]:
+        HANDLERS[call] = Handler(method, local)
+        return method
+
+    return register

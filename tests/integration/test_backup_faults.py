@@ -1,0 +1,97 @@
+"""A node's backup job with real btrfs and restic, when the volume or the store is not as it should be."""
+
+import os
+import subprocess
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any, cast
+
+import msgspec
+import pytest
+from support.env import require_binary
+from support.fake_engine import FakeEngine
+from support.pki import Pki
+from support.sized_volumes import volume_store
+
+from pyswarm.agent.backups.jobs import BackupJobs
+from pyswarm.agent.backups.sources import Sources
+from pyswarm.agent.backupstores import Repositories
+from pyswarm.agent.engine.client import EngineClient
+from pyswarm.agent.engine.pauses import EnginePauses
+from pyswarm.agent.jobs import Jobs
+from pyswarm.agent.volumes.host import HostVolumes
+from pyswarm.common.backupstores import rest
+from pyswarm.common.backupstores.disk import DiskStore
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.types.backup import Backup, BackupOrder, ReadOrder, Snapshot
+from pyswarm.common.types.backup_store import Repository, RepositoryAccess, RepositoryGrant
+from pyswarm.common.types.operation import JobOrder, JobStatus
+
+pytestmark = pytest.mark.long
+
+
+class Host:
+    """A node with the volume ``data``, whose backups are on its own disk. It knows no manager."""
+
+    def __init__(self, volumes: HostVolumes, directory: Path) -> None:
+        clock, identity = SystemClock(), Pki().identity("worker")
+        self.volumes, self.free_bytes, self._sequence = volumes, 2**30, 0
+        self.repository = Repository(node_id=identity.node_id, volume_id="v" * 25)
+        self._node_id = identity.node_id
+        disk = DiskStore(directory / "backups", "h1", lambda: self.free_bytes)
+        pauses = EnginePauses(EngineClient(f"unix://{directory}/no-engine"), directory / "pauses")
+        repositories = Repositories(disk, lambda: identity, lambda _name: (), clock)
+        self.jobs = Jobs(clock, lambda: identity)
+        BackupJobs(volumes, Sources(volumes, pauses, clock), repositories, lambda: identity).register(self.jobs)
+
+    @property
+    def grant(self) -> RepositoryGrant:
+        access = RepositoryAccess.APPEND
+        return RepositoryGrant(repository=self.repository, node_id=self._node_id, access=access, password="secret")
+
+    async def run(self, action: str, body: msgspec.Struct) -> JobStatus:
+        self._sequence += 1
+        order = JobOrder(key="op", sequence=self._sequence, action=action, body=msgspec.msgpack.encode(body))
+        while not (status := await self.jobs.run(order)).ended:
+            pass
+        return status
+
+    async def back_up(self) -> JobStatus:
+        status = await self.run("backup.create", BackupOrder(volume="data", grant=self.grant))
+        assert self.volumes.snapshots.names("data") == []
+        assert list((self.volumes.store.directory / "backup-tmp").iterdir()) == []
+        return status
+
+
+@pytest.fixture
+async def host(tmp_path: Path) -> AsyncIterator[Host]:
+    require_binary("restic")
+    async with volume_store(tmp_path / "volumes") as store:
+        await store.create("data", 256 * 1024**2)
+        made = Host(HostVolumes(cast(Any, FakeEngine()), store), tmp_path)
+        yield made
+        await made.jobs.stop()
+
+
+async def test_a_failed_backup_says_why_and_leaves_the_last_one_intact(
+    host: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    live, repository = host.volumes.store.paths("data").live, host.repository
+    (live / "table").write_bytes(os.urandom(100_000))
+    good = Backup(id="b", snapshot=msgspec.msgpack.decode((await host.back_up()).result, type=Snapshot))
+
+    (live / "table").write_bytes(os.urandom(2_000_000))
+    host.free_bytes = 1_000_000
+    assert "is full: free space there" in (await host.back_up()).error
+
+    host.free_bytes = 2**30
+    subprocess.run(["btrfs", "-q", "subvolume", "create", live / "nested"], check=True)  # noqa: ASYNC221
+    assert (await host.back_up()).error.startswith('"nested" in the volume is a btrfs subvolume')
+
+    monkeypatch.setattr(rest, "RETRY_FOR_S", 0.0)
+    host.repository = Repository(store="offsite", volume_id=repository.volume_id)
+    away = await host.back_up()
+    assert (away.error_code, "knows no manager" in away.error) == ("failed_precondition", True)
+
+    host.repository = repository
+    assert (await host.run("backup.verify", ReadOrder(backup=good, grant=host.grant))).error == ""

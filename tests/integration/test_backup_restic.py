@@ -1,0 +1,119 @@
+"""Backups with real releases of restic, against rclone's server of restic's REST protocol."""
+
+import asyncio
+import os
+import shutil
+import socket
+import stat
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from support import conda_forge
+from support.env import require_binary, require_root, wait_until
+from support.etcd_lab import free_port
+from support.volume_files import described, fill, has_holes
+
+from pyswarm.agent.backups.copies import devices_in
+from pyswarm.agent.backups.process import ProgramFailed, started
+from pyswarm.agent.backups.restic import Restic
+from pyswarm.common.errors import FailedPrecondition
+
+
+def _no_progress(_done_bytes: int, _total_bytes: int) -> None:
+    pass
+
+
+@pytest.fixture(params=["debian", pytest.param("newest", marks=pytest.mark.long)])
+def program(request: pytest.FixtureRequest) -> str:
+    require_root()
+    require_binary("restic")
+    return str(shutil.which("restic") if request.param == "debian" else conda_forge.program("restic"))
+
+
+@pytest.fixture
+def env(tmp_path: Path) -> Iterator[dict[str, str]]:
+    port = free_port("127.0.0.1")
+    argv = [conda_forge.program("rclone"), "serve", "restic", "-q", f"--addr=127.0.0.1:{port}", tmp_path / "store"]
+
+    def listens() -> bool:
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", port)) == 0
+
+    with subprocess.Popen([*argv, "--cache-objects=false", "--config="]) as server:
+        try:
+            wait_until(listens, 20, "rclone listens")
+            yield {"RESTIC_REPOSITORY": f"rest:http://127.0.0.1:{port}/", "RESTIC_PASSWORD": "secret"}
+        finally:
+            server.kill()
+
+
+@pytest.fixture
+async def restic(program: str, env: dict[str, str], tmp_path: Path) -> Restic:
+    for name in ("scratch", "target"):
+        (tmp_path / name).mkdir()
+    restic = Restic(program, env, tmp_path / "scratch")
+    await restic.ensure_repository()
+    return restic
+
+
+async def test_a_restore_has_everything_but_devices(restic: Restic, program: str, tmp_path: Path) -> None:
+    source = tmp_path / "data"
+    source.mkdir()
+    os.mknod(source / "größe [1] ?", stat.S_IFCHR, os.makedev(1, 3))
+    expected = described(fill(source))
+    del expected["größe [1] ?"]
+    snapshot = await restic.backup(source, "data", await devices_in(source), _no_progress)
+    await restic.restore(snapshot.id, tmp_path / "target", _no_progress)
+    assert described(tmp_path / "target") == expected
+    assert has_holes(tmp_path / "target") or program == "/usr/bin/restic"
+    assert len(snapshot.id) == 64
+    assert 300_000 < snapshot.added_bytes < snapshot.size_bytes
+
+
+@pytest.mark.long
+async def test_stale_locks_stop_nothing_and_damage_is_found(
+    restic: Restic, program: str, env: dict[str, str], tmp_path: Path
+) -> None:
+    async def leave_lock(*command: str) -> None:
+        """Keeps a copy of the lock that a command takes, as if it had been killed."""
+        locks: dict[Path, bytes] = {}
+        async with started([program, "--no-cache", *command], env=env) as running:
+            while not locks:
+                assert not running.stdout.at_eof()
+                await asyncio.sleep(0.001)
+                found = (tmp_path / "store" / "locks").glob("?" * 64)
+                locks = {path: data for path in found if (data := path.read_bytes())}
+        for path, data in locks.items():
+            path.write_bytes(data)
+
+    source = fill(tmp_path / "data")
+    first = await restic.backup(source, "data", (), _no_progress)
+    await leave_lock("check")
+    (source / "base" / "table").write_bytes(os.urandom(200_000))
+    second = await restic.backup(source, "data", (), _no_progress)
+    assert second.added_bytes < 250_000
+
+    await leave_lock("snapshots")
+    await restic.forget([first.id, "0" * 64])
+    assert [path.name for path in (tmp_path / "store" / "snapshots").iterdir()] == [second.id]
+    await restic.verify(second.id, _no_progress)
+
+    largest = max((tmp_path / "store" / "data").glob("*/*"), key=lambda path: path.stat().st_size)
+    damaged = bytearray(largest.read_bytes())
+    damaged[len(damaged) // 2] ^= 1
+    largest.write_bytes(damaged)
+    with pytest.raises(ProgramFailed, match="verification failed"):
+        await restic.verify(second.id, _no_progress)
+
+
+@pytest.mark.long
+async def test_a_snapshot_of_a_link_changes_nothing_outside(restic: Restic, tmp_path: Path) -> None:
+    outside = fill(tmp_path / "outside")
+    before = described(outside)
+    (tmp_path / "data").symlink_to(outside)
+    snapshot = await restic.backup(tmp_path / "data", "data", (), _no_progress)
+    with pytest.raises(FailedPrecondition, match="not the backup of a volume"):
+        await restic.restore(snapshot.id, tmp_path / "target", _no_progress)
+    assert described(outside) == before

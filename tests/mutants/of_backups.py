@@ -1,0 +1,41 @@
+"""Safeguards of the backups of volumes: a backup is of one moment, and an archive is not trusted."""
+
+from safeguard import Mutant, safeguard
+
+_ARCHIVES = "integration/test_backup_archives.py"
+_DECISIONS = "unit/manager/backups/test_decisions.py"
+
+MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "archive-unchecked",
+        "a damaged download is not restored",
+        "agent/backups/unpack.py",
+        "    source.checksum.verify()\n",
+        "",
+        f"{_ARCHIVES}::test_a_flipped_bit_is_noticed",
+    ),
+    safeguard(
+        "copy-trusts-times",
+        "the second pass copies a file that changed without a new time",
+        "agent/backups/copies.py",
+        '    await output_of(["find", target, "-type", "f", "-newermt", f"@{began_s}", "-delete"])\n',
+        "",
+        "integration/test_backup_pauses.py::test_the_second_pass_finds_every_change",
+    ),
+    safeguard(
+        "pruned-while-read",
+        "no data is deleted from a repository that an operation uses",
+        "manager/backups/schedule.py",
+        "if not waits and repository.volume_id not in used:",
+        "if not waits:",
+        f"{_DECISIONS}::test_pruning_and_other_uses_of_a_repository_exclude_each_other",
+    ),
+    safeguard(
+        "manual-backups-expire",
+        "retention drops only scheduled backups",
+        "manager/backups/schedule.py",
+        "for backup in records.listed(view) if backup.is_scheduled)",
+        "for backup in records.listed(view))",
+        f"{_DECISIONS}::test_only_scheduled_backups_of_a_scheduled_volume_expire",
+    ),
+)
