@@ -31,6 +31,7 @@ from pyswarm.agent.secrets_configs import FOLDER, MemoryDirectories, TaskFiles
 from pyswarm.agent.session import LeaderSession
 from pyswarm.agent.taskdb import TaskDB, TaskJournal
 from pyswarm.agent.tmpfs import TmpfsFolders
+from pyswarm.agent.volumes.conversion import Conversions
 from pyswarm.agent.volumes.host import HostVolumes
 from pyswarm.agent.volumes.monitor import VolumeMonitor
 from pyswarm.agent.volumes.store import VolumeStore
@@ -145,6 +146,7 @@ class Agent:
         self._repositories = Repositories(
             self._backup_disk, lambda: self._identity, lambda name: self._session.managers_for(name), clock
         )
+        Conversions(engine, self._volumes, self._jobs)
         self._queries = QueryFeed(
             engine,
             clock,

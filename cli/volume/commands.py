@@ -9,6 +9,7 @@ from urllib.parse import quote
 import click
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.operation.progress import follow
 from pyswarm.cli.shared.base import command, is_confirmed, may_be_stale, pass_client
 from pyswarm.cli.shared.errors import DaemonError, UsageError
 from pyswarm.cli.shared.output import Row, each, emit, list_rows, natural, parse_filters, warn
@@ -164,15 +165,21 @@ def _with_setting_flags(function: Callable[..., None]) -> Callable[..., None]:
 @command("update", "pyswarm volume update data --size 20G")
 @click.argument("ref", metavar="[NODE/]VOLUME")
 @_with_setting_flags
+@click.option("-d", "--detach", is_flag=True, help="Do not wait for the conversion of a plain volume")
 @pass_client
-def update(client: Client, ref: str, **flags: str | None) -> None:
-    """Change the size or other settings of a volume."""
+def update(client: Client, ref: str, detach: bool, **flags: str | None) -> None:
+    """Change the size or other settings of a volume.
+
+    A volume grows while it is in use. To give a plain volume a size, its tasks are stopped while it is copied.
+    """
     node, name = _node_and_name(ref)
     settings = {flag.replace("_", "-"): text for flag, text in flags.items() if text is not None}
     if not name or not settings:
         raise UsageError("a volume and a setting are needed, as in 'pyswarm volume update data --size 20G'")
-    warn(client.post(f"/pyswarm/volumes/{quote(name, safe='')}/update", settings, node=node))
-    emit(ref)
+    answer = client.post(f"/pyswarm/volumes/{quote(name, safe='')}/update", settings, node=node)
+    warn(answer)
+    if answer["Operation"] is None or follow(client, answer["Operation"], detach=detach) is not None:
+        emit(ref)
 
 
 @command("adopt", "pyswarm volume adopt h3/data db.1")

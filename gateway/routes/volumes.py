@@ -19,10 +19,12 @@ from msgspec.structs import replace
 
 from pyswarm.common.errors import InvalidArgument, Leaderless, NotAManager, NotFound, Unavailable
 from pyswarm.common.types import VolumeInfo
+from pyswarm.common.types.conversion import VolumeUpdated
 from pyswarm.common.types.volume import is_anonymous
 from pyswarm.gateway.backend import ASKED, BACKEND, Backend, Route, flag, json_response
 from pyswarm.gateway.docker_json import filters
 from pyswarm.gateway.docker_json.fields import convert, decode_json, is_empty, not_supported
+from pyswarm.gateway.routes.operations import operation_json
 from pyswarm.proto.control import calls
 from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -308,7 +310,9 @@ async def cluster_update(request: web.Request) -> web.Response:
     ref = f"{request.query.get('node', '')}/{request.match_info['name']}".removeprefix("/")
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.UPDATE_VOLUME, pb.UpdateVolumeRequest(ref=ref, settings=settings))
-    return json_response({"Warnings": list(reply.warnings)})
+    conversion = msgspec.msgpack.decode(reply.object, type=VolumeUpdated).conversion
+    operation = operation_json(conversion) if conversion is not None else None
+    return json_response({"Warnings": list(reply.warnings), "Operation": operation})
 
 
 async def cluster_adopt(request: web.Request) -> web.Response:

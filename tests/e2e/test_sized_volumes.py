@@ -112,3 +112,19 @@ def test_a_volume_survives_a_reboot_and_its_loss_is_an_error(cluster: Cluster, t
     assert "disk.img: No such file" in cluster.lab.sh("h1", "pyswarm", "volume", "ls").stderr
     image.with_suffix(".away").rename(image)
     has_started(cluster, "shop_db", 2)
+
+
+@pytest.mark.long
+def test_a_plain_volume_is_converted_although_the_daemon_is_killed(cluster: Cluster) -> None:
+    create(cluster, "plain", "source=plain")
+    has_started(cluster, "plain", 1)
+    inside(cluster, "plain", "head -c 100000000 /dev/urandom > /data/file")
+    before = inside(cluster, "plain", "md5sum /data/file")
+
+    operation = pyswarm(cluster, "volume", "update", "--detach", "--size", "256M", "plain").strip()
+    wait_until(lambda: cluster.get(f"/pyswarm/operations/{operation}")["Step"] != "preparing", 60, "it copies")
+    cluster.lab.kill("h1", "daemon")
+    cluster.lab.start("h1", "daemon")
+    has_started(cluster, "plain", 2)
+    assert cluster.get(f"/pyswarm/operations/{operation}")["State"] == "completed"
+    assert (size_mib(cluster, "plain"), inside(cluster, "plain", "md5sum /data/file")) == (256, before)

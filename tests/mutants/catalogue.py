@@ -21,6 +21,7 @@ import of_remote
 import of_replication
 import of_revocation
 import of_scheduler
+import of_sizes
 import of_store
 import of_updates
 import of_users
@@ -37,6 +38,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_orchestrator.MUTANTS,
     *of_updates.MUTANTS,
     *of_scheduler.MUTANTS,
+    *of_sizes.MUTANTS,
     *of_users.MUTANTS,
     *of_isolation.MUTANTS,
     *of_revocation.MUTANTS,

@@ -162,7 +162,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "only-copy-pruned",
         "pruning spares the copies of data that a slot waits for",
         "manager/control/actions/volumes/listing_removal.py",
-        "(*kept, *awaited)",
+        "(*kept, *awaited, *busy)",
         "kept",
         f"{REJOIN}::test_a_host_without_a_proof_keeps_its_copy_until_an_admin_chooses_it",
     ),

@@ -5,9 +5,10 @@ from collections.abc import Mapping
 import msgspec
 from msgspec.structs import replace
 
-from pyswarm.common.errors import FailedPrecondition, InvalidArgument, Unavailable
+from pyswarm.common.errors import InvalidArgument, Unavailable
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import Volume
+from pyswarm.common.types.conversion import VolumeUpdated
 from pyswarm.common.types.volume import VolumeResize, VolumeSettings
 from pyswarm.common.volume_settings import SETTINGS, with_options
 from pyswarm.manager.access import require_caller
@@ -15,6 +16,7 @@ from pyswarm.manager.access.allowance import require_allowance
 from pyswarm.manager.control.actions.volumes.listing_removal import VolumeActions
 from pyswarm.manager.nodequery import QueryBroker
 from pyswarm.manager.nodequery.broker import NodeUnreachable
+from pyswarm.manager.operations import conversion
 from pyswarm.manager.operations.steps import require_idle
 from pyswarm.manager.state import Store, Transaction, View
 from pyswarm.manager.volumes.settings import check_settings
@@ -32,30 +34,32 @@ class VolumeUpdates:
         self._queries = queries
         self._volumes = volumes
 
-    async def update(self, ref: str, options: Mapping[str, str]) -> Volume:
-        """Changes the settings that ``options`` names."""
+    async def update(self, ref: str, options: Mapping[str, str]) -> VolumeUpdated:
+        """Changes the settings that ``options`` names, or begins the conversion of a plain volume."""
         if not options:
             raise InvalidArgument(f"no setting is given: a volume has {', '.join(s.name for s in SETTINGS)}")
         with_options(VolumeSettings(), options)  # before any node is asked
         volume = await self._volumes.resolve(ref)
         size_bytes = _changed(self._store.view, volume, options).settings.size_bytes
+        is_conversion = size_bytes > 0 and not volume.settings.size_bytes
         if size_bytes > volume.settings.size_bytes:
             view = self._store.view
             require_idle(view, volume.id)
             require_allowance(require_caller(view, ORIGIN.get()), view, size_bytes - volume.settings.size_bytes)
-            await self._grow(volume, size_bytes)
+            if not is_conversion:
+                await self._grow(volume, size_bytes)
 
-        def build(tx: Transaction) -> Volume:
+        def build(tx: Transaction) -> VolumeUpdated:
             changed = _changed(tx.view, tx.view.volumes.find(volume.id), options)
+            if is_conversion:
+                return VolumeUpdated(conversion=conversion.begin(tx, changed))
             tx.update(changed)
-            return changed
+            return VolumeUpdated()
 
         return await self._store.update(build, reason="volume update")
 
     async def _grow(self, volume: Volume, size_bytes: int) -> None:
         name = volume.spec.name
-        if not volume.settings.size_bytes:
-            raise FailedPrecondition(f"volume {name} is a plain volume, which has no size")
         order = msgspec.msgpack.encode(VolumeResize(name=name, size_bytes=size_bytes))
         try:
             await self._queries.ask(volume.node_id, "volume.grow", order, GROW_EXTRA_S)

@@ -1,0 +1,124 @@
+"""The jobs that give a plain volume a size. Each can be repeated, wherever it was interrupted.
+
+The copy counts only once it is complete, and the plain volume is removed only after that.
+"""
+
+import asyncio
+from pathlib import Path
+
+from pyswarm.agent.backups import copies
+from pyswarm.agent.engine import Engine, NoSuchContainer
+from pyswarm.agent.jobs import Job, Jobs
+from pyswarm.agent.volumes.host import HostVolumes
+from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, VolumeInUse
+from pyswarm.common.runtime.asyncio_tasks import until_first_ends
+from pyswarm.common.sizes import human_bytes
+from pyswarm.common.system.programs import ProgramFailed, require_program, run_program
+from pyswarm.common.types import VolumeInfo
+from pyswarm.common.types.conversion import VolumeConversion
+
+_RSYNC_OPTIONS = ("-aHAXS", "--numeric-ids", "--delete", "--quiet")
+_PROGRESS_INTERVAL_S = 0.5
+
+
+class Conversions:
+    """Registers its jobs with ``jobs``."""
+
+    def __init__(self, engine: Engine, host: HostVolumes, jobs: Jobs) -> None:
+        self._engine = engine
+        self._host = host
+        self._store = host.store
+        jobs.register("conversion.prepare", self._prepare)
+        jobs.register("conversion.copy", self._copy)
+        jobs.register("conversion.switch", self._switch)
+        jobs.register("conversion.abort", self._abort)
+
+    async def _prepare(self, job: Job) -> bytes:
+        order = job.decoded(VolumeConversion)
+        require_program("rsync")
+        plain = await self._require_plain(order.name)
+        await self._task_containers(plain)
+        total = await copies.used_bytes(Path(plain.mountpoint))
+        if total > order.size_bytes:
+            raise _too_small(order, total)
+        async with self._store.lock(order.name):
+            if self._store.has(order.name) and self._store.get(order.name).is_complete:
+                raise AlreadyExists(f"this host has a volume {order.name} with a size already")
+            await self._store.remove(order.name)
+            await self._store.create(
+                order.name, order.size_bytes, order.file_system, plain.labels, is_complete=False
+            )
+        return b""
+
+    async def _copy(self, job: Job) -> bytes:
+        order = job.decoded(VolumeConversion)
+        plain = await self._require_plain(order.name)
+        await self._task_containers(plain)
+        target, total = await self._host.mount(order.name), await copies.used_bytes(Path(plain.mountpoint))
+        rsync = run_program("rsync", *_RSYNC_OPTIONS, f"{plain.mountpoint}/", f"{target}/")
+        try:
+            await until_first_ends(rsync, self._show_progress(job, order.name, total))
+        except ProgramFailed as exc:
+            if "No space left" in str(exc):
+                raise _too_small(order, total) from exc
+            raise
+        return b""
+
+    async def _switch(self, job: Job) -> bytes:
+        name = job.decoded(VolumeConversion).name
+        async with self._store.lock(name):
+            plain = await self._plain(name)
+            # The engine keeps a volume as long as it has any container that mounts it.
+            for container in await self._task_containers(plain) if plain is not None else ():
+                await self._engine.remove(container)
+            await self._store.set_complete(name)
+            if plain is not None:
+                await self._engine.remove_volume(name, force=False)
+            await self._engine.create_volume(name, self._host.bind_options(name), self._store.get(name).labels)
+        return b""
+
+    async def _abort(self, job: Job) -> bytes:
+        name = job.decoded(VolumeConversion).name
+        async with self._store.lock(name):
+            # Without the plain volume, the copy is all there is. A complete copy stays, as the engine may have
+            # deleted a part of the plain one.
+            if await self._plain(name) and self._store.has(name) and not self._store.get(name).is_complete:
+                await self._store.remove(name)
+        return b""
+
+    async def _plain(self, name: str) -> VolumeInfo | None:
+        return next(
+            (volume for volume in await self._engine.volumes(name) if not self._host.is_bind(volume)), None
+        )
+
+    async def _require_plain(self, name: str) -> VolumeInfo:
+        if (plain := await self._plain(name)) is None:
+            raise NotFound(f"get {name}: no such plain volume")
+        return plain
+
+    async def _task_containers(self, plain: VolumeInfo) -> list[str]:
+        """The containers that mount the volume. Raises VolumeInUse for one that is not a task's."""
+        names = []
+        for container_id in plain.used_by:
+            try:
+                container = await self._engine.inspect(container_id)
+            except NoSuchContainer:
+                continue
+            if not container.task_id:
+                raise VolumeInUse(f"container {container.name} uses volume {plain.name}: remove it first")
+            names.append(container.name)
+        return names
+
+    async def _show_progress(self, job: Job, name: str, total_bytes: int) -> None:
+        volume = self._store.get(name)
+        empty = self._store.used_bytes(volume) or 0
+        while True:
+            job.progress(min(max((self._store.used_bytes(volume) or 0) - empty, 0), total_bytes), total_bytes)
+            await asyncio.sleep(_PROGRESS_INTERVAL_S)
+
+
+def _too_small(order: VolumeConversion, used_bytes: int) -> FailedPrecondition:
+    return FailedPrecondition(
+        f"volume {order.name} holds {human_bytes(used_bytes)}, which does not fit into "
+        f"{human_bytes(order.size_bytes)}: choose a larger size"
+    )

@@ -1,0 +1,57 @@
+"""Safeguards of volumes with a size."""
+
+from safeguard import Mutant, safeguard
+
+STORE, TASKS = "integration/test_volume_store.py", "integration/test_task_volumes.py"
+SIZED = "component/manager/volumes/test_volumes_sized.py"
+
+MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "lost-volume-made-again",
+        "a volume that had data is never replaced by an empty one",
+        "agent/volumes/task_volumes.py",
+        "        if existing is not None or (wanted.has_data and wanted.size_bytes):\n",
+        "        if wanted.has_data and wanted.size_bytes:\n",
+        f"{TASKS}::test_a_lost_volume_is_never_replaced_by_an_empty_one",
+    ),
+    safeguard(
+        "floor-given-away",
+        "volumes leave a part of their disk free",
+        "agent/volumes/store.py",
+        "max(self._disk()[0] - self.floor_bytes(), 0)",
+        "max(self._disk()[0], 0)",
+        f"{STORE}::test_the_floor_stays_free",
+    ),
+    safeguard(
+        "uncommitted-data-not-counted",
+        "snapshots are dropped before a volume is full",
+        "agent/volumes/store.py",
+        ".free - pending\n",
+        ".free\n",
+        f"{TASKS}::test_snapshots_are_dropped_after_a_warning_and_before_they_fill_the_volume",
+    ),
+    safeguard(
+        "disk-given-twice",
+        "the space of a volume that is about to be made is taken",
+        "manager/scheduler/plan.py",
+        "            task = msgspec.structs.replace(task, volumes=volumes)\n",
+        "            pass\n",
+        f"{SIZED}::test_volumes_go_to_upgraded_nodes_with_space",
+    ),
+    safeguard(
+        "engines-size-taken-over",
+        "a size from before the upgrade stays an option of the engine",
+        "manager/volumes/managed.py",
+        "(is_upgraded and mount.source not in for_engine)",
+        "is_upgraded",
+        f"{SIZED}::test_a_size_from_before_the_upgrade_stays_the_engines",
+    ),
+    safeguard(
+        "allowance-ignored",
+        "a limited user's services reserve no more than the allowance",
+        "manager/access/rights.py",
+        "            require_allowance(user, view)\n",
+        "            pass\n",
+        "unit/manager/access/test_volume_allowance.py::test_all_volumes_that_a_service_may_get_count",
+    ),
+)
