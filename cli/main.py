@@ -106,6 +106,7 @@ _BACKUP = {
     "rm": Entry("backup.commands", "rm", "Remove one or more backups", "remove"),
     "verify": Entry("backup.commands", "verify", "Read a backup and compare its checksums"),
     "key": Entry("backup.store", "key", "Print the recovery key"),
+    "recover": Entry("backup.recover", "recover", "Restore the volumes of lost nodes"),
     "store": Entry("backup.store", "store", "Manage the S3 stores of backups"),
 }
 _OPERATION = {

@@ -195,6 +195,9 @@ def restore(
         emit("These users were restored, with the rights and certificates that they had at the backup:\n")
         print_users(users)
         emit("\nRepeat each 'pyswarm user rm' and 'pyswarm user update' that came after it.")
+    if is_s3_url(path):
+        emit("Services wait for their volumes. Once the new hosts have joined, restore those with:\n")
+        emit("    pyswarm backup recover\n")
 
 
 def _read_backup(path: str, passphrase_file: str | None) -> bytes:

@@ -1,4 +1,4 @@
-"""``/pyswarm/backup-stores``: the S3 stores of backups, and the recovery key. Only admins may use them."""
+"""``/pyswarm/backup-stores``: the S3 stores of backups, and recovery from them. For admins only."""
 
 import asyncio
 
@@ -8,6 +8,7 @@ from aiohttp import web
 from pyswarm.common.backupstores.keys import parse_recovery_key
 from pyswarm.common.backupstores.swarm_backups import SwarmBackup, load_newest
 from pyswarm.common.types.backup_store import BackupStore, BackupStoreStatus, S3Credentials
+from pyswarm.common.types.recovery import RecoveryPlan
 from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
 from pyswarm.gateway.docker_json.fields import convert, decode_json
 from pyswarm.gateway.routes.backup import restore_swarm
@@ -28,6 +29,11 @@ class _Source(msgspec.Struct, rename="pascal"):
     access_key: str = ""
     secret_key: str = ""
     recovery_key: str = ""
+
+
+class _Recovery(msgspec.Struct, rename="pascal"):
+    lost: list[str] = []
+    node: str = ""
 
 
 async def listing(request: web.Request) -> web.Response:
@@ -89,10 +95,45 @@ def _load(source: _Source) -> SwarmBackup:
     return load_newest(S3Store(BackupStore(name="", url=source.url, credentials=credentials)), key)
 
 
+async def recovery_plan(request: web.Request) -> web.Response:
+    """Says which nodes are lost, and how their volumes would be restored."""
+    control = await request.app[BACKEND].control()
+    asked = pb.RecoveryRequest(lost=request.query.getall("lost", []), node=request.query.get("node", ""))
+    return _plan_response(await control.call(calls.PLAN_RECOVERY, asked))
+
+
+async def recover(request: web.Request) -> web.Response:
+    """Removes lost nodes, and begins to restore their volumes."""
+    given = convert(decode_json(await request.read()), _Recovery, "recovery")
+    control = await request.app[BACKEND].control()
+    asked = pb.RecoveryRequest(lost=given.lost, node=given.node)
+    return _plan_response(await control.call(calls.RECOVER_VOLUMES, asked))
+
+
+def _plan_response(reply: pb.ObjectReply) -> web.Response:
+    plan = msgspec.msgpack.decode(reply.object, type=RecoveryPlan)
+    nodes = [{"ID": node.id, "Hostname": node.hostname, "Removed": node.is_removed} for node in plan.nodes]
+    volumes = [
+        {
+            "Name": volume.name,
+            "BackupID": volume.backup_id,
+            "BackupAt": volume.backup_at,
+            "NodeID": volume.node_id,
+            "Hostname": volume.hostname,
+            "Problem": volume.problem,
+            "OperationID": volume.operation_id,
+        }
+        for volume in plan.volumes
+    ]
+    return json_response({"Nodes": nodes, "Volumes": volumes})
+
+
 ROUTES = (
     Route("GET", "/pyswarm/backup-stores", listing),
     Route("POST", "/pyswarm/backup-stores/add", add),
     Route("DELETE", "/pyswarm/backup-stores/{name}", remove),
     Route("GET", "/pyswarm/recovery-key", recovery_key),
     Route("POST", "/pyswarm/swarm/restore-from-store", restore_from_store),
+    Route("GET", "/pyswarm/swarm/recovery", recovery_plan),
+    Route("POST", "/pyswarm/swarm/recover", recover),
 )

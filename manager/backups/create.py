@@ -10,16 +10,17 @@ from pyswarm.common.ids import new_id
 from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import Backup, BackupOrder, BackupSpec, Snapshot
 from pyswarm.common.types.backup_store import Repository, RepositoryAccess
-from pyswarm.common.types.operation import Operation, OperationSpec
+from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
 from pyswarm.manager.backups import records
 from pyswarm.manager.backupstores import choose_repository, grant
+from pyswarm.manager.backupstores.choice import stores_of
 from pyswarm.manager.operations import steps
 from pyswarm.manager.operations.steps import Order, Run, Wait
 from pyswarm.manager.state import Transaction, View
 from pyswarm.manager.volumes.stranded import hostname_of
 
 MAX_BACKUPS_PER_VOLUME = 1000
-_PREPARING, _COPYING = "choosing a store", "copying"
+_PREPARING, _COPYING, _SAVING_SWARM = "choosing a store", "copying", "saving the swarm"
 
 
 class _Data(records.RepositoryUser, frozen=True, kw_only=True):
@@ -60,6 +61,10 @@ def next_step(view: View, op: Operation) -> Run | Wait:
     data = steps.data_of(op, _Data)
     if op.step == _PREPARING:
         return records.wait_for_pruning(view, op) or Run((), lambda tx, _results: _prepared(tx.view, op, data))
+    if op.step == _SAVING_SWARM:
+        if any(store.name == data.repository.store for store in stores_of(view).stores):
+            return Wait(f"the backup store {data.repository.store}")
+        return Run((), lambda _tx, _results: steps.completed(op, op.result))
     access = grant(view, data.repository, data.node_id, RepositoryAccess.APPEND, op.id)
     order = BackupOrder(volume=data.spec.name, grant=access, max_pause_s=data.max_pause_s)
     return Run(
@@ -103,4 +108,21 @@ def _recorded(tx: Transaction, op: Operation, data: _Data, snapshot: Snapshot) -
     tx.create(backup)
     if snapshot.skipped_devices:
         op = replace(op, warnings=(*op.warnings, f"{snapshot.skipped_devices} device file(s) were left out"))
+    if data.repository.store:
+        return steps.advanced(op, _SAVING_SWARM, result=backup.id, is_committed=True)
     return steps.completed(op, backup.id)
+
+
+def awaiting_swarm_backup(view: View, store_name: str) -> list[str]:
+    """The IDs of the operations that end once the store has the swarm with their backups' records. Until then, a
+    recovery would not find those backups."""
+    waiting = (op for op in steps.unfinished(view) if op.spec.kind == records.BACKUP and op.step == _SAVING_SWARM)
+    return [op.id for op in waiting if steps.data_of(op, _Data).repository.store == store_name]
+
+
+def finish(operation_ids: Sequence[str], error: str, tx: Transaction) -> None:
+    """Ends such operations. ``error`` says why the swarm could not be saved."""
+    warnings = (f"a recovery will not find this backup until the swarm is saved: {error}",) if error else ()
+    for op in map(tx.view.operations.get, operation_ids):
+        if op is not None and op.state is OperationState.RUNNING:
+            tx.update(steps.completed(replace(op, warnings=(*op.warnings, *warnings)), op.result))

@@ -64,7 +64,7 @@ def begin(
     data = _Data(repository=repository, volume=volume, backup=backup, sender=sender, replaces=replaces)
     locked = (volume.id, replaces) if replaces else (volume.id,)
     about = OperationSpec(kind=records.RESTORE, name=name, labels=records.stack_label(spec.labels), volumes=locked)
-    return steps.begin(tx, about, data, "restoring", stops=(volume.id,))
+    return steps.begin(tx, about, data, "restoring", stops=(volume.id,), preempt=bool(replaces))
 
 
 def next_step(view: View, op: Operation) -> Run | Wait:

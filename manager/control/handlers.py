@@ -36,6 +36,7 @@ from pyswarm.manager.control.actions.network_check import NetworkCheckActions
 from pyswarm.manager.control.actions.networks_cluster import COMMIT_RESERVE_S, Actions
 from pyswarm.manager.control.actions.nodes import Managers, NodeActions
 from pyswarm.manager.control.actions.operations import OperationActions
+from pyswarm.manager.control.actions.recovery import RecoveryActions
 from pyswarm.manager.control.actions.secrets_configs import FileActions
 from pyswarm.manager.control.actions.services import ServiceActions, StoredService
 from pyswarm.manager.control.actions.stack_check import StackCheck
@@ -87,6 +88,7 @@ class Handlers(BackupHandlers):
         self._backup_stores = backup_stores
         self._nodes = NodeActions(store, raft, clock, managers)
         self._actions = Actions(store, raft, clock, CAChanges(identity, clock))
+        self._recovery = RecoveryActions(store, raft, self._nodes)
         self._clock = clock
         self._files = FileActions(store)
         self._volumes = VolumeActions(store, raft, queries)
@@ -358,6 +360,16 @@ class Handlers(BackupHandlers):
     async def _read_recovery_key(self, _request: pb.Empty, _context: Context) -> pb.RecoveryKey:
         """Returns the key that opens every backup."""
         return pb.RecoveryKey(key=await self._backup_stores.recovery_key())
+
+    @_handles(calls.PLAN_RECOVERY)
+    async def _plan_recovery(self, request: pb.RecoveryRequest, _context: Context) -> pb.ObjectReply:
+        """Says how the volumes of lost nodes would be restored."""
+        return _object(await self._recovery.plan(request.lost, request.node))
+
+    @_handles(calls.RECOVER_VOLUMES)
+    async def _recover_volumes(self, request: pb.RecoveryRequest, _context: Context) -> pb.ObjectReply:
+        """Removes lost nodes, and begins to restore their volumes."""
+        return _object(await self._recovery.recover(request.lost, request.node))
 
     @_handles(calls.REACH_ENGINE, local=lambda request: not request.manager_id)
     async def _reach_engine(self, request: pb.ReachEngineRequest, context: Context) -> pb.ReachEngineReply:

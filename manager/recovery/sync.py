@@ -1,7 +1,7 @@
 """Keeps in each S3 store what new hosts need besides the volumes: the swarm's own backup, and its images."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import partial
@@ -12,7 +12,10 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Node, Service, Task, timestamp
+from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.backup_store import BackupStore, BackupStoreStatus
+from pyswarm.common.types.operation import Operation
+from pyswarm.manager.backups import create
 from pyswarm.manager.backupstores.buckets import Buckets
 from pyswarm.manager.backupstores.choice import stores_of
 from pyswarm.manager.backupstores.grants import recovery_key_of
@@ -103,6 +106,8 @@ class StoreSync(StoreLoop):
             return
         for target in self._targets.values():
             target.swarm.is_due.set()
+            if isinstance(event.obj, Backup):
+                target.swarm.is_urgent.set()
             if isinstance(event.obj, Service):
                 target.images.is_due.set()
 
@@ -140,13 +145,23 @@ class StoreSync(StoreLoop):
             await wait_at_most(part.is_urgent, self.clock, INTERVAL_S)
 
     async def _save_swarm(self, store: BackupStore) -> None:
+        waiting = create.awaiting_swarm_backup(self.store.view, store.name)
         key, content = recovery_key_of(self.store.view), await self._read_backup()
         now = timestamp(self.clock.now())
-        await self._buckets.run(store, lambda bucket: swarm_backups.save(bucket, key, content, now))
+        try:
+            await self._buckets.run(store, lambda bucket: swarm_backups.save(bucket, key, content, now))
+        except PyswarmError as exc:
+            await self._finish(waiting, str(exc))
+            raise
+        await self._finish(waiting, "")
+
+    async def _finish(self, operation_ids: Sequence[str], error: str) -> None:
+        if operation_ids:
+            await self.store.update(partial(create.finish, operation_ids, error), reason="swarm saved")
 
 
 def is_worth_saving(event: Event) -> bool:
     """Whether a change matters to a swarm that is restored. That one finds out by itself what runs where."""
     if isinstance(event.old, Node) and isinstance(event.new, Node):
         return event.old.spec != event.new.spec
-    return not isinstance(event.obj, Task)
+    return not isinstance(event.obj, Task | Operation)

@@ -135,6 +135,8 @@ ADD_BACKUP_STORE = Call(
 )
 LIST_BACKUP_STORES = Call("ListBackupStores", pb.Empty, pb.ListReply, READ, None)
 REMOVE_BACKUP_STORE = Call("RemoveBackupStore", pb.RemoveRequest, pb.Empty, WRITE, "admin")
+PLAN_RECOVERY = Call("PlanRecovery", pb.RecoveryRequest, pb.ObjectReply, READ, None)
+RECOVER_VOLUMES = Call("RecoverVolumes", pb.RecoveryRequest, pb.ObjectReply, WRITE, "admin", _REMOVE_TIMEOUT_S)
 READ_RECOVERY_KEY = Call("ReadRecoveryKey", pb.Empty, pb.RecoveryKey, IDEMPOTENT, "admin")
 
 CALLS = tuple(value for value in list(globals().values()) if isinstance(value, Call))

@@ -110,6 +110,14 @@ class AddBackupStoreRequest(_message.Message):
     secret: str
     def __init__(self, name: _Optional[str] = ..., url: _Optional[str] = ..., secret: _Optional[str] = ...) -> None: ...
 
+class RecoveryRequest(_message.Message):
+    __slots__ = ("lost", "node")
+    LOST_FIELD_NUMBER: _ClassVar[int]
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    lost: _containers.RepeatedScalarFieldContainer[str]
+    node: str
+    def __init__(self, lost: _Optional[_Iterable[str]] = ..., node: _Optional[str] = ...) -> None: ...
+
 class RecoveryKey(_message.Message):
     __slots__ = ("key",)
     KEY_FIELD_NUMBER: _ClassVar[int]

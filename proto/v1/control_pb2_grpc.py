@@ -303,6 +303,16 @@ class ControlStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RecoveryKey.FromString,
                 _registered_method=True)
+        self.PlanRecovery = channel.unary_unary(
+                '/pyswarm.v1.Control/PlanRecovery',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RecoveryRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+                _registered_method=True)
+        self.RecoverVolumes = channel.unary_unary(
+                '/pyswarm.v1.Control/RecoverVolumes',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RecoveryRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+                _registered_method=True)
         self.Session = channel.stream_stream(
                 '/pyswarm.v1.Control/Session',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_calls__pb2.Calls.SerializeToString,
@@ -657,6 +667,19 @@ class ControlServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def PlanRecovery(self, request, context):
+        """Removes lost nodes, and restores their volumes from backups. PlanRecovery says what that would do.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RecoverVolumes(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def Session(self, request_iterator, context):
         """Any of the calls above, many of them on one stream.
         """
@@ -931,6 +954,16 @@ def add_ControlServicer_to_server(servicer, server):
                     servicer.ReadRecoveryKey,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RecoveryKey.SerializeToString,
+            ),
+            'PlanRecovery': grpc.unary_unary_rpc_method_handler(
+                    servicer.PlanRecovery,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RecoveryRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.SerializeToString,
+            ),
+            'RecoverVolumes': grpc.unary_unary_rpc_method_handler(
+                    servicer.RecoverVolumes,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RecoveryRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.SerializeToString,
             ),
             'Session': grpc.stream_stream_rpc_method_handler(
                     servicer.Session,
@@ -2372,6 +2405,60 @@ class Control:
             '/pyswarm.v1.Control/ReadRecoveryKey',
             pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_control__pb2.RecoveryKey.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PlanRecovery(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/PlanRecovery',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.RecoveryRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RecoverVolumes(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/RecoverVolumes',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.RecoveryRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
             options,
             channel_credentials,
             insecure,

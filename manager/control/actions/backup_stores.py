@@ -3,24 +3,28 @@
 import asyncio
 import re
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from msgspec.structs import replace
 
 from pyswarm.common.backupstores import swarm_backups
 from pyswarm.common.backupstores.objects import ObjectStore
 from pyswarm.common.backupstores.s3_settings import parse_credentials, parse_s3_url
-from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, PyswarmError
+from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InUse, InvalidArgument, PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Secret
+from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.backup_store import BackupStore, BackupStoreStatus
 from pyswarm.manager.access.actions import present_cluster
+from pyswarm.manager.backups import records
 from pyswarm.manager.backupstores.buckets import Buckets
 from pyswarm.manager.backupstores.choice import require_store, stores_of
 from pyswarm.manager.backupstores.grants import ensure_recovery_key
 from pyswarm.manager.fileversions.present import find_file
 from pyswarm.manager.leading.leadership import RaftLeadership
-from pyswarm.manager.state import Store, Transaction, View
+from pyswarm.manager.state import MAX_CHANGES, Store, Transaction, View
+from pyswarm.manager.volumes.stranded import hostname_of
 
 MAX_STORES = 10
 #: How long the test of a new store may take. The caller waits longer.
@@ -104,9 +108,33 @@ class BackupStoreActions:
 
         def build(tx: Transaction) -> None:
             removed = require_store(tx.view, name)
+            _refuse_used(tx.view, name, force=force)
             _set_stores(tx, tuple(store for store in stores_of(tx.view).stores if store != removed))
 
         await self._store.update(build, reason="remove backup store")
+        # The records may be too many for one change.
+        while _backups_in(self._store.view, name):
+            await self._store.update(partial(_remove_backups, name), reason="remove backup store")
+
+
+def _backups_in(view: View, name: str) -> list[Backup]:
+    return [backup for backup in records.listed(view) if backup.repository.store == name]
+
+
+def _remove_backups(name: str, tx: Transaction) -> None:
+    for backup in _backups_in(tx.view, name)[:MAX_CHANGES]:
+        tx.delete(backup)
+
+
+def _refuse_used(view: View, name: str, *, force: bool) -> None:
+    for volume in view.volumes.values():
+        if volume.settings.backup_to == name:
+            raise InUse(
+                f"backup store {name} is in use by volume {hostname_of(view, volume)}/{volume.spec.name}: "
+                "change its --backup-to first"
+            )
+    if (count := len(_backups_in(view, name))) and not force:
+        raise InUse(f"backup store {name} has {count} backup(s): with --force the swarm forgets them")
 
 
 def _check_addition(view: View, new: BackupStore) -> None:

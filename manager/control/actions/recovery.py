@@ -1,0 +1,58 @@
+"""Removes lost nodes, and restores their volumes from backups on other nodes."""
+
+from collections.abc import Sequence
+from functools import partial
+
+from msgspec.structs import replace
+
+from pyswarm.common.errors import AlreadyExists, FailedPrecondition, LimitReached, NotFound
+from pyswarm.common.types import Volume
+from pyswarm.common.types.recovery import PlannedRestore, RecoveryPlan
+from pyswarm.manager.backups import records, restore
+from pyswarm.manager.control.actions.nodes import NodeActions
+from pyswarm.manager.leading.leadership import RaftLeadership
+from pyswarm.manager.recovery.placement import plan_recovery
+from pyswarm.manager.state import Store, Transaction
+
+
+class RecoveryActions:
+    """Runs on the leader only."""
+
+    def __init__(self, store: Store, raft: RaftLeadership, nodes: NodeActions) -> None:
+        self._store = store
+        self._raft = raft
+        self._nodes = nodes
+
+    async def plan(self, refs: Sequence[str], target_ref: str) -> RecoveryPlan:
+        """What ``recover`` would do."""
+        await self._raft.read_barrier()
+        return plan_recovery(self._store.view, refs, target_ref)
+
+    async def recover(self, refs: Sequence[str], target_ref: str) -> RecoveryPlan:
+        """Begins the restores. It can be repeated for those that had a problem."""
+        plan = await self.plan(refs, target_ref)
+        # Removing a node deletes the records of volumes that no slot waits for.
+        lost = {volume.id: volume for volume in self._store.view.volumes.values()}
+        # First, so that a host that returns cannot go on writing to its copy.
+        for node in plan.nodes:
+            if not node.is_removed:
+                await self._nodes.remove(node.id, force=True)
+        begun = [await self._begin(planned, lost[planned.volume_id]) for planned in plan.volumes]
+        return replace(plan, volumes=tuple(begun))
+
+    async def _begin(self, planned: PlannedRestore, lost: Volume) -> PlannedRestore:
+        if planned.problem:
+            return planned
+        try:
+            operation_id = await self._store.update(
+                partial(_begin_restore, planned, lost), reason="recover volume"
+            )
+        except (AlreadyExists, FailedPrecondition, LimitReached, NotFound) as exc:
+            return replace(planned, problem=str(exc))
+        return replace(planned, operation_id=operation_id)
+
+
+def _begin_restore(planned: PlannedRestore, lost: Volume, tx: Transaction) -> str:
+    backup = records.find_backup(tx.view, planned.backup_id)
+    node = tx.view.nodes.find(planned.node_id)
+    return restore.begin(tx, backup, lost.spec, lost.settings, node, replaces=lost.id).id
