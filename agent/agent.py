@@ -24,6 +24,7 @@ from pyswarm.agent.jobs import Jobs
 from pyswarm.agent.leave_notice import send_leave_notice
 from pyswarm.agent.logs import LogFeed
 from pyswarm.agent.metrics import AgentMetrics
+from pyswarm.agent.moves.mover import Mover
 from pyswarm.agent.queries import QueryFeed
 from pyswarm.agent.replication.jobs import Replicator
 from pyswarm.agent.reports import StatusReports
@@ -147,6 +148,7 @@ class Agent:
             self._backup_disk, lambda: self._identity, lambda name: self._session.managers_for(name), clock
         )
         Conversions(engine, self._volumes, self._jobs)
+        Mover(engine, self._volumes, clock).register(self._jobs)
         self._queries = QueryFeed(
             engine,
             clock,

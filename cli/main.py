@@ -95,6 +95,7 @@ _VOLUME = {
     "backup": Entry("backup.commands", "create", "Back up a volume"),
     "inspect": Entry("volume.commands", "inspect", "Display detailed information on one or more volumes"),
     "ls": Entry("volume.commands", "ls", "List volumes of all nodes", "list"),
+    "move": Entry("volume.move", "move", "Move a volume and its tasks to another node"),
     "prune": Entry("volume.commands", "prune", "Remove unused volumes"),
     "restore": Entry("backup.commands", "restore", "Create a volume from a backup or an archive"),
     "rm": Entry("volume.commands", "rm", "Remove one or more volumes", "remove"),

@@ -9,6 +9,7 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.node.commands import found_node
 from pyswarm.cli.node.drain import tasks_on, wait_drained
+from pyswarm.cli.operation.progress import follow
 from pyswarm.cli.service.options.values import LABEL
 from pyswarm.cli.service.progress.convergence import Display
 from pyswarm.cli.shared.base import command, pass_client
@@ -99,6 +100,7 @@ def readmit(client: Client, nodes: tuple[str, ...]) -> None:
 @command(
     "update",
     "pyswarm node update --availability drain --drain-order start-first --wait h2\n"
+    "pyswarm node update --availability drain --move-data h2\n"
     "pyswarm node update --label-add disk=ssd h2",
 )
 @click.argument("node", metavar="NODE")
@@ -110,14 +112,20 @@ def readmit(client: Client, nodes: tuple[str, ...]) -> None:
 )
 @click.option("--label-add", multiple=True, type=LABEL, metavar="KEY=VALUE", help="Add or update a node label")
 @click.option("--label-rm", multiple=True, metavar="KEY", help="Remove a node label if exists")
+@click.option("--move-data", is_flag=True, help="Move the volumes of its tasks to other nodes before draining it")
 @click.option("-q", "--quiet", is_flag=True, help="Suppress progress output")
 @click.option("--role", type=click.Choice(["worker", "manager"]), help="Role of the node")
 @click.option("--wait", is_flag=True, help="Wait until a drained node is empty and its tasks run elsewhere")
 @pass_client
-def update(client: Client, node: str, quiet: bool, wait: bool, **given: Any) -> None:
+def update(client: Client, node: str, quiet: bool, wait: bool, move_data: bool, **given: Any) -> None:
     """Update a node."""
     if wait and given["availability"] != "drain":
         raise UsageError("--wait goes with --availability drain")
+    if move_data:
+        if given["availability"] != "drain":
+            raise UsageError("--move-data goes with --availability drain")
+        # The operation drains the node, even if this command is interrupted.
+        given["availability"] = None
     before: list[Any] = []
 
     def put(spec: Any) -> bool:
@@ -127,8 +135,10 @@ def update(client: Client, node: str, quiet: bool, wait: bool, **given: Any) -> 
     if wait:
         before = tasks_on(client, found_node(client, node))
     found = _change(client, node, put)
+    if move_data and follow(client, client.post(f"/pyswarm/nodes/{found['ID']}/drain"), quiet=quiet) is None:
+        return
     emit(node)
-    if given["drain_order"] and found["Spec"]["Availability"] != "drain":
+    if given["drain_order"] and not move_data and found["Spec"]["Availability"] != "drain":
         click.echo(escaped(f"{node} is not being drained; its drain order is stored for the next drain"), err=True)
     if wait:
         wait_drained(client, found["ID"], node, before, Display(quiet))

@@ -1,4 +1,4 @@
-"""``/pyswarm/operations``: long operations on volumes."""
+"""``/pyswarm/operations``: long operations on volumes, and the requests that begin moves."""
 
 from typing import Any
 
@@ -64,8 +64,25 @@ async def cancel(request: web.Request) -> web.Response:
     return operation_response(await control.call(calls.CANCEL_OPERATION, wanted))
 
 
+async def move_volume(request: web.Request) -> web.Response:
+    """Begins to move the volume of that name, on ``node`` or on the only node that has it, ``to`` another node."""
+    control = await request.app[BACKEND].control()
+    ref = f"{request.query.get('node', '')}/{request.match_info['name']}".removeprefix("/")
+    wanted = pb.MoveVolumeRequest(ref=ref, target=request.query.get("to", ""))
+    return operation_response(await control.call(calls.MOVE_VOLUME, wanted))
+
+
+async def drain_node(request: web.Request) -> web.Response:
+    """Begins to move a node's volumes to other nodes, after which it is drained."""
+    control = await request.app[BACKEND].control()
+    wanted = pb.OperationRequest(ref=request.match_info["ref"])
+    return operation_response(await control.call(calls.DRAIN_NODE, wanted))
+
+
 ROUTES = (
     Route("GET", "/pyswarm/operations", listing, "viewer"),
     Route("GET", "/pyswarm/operations/{ref}", inspect, "viewer"),
     Route("POST", "/pyswarm/operations/{ref}/cancel", cancel, "operator"),
+    Route("POST", "/pyswarm/volumes/{name}/move", move_volume),
+    Route("POST", "/pyswarm/nodes/{ref}/drain", drain_node),
 )

@@ -94,7 +94,7 @@ class Handlers(BackupHandlers):
         self._volumes = VolumeActions(store, raft, queries)
         self._backups = VolumeBackups(store, self._volumes)
         self._volume_updates = VolumeUpdates(store, queries, self._volumes)
-        self._operations = OperationActions(store, raft, progress)
+        self._operations = OperationActions(store, raft, self._volumes, progress)
         self._checks = NetworkCheckActions(store, raft, queries)
         self._reach = EngineReach(store, queries, engines)
         self._copies = ImageCopies(store, queries)
@@ -279,6 +279,16 @@ class Handlers(BackupHandlers):
     async def _prune_volumes(self, request: pb.VolumesRequest, _context: Context) -> pb.ListReply:
         """Removes all volumes that no container or service needs."""
         return _volumes(*await self._volumes.prune(decode_filters(request.filters), request.node))
+
+    @_handles(calls.MOVE_VOLUME)
+    async def _move_volume(self, request: pb.MoveVolumeRequest, _context: Context) -> pb.ObjectReply:
+        """Begins to move a volume to another node."""
+        return _object(await self._operations.move(request.ref, request.target))
+
+    @_handles(calls.DRAIN_NODE)
+    async def _drain_node(self, request: pb.OperationRequest, _context: Context) -> pb.ObjectReply:
+        """Begins to drain a node together with its data."""
+        return _object(await self._operations.drain(request.ref))
 
     @_handles(calls.LIST_OPERATIONS)
     async def _list_operations(self, request: pb.OperationRequest, _context: Context) -> pb.ListReply:

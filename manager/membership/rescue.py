@@ -16,6 +16,7 @@ from pyswarm.common.system.durable import read_struct, remove_durably
 from pyswarm.common.types import ManagerStatus, Node, NodeRole, NodeState
 from pyswarm.common.types.node import RECOVERED_MESSAGE, RESTORED_MESSAGE
 from pyswarm.manager.allocator.meshindex import free_mesh_index
+from pyswarm.manager.operations.steps import aborted, unfinished
 from pyswarm.manager.raft import RaftStorageError
 from pyswarm.manager.raft.disk import Disk
 from pyswarm.manager.raft.meta import load_meta
@@ -101,6 +102,9 @@ async def carry_out(store: Store, path: Path, node_id: str, manager_addr: str) -
                     changed = replace(changed, status=gone)
             if changed != node:
                 tx.update(changed)
+        for op in unfinished(tx.view) if order.restored else ():
+            # Its next step might delete data that was written after the backup.
+            tx.update(aborted(op, "the swarm was restored from a backup"))
         cluster = tx.view.cluster
         if cluster is not None:
             plan = decode_plan(cluster.etcd_plan)

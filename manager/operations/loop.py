@@ -17,6 +17,7 @@ from pyswarm.manager.operations import steps
 from pyswarm.manager.operations.jobs import UNREACHABLE_S, JobRunner
 from pyswarm.manager.operations.progress import StepProgress
 from pyswarm.manager.operations.steps import Kind, Order, Run
+from pyswarm.manager.orchestrator.actions import OF_ITS_VOLUME
 from pyswarm.manager.orchestrator.replacement import replace_tasks
 from pyswarm.manager.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.volumes.stopped import tasks_using
@@ -210,7 +211,7 @@ def _unstopped(view: View, op: Operation) -> list[Task]:
 
 def _stop(tx: Transaction, op: Operation) -> None:
     for task in _unstopped(tx.view, op) if _is_current(tx.view, op) else ():
-        replace_tasks(tx, task.service_id, task.slot, task.node_id, f"{op.spec.kind} of its volume")
+        replace_tasks(tx, task.service_id, task.slot, task.node_id, op.spec.kind + OF_ITS_VOLUME)
 
 
 def _prune(tx: Transaction) -> None:

@@ -26,6 +26,8 @@ NODE_REMOVED: Final = "node removed"
 NODE_UNFIT: Final = "node no longer meets the constraints"
 NODE_TOO_SMALL: Final = "node no longer has the resources"
 VOLUME_ADOPTED: Final = "another copy of its volume was adopted"
+#: Follows the kind of an operation, as in "move of its volume".
+OF_ITS_VOLUME: Final = " of its volume"
 SCALED_DOWN: Final = "scaled down"
 NEXT_RUN: Final = "the job runs again"
 COMPLETED: Final = "another task of this slot completed"

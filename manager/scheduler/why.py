@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterable, Sequence
 
 from pyswarm.common.sizes import human_bytes
+from pyswarm.common.stop_reasons import HELD
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Rejection, Task, TaskDiagnosis, TaskState
 from pyswarm.manager.scheduler.filters import (
     AgentFilter,
@@ -43,7 +44,7 @@ def why_task(task: Task, snapshot: Snapshot) -> TaskDiagnosis:
     """Why a task waits: what it is held for, what it still lacks, or why nodes were ruled out."""
     if task.waiting_for:
         return _simply(task, task.waiting_for)
-    if task.status.state is TaskState.NEW or not is_waiting(task):
+    if task.status.state is TaskState.NEW or not is_waiting(task) or task.status.err.startswith(HELD):
         return _simply(task, task.status.err or "it has no addresses on its networks yet")
     cluster = snapshot.cluster
     requirements = snapshot.requirements_of(task, snapshot.volumes.nodes_for(task))

@@ -116,7 +116,7 @@ def has_data_elsewhere(view: View, task: Task, node_id: str) -> bool:
     claim = claim_of(task)
     claimed = (volume for spec in named_volumes(task) for volume in view.volumes.claimed_by(claim, spec.name))
     return any(
-        other.service_id == task.service_id and other.slot == task.slot and _binds(view, other)
+        other.service_id == task.service_id and other.slot == task.slot and binds(view, other)
         for volume in claimed
         if volume.node_id != node_id
         for other in volume.claims
@@ -161,12 +161,12 @@ def kept_on(view: View, node_id: str) -> dict[str, list[str]]:
     found: dict[tuple[str, int], list[str]] = {}
     for volume in view.volumes.values():
         for claim in volume.claims if volume.node_id == node_id else ():
-            if _binds(view, claim):
+            if binds(view, claim):
                 found.setdefault((claim.service_name, claim.slot), []).append(volume.spec.name)
     return {f"{name}.{slot}": sorted(found[name, slot]) for name, slot in sorted(found)}
 
 
-def _binds(view: View, claim: VolumeClaim) -> bool:
+def binds(view: View, claim: VolumeClaim) -> bool:
     """Whether the claim keeps the tasks of a slot on its node."""
     service = view.services.get(claim.service_id)
     return bool(claim.slot) and service is not None and follows(service.spec.pyswarm)
@@ -175,7 +175,7 @@ def _binds(view: View, claim: VolumeClaim) -> bool:
 def forget_node(tx: Transaction, node_id: str, removed: RemovedNode | None = None) -> None:
     """Deletes the volumes of a node that is removed. With ``removed``, those that slots wait for stay."""
     for volume in [volume for volume in tx.view.volumes.values() if volume.node_id == node_id]:
-        binding = tuple(claim for claim in volume.claims if _binds(tx.view, claim))
+        binding = tuple(claim for claim in volume.claims if binds(tx.view, claim))
         if removed is not None and binding:
             tx.update(replace(volume, claims=binding, removed_node=removed))
         else:

@@ -1,12 +1,10 @@
 """Which tasks an operation keeps stopped, so that nothing writes to its volumes. Pure."""
 
+from pyswarm.common.stop_reasons import HELD
 from pyswarm.common.types import Task, Volume
 from pyswarm.common.types.operation import Operation
 from pyswarm.manager.state import View
 from pyswarm.manager.volumes.mounts import named_volumes
-
-#: How the error of a task begins that an operation keeps from starting.
-HELD = "waiting for the "
 
 
 def tasks_using(view: View, volume: Volume) -> list[Task]:

@@ -109,6 +109,8 @@ ADOPT_VOLUME = Call(
 )
 LIST_OPERATIONS = Call("ListOperations", pb.OperationRequest, pb.ListReply, READ, None)
 CANCEL_OPERATION = Call("CancelOperation", pb.OperationRequest, pb.ObjectReply, IDEMPOTENT, "operator")
+MOVE_VOLUME = Call("MoveVolume", pb.MoveVolumeRequest, pb.ObjectReply, WRITE, "admin", _ALL_NODES_TIMEOUT_S)
+DRAIN_NODE = Call("DrainNode", pb.OperationRequest, pb.ObjectReply, WRITE, "admin")
 CHECK_NETWORKS = Call("CheckNetworks", pb.CheckNetworksRequest, pb.ObjectReply, READ, None, _ALL_NODES_TIMEOUT_S)
 CHECK_STACK = Call("CheckStack", pb.CheckStackRequest, pb.CheckStackReply, READ, None)
 CREATE_USER = Call("CreateUser", pb.UserRequest, pb.ObjectReply, WRITE, "admin")

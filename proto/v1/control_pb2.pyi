@@ -289,6 +289,14 @@ class OperationRequest(_message.Message):
     ref: str
     def __init__(self, ref: _Optional[str] = ...) -> None: ...
 
+class MoveVolumeRequest(_message.Message):
+    __slots__ = ("ref", "target")
+    REF_FIELD_NUMBER: _ClassVar[int]
+    TARGET_FIELD_NUMBER: _ClassVar[int]
+    ref: str
+    target: str
+    def __init__(self, ref: _Optional[str] = ..., target: _Optional[str] = ...) -> None: ...
+
 class WarningsReply(_message.Message):
     __slots__ = ("warnings",)
     WARNINGS_FIELD_NUMBER: _ClassVar[int]

@@ -188,6 +188,16 @@ class ControlStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.OperationRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
                 _registered_method=True)
+        self.MoveVolume = channel.unary_unary(
+                '/pyswarm.v1.Control/MoveVolume',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.MoveVolumeRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+                _registered_method=True)
+        self.DrainNode = channel.unary_unary(
+                '/pyswarm.v1.Control/DrainNode',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.OperationRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+                _registered_method=True)
         self.CheckNetworks = channel.unary_unary(
                 '/pyswarm.v1.Control/CheckNetworks',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.CheckNetworksRequest.SerializeToString,
@@ -515,6 +525,19 @@ class ControlServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def MoveVolume(self, request, context):
+        """Each begins an operation and returns it. DrainNode moves the node's volumes first.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DrainNode(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def CheckNetworks(self, request, context):
         """Every host compares, repairs and probes its part of the data plane.
         """
@@ -837,6 +860,16 @@ def add_ControlServicer_to_server(servicer, server):
             ),
             'CancelOperation': grpc.unary_unary_rpc_method_handler(
                     servicer.CancelOperation,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.OperationRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.SerializeToString,
+            ),
+            'MoveVolume': grpc.unary_unary_rpc_method_handler(
+                    servicer.MoveVolume,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.MoveVolumeRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.SerializeToString,
+            ),
+            'DrainNode': grpc.unary_unary_rpc_method_handler(
+                    servicer.DrainNode,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.OperationRequest.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.SerializeToString,
             ),
@@ -1782,6 +1815,60 @@ class Control:
             request,
             target,
             '/pyswarm.v1.Control/CancelOperation',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.OperationRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def MoveVolume(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/MoveVolume',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.MoveVolumeRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DrainNode(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/DrainNode',
             pyswarm_dot_proto_dot_v1_dot_control__pb2.OperationRequest.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
             options,

@@ -16,6 +16,7 @@ import of_isolation
 import of_limits
 import of_log
 import of_managers
+import of_operations
 import of_orchestrator
 import of_remote
 import of_replication
@@ -43,6 +44,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_isolation.MUTANTS,
     *of_revocation.MUTANTS,
     *of_images.MUTANTS,
+    *of_operations.MUTANTS,
     *of_backup_stores.MUTANTS,
     *of_calls.MUTANTS,
     *of_limits.MUTANTS,

@@ -126,7 +126,8 @@ class Auditor(StoreLoop):
             self._moved[key] += 1
             assert self._moved[key] <= self._left[key] + 1, f"moved, though it did not have to leave: {task}"
         else:
-            assert task.reason in (act.SCALE, act.NODE_FITS, act.VOLUME_ADOPTED), task.reason
+            is_for_volume = task.reason == act.VOLUME_ADOPTED or task.reason.endswith(act.OF_ITS_VOLUME)
+            assert is_for_volume or task.reason in (act.SCALE, act.NODE_FITS), task.reason
             assert not self.active(key), f"made for a slot that has one: {task}"
 
     def _restarted(self, key: Key, task: Task, service: Service) -> None:
@@ -176,7 +177,7 @@ class Auditor(StoreLoop):
             assert task.service_id not in self.services
         elif why == act.ENDED or why.startswith(act.NOT_RESTARTED):
             assert task.status.state.ended, f"said to have ended, but did not: {task}"
-        else:
+        elif not why.endswith(act.OF_ITS_VOLUME):
             assert why in (act.NEXT_RUN, act.VOLUME_ADOPTED), f"no reason to end: {task}"
 
     def _had_to_leave(self, task: Task, why: str) -> None:

@@ -1,15 +1,16 @@
-"""Lists and cancels long operations."""
+"""Lists and cancels long operations, and begins moves."""
 
 from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from pyswarm.common.errors import PermissionDenied
+from pyswarm.common.errors import InvalidArgument, PermissionDenied
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types.operation import Operation, OperationState, OperationStatus, Progress
 from pyswarm.manager.access import callers_view, require_caller
+from pyswarm.manager.control.actions.volumes.listing_removal import VolumeActions
 from pyswarm.manager.leading.leadership import RaftLeadership
-from pyswarm.manager.operations import steps
+from pyswarm.manager.operations import drain, move, steps
 from pyswarm.manager.state import Store, Transaction, View
 
 #: Only admins begin these kinds of operations, and so only they cancel them.
@@ -19,9 +20,12 @@ _FOR_ADMINS = frozenset({"move", "drain", "failover"})
 class OperationActions:
     """Runs on the leader only; every method may raise NotLeader."""
 
-    def __init__(self, store: Store, raft: RaftLeadership, progress: Callable[[str], Progress]) -> None:
+    def __init__(
+        self, store: Store, raft: RaftLeadership, volumes: VolumeActions, progress: Callable[[str], Progress]
+    ) -> None:
         self._store = store
         self._raft = raft
+        self._volumes = volumes
         self._progress = progress
 
     async def find(self, ref: str) -> list[OperationStatus]:
@@ -51,6 +55,20 @@ class OperationActions:
             return replace(tx.view.operations.find(op.id), data=b"")
 
         return await self._store.update(build, reason="cancel operation")
+
+    async def move(self, ref: str, target_ref: str) -> Operation:
+        """Begins to move a volume, and those that belong with it, to another node."""
+        if not target_ref:
+            raise InvalidArgument("the node to move the volume to is missing")
+        volume = await self._volumes.resolve(ref)
+        return await self._store.update(
+            lambda tx: move.begin(tx, tx.view.volumes.find(volume.id), tx.view.nodes.find(target_ref)),
+            reason="volume move",
+        )
+
+    async def drain(self, node_ref: str) -> Operation:
+        """Begins to move the volumes of a node's slots away, and then to drain it."""
+        return await self._store.update(lambda tx: drain.begin(tx, tx.view.nodes.find(node_ref)), reason="drain")
 
 
 def _parts(view: View, op: Operation) -> list[Operation]:

@@ -1,0 +1,162 @@
+"""Real rsync at both ends of a byte stream: what a move keeps, and what a sender cannot do."""
+
+import asyncio
+import os
+import random
+import subprocess
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from pyswarm.agent.moves import rsync
+from pyswarm.common.errors import FailedPrecondition, PyswarmError, Unavailable
+from pyswarm.common.system.programs import run_program
+from pyswarm.proto.streams import ByteStream, Frame, failure_frame
+
+MIB = 2**20
+End = Callable[[ByteStream], Awaitable[None]]
+
+
+async def connected(sender: End, receiver: End) -> int:
+    """Runs both ends, and returns the bytes sent. Raises the sender's error, or else the receiver's."""
+    queues = [asyncio.Queue[Frame](), asyncio.Queue[Frame]()]
+    streams = [ByteStream(queue.put) for queue in queues]
+
+    async def frames(queue: asyncio.Queue[Frame]) -> AsyncIterator[Frame]:
+        while True:
+            yield await queue.get()
+
+    async def run(side: int, end: End) -> None:
+        pump = asyncio.ensure_future(streams[side].pump(frames(queues[1 - side])))
+        try:
+            await end(streams[side])
+            await streams[side].write_eof()
+            while await streams[side].read():
+                pass
+        except PyswarmError as exc:
+            await queues[side].put(failure_frame(exc))
+            raise
+        finally:
+            pump.cancel()
+
+    for error in filter(None, await asyncio.gather(run(0, sender), run(1, receiver), return_exceptions=True)):
+        raise error
+    return streams[0].sent_bytes
+
+
+async def copy(source: Path, target: Path, *, is_last: bool = False) -> int:
+    return await connected(
+        lambda s: rsync.send(s, source, 0, is_last=is_last), lambda s: rsync.receive(s, target, is_last=is_last)
+    )
+
+
+@pytest.fixture
+def source(tmp_path: Path) -> Path:
+    (tmp_path / "source").mkdir()
+    return tmp_path / "source"
+
+
+@pytest.fixture
+def target(tmp_path: Path) -> Iterator[Path]:
+    path = tmp_path / "a %target%\n[x]"
+    path.mkdir()
+    yield path
+    if path.is_mount():
+        subprocess.run(["umount", path], check=True)
+
+
+async def test_a_copy_keeps_owners_modes_xattrs_links_and_holes(source: Path, target: Path) -> None:
+    file, odd = source / "file", os.fsdecode(b"caf\xe9 \n")
+    file.write_text("data")
+    for path, mode in ((file, 0o4750), (source, 0o700)):
+        os.chown(path, 999, 998)
+        path.chmod(mode)
+    capability = bytes.fromhex("0100000200040000000000000000000000000000")
+    os.setxattr(file, "user.note", b"kept")
+    os.setxattr(file, "security.capability", capability)
+    os.link(file, source / odd)
+    (source / "link").symlink_to("/etc/passwd")
+    (source / "up").symlink_to("../../x")
+    os.mkfifo(source / "fifo")
+    with (source / "sparse").open("wb") as sparse:
+        sparse.truncate(64 * MIB)
+    (target / "stale").touch()
+    await copy(source, target)
+    await copy(source, target, is_last=True)
+    assert sorted(os.listdir(target)) == sorted(os.listdir(source))
+    for name in (".", "file", "fifo"):
+        want, got = (source / name).stat(), (target / name).stat()
+        assert (got.st_uid, got.st_gid, got.st_mode) == (want.st_uid, want.st_gid, want.st_mode)
+    assert os.getxattr(target / "file", "user.note") == b"kept"
+    assert os.getxattr(target / "file", "security.capability") == capability
+    assert (target / odd).samefile(target / "file")
+    assert [os.readlink(target / name) for name in ("link", "up")] == ["/etc/passwd", "../../x"]
+    assert (target / "sparse").stat().st_blocks * 512 < MIB
+
+
+async def test_the_last_round_finds_a_change_that_kept_size_and_time(source: Path, target: Path) -> None:
+    file = source / "table"
+    file.write_bytes(random.Random(1).randbytes(8 * MIB))
+    await copy(source, target)
+    before = file.stat()
+    with file.open("r+b") as table:
+        table.write(bytes(8192))
+    os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
+    assert await copy(source, target, is_last=True) < MIB // 8
+    assert (target / "table").read_bytes() == file.read_bytes()
+
+
+async def test_a_sender_cannot_write_outside_the_copy(source: Path, target: Path, tmp_path: Path) -> None:
+    outside = tmp_path / "outside"
+    outside.mkdir()
+    (target / "link").symlink_to(outside)
+    (source / "link").mkdir()
+    (source / "link/file").touch()
+
+    async def send_through_link(stream: ByteStream) -> None:
+        argv = [
+            *rsync._WITH_SOCKET,
+            "rsync",
+            "-rK",
+            "--blocking-io",
+            "-e",
+            rsync._REMOTE_SHELL,
+            "./",
+            "t::volume/",
+        ]
+        await rsync._run(stream, argv, source, to_socket=False)
+
+    await connected(send_through_link, lambda stream: rsync.receive(stream, target, is_last=True))
+    assert not list(outside.iterdir())
+    assert (target / "link/file").exists()
+
+
+async def test_a_device_file_is_refused(source: Path, target: Path) -> None:
+    os.mknod(source / "null", 0o20666, os.makedev(1, 3))
+    with pytest.raises(FailedPrecondition, match=r"device files cannot be moved: .*null"):
+        await copy(source, target)
+
+
+async def test_a_full_target_is_named(source: Path, target: Path) -> None:
+    await run_program("mount", "-t", "tmpfs", "-o", "size=1m", "none", target)
+    (source / "large").write_bytes(random.Random(1).randbytes(8 * MIB))
+    with pytest.raises(FailedPrecondition, match="no room for the copy"):
+        await copy(source, target)
+
+
+async def test_a_cut_stream_ends_rsync_and_may_be_tried_again(target: Path) -> None:
+    async def vanish(stream: ByteStream) -> None:
+        await stream.read()
+        raise Unavailable("cut")
+
+    with pytest.raises(Unavailable, match="cut"):
+        await connected(vanish, lambda stream: rsync.receive(stream, target, is_last=True))
+
+
+async def test_garbage_is_no_copy(target: Path) -> None:
+    with pytest.raises(FailedPrecondition):
+        await connected(
+            lambda stream: stream.write(b"\xff" * 5000), lambda stream: rsync.receive(stream, target, is_last=True)
+        )
+    assert not list(target.iterdir())

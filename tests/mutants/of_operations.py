@@ -1,0 +1,51 @@
+"""Safeguards of long operations, their streams, and moves of volumes: no data is lost or reaches a stranger."""
+
+from safeguard import Mutant, safeguard
+
+_STREAMS, _LOOP, _MOVE = (
+    f"component/manager/operations/test_{name}.py" for name in ("streams", "operations", "move")
+)
+_RSYNC = "integration/test_move_rsync.py"
+
+MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "stream-to-anybody",
+        "two nodes are joined only if each names the other",
+        "manager/streams/hub.py",
+        "self._waiting.pop((first.order_id, first.peer, node_id), None)",
+        "self._waiting.popitem()[1] if self._waiting else None",
+        f"{_STREAMS}::test_a_third_node_cannot_take_the_place_of_a_peer",
+    ),
+    safeguard(
+        "two-operations",
+        "a volume has one operation at a time",
+        "manager/operations/steps.py",
+        "        require_idle(tx.view, volume_id)\n",
+        "",
+        f"{_LOOP}::test_a_volume_has_one_operation_at_a_time",
+    ),
+    safeguard(
+        "last-round-beside-task",
+        "the last changes are copied after the task has stopped",
+        "manager/operations/loop.py",
+        "            await self._stop_tasks(op)\n",
+        "",
+        f"{_MOVE}::test_a_slots_volumes_move_together_and_the_source_goes_last",
+    ),
+    safeguard(
+        "copy-unverified",
+        "the last round of a move compares the contents of all files",
+        "agent/moves/rsync.py",
+        '["--checksum"] if is_last else []',
+        "[]",
+        f"{_RSYNC}::test_the_last_round_finds_a_change_that_kept_size_and_time",
+    ),
+    safeguard(
+        "receiver-makes-devices",
+        "a sender cannot make a device file on the target",
+        "agent/moves/rsync.py",
+        '"-all,+chown,',
+        '"-all,+mknod,+chown,',
+        f"{_RSYNC}::test_a_device_file_is_refused",
+    ),
+)
