@@ -3,17 +3,17 @@
 import asyncio
 import os
 import shutil
-from collections.abc import AsyncIterator, Coroutine
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Coroutine, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 from pyswarm.agent.backups import copies
-from pyswarm.agent.backups.process import ProgramFailed, output_of
+from pyswarm.agent.backups.process import output_of
 from pyswarm.agent.engine.pauses import EnginePauses
 from pyswarm.agent.volumes.host import HostVolumes
-from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.errors import FailedPrecondition, PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.runtime.clock import Clock
@@ -46,12 +46,22 @@ class Sources:
         async with self._cleaning:
             if not self._is_clean:
                 await self._pauses.end_abandoned()
-                try:
-                    if self._scratch.exists():
+                if self._scratch.exists():
+                    with _logged():
                         await _remove_tree(self._scratch)
-                except ProgramFailed as exc:
-                    log.warning("temporary files of backups cannot be removed", reason=str(exc))
+                for name in self._store.names():
+                    with _logged():
+                        await self._remove_source(name)
                 self._is_clean = True
+
+    async def _remove_source(self, name: str) -> None:
+        """Removes the snapshot or the copy in a volume with a size, which takes more of it with each change."""
+        if self._store.has(name) and self._store.get(name).is_complete:
+            copy = (await self._volumes.mount(name)).with_name(SOURCE_NAME)
+            if copy.exists():
+                await _remove_tree(copy)
+            async with self._store.lock(name):
+                await self._volumes.snapshots.delete(name, SOURCE_NAME)
 
     @asynccontextmanager
     async def scratch(self) -> AsyncIterator[Path]:
@@ -87,16 +97,15 @@ class Sources:
                     await copies.require_no_subvolumes(snapshot)
                     yield snapshot
             finally:
-                async with self._store.lock(name):
-                    await snapshots.delete(name, SOURCE_NAME)
+                await self._remove_source(name)
         else:
             copy = live.with_name(SOURCE_NAME)
-            await _remove_tree(copy)
+            await self._remove_source(name)
             try:
                 await copies.copy_by_reflinks(live, copy, pause)
                 yield copy
             finally:
-                await _remove_tree(copy)
+                await self._remove_source(name)
 
     def require_space(self, needed_bytes: int, purpose: str) -> None:
         """Raises FailedPrecondition unless temporary files of that size leave the host's floor free."""
@@ -120,6 +129,14 @@ class Sources:
             )
 
         await until_first_ends(work, watch())
+
+
+@contextmanager
+def _logged() -> Iterator[None]:
+    try:
+        yield
+    except (PyswarmError, OSError) as exc:
+        log.warning("temporary files of a backup cannot be removed", reason=str(exc))
 
 
 async def _remove_tree(directory: Path) -> None:

@@ -23,7 +23,7 @@ _PIECE_BYTES = 256 * 1024
 #: By the first bytes of a compressed file.
 _DECOMPRESSORS: dict[bytes, Callable[[BinaryIO], BufferedIOBase]] = {
     b"\x1f\x8b": lambda file: gzip.GzipFile(fileobj=file),
-    b"BZh9": bz2.BZ2File,
+    b"BZh": bz2.BZ2File,
     b"\xfd7zXZ": lzma.LZMAFile,
 }
 _ZSTD_MAGIC = b"\x28\xb5\x2f\xfd"

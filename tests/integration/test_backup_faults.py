@@ -42,7 +42,8 @@ class Host:
         pauses = EnginePauses(EngineClient(f"unix://{directory}/no-engine"), directory / "pauses")
         repositories = Repositories(disk, lambda: identity, lambda _name: (), clock)
         self.jobs = Jobs(clock, lambda: identity)
-        BackupJobs(volumes, Sources(volumes, pauses, clock), repositories, lambda: identity).register(self.jobs)
+        self.sources = Sources(volumes, pauses, clock)
+        BackupJobs(volumes, self.sources, repositories, lambda: identity).register(self.jobs)
 
     @property
     def grant(self) -> RepositoryGrant:
@@ -95,3 +96,15 @@ async def test_a_failed_backup_says_why_and_leaves_the_last_one_intact(
 
     host.repository = repository
     assert (await host.run("backup.verify", ReadOrder(backup=good, grant=host.grant))).error == ""
+
+
+async def test_the_next_daemon_removes_what_a_killed_backup_has_left(host: Host) -> None:
+    store = host.volumes.store
+    await host.volumes.snapshots.take("data", "backup")
+    copies = [(await store.create("fast", 300 * 1024**2, "xfs")).mount_point / "backup"]
+    copies.append(store.directory / "backup-tmp" / "copy")
+    for copy in copies:
+        (copy / "directory").mkdir(parents=True)
+    await host.sources.remove_leftovers()
+    assert host.volumes.snapshots.names("data") == []
+    assert not any(copy.exists() for copy in copies)

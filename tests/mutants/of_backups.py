@@ -38,4 +38,12 @@ MUTANTS: tuple[Mutant, ...] = (
         "for backup in records.listed(view))",
         f"{_DECISIONS}::test_only_scheduled_backups_of_a_scheduled_volume_expire",
     ),
+    safeguard(
+        "earlier-snapshot-recorded",
+        "a node cannot have an earlier backup deleted by reporting it again",
+        "manager/backups/create.py",
+        "if any(b.snapshot.id == snapshot.id and",
+        "if any(False and",
+        "component/manager/backups/test_backup_operations.py::test_a_node_cannot_pass_off_an_earlier_backup_as_a_new_one",
+    ),
 )
