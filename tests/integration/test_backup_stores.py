@@ -199,9 +199,11 @@ def test_the_swarms_newest_intact_backup_opens_only_with_its_key(s3: S3Server) -
         swarm_backups.load_newest(store, new_recovery_key())
 
     newer.write_bytes(swarm_backup(b"not encrypted, so anybody could have written it"))
+    s3.restart()
     found = swarm_backups.load_newest(store, KEY)
     assert found.content == swarm_backup(b"older secret")
     assert found.warnings == [f"{newer.relative_to(s3.bucket_dir)} is damaged, and was skipped"]
     older.write_bytes(older.read_bytes()[:-1])
+    s3.restart()
     with pytest.raises(FailedPrecondition, match=r"all 2 backups .* are damaged"):
         swarm_backups.load_newest(store, KEY)

@@ -16,7 +16,8 @@ BUCKET = "backups"
 
 
 class S3Server:
-    """Has the bucket ``BUCKET``, whose objects are the files below ``bucket_dir``."""
+    """Has the bucket ``BUCKET``, whose objects are the files below ``bucket_dir``. It caches their sizes, so
+    ``restart`` it after changing one."""
 
     def __init__(self, directory: Path, host: str) -> None:
         self._directory = directory
@@ -32,12 +33,15 @@ class S3Server:
         credentials = S3Credentials(access_key=ACCESS_KEY, secret_key=secret_key)
         return BackupStore(name=name, url=url or self.url, credentials=credentials)
 
-    def start(self, *options: str) -> None:
+    def start(self) -> None:
         command = [str(program("rclone")), "serve", "s3", str(self._directory), "--addr", self.endpoint]
-        # Without the cache it sees what a test does to the files.
-        command += ["--auth-key", f"{ACCESS_KEY},{SECRET_KEY}", "--dir-cache-time", "0s", "--config", os.devnull]
-        self._process = subprocess.Popen([*command, *options], stderr=subprocess.DEVNULL, env={})
+        command += ["--auth-key", f"{ACCESS_KEY},{SECRET_KEY}", "--config", os.devnull]
+        self._process = subprocess.Popen(command, stderr=subprocess.DEVNULL, env={})
         wait_until(self._listens, 20, "rclone listens")
+
+    def restart(self) -> None:
+        self.stop()
+        self.start()
 
     def _listens(self) -> bool:
         with socket.socket() as probe:
