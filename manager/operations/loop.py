@@ -98,6 +98,7 @@ class OperationLoop(StoreLoop):
         #: The nodes that may have a job of the operation.
         busy: set[str] = set()
         while (op := self.store.view.operations.get(operation_id)) is not None and not op.state.ended:
+            self._progress.pop(operation_id, None)
             work = self._step(op, busy) if op.state is OperationState.RUNNING else self._clean_up(op, busy)
             try:
                 await until_first_ends(work, self._until_changed(op))
