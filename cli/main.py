@@ -93,6 +93,9 @@ _CONFIG = {
 _VOLUME = {
     "adopt": Entry("volume.commands", "adopt", "Make a slot use another node's copy of its volume"),
     "backup": Entry("backup.commands", "create", "Back up a volume"),
+    "failover": Entry(
+        "volume.failover", "failover", "Continue with a volume's standby, which lacks the latest writes"
+    ),
     "inspect": Entry("volume.commands", "inspect", "Display detailed information on one or more volumes"),
     "ls": Entry("volume.commands", "ls", "List volumes of all nodes", "list"),
     "move": Entry("volume.move", "move", "Move a volume and its tasks to another node"),

@@ -81,6 +81,12 @@ def _keep(text: str) -> str:
     return ",".join(f"{count}{unit}" for unit, count in parse_keep(text).items()) if text else ""
 
 
+def _standby(text: str) -> int:
+    if text not in ("0", "1"):
+        raise ValueError("0 or 1")
+    return int(text)
+
+
 SETTINGS = (
     Setting("size", "size_bytes", _size, "BYTES", "Grow the volume, or give a plain volume a size"),
     Setting("fs", "file_system", _file_system, "NAME", 'File system for a plain volume ("btrfs", "xfs")'),
@@ -90,6 +96,7 @@ SETTINGS = (
     Setting(
         "backup-max-pause", "backup_max_pause_s", parse_pause, "DURATION", "Let scheduled backups pause containers"
     ),
+    Setting("standby", "standby", _standby, "0|1", "Keep an asynchronous copy on another node, for a failover"),
 )
 _BY_NAME = {setting.name: setting for setting in SETTINGS}
 

@@ -63,6 +63,7 @@ from pyswarm.manager.raft.disk import Disk
 from pyswarm.manager.recovery.images import StoredImages
 from pyswarm.manager.recovery.sync import StoreSync
 from pyswarm.manager.scheduler import Scheduler
+from pyswarm.manager.standby.loop import StandbyLoop
 from pyswarm.manager.state import Store
 from pyswarm.manager.state.metrics import StoreMetrics
 from pyswarm.manager.streams.hub import StreamHub
@@ -331,6 +332,7 @@ class Manager:
             ("reaper", TaskReaper(store, clock)),
             ("rejoin", RejoinWatcher(store, clock, parts.queries)),
             ("operations", parts.operations),
+            ("standby", StandbyLoop(store, clock, parts.jobs, self._collectors)),
             ("backups", BackupLoop(store, clock, self._identity.node_id)),
             ("backupstores", parts.store_sync),
             ("etcd", parts.etcd),

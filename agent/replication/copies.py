@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from pyswarm.agent.replication import btrfs
 from pyswarm.agent.replication.records import Held, Received, Record, Records
 from pyswarm.agent.volumes.host import HostVolumes
-from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound
+from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, Unavailable
 from pyswarm.common.system.programs import run_program
 from pyswarm.common.types.replication import ReplicaOrder
 from pyswarm.common.volume_settings import BTRFS
@@ -74,7 +74,7 @@ class Copies:
         A volume that has such an epoch already stays as it is."""
         live = self._records.live(order.uid, order.name)
         if live is None or live.epoch <= order.epoch:
-            await self._require_free(order.name)
+            await self._require_free(order)
             copy = self._newest(order.uid)
             if copy is None:
                 raise NotFound(f"there is no complete copy of volume {order.name}")
@@ -119,9 +119,13 @@ class Copies:
                 f"the copy of volume {order.name} has epoch {epoch}, which is later than the sender's "
                 f"{order.epoch}: use it with 'pyswarm volume failover {order.name}'"
             )
-        await self._require_free(order.name)
+        await self._require_free(order)
 
-    async def _require_free(self, name: str) -> None:
+    async def _require_free(self, order: ReplicaOrder) -> None:
+        name = order.name
+        if (live := self._records.live(order.uid, name)) is not None and live.epoch < order.epoch:
+            # It may have unsent writes, so nobody is told to remove it.
+            raise Unavailable(f"an outdated copy of volume {name} has not been set aside yet")
         if await self._volumes.all(name):
             hostname = os.uname().nodename
             raise AlreadyExists(

@@ -14,14 +14,15 @@ from pyswarm.cli.shared.base import command, is_confirmed, may_be_stale, pass_cl
 from pyswarm.cli.shared.errors import DaemonError, UsageError
 from pyswarm.cli.shared.output import Row, each, emit, list_rows, natural, parse_filters, warn
 from pyswarm.cli.shared.output import inspect as print_inspected
-from pyswarm.cli.shared.units import ago, human_bytes, parse_time
+from pyswarm.cli.shared.units import ago, go_duration, human_bytes, parse_time
 from pyswarm.common.volume_settings import SETTINGS
 
 _COLUMNS = {
     "Driver": "DRIVER", "Name": "VOLUME NAME", "Node": "NODE", "UsedBy": "USED BY", "Scope": "SCOPE",
     "Mountpoint": "MOUNTPOINT", "Labels": "LABELS", "Size": "USED / SIZE", "LastBackup": "LAST BACKUP",
+    "Standby": "STANDBY",
 }  # fmt: skip
-_DEFAULT = ("Driver", "Name", "Node", "UsedBy", "Size", "LastBackup")
+_DEFAULT = ("Driver", "Name", "Node", "UsedBy", "Size", "LastBackup", "Standby")
 
 
 def _found(client: Client, **query: str) -> list[Any]:
@@ -70,6 +71,14 @@ def _last_backup(volume: Any) -> str:
     return ago(made_at, now) + (" (overdue)" if is_overdue else "")
 
 
+def _standby(volume: Any) -> str:
+    """The host and the age of a volume's standby."""
+    standby = volume["Pyswarm"].get("Standby", {})
+    if "Age" not in standby:
+        return "pending" if standby.get("IsWanted") else ""
+    return f"{standby['Hostname']} ({go_duration(standby['Age'] * 10**9)} old)"
+
+
 @command(
     "ls",
     "pyswarm volume ls\npyswarm volume ls --filter node=h2 --filter dangling=true -q",
@@ -93,6 +102,7 @@ def ls(client: Client, filters: tuple[str, ...], form: str | None, quiet: bool) 
             emit(f"{volume['Pyswarm']['Hostname']}/{volume['Name']}")
         return
     warn({"Warnings": [problem for v in found if (problem := v["Pyswarm"].get("Usage", {}).get("Problem"))]})
+    warn({"Warnings": [text for v in found for text in v["Pyswarm"].get("Standby", {}).get("Warnings", ())]})
     rows: list[Row] = [
         {
             "Driver": volume["Driver"],
@@ -101,6 +111,7 @@ def ls(client: Client, filters: tuple[str, ...], form: str | None, quiet: bool) 
             "Size": _size(volume),
             "LastBackup": _last_backup(volume),
             "UsedBy": _used_by(volume),
+            "Standby": _standby(volume),
             "Scope": volume["Scope"],
             "Mountpoint": volume["Mountpoint"],
             "Labels": ",".join(f"{k}={v}" for k, v in sorted((volume["Labels"] or {}).items())),

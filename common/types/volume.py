@@ -48,6 +48,11 @@ class VolumeSettings(Object, frozen=True):
     #: The number of standby copies on other nodes: 0 or 1.
     standby: int = 0
 
+    @property
+    def reserved_bytes(self) -> int:
+        """The disk space of the volume and its standby."""
+        return self.size_bytes * (1 + self.standby)
+
 
 class RestoreState(enum.Enum):
     """Tasks wait for a volume whose restore is ``RUNNING``, and are pinned to it once that is ``COMPLETE``."""

@@ -10,9 +10,11 @@ from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import PermissionDenied
 from pyswarm.common.sizes import human_bytes
 from pyswarm.common.types import Service, User, Volume
+from pyswarm.common.types.volume import VolumeSettings
+from pyswarm.common.volume_settings import own_options, with_options
 from pyswarm.manager.access.visibility import stacks_in_words
 from pyswarm.manager.state import View
-from pyswarm.manager.volumes.managed import as_requested, volumes_of_slot
+from pyswarm.manager.volumes.managed import volumes_of_slot
 from pyswarm.manager.volumes.mounts import follows
 
 #: The names of so many slots' volumes are worked out. Further slots count as if they had volumes of their own.
@@ -63,11 +65,12 @@ def _demands(services: Iterable[Service], view: View) -> dict[str, _Demand]:
         # Tasks that do not follow their data may leave a volume on each node.
         copies = nodes if service.spec.mode.is_global or not follows(service.spec.pyswarm) else 1
         for slot in range(1, min(slots, _MAX_SLOTS) + 1):
-            for volume in map(as_requested, volumes_of_slot(service, service.spec, slot)):
+            for volume in volumes_of_slot(service, service.spec, slot):
                 known = found.get(volume.name, _Demand())
                 most = nodes + (slots - _MAX_SLOTS) * copies if slot == _MAX_SLOTS else nodes
                 more = (slots - _MAX_SLOTS + 1) * copies if slot == _MAX_SLOTS else copies
-                size_bytes = max(known.size_bytes, volume.size_bytes)
+                settings = with_options(VolumeSettings(), own_options(volume.options))
+                size_bytes = max(known.size_bytes, settings.reserved_bytes)
                 found[volume.name] = _Demand(size_bytes, min(known.copies + more, most))
     return {name: demand for name, demand in found.items() if demand.size_bytes}
 
@@ -82,7 +85,7 @@ def _slots(service: Service) -> int:
 def _reserved(volumes: Iterable[Volume], demands: dict[str, _Demand]) -> int:
     total, missing = 0, {name: demand.copies for name, demand in demands.items()}
     for volume in volumes:
-        name, size_bytes = volume.spec.name, volume.settings.size_bytes
+        name, size_bytes = volume.spec.name, volume.settings.reserved_bytes
         if missing.get(name):
             missing[name] -= 1
             size_bytes = max(size_bytes, demands[name].size_bytes)

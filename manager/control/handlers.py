@@ -24,6 +24,7 @@ from pyswarm.common.types import (
     ServiceSpec,
     User,
     VolumeInfo,
+    timestamp,
 )
 from pyswarm.common.types.operation import Progress
 from pyswarm.manager.access import UserActions, callers_view
@@ -42,6 +43,7 @@ from pyswarm.manager.control.actions.services import ServiceActions, StoredServi
 from pyswarm.manager.control.actions.stack_check import StackCheck
 from pyswarm.manager.control.actions.volumes.backups import VolumeBackups
 from pyswarm.manager.control.actions.volumes.copies import VolumeCopies
+from pyswarm.manager.control.actions.volumes.failover import VolumeFailovers
 from pyswarm.manager.control.actions.volumes.listing_removal import VolumeActions
 from pyswarm.manager.control.actions.volumes.mounted import MountedVolumes
 from pyswarm.manager.control.actions.volumes.update import VolumeUpdates
@@ -59,6 +61,7 @@ from pyswarm.manager.leading.forward import UNREADABLE, LeaderCalls
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.nodequery import QueryBroker
 from pyswarm.manager.registries import RegistryActions
+from pyswarm.manager.standby.status import with_standbys
 from pyswarm.manager.state import Store
 from pyswarm.manager.state.entry import SCHEMA
 from pyswarm.proto.control import calls
@@ -95,6 +98,7 @@ class Handlers(BackupHandlers):
         self._backups = VolumeBackups(store, self._volumes)
         self._volume_updates = VolumeUpdates(store, queries, self._volumes)
         self._operations = OperationActions(store, raft, self._volumes, progress)
+        self._failovers = VolumeFailovers(store, clock, self._volumes)
         self._checks = NetworkCheckActions(store, raft, queries)
         self._reach = EngineReach(store, queries, engines)
         self._copies = ImageCopies(store, queries)
@@ -256,7 +260,8 @@ class Handlers(BackupHandlers):
     async def _list_volumes(self, request: pb.VolumesRequest, _context: Context) -> pb.ListReply:
         """Lists the volumes of all nodes, or of one."""
         wanted = decode_filters(request.filters)
-        return _volumes(*await self._volumes.find(wanted, request.node, request.name))
+        found, warnings = await self._volumes.find(wanted, request.node, request.name)
+        return _volumes(with_standbys(self._store.view, found, timestamp(self._clock.now())), warnings)
 
     @_handles(calls.REMOVE_VOLUME)
     async def _remove_volume(self, request: pb.VolumesRequest, _context: Context) -> pb.Empty:
@@ -268,6 +273,16 @@ class Handlers(BackupHandlers):
     async def _update_volume(self, request: pb.UpdateVolumeRequest, _context: Context) -> pb.ObjectReply:
         """Changes settings of a volume."""
         return pb.ObjectReply(object=encoded(await self._volume_updates.update(request.ref, request.settings)))
+
+    @_handles(calls.PLAN_FAILOVER)
+    async def _plan_failover(self, request: pb.FailoverRequest, _context: Context) -> pb.ObjectReply:
+        """Says what the failover of a volume would do."""
+        return pb.ObjectReply(object=encoded(await self._failovers.plan(request.ref)))
+
+    @_handles(calls.FAILOVER_VOLUME)
+    async def _failover_volume(self, request: pb.FailoverRequest, _context: Context) -> pb.ObjectReply:
+        """Starts the failover of a volume."""
+        return _object(await self._failovers.begin(request.ref, request.token))
 
     @_handles(calls.ADOPT_VOLUME)
     async def _adopt_volume(self, request: pb.AdoptVolumeRequest, _context: Context) -> pb.WarningsReply:

@@ -10,9 +10,10 @@ from typing import Literal
 from msgspec.structs import replace
 
 from pyswarm.common.docker.secret_versions import file_of, split_name
-from pyswarm.common.types import ClusterEvent, Config, Network, Node, Secret, Service
+from pyswarm.common.types import ClusterEvent, Config, Network, Node, Secret, Service, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.operation import Operation
+from pyswarm.manager.events.standbys import standby_change
 from pyswarm.manager.state.entry import Stored, kind_of
 
 #: The objects whose changes make events.
@@ -24,6 +25,8 @@ def described(old: Stored | None, new: Stored | None, now_ns: int) -> ClusterEve
     """The event for a change, None if there is none. ``now_ns`` is the time of a removal; objects have the
     others."""
     obj = new if new is not None else old
+    if isinstance(new, Volume):
+        return _standby_changed(old if isinstance(old, Volume) else None, new)
     if not isinstance(obj, Told):
         return None
     if isinstance(obj, Backup):
@@ -70,6 +73,15 @@ def _operation_changed(old: Stored | None, op: Operation) -> ClusterEvent | None
     found = {"name": op.spec.name, "kind": op.spec.kind, "state": op.state.value, "error": op.error}
     attributes = {key: value for key, value in found.items() if value}
     return _event(op, "create" if old is None else "update", attributes, _ns(op.updated_at))
+
+
+def _standby_changed(old: Volume | None, new: Volume) -> ClusterEvent | None:
+    if (attributes := standby_change(old, new)) is None:
+        return None
+    time_ns, labels = _ns(new.updated_at), new.spec.labels
+    return ClusterEvent(
+        type="standby", action="update", id=new.uid, time_ns=time_ns, attributes=attributes, labels=labels
+    )
 
 
 def leader_changed(node: Node, *, leads: bool, now_ns: int) -> ClusterEvent:

@@ -1,9 +1,10 @@
 """The kinds of operations, by the name in their spec."""
 
-from pyswarm.manager.operations import conversion, drain, move
+from pyswarm.manager.operations import conversion, drain, failover, move
 from pyswarm.manager.operations.steps import Kind
 
 KINDS: dict[str, Kind] = {
+    failover.KIND: failover,
     "drain": drain,
     "move": move,
     conversion.KIND: conversion,

@@ -6,7 +6,7 @@ from pyswarm.common.sizes import human_bytes
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Service, ServiceSpec, Volume
 from pyswarm.common.types.volume import VolumeSettings
-from pyswarm.common.volume_settings import check_size, has_snapshots, own_options, with_options
+from pyswarm.common.volume_settings import BTRFS, check_size, has_snapshots, own_options, with_options
 from pyswarm.manager.state import View
 from pyswarm.manager.volumes.managed import can_be_managed, changed_options, volumes_of_slot
 from pyswarm.manager.volumes.stranded import hostname_of
@@ -15,6 +15,8 @@ from pyswarm.manager.volumes.stranded import hostname_of
 def check_settings(view: View, name: str, settings: VolumeSettings, present: VolumeSettings) -> None:
     """Raises InvalidArgument if the volume cannot go from the ``present`` settings to these."""
     _check_backups(view, name, settings, present)
+    if settings.standby and not (settings.size_bytes and settings.file_system == BTRFS):
+        raise InvalidArgument(f"volume {name} needs a size and btrfs to have a standby")
     if not settings.size_bytes:
         if settings.file_system != present.file_system:
             raise InvalidArgument(f"volume {name} needs a size to have a file system of its own")

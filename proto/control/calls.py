@@ -103,6 +103,10 @@ RESTORE_VOLUME = Call(
 VERIFY_BACKUP = Call("VerifyBackup", pb.ReadVolumeBackupRequest, pb.BackupOperation, WRITE, "operator")
 DOWNLOAD_BACKUP = Call("DownloadBackup", pb.ReadVolumeBackupRequest, pb.BackupOperation, WRITE, "operator")
 REMOVE_BACKUP = Call("RemoveBackup", pb.RemoveRequest, pb.Empty, WRITE, "operator")
+PLAN_FAILOVER = Call("PlanFailover", pb.FailoverRequest, pb.ObjectReply, READ, "operator", _ALL_NODES_TIMEOUT_S)
+FAILOVER_VOLUME = Call(
+    "FailoverVolume", pb.FailoverRequest, pb.ObjectReply, WRITE, "operator", _ALL_NODES_TIMEOUT_S
+)
 PRUNE_VOLUMES = Call("PruneVolumes", pb.VolumesRequest, pb.ListReply, WRITE, "admin", _ALL_NODES_TIMEOUT_S)
 ADOPT_VOLUME = Call(
     "AdoptVolume", pb.AdoptVolumeRequest, pb.WarningsReply, IDEMPOTENT, "admin", _ALL_NODES_TIMEOUT_S

@@ -273,6 +273,14 @@ class BackupOperation(_message.Message):
     node_id: str
     def __init__(self, operation: _Optional[bytes] = ..., node_id: _Optional[str] = ...) -> None: ...
 
+class FailoverRequest(_message.Message):
+    __slots__ = ("ref", "token")
+    REF_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    ref: str
+    token: str
+    def __init__(self, ref: _Optional[str] = ..., token: _Optional[str] = ...) -> None: ...
+
 class AdoptVolumeRequest(_message.Message):
     __slots__ = ("name", "node", "slot")
     NAME_FIELD_NUMBER: _ClassVar[int]

@@ -23,6 +23,7 @@ import of_replication
 import of_revocation
 import of_scheduler
 import of_sizes
+import of_standbys
 import of_store
 import of_updates
 import of_users
@@ -49,6 +50,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_calls.MUTANTS,
     *of_limits.MUTANTS,
     *of_agents.MUTANTS,
+    *of_standbys.MUTANTS,
     *of_backups.MUTANTS,
     *of_remote.MUTANTS,
     *of_client.MUTANTS,

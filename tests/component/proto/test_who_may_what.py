@@ -274,6 +274,8 @@ FOR_VIEWERS = (
 )
 FOR_OPERATORS = (
     "POST /pyswarm/volumes/{name}/update",
+    "GET /pyswarm/volumes/{name}/failover",
+    "POST /pyswarm/volumes/{name}/failover",
     *("POST /services/create", "POST /services/{ref}/update", "DELETE /services/{ref}"),
     *("POST /networks/create", "DELETE /networks/{ref}"),
     *("POST /secrets/create", "POST /secrets/{ref}/update", "DELETE /secrets/{ref}"),

@@ -112,7 +112,7 @@ class VolumeBackups:
             )
             check_settings(view, name, settings, VolumeSettings())
             if settings.size_bytes:
-                require_allowance(caller, view, settings.size_bytes)
+                require_allowance(caller, view, settings.reserved_bytes)
             node = _named_node(view, node_ref) or _node_for(view, backup)
             spec = VolumeSpec(name=name, labels=_stack_label(view, name, caller, backup))
             return restore.begin(tx, backup or _gateway(view, gateway_id), spec, settings, node), node.id

@@ -40,12 +40,14 @@ class VolumeUpdates:
             raise InvalidArgument(f"no setting is given: a volume has {', '.join(s.name for s in SETTINGS)}")
         with_options(VolumeSettings(), options)  # before any node is asked
         volume = await self._volumes.resolve(ref)
-        size_bytes = _changed(self._store.view, volume, options).settings.size_bytes
+        view = self._store.view
+        settings = _changed(view, volume, options).settings
+        if (more_bytes := settings.reserved_bytes - volume.settings.reserved_bytes) > 0:
+            require_allowance(require_caller(view, ORIGIN.get()), view, more_bytes)
+        size_bytes = settings.size_bytes
         is_conversion = size_bytes > 0 and not volume.settings.size_bytes
         if size_bytes > volume.settings.size_bytes:
-            view = self._store.view
             require_idle(view, volume.id)
-            require_allowance(require_caller(view, ORIGIN.get()), view, size_bytes - volume.settings.size_bytes)
             if not is_conversion:
                 await self._grow(volume, size_bytes)
 

@@ -39,6 +39,7 @@ def check(spec: ServiceSpec, *volumes: tuple[str, int], before: ServiceSpec | No
     ("spec", "total"),
     [
         (sized_spec("shop_db", 1, "shop_data", size="11G"), "11GiB"),
+        (sized_spec("shop_db", 1, "shop_data", size="6G", standby="1"), "12GiB"),
         (sized_spec("shop_db", 9, "shop_data", size="4G"), "12GiB"),
         (sized_spec("shop_db", 11, PER_SLOT, size="1G"), "11GiB"),
         (sized_spec("shop_db", 1024, PER_SLOT, size="1G"), "1TiB"),

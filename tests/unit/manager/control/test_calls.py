@@ -21,9 +21,8 @@ def test_operators_change_only_services_networks_secrets_and_configs() -> None:
     kinds, verbs = ("Service", "Network", "Secret", "Config"), ("Create", "Update", "Remove")
     free = {call.name for call in CALLS if call.role == "operator" and not call.permission}
     backups = {"BackupVolume", "RestoreVolume", "VerifyBackup", "DownloadBackup", "RemoveBackup"}
-    assert free - backups - {"UpdateVolume", "CancelOperation"} == {
-        verb + kind for kind in kinds for verb in verbs
-    } - {"UpdateNetwork"}
+    volumes = {"UpdateVolume", "PlanFailover", "FailoverVolume", "CancelOperation"}
+    assert free - backups - volumes == {verb + kind for kind in kinds for verb in verbs} - {"UpdateNetwork"}
 
 
 def test_only_calls_that_store_no_object_go_unchecked() -> None:

@@ -1,0 +1,1 @@
+"""Keeps standby copies of volumes on other nodes, and fails over to them."""

@@ -1,0 +1,65 @@
+"""Safeguards of replication: a copy is whole, its stream is confined, and an old epoch is never used unnoticed."""
+
+from safeguard import Mutant, safeguard
+
+_COPIES = "integration/test_replication_copies.py"
+_PLAN = "unit/manager/standby/test_standby_plan.py"
+
+MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "short-stream-accepted",
+        "a stream that ends between two commands does not replace the last copy",
+        "agent/replication/btrfs.py",
+        "    if end != END_COMMAND:",
+        "    if False:",
+        f"{_COPIES}::test_cut_and_flipped_streams_leave_the_last_copy",
+    ),
+    safeguard(
+        "stream-unconfined",
+        "a stream writes nothing outside its directory",
+        "agent/replication/btrfs.py",
+        ', "--chroot"',
+        "",
+        f"{_COPIES}::test_a_stream_reaches_nothing_outside_its_directory",
+    ),
+    safeguard(
+        "received-link-followed",
+        "a link that a stream has made never stands for another volume",
+        "agent/replication/btrfs.py",
+        "path.lstat()",
+        "path.stat()",
+        f"{_COPIES}::test_a_stream_reaches_nothing_outside_its_directory",
+    ),
+    safeguard(
+        "old-epoch-received",
+        "no stream is taken from an earlier epoch",
+        "agent/replication/copies.py",
+        "default=0)) > order.epoch:",
+        "default=0)) < 0:",
+        "integration/test_replication_rounds.py::test_rounds_send_only_changes_and_the_promoted_copy_is_the_same",
+    ),
+    safeguard(
+        "old-epoch-runs",
+        "no task starts on a volume while another node has a later epoch",
+        "manager/volumes/stopped.py",
+        "    for volume in view.volumes.values():",
+        "    for volume in ():",
+        f"{_PLAN}::test_no_task_starts_on_a_volume_with_an_earlier_epoch",
+    ),
+    safeguard(
+        "last-copy-dropped",
+        "no copy is deleted while the volume's node is gone",
+        "manager/standby/decisions.py",
+        "Action.RELEASE if is_lost or copy.epoch",
+        "Action.RELEASE if copy.epoch",
+        f"{_PLAN}::test_what_becomes_of_a_replica",
+    ),
+    safeguard(
+        "confirmed-failover-outdated",
+        "a confirmation does not start a second failover",
+        "manager/operations/failover.py",
+        '    if token not in ("", found.token):',
+        "    if False:",
+        "integration/test_standby.py::test_a_host_that_was_cut_off_keeps_its_unsent_writes_and_one_of_two_failovers_happens",
+    ),
+)
