@@ -84,6 +84,7 @@ BROKEN = {
     "files": (without(disks=(DiskSpace("/var", 50 * GB, 100 * GB, 3),)), "has room for no more files"),
 }
 DOUBTFUL = {
+    "packages": (without(missing_volume_packages=("xfsprogs", "restic")), "apt-get install xfsprogs restic"),
     "daemon never started": (without(daemon_runs=False), "pyswarmd does not run: start it"),
     "live-restore": (without(engine=EngineFacts(live_restore=False)), '"live-restore": true'),
     "metrics": (
