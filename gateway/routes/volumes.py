@@ -341,7 +341,7 @@ ROUTES = (
     Route("POST", "/volumes/prune", prune),
     Route("GET", "/volumes/{ref:.+}", inspect),
     Route("DELETE", "/volumes/{ref:.+}", remove),
-    Route("GET", "/pyswarm/volumes", cluster_listing),
+    Route("GET", "/pyswarm/volumes", cluster_listing, "operator"),
     Route("POST", "/pyswarm/volumes/prune", cluster_prune),
     Route("POST", "/pyswarm/volumes/{name}/update", cluster_update, "operator"),
     Route("POST", "/pyswarm/volumes/{name}/adopt", cluster_adopt),

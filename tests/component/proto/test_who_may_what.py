@@ -273,6 +273,7 @@ FOR_VIEWERS = (
     *("GET /containers/{ref}/json", "GET /containers/{ref}/stats"),
 )
 FOR_OPERATORS = (
+    "GET /pyswarm/volumes",
     "POST /pyswarm/volumes/{name}/update",
     "GET /pyswarm/volumes/{name}/failover",
     "POST /pyswarm/volumes/{name}/failover",
