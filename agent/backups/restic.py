@@ -23,6 +23,8 @@ T = TypeVar("T")
 Progress = Callable[[int, int], None]
 
 _PROGRESS_INTERVAL_S = 0.5
+#: Each request has a whole pack of 16 MiB in the memory of every daemon on its way. Pruning needs two.
+_CONNECTIONS = 2
 _FIRST_WITH_SPARSE = (0, 15)
 _SNAPSHOT_ID_CHARS = 64
 _NO_REPOSITORY = "Is there a repository at the following location?"
@@ -48,7 +50,7 @@ class Restic:
     """
 
     def __init__(self, program: str, env: Mapping[str, str], scratch: Path) -> None:
-        self._program = program
+        self._command = (program, f"--option=rest.connections={_CONNECTIONS}")
         self._repository = env
         self._env = {**env, "TMPDIR": str(scratch), "RESTIC_CACHE_DIR": str(scratch), "RESTIC_PROGRESS_FPS": "2"}
 
@@ -74,7 +76,7 @@ class Restic:
 
         async def attempt() -> _Message:
             summary = _Message()
-            async with started([self._program, *arguments], env=self._env, cwd=source.parent) as restic:
+            async with started([*self._command, *arguments], env=self._env, cwd=source.parent) as restic:
                 async for line in restic.stdout:
                     with suppress(msgspec.DecodeError):
                         message = msgspec.json.decode(line, type=_Message)
@@ -109,7 +111,7 @@ class Restic:
 
     async def _dump(self, snapshot_id: str, archive: str, progress: Progress) -> None:
         done_bytes = 0
-        argv = [self._program, "dump", "--no-lock", f"--archive={archive}", snapshot_id, "/"]
+        argv = [*self._command, "dump", "--no-lock", f"--archive={archive}", snapshot_id, "/"]
         async with started(argv, env=self._env) as restic:
             while data := await restic.stdout.read(PIECE_BYTES):
                 done_bytes += len(data)
@@ -123,7 +125,7 @@ class Restic:
         """
         root = target / f".restore-{new_id()}"
         root.mkdir(mode=0o700)
-        argv = [sys.executable, "-I", "-S", chroot.__file__, str(root), self._program]
+        argv = [sys.executable, "-I", "-S", chroot.__file__, str(root), *self._command]
         argv += ["restore", "--no-lock", "--no-cache", "--target", "/restored", snapshot_id]
         if await self._version() >= _FIRST_WITH_SPARSE:
             argv.append("--sparse")
@@ -165,7 +167,7 @@ class Restic:
         return (int(match[1]), int(match[2])) if match else ()
 
     async def _run(self, *arguments: str) -> str:
-        return (await output_of([self._program, *arguments], env=self._env)).decode(errors="replace")
+        return (await output_of([*self._command, *arguments], env=self._env)).decode(errors="replace")
 
 
 def _move_up(root: Path, target: Path) -> None:
