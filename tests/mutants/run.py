@@ -26,7 +26,7 @@ TIME_LIMIT_OF_ALL_S = 1200
 #: The exit code of `timeout`.
 TIMED_OUT = 124
 #: The folders that are imported as ``pyswarm.<folder>``.
-ROOMS = ("agent", "cli", "common", "daemon", "gateway", "manager", "overlay", "proto")
+COMPONENTS = ("agent", "cli", "common", "daemon", "gateway", "manager", "overlay", "proto")
 
 
 class Verdict(NamedTuple):
@@ -46,7 +46,7 @@ def copy_of_the_package(folder: Path, mutant: Mutant | None) -> Path:
     package = folder / "pyswarm"
     package.mkdir(parents=True)
     changed = {file.partition("/")[0] for file in mutant.files} if mutant is not None else set()
-    for name in ROOMS:
+    for name in COMPONENTS:
         if name in changed:
             shutil.copytree(ROOT / name, package / name, ignore=shutil.ignore_patterns("__pycache__"))
         else:
@@ -113,11 +113,11 @@ def judge(mutant: Mutant, seeds: int) -> Verdict:
     return Verdict(mutant, by_test, by_sim)
 
 
-def without_any(seeds: int) -> str:
+def without_any(mutants: list[Mutant], seeds: int) -> str:
     """The same tests on an unchanged copy; returns what failed, which would make every verdict worthless."""
     with tempfile.TemporaryDirectory(prefix="mutant-") as name:
         path = copy_of_the_package(Path(name), None)
-        tests = tuple(sorted({test for mutant in MUTANTS for test in mutant.tests}))
+        tests = tuple(sorted({test for mutant in mutants for test in mutant.tests}))
         passed, text = run_tests(tests, path, TIME_LIMIT_OF_ALL_S)
         if passed and seeds:
             passed, text = run_simulation(seeds, path)
@@ -137,7 +137,7 @@ def main() -> int:
         parser.error(f"no mutant {', '.join(unknown)}; there are {', '.join(known)}")
     chosen = [known[name] for name in given.names] or list(MUTANTS)
     began = time.monotonic()
-    broken = without_any(given.sim)
+    broken = without_any(chosen, given.sim)
     if broken:
         print(f"with every safeguard in place this fails: {broken}")
         return 1
