@@ -9,7 +9,7 @@ import re
 import socket
 import ssl
 from base64 import b64encode
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Collection
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
@@ -148,12 +148,11 @@ async def outcome(connection: grpc.aio.Channel, method: str, limit_s: float) -> 
     return "let in"
 
 
-async def let_in(
-    manager: WholeManager, identity: TLSIdentity | None, limit_s: float = REFUSED_WITHIN_S
-) -> set[str]:
-    """The methods that somebody may call."""
+async def let_in(manager: WholeManager, identity: TLSIdentity | None, expected: Collection[str] = ()) -> set[str]:
+    """The methods that somebody may call. Accepted calls may never end, so only refusals are waited for."""
+    limits_s = {method: LET_IN_AFTER_S if method in expected else REFUSED_WITHIN_S for method in METHODS}
     async with channel(manager, identity) as connection:
-        found = await asyncio.gather(*(outcome(connection, method, limit_s) for method in METHODS))
+        found = await asyncio.gather(*(outcome(connection, method, limits_s[method]) for method in METHODS))
     return {method for method, became in zip(METHODS, found, strict=True) if became == "let in"}
 
 
@@ -175,9 +174,8 @@ async def test_nodes_call_only_what_their_role_needs_and_all_others_nothing(mana
     }.items():
         assert await let_in(manager, identity) == set(), f"{who} was let in"
 
-    # Calls that are let in may go on for ever, so they are not waited for.
-    assert await let_in(manager, second, LET_IN_AFTER_S) == set(METHODS)
-    assert await let_in(manager, worker, LET_IN_AFTER_S) == FOR_WORKERS
+    assert await let_in(manager, second, METHODS) == set(METHODS)
+    assert await let_in(manager, worker, FOR_WORKERS) == FOR_WORKERS
 
 
 async def test_hosts_without_a_valid_certificate_get_one_only_by_a_token_or_their_old_key(
