@@ -57,7 +57,7 @@ def examples() -> Iterator[str]:
 def test_no_command_changes_a_plain_engine(
     example: str, engine: PlainEngine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for name in ("stack.yml", "production.yml", "tls.key", "nginx.conf", "site.conf.tmpl"):
+    for name in ("stack.yml", "production.yml", "tls.key", "nginx.conf", "site.conf.tmpl", "db.tar"):
         (tmp_path / name).write_text(STACK if name.endswith(".yml") else "c")
     for name in ("root.crt", "root.key"):
         (tmp_path / name).write_text("-----BEGIN CERTIFICATE-----\n")
@@ -74,7 +74,7 @@ def test_no_command_changes_a_plain_engine(
         # This command sends no request.
         assert (result.exit_code, engine.seen) == (0, [])
     elif argv[1:3] == ["swarm", "restore"]:
-        assert str(result.exception).startswith("cannot read swarm.backup")
+        assert str(result.exception).startswith(("cannot read swarm.backup", "cannot read s3.key"))
     elif argv[1] == "login" and "--ls" not in argv and "--password-stdin" not in argv:
         assert str(result.exception) == "Cannot perform an interactive login from a non TTY device"
     else:

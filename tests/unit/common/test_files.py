@@ -33,13 +33,13 @@ def test_targets_of_secrets_and_configs_become_container_paths(kind: FileKind, t
         ("a/../../b", '".."'),
         ("/run/secrets/../x", '".."'),
         ("..", '".."'),
-        ("", "folder"),
-        (".", "folder"),
-        ("/", "folder"),
-        ("//", "folder"),
-        ("/run/secrets", "folder"),
-        ("/run/secrets/.", "folder"),
-        ("dir/", "folder"),
+        ("", "directory"),
+        (".", "directory"),
+        ("/", "directory"),
+        ("//", "directory"),
+        ("/run/secrets", "directory"),
+        ("/run/secrets/.", "directory"),
+        ("dir/", "directory"),
         ("a\0b", "shown"),
         ("a\nb", "shown"),
         ("a\ud800b", "shown"),
@@ -48,7 +48,7 @@ def test_targets_of_secrets_and_configs_become_container_paths(kind: FileKind, t
         ("a/" * 2100 + "b", "too long"),
     ],
 )
-def test_targets_that_name_no_file_below_their_folder_are_refused(target: str, reason: str) -> None:
+def test_targets_that_name_no_file_below_their_directory_are_refused(target: str, reason: str) -> None:
     for kind in ("secret", "config"):
         if (kind, target) != ("config", "/run/secrets") and not (
             kind == "config" and target.endswith("secrets/.")
