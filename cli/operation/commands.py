@@ -8,7 +8,7 @@ import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.operation.progress import described, follow, wait_ended
-from pyswarm.cli.shared.base import command, pass_client
+from pyswarm.cli.shared.base import command, may_be_stale, pass_client
 from pyswarm.cli.shared.errors import UsageError
 from pyswarm.cli.shared.output import Row, each, emit, list_rows, truncated_id
 from pyswarm.cli.shared.units import ago
@@ -27,6 +27,7 @@ def _path(ref: str) -> str:
 @click.option("--no-trunc", is_flag=True, help="Don't truncate output")
 @click.option("-q", "--quiet", is_flag=True, help="Only display IDs")
 @pass_client
+@may_be_stale
 def ls(client: Client, form: str | None, no_trunc: bool, quiet: bool) -> None:
     """List running operations and those of the last day, the newest first."""
     now = datetime.now(UTC)

@@ -6,7 +6,7 @@ import msgspec
 from aiohttp import web
 
 from pyswarm.common.types.operation import Operation, OperationStatus, Progress
-from pyswarm.gateway.backend import BACKEND, Route, json_response
+from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -42,7 +42,7 @@ def operation_response(reply: pb.ObjectReply) -> web.Response:
 
 async def _listed(request: web.Request, ref: str) -> list[dict[str, Any]]:
     control = await request.app[BACKEND].control()
-    reply = await control.call(calls.LIST_OPERATIONS, pb.OperationRequest(ref=ref))
+    reply = await control.call(calls.LIST_OPERATIONS, pb.OperationRequest(ref=ref, stale=flag(request, "stale")))
     found = (msgspec.msgpack.decode(encoded, type=OperationStatus) for encoded in reply.objects)
     return [operation_json(status.operation, status.progress) for status in found]
 

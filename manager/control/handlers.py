@@ -97,7 +97,7 @@ class Handlers(BackupHandlers):
         self._volumes = VolumeActions(store, raft, queries)
         self._backups = VolumeBackups(store, self._volumes)
         self._volume_updates = VolumeUpdates(store, queries, self._volumes)
-        self._operations = OperationActions(store, raft, self._volumes, progress)
+        self._operations = OperationActions(store, self._volumes, progress)
         self._failovers = VolumeFailovers(store, clock, self._volumes)
         self._checks = NetworkCheckActions(store, raft, queries)
         self._reach = EngineReach(store, queries, engines)
@@ -305,10 +305,11 @@ class Handlers(BackupHandlers):
         """Begins to drain a node together with its data."""
         return _object(await self._operations.drain(request.ref))
 
-    @_handles(calls.LIST_OPERATIONS)
+    @_handles(calls.LIST_OPERATIONS, local=lambda request: request.stale)
     async def _list_operations(self, request: pb.OperationRequest, _context: Context) -> pb.ListReply:
         """Lists long operations, or one, with their progress."""
-        return pb.ListReply(objects=map(encoded, await self._operations.find(request.ref)))
+        await self._reads.wait_until_readable(request.stale)
+        return pb.ListReply(objects=map(encoded, self._operations.find(request.ref)))
 
     @_handles(calls.CANCEL_OPERATION)
     async def _cancel_operation(self, request: pb.OperationRequest, _context: Context) -> pb.ObjectReply:

@@ -65,7 +65,7 @@ class Reads:
             return caller
         if kind == "registry_auth":
             return login_for(self._store.view.cluster, ref) if may_use_logins(caller) else RegistryAuth()
-        await self._ready(stale)
+        await self.wait_until_readable(stale)
         if kind not in _FIND:
             raise InvalidArgument(f'there are no objects of kind "{kind}"')
         return self._shown(_FIND[kind](callers_view(self._store.view), ref))
@@ -80,7 +80,7 @@ class Reads:
             return await self._trail.read(wanted), ""
         if kind in self._in_cluster:
             return [encoded(obj) for obj in self._in_cluster[kind]()], ""
-        await self._ready(stale)
+        await self.wait_until_readable(stale)
         view = callers_view(self._store.view)
         counted = kind == "service_status"
         found = filters.select(view, "service" if counted else kind, wanted)
@@ -90,7 +90,8 @@ class Reads:
 
         return page(found, after, encode)
 
-    async def _ready(self, stale: bool) -> None:
+    async def wait_until_readable(self, stale: bool) -> None:
+        """Returns once the store has every committed change or, with ``stale``, has any state."""
         if not stale:
             await self._raft.read_barrier()
         elif self._store.view.cluster is None:

@@ -292,10 +292,12 @@ class AdoptVolumeRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., node: _Optional[str] = ..., slot: _Optional[str] = ...) -> None: ...
 
 class OperationRequest(_message.Message):
-    __slots__ = ("ref",)
+    __slots__ = ("ref", "stale")
     REF_FIELD_NUMBER: _ClassVar[int]
+    STALE_FIELD_NUMBER: _ClassVar[int]
     ref: str
-    def __init__(self, ref: _Optional[str] = ...) -> None: ...
+    stale: bool
+    def __init__(self, ref: _Optional[str] = ..., stale: _Optional[bool] = ...) -> None: ...
 
 class MoveVolumeRequest(_message.Message):
     __slots__ = ("ref", "target")

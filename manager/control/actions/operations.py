@@ -9,7 +9,6 @@ from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types.operation import Operation, OperationState, OperationStatus, Progress
 from pyswarm.manager.access import callers_view, require_caller
 from pyswarm.manager.control.actions.volumes.listing_removal import VolumeActions
-from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.operations import drain, move, steps
 from pyswarm.manager.state import Store, Transaction, View
 
@@ -18,19 +17,15 @@ _FOR_ADMINS = frozenset({"move", "drain", "failover"})
 
 
 class OperationActions:
-    """Runs on the leader only; every method may raise NotLeader."""
+    """Changes run on the leader only, and may raise NotLeader."""
 
-    def __init__(
-        self, store: Store, raft: RaftLeadership, volumes: VolumeActions, progress: Callable[[str], Progress]
-    ) -> None:
+    def __init__(self, store: Store, volumes: VolumeActions, progress: Callable[[str], Progress]) -> None:
         self._store = store
-        self._raft = raft
         self._volumes = volumes
         self._progress = progress
 
-    async def find(self, ref: str) -> list[OperationStatus]:
+    def find(self, ref: str) -> list[OperationStatus]:
         """The operation that ``ref`` names or, without one, all that the caller sees, the newest first."""
-        await self._raft.read_barrier()
         view = callers_view(self._store.view)
         found = [view.operations.find(ref)] if ref else list(view.operations.values())
         return [self._status(view, op) for op in sorted(found, key=lambda op: op.created_at, reverse=True)]

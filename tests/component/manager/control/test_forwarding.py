@@ -36,7 +36,7 @@ from pyswarm.common.types import (
 from pyswarm.manager.control import handlers
 from pyswarm.manager.leading import forward
 from pyswarm.manager.leading.forward import LeaderCalls
-from pyswarm.proto.control.calls import CREATE_SERVICE, GET
+from pyswarm.proto.control.calls import CREATE_SERVICE, GET, LIST_OPERATIONS
 from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.errors import error_from_rpc
 from pyswarm.proto.roles import UNKNOWN_CALLER, RoleInterceptor
@@ -93,6 +93,7 @@ async def test_a_stale_read_is_answered_by_any_manager_without_a_leader(three: T
     assert [s.spec.name for s in await client.list_services()] == ["web"]
     assert (await client.get_service("web")).spec.name == "web"
     assert (await client.get_cluster()).id == three.pki.cluster_id
+    assert list((await client.call(LIST_OPERATIONS, control_pb2.OperationRequest(stale=True))).objects) == []
 
 
 async def test_a_manager_that_has_no_state_yet_refuses_stale_reads(three: TestCluster) -> None:

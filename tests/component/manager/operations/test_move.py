@@ -7,7 +7,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
-from support.swarm import SoleLeader, Swarm, service_spec
+from support.swarm import Swarm, service_spec
 
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition
 from pyswarm.common.formats import NEWEST_FORMAT
@@ -37,8 +37,7 @@ class Hosts(Swarm):
         self.jobs: list[tuple[str, str, str]] = []
         self.failing: set[tuple[str, str]] = set()
         unused: Any = None
-        leader: Any = SoleLeader()
-        self.actions = OperationActions(self.store, leader, unused, lambda op_id: self._loop.progress(op_id))
+        self.actions = OperationActions(self.store, unused, lambda op_id: self._loop.progress(op_id))
 
     def loops(self) -> list[StoreLoop]:
         runner: Any = self
@@ -207,7 +206,7 @@ async def test_a_drain_moves_each_slot_and_passes_over_a_full_node(hosts: Hosts)
     hosts.failing.add(("prepare", "h2"))
     op = await hosts.actions.drain("h1")
     await hosts.clock.advance(1)
-    assert (await hosts.actions.find(op.id))[0].operation.step == "move of h1/data,wal to h2: checking the source"
+    assert hosts.actions.find(op.id)[0].operation.step == "move of h1/data,wal to h2: checking the source"
     assert (await hosts.ended(op)).state is OperationState.COMPLETED
     assert (hosts.place(), hosts.place("queue")) == ("h3", "h3")
     assert hosts.store.view.nodes.find("h1").spec.availability is NodeAvailability.DRAIN
