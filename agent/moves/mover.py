@@ -26,7 +26,7 @@ from pyswarm.common.sizes import human_bytes
 from pyswarm.common.system.durable import rename_durably
 from pyswarm.common.system.programs import require_program
 from pyswarm.common.types import VolumeInfo
-from pyswarm.common.types.move import MovedVolume, MoveRound
+from pyswarm.common.types.move import STAGING_PREFIX, MovedVolume, MoveRound
 from pyswarm.common.volume_settings import BTRFS
 
 #: The operation that has made a plain volume.
@@ -37,7 +37,7 @@ _All = tuple[MovedVolume, ...]
 
 def staging_name(name: str) -> str:
     """The name of a plain volume's copy. A later move finds and removes what an interrupted one has left."""
-    return f"pyswarm-move-{hashlib.sha256(name.encode()).hexdigest()[:12]}"
+    return STAGING_PREFIX + hashlib.sha256(name.encode()).hexdigest()[:12]
 
 
 class Mover:

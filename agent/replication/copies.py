@@ -81,6 +81,7 @@ class Copies:
             await self._make_writable(copy)
             record = replace(copy.record, epoch=max(copy.epoch, order.epoch) + 1)
             await self._records.write(copy.key, record)
+            await self._store.mark(copy.key, is_unused=True)
             await self._store.rename(copy.key, order.name)
             await self._store.set_complete(order.name)
             live = Held(order.name, record, is_live=True)
@@ -88,12 +89,20 @@ class Copies:
         await self.drop(order.uid)
         return live.epoch
 
+    async def undo_promotion(self, order: ReplicaOrder) -> None:
+        """Deletes a copy that was promoted from the order's epoch, unless a task has mounted it."""
+        async with self._store.lock(order.name):
+            live = self._records.live(order.uid, order.name)
+            if live is not None and live.epoch == order.epoch + 1 and self._store.get(order.name).is_unused:
+                await self._store.remove(order.name)
+
     async def release(self, uid: str) -> str:
         """Makes the newest copy an ordinary volume, which users see, and returns its name; empty without one."""
         name = ""
         if (copy := self._newest(uid)) is not None:
             name = await free_name(self._volumes, copy.record.name, "standby")
             await self._make_writable(copy)
+            await self._store.mark(copy.key, is_salvaged=True)
             await self._store.rename(copy.key, name)
             await self._store.set_complete(name)
             await self._trim(Held(name, replace(copy.record, received=None), is_live=True))

@@ -31,6 +31,7 @@ class Replicator:
     """This host's part in replication."""
 
     def __init__(self, engine: Engine, volumes: HostVolumes) -> None:
+        self._store = volumes.store
         self._records = Records(volumes.store)
         self._copies = Copies(volumes, self._records)
         self._source = Source(engine, volumes, self._records)
@@ -44,6 +45,7 @@ class Replicator:
         jobs.register("replica.receive", self._receive)
         jobs.register("replica.prepare", self._handler(self._copies.prepare))
         jobs.register("replica.promote", self._handler(self._copies.promote))
+        jobs.register("replica.undo-promotion", self._handler(self._copies.undo_promotion))
         jobs.register("replica.release", self._handler(lambda order: self._copies.release(order.uid)))
         jobs.register("replica.drop", self._handler(lambda order: self._copies.drop(order.uid)))
         jobs.register("replica.forget", self._handler(self._source.forget))
@@ -86,6 +88,8 @@ class Replicator:
                     name=held.record.name,
                     epoch=held.epoch,
                     is_live=held.is_live,
+                    is_intact=btrfs.is_subvolume(self._store.paths(held.key).live),
+                    is_unused=self._store.get(held.key).is_unused,
                     target_ids=self._source.target_ids(held.key),
                     copied_at_s=held.record.received.copied_at_s if held.record.received is not None else 0,
                 )

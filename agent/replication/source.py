@@ -67,6 +67,7 @@ class Source:
             await self._delete(ReplicaOrder(name=order.name, target_id=target_id))
         name = await free_name(self._volumes, order.name, "unsent")
         await self._engine.remove_volume(order.name, force=True)
+        await self._volumes.store.mark(order.name, is_salvaged=True)
         await self._volumes.store.rename(order.name, name)
         log.warning(
             "a volume is in use on another host now; its data here is kept", volume=order.name, kept_as=name

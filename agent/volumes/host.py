@@ -18,6 +18,7 @@ from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, P
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import VolumeInfo, VolumePrune
+from pyswarm.common.types.move import STAGING_PREFIX
 from pyswarm.common.types.volume import VolumeSettings, VolumeUsage, is_anonymous
 from pyswarm.common.volume_settings import MIB
 
@@ -64,9 +65,9 @@ class HostVolumes:
         try:
             volume = self.store.get(info.name)
         except NotFound:
-            return replace(info, usage=VolumeUsage(problem=str(self.missing(info.name))))
+            return replace(info, usage=VolumeUsage(problem=str(self.missing(info.name)), is_damaged=True))
         except VolumeDamaged as exc:
-            return replace(info, usage=VolumeUsage(problem=str(exc)))
+            return replace(info, usage=VolumeUsage(problem=str(exc), is_damaged=True))
         if not volume.is_complete:
             return None
         return replace(
@@ -87,7 +88,11 @@ class HostVolumes:
                 f"'pyswarm volume update {os.uname().nodename}/{volume.name} --size SIZE'"
             )
         return VolumeUsage(
-            size_bytes=volume.size_bytes, used_bytes=used or 0, file_system=volume.file_system, problem=problem
+            size_bytes=volume.size_bytes,
+            used_bytes=used or 0,
+            file_system=volume.file_system,
+            problem=problem,
+            is_damaged=volume.name in self._mount_errors,
         )
 
     def missing(self, name: str) -> VolumeDamaged:
@@ -152,7 +157,7 @@ class HostVolumes:
         sizes = await self._sizes()
         gone: list[VolumeInfo] = []
         for volume in await self.all():
-            if not _is_covered(volume, order):
+            if not _is_covered(volume, order) or self._is_kept(volume.name):
                 continue
             try:
                 await self.remove(volume.name)
@@ -163,6 +168,13 @@ class HostVolumes:
             freed = volume.usage.size_bytes if volume.usage is not None else sizes.get(volume.name, 0)
             gone.append(replace(volume, size_bytes=freed))
         return gone
+
+    def _is_kept(self, name: str) -> bool:
+        """Whether a volume is needed although no container ever uses it."""
+        try:
+            return name.startswith(STAGING_PREFIX) or self.store.get(name).is_salvaged
+        except (NotFound, VolumeDamaged):
+            return False
 
     async def _sizes(self) -> Mapping[str, int]:
         """The sizes of volumes, or none: they take long on a host with much data, and pruning can do without."""

@@ -53,6 +53,10 @@ class SizedVolume(msgspec.Struct, frozen=True, kw_only=True):
     labels: dict[str, str] = {}
     #: False for a copy that is being filled or kept in reserve. No task mounts it.
     is_complete: bool = True
+    #: A promoted copy that no task has mounted yet, so it has nothing that its sender lacks.
+    is_unused: bool = False
+    #: Kept because it may have the only copy of some writes. It is not pruned.
+    is_salvaged: bool = False
 
 
 class VolumeStore:
@@ -243,6 +247,11 @@ class VolumeStore:
             if is_complete:
                 await run_program("sync", "--file-system", (await self.mount(name)).live)
             await asyncio.to_thread(_write_record, paths, replace(volume, is_complete=is_complete))
+
+    async def mark(self, name: str, **flags: bool) -> None:
+        """Changes flags in the volume's record."""
+        with _reported(f"volume {name} cannot be changed"):
+            await asyncio.to_thread(_write_record, self.paths(name), replace(self.get(name), **flags))
 
     async def rename(self, name: str, new_name: str) -> None:
         """Renames a volume that no container uses; it stays mounted. Raises AlreadyExists."""

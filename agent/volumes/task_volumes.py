@@ -61,6 +61,9 @@ class TaskVolumes:
         await self._host.mount(name)
         if not self._store.get(name).is_complete:
             raise FailedPrecondition(f"volume {name} on {os.uname().nodename} is a copy that is not ready for use")
+        async with self._store.lock(name):
+            if self._store.get(name).is_unused:
+                await self._store.mark(name, is_unused=False)
         if wanted is not None:
             await self._grow(wanted)
         # Given with every mount: the engine would make a plain volume of one that it has forgotten.

@@ -8,6 +8,8 @@ from pyswarm.common.types.base import Object
 
 #: A number of bytes that a node reports.
 ByteCount = Annotated[int, msgspec.Meta(ge=0, lt=2**60)]
+#: Begins the name of a plain volume's copy until that is complete.
+STAGING_PREFIX = "pyswarm-move-"
 
 
 class MovedVolume(Object, frozen=True):

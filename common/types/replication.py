@@ -51,6 +51,10 @@ class Replica(Object, frozen=True):
     name: str = ""
     epoch: Epoch = 0
     is_live: bool = False
+    #: Whether it is mounted, with the directory that tasks get.
+    is_intact: bool = False
+    #: Promoted, but not mounted by any task since.
+    is_unused: bool = False
     #: The nodes for whose next round it keeps a snapshot.
     target_ids: tuple[str, ...] = ()
     #: ``began_at_s`` of the round that made the copy, or 0.

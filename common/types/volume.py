@@ -108,6 +108,8 @@ class VolumeUsage(Object, frozen=True):
     file_system: str = ""
     #: Why the volume cannot be used, or else a warning.
     problem: str = ""
+    #: Whether its files are missing or cannot be mounted.
+    is_damaged: bool = False
 
 
 class VolumeInfo(Object, frozen=True):

@@ -69,7 +69,7 @@ def is_paused(view: View, volume: Volume, target_id: str) -> bool:
 
 
 class Action(StrEnum):
-    """What to do about a replica. The first four are jobs of its node."""
+    """What to do about a replica. The first five are jobs of its node."""
 
     #: Stop the tasks of an outdated volume, and keep it under another name.
     SET_ASIDE = "replica.set-aside"
@@ -78,6 +78,8 @@ class Action(StrEnum):
     DROP = "replica.drop"
     #: Make a copy that may be the last one an ordinary volume.
     RELEASE = "replica.release"
+    #: Delete a copy that was promoted by a move or a failover which then failed.
+    UNDO_PROMOTION = "replica.undo-promotion"
     #: The volume's own node has a later epoch than the swarm remembers.
     ADOPT_EPOCH = "adopt-epoch"
     #: The volume's node is gone, and this is the best copy, as on a standby's host that has joined again.
@@ -94,10 +96,18 @@ class Step(NamedTuple):
 
 
 def steps_for(
-    view: View, node_id: str, replica: Replica, volume: Volume | None, target_id: str, *, was_removed: bool
+    view: View,
+    node_id: str,
+    replica: Replica,
+    volume: Volume | None,
+    target_id: str,
+    *,
+    was_removed: bool,
+    original: Replica | None = None,
 ) -> list[Step]:
     """What to do about a node's replica of ``volume``, whose rounds go to ``target_id``. ``was_removed``: a user
-    has removed the volume, so its copies are not wanted."""
+    has removed the volume, so its copies are not wanted. ``original`` is what the volume's own node has, if it was
+    asked."""
     if volume is None:
         if replica.is_live:
             return [Step(Action.FORGET, each) for each in replica.target_ids]
@@ -114,6 +124,10 @@ def steps_for(
         return [Step(Action.ADOPT_EPOCH), *unused] if replica.epoch > state.epoch else unused
     if replica.epoch == state.epoch:
         return []  # the volume's own host, which has joined again as another node
+    is_intact = original is not None and original.is_intact and original.epoch == state.epoch
+    if is_intact and replica.is_unused and replica.epoch == state.epoch + 1:
+        # Only the epoch is later. Any task has gone on writing to the original.
+        return [Step(Action.UNDO_PROMOTION, node_id)]
     return [Step(Action.SET_ASIDE if replica.epoch < state.epoch else Action.REPORT_NEWER)]
 
 

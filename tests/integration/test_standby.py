@@ -11,17 +11,28 @@ from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 from support.agents import until
 from support.replica_hosts import SIZE_BYTES, ReplicaCluster, replica_cluster
+from support.sized_volumes import sized_spec
 
 from pyswarm.agent.replication import btrfs
+from pyswarm.agent.volumes.task_volumes import TaskVolumes
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.clock import SystemClock
-from pyswarm.common.types import NodeState, NodeStatus, Service, ServiceSpec, Volume, VolumeClaim
+from pyswarm.common.types import (
+    NodeState,
+    NodeStatus,
+    Service,
+    ServiceSpec,
+    Task,
+    Volume,
+    VolumeClaim,
+    VolumePrune,
+)
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.common.types.volume import VolumeSettings
-from pyswarm.manager.operations import failover
+from pyswarm.manager.operations import failover, replicas
 from pyswarm.manager.operations.jobs import JobRunner
 from pyswarm.manager.standby import decisions, loop, rounds
-from pyswarm.manager.standby.orders import volume_of
+from pyswarm.manager.standby.orders import Orders, volume_of
 from pyswarm.manager.state import Transaction
 
 SETTINGS = VolumeSettings(size_bytes=SIZE_BYTES, standby=1)
@@ -35,14 +46,14 @@ class Swarm:
     def __init__(self, hosts: ReplicaCluster) -> None:
         self.hosts, self.store, self.collectors = hosts, hosts.store, CollectorRegistry()
         self._manager = hosts.jobs.cluster.managers[0]
+        self.jobs = JobRunner(self.store, self._manager.queries, SystemClock(), self._manager.identity.node_id)
         self._leading: asyncio.Task[None] | None = None
 
     async def lead(self) -> None:
         await self.resign()
-        jobs = JobRunner(self.store, self._manager.queries, SystemClock(), self._manager.identity.node_id)
         self.collectors = CollectorRegistry()
         self._leading = asyncio.create_task(
-            loop.StandbyLoop(self.store, SystemClock(), jobs, self.collectors).run()
+            loop.StandbyLoop(self.store, SystemClock(), self.jobs, self.collectors).run()
         )
 
     async def resign(self) -> None:
@@ -129,6 +140,7 @@ async def test_a_host_that_was_cut_off_keeps_its_unsent_writes_and_one_of_two_fa
     await swarm.lead()
     await swarm.set_connected(0, True)
     await wait(lambda: swarm.stored(volume).replication.unsent == "h1/data-unsent", "the report")
+    assert not await swarm.hosts.volumes[0].prune(VolumePrune())
     assert first.names() == ["data-unsent"]
     assert (swarm.hosts.live(0, "data-unsent") / "orders").read_text() == "unsent"
     assert swarm.orders(volume) == "later"
@@ -143,6 +155,10 @@ async def test_a_restored_swarm_notices_the_later_epoch_and_can_continue_with_it
     await swarm.completed(await swarm.begin(volume))
     await swarm.write(volume, "after")
     promoted = swarm.stored(volume)
+    target = swarm.hosts.ids.index(promoted.node_id)
+    task = Task(id="t", spec=sized_spec("db").task_template)
+    async with TaskVolumes(swarm.hosts.jobs.hosts[target].engine, swarm.hosts.volumes[target]).provided(task):
+        assert not swarm.hosts.volumes[target].store.get("data").is_unused
 
     def restore(tx: Transaction) -> None:
         tx.delete(swarm.stored(volume))
@@ -222,4 +238,20 @@ async def test_unwanted_copies_are_deleted_but_never_the_last_one(swarm: Swarm) 
     await swarm.store.update(lambda tx: tx.delete(swarm.stored(volume)))
     await wait(lambda: copies() == ["data-standby"], "the copy is an ordinary volume")
     (holder,) = (position for position in (1, 2) if swarm.hosts.volumes[position].store.names())
+    assert not await swarm.hosts.volumes[holder].prune(VolumePrune())
     assert (swarm.hosts.live(holder, "data-standby") / "orders").read_text() == "two"
+
+
+@pytest.mark.long
+async def test_a_copy_that_a_failed_move_has_promoted_does_not_replace_the_volume(swarm: Swarm) -> None:
+    volume = await swarm.hosts.create(settings=SETTINGS)
+    await swarm.write(volume, "before")
+    await swarm.resign()
+    order = replicas.promote_order(swarm.stored(volume), swarm.stored(volume).replication.standby_node_id)
+    await Orders(swarm.jobs, SystemClock()).run("move", [order])
+    target = swarm.hosts.volumes[swarm.hosts.ids.index(order.node_id)].store
+    assert target.names() == ["data"]
+    await swarm.lead()
+    await wait(lambda: not target.has("data"), "the promoted copy is deleted")
+    await swarm.write(volume, "after")
+    assert (swarm.stored(volume).node_id, swarm.stored(volume).replication.newer_node_id) == (volume.node_id, "")

@@ -55,6 +55,22 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{_PLAN}::test_what_becomes_of_a_replica",
     ),
     safeguard(
+        "used-promotion-undone",
+        "a promoted copy is not deleted once a task has mounted it",
+        "manager/standby/decisions.py",
+        " and replica.is_unused and ",
+        " and ",
+        f"{_PLAN}::test_a_promotion_is_undone_only_if_the_original_has_all_its_data",
+    ),
+    safeguard(
+        "lost-volume-takes-standby",
+        "removing a lost volume does not delete its standby",
+        "manager/control/actions/volumes/listing_removal.py",
+        "        if has_standby and is_lost:",
+        "        if False:",
+        "component/manager/volumes/test_volumes_last_copy.py",
+    ),
+    safeguard(
         "confirmed-failover-outdated",
         "a confirmation does not start a second failover",
         "manager/operations/failover.py",

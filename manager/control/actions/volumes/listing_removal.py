@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError, Unavailable
+from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, PyswarmError, Unavailable
 from pyswarm.common.ids import new_id
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
@@ -22,6 +22,7 @@ from pyswarm.common.types import (
     VolumeQuery,
     VolumeSpec,
 )
+from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.volume import VolumeUsage
 from pyswarm.common.volume_settings import BTRFS, MAX_SIZE_BYTES, MIN_SIZE_BYTES
 from pyswarm.manager.access import require_caller
@@ -31,7 +32,7 @@ from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.nodequery import Answers, QueryBroker
 from pyswarm.manager.nodequery.broker import NodeUnreachable
-from pyswarm.manager.operations.steps import require_idle, running_on
+from pyswarm.manager.operations.steps import require_idle, unfinished
 from pyswarm.manager.state import Store, Transaction, View
 from pyswarm.manager.volumes import give_up_volume, release_volume, volume_id
 from pyswarm.manager.volumes.stranded import hostname_of, stranded_volumes
@@ -143,7 +144,13 @@ class VolumeActions:
         """Removes a volume from its node first and then from the store, so that its claims stay if the engine
         refuses. ``failed`` is the node's error from when it was asked for its volumes."""
         query = msgspec.msgpack.encode(VolumeQuery(name=volume.name, force=force))
-        forget = release_volume
+        forget, is_lost = release_volume, volume.usage is not None and volume.usage.is_damaged
+        has_standby = volume.stored is not None and bool(volume.stored.replication.standby_node_id)
+        if has_standby and (is_lost or failed is not None) and not force:
+            return FailedPrecondition(
+                f"remove {volume.name}: its standby may be the last copy; continue with it by 'pyswarm volume "
+                f"failover {volume.hostname}/{volume.name}', or give the volume up with --force"
+            )
         try:
             if failed is not None:
                 raise failed
@@ -157,9 +164,11 @@ class VolumeActions:
                     f"remove {volume.name}: {volume.hostname} does not answer ({exc}); "
                     "with --force the cluster stops counting on the data there"
                 )
-            forget = give_up_volume
+            forget, is_lost = give_up_volume, True
         except PyswarmError as exc:
             return exc
+        if has_standby and is_lost:
+            await self._store.update(lambda tx: _detach_standby(tx, volume), reason="volume remove")
         await self._store.update(lambda tx: forget(tx, volume.node_id, volume.name), reason="volume remove")
         return None
 
@@ -192,8 +201,17 @@ class VolumeActions:
         kept = (v for v in view.volumes.values() if v.node_id == node_id and _claims(view, node_id, v.spec.name))
         # A host that has joined again may have the only copy of the data that a slot waits for.
         awaited = (v for v in stranded_volumes(view) if _claims(view, v.node_id, v.spec.name))
-        busy = (v for v in view.volumes.values() if v.node_id == node_id and running_on(view, v.id))
+        # By name, as the copy on the target of a move is not stored yet.
+        locked = {each for op in unfinished(view) for each in op.spec.volumes}
+        busy = (v for v in view.volumes.values() if volume_id(node_id, v.spec.name) in locked)
         return replace(order, keep=tuple(dict.fromkeys(v.spec.name for v in (*kept, *awaited, *busy))))
+
+
+def _detach_standby(tx: Transaction, lost: VolumeInfo) -> None:
+    """Gives a lost volume another identity. Its standby then belongs to no volume and becomes an ordinary one,
+    instead of being deleted with the volume or overwritten by an empty successor."""
+    if (volume := tx.view.volumes.get(volume_id(lost.node_id, lost.name))) is not None:
+        tx.update(replace(volume, uid=volume_id(volume.uid, lost.name), replication=Replication()))
 
 
 def _not_found(ref: str, warnings: Sequence[str]) -> NotFound:
@@ -260,7 +278,10 @@ def _with_lost(found: list[VolumeInfo], view: View, node_id: str) -> list[Volume
     lost = (v for v in view.volumes.values() if v.node_id == node_id and v.has_data and v.spec.name not in names)
     return found + [
         replace(
-            _remembered(v), usage=VolumeUsage(problem=f"volume {v.spec.name} is missing on {hostname_of(view, v)}")
+            _remembered(v),
+            usage=VolumeUsage(
+                problem=f"volume {v.spec.name} is missing on {hostname_of(view, v)}", is_damaged=True
+            ),
         )
         for v in lost
     ]

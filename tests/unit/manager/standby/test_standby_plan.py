@@ -181,3 +181,21 @@ def test_events_tell_of_changes_but_not_of_each_round() -> None:
 async def test_a_standby_needs_btrfs(options: dict[str, str]) -> None:
     with pytest.raises(InvalidArgument, match="needs a size and btrfs to have a standby"):
         check_settings(await view_of(), "data", with_options(VolumeSettings(), options), VolumeSettings())
+
+
+@pytest.mark.parametrize(
+    ("promoted", "original", "action"),
+    [
+        (Replica(epoch=2, is_unused=True), Replica(epoch=1, is_intact=True), Action.UNDO_PROMOTION),
+        (Replica(epoch=2), Replica(epoch=1, is_intact=True), Action.REPORT_NEWER),
+        (Replica(epoch=3, is_unused=True), Replica(epoch=1, is_intact=True), Action.REPORT_NEWER),
+        (Replica(epoch=2, is_unused=True), Replica(epoch=1), Action.REPORT_NEWER),
+        (Replica(epoch=2, is_unused=True), None, Action.REPORT_NEWER),
+    ],
+)
+async def test_a_promotion_is_undone_only_if_the_original_has_all_its_data(
+    promoted: Replica, original: Replica | None, action: Action
+) -> None:
+    view, replica = await view_of(data()), replace(promoted, is_live=True)
+    (step,) = steps_for(view, "h3", replica, data(), "h2", was_removed=False, original=original)
+    assert step.action is action
