@@ -16,6 +16,7 @@ from pyswarm.overlay.applied import AppliedState
 from pyswarm.overlay.bridge import bridge_network_options, engine_range
 from pyswarm.overlay.checks.pathcheck import PathCheck
 from pyswarm.overlay.checks.selfcheck import SelfCheck
+from pyswarm.overlay.datapath import overhead_bytes, overlay_mtu
 from pyswarm.overlay.desired import DesiredState
 from pyswarm.overlay.dns.nameservers import name_servers, others_servers
 from pyswarm.overlay.dns.probe import RunningContainer, failed_lookups
@@ -31,7 +32,6 @@ from pyswarm.overlay.kernelthread import KernelThread
 from pyswarm.overlay.leftovers import give_back_host, remove_leftover_bridges, remove_leftover_devices
 from pyswarm.overlay.linux.address import own_addrs, put_local_addr, remove_local_addr
 from pyswarm.overlay.linux.listeners import tcp_listeners
-from pyswarm.overlay.linux.networks import overlay_mtu
 from pyswarm.overlay.mesh.reconcile import MeshReconciler
 from pyswarm.overlay.mesh.service import MeshService
 from pyswarm.overlay.metrics import OverlayMetrics
@@ -42,21 +42,20 @@ from pyswarm.overlay.order import UpdateOrder
 from pyswarm.overlay.repairs import Repairs
 from pyswarm.overlay.shaping.plan import BandwidthLimits
 from pyswarm.overlay.shaping.service import ShapingService
+from pyswarm.overlay.transport.base import Transport
+from pyswarm.overlay.transport.vxlan import Vxlan
 from pyswarm.overlay.types.network import (
     EGRESS_DEVICE,
     RESOLVER_ADDR,
     RESOLVER_PORT,
-    VXLAN_OVERHEAD_BYTES,
     LocalNetwork,
     bridge_name,
-    vxlan_name,
 )
 from pyswarm.overlay.vips.service import VipService
 
 __all__ = [
     "EGRESS_DEVICE",
     "RESOLVER_ADDR",
-    "VXLAN_OVERHEAD_BYTES",
     "BandwidthLimits",
     "EngineContainer",
     "EnginePort",
@@ -73,12 +72,12 @@ __all__ = [
     "host_routes",
     "name_servers",
     "others_servers",
+    "overhead_bytes",
     "overlay_mtu",
     "own_addrs",
     "remove_leftover_bridges",
     "remove_leftover_devices",
     "tcp_listeners",
-    "vxlan_name",
 ]  # fmt: skip
 
 RESYNC_S = 30.0
@@ -95,7 +94,7 @@ class Overlay:
         clock: Clock,
         ask_engine: AskEngine,
         collectors: CollectorRegistry | None = None,
-        vxlan_port: int = 4789,
+        data_path_port: int = 4789,
         mtu: int = 0,
         resync_s: float = RESYNC_S,
         dns_addr: str = RESOLVER_ADDR,
@@ -107,7 +106,7 @@ class Overlay:
         on_failure: Callable[[str, BaseException], None] | None = None,
     ) -> None:
         self._node_id = node_id
-        self._vxlan_port = vxlan_port
+        self._transport: Transport = Vxlan(data_path_port, mtu)
         self._dns_addr = dns_addr
         self._clock = clock
         self._resync_s = resync_s
@@ -122,8 +121,8 @@ class Overlay:
         self.forwarding = Forwarding(
             clock=clock,
             thread=self._thread,
-            reconciler=Reconciler(node_id, underlay_addr, vxlan_port, mtu),
-            mesh=MeshService(MeshReconciler(node_id, underlay_addr, vxlan_port, mtu), self._thread.run),
+            reconciler=Reconciler(node_id, underlay_addr, self._transport),
+            mesh=MeshService(MeshReconciler(node_id, underlay_addr, self._transport), self._thread.run),
             desired=self._desired,
             order=order,
             applied_state=self._applied_state,
@@ -167,6 +166,7 @@ class Overlay:
         self._paths = PathCheck(
             node_id=node_id,
             underlay_addr=underlay_addr,
+            transport=self._transport,
             metrics=self._metrics,
             state=lambda: self._desired.state,
             attached=lambda: self.forwarding.attached,
@@ -302,7 +302,7 @@ class Overlay:
         """Returns who has which address on the network that ``ref`` means. Raises NotFound."""
         device = await self.forwarding.underlay_device()
         here = {network.network_id for network in self.forwarding.attached}
-        return network_map(self._desired.state, ref, device, self._vxlan_port, here)
+        return network_map(self._desired.state, ref, device, self._transport.port, here)
 
     async def _resync(self) -> None:
         """Has everything compared regularly, as a report of the kernel can be lost."""

@@ -9,6 +9,7 @@ from pyswarm.overlay.linux.networks import Kernel
 from pyswarm.overlay.mesh.enginetable import let_pass
 from pyswarm.overlay.mesh.reconcile import MeshReconciler
 from pyswarm.overlay.shaping.service import bring_all
+from pyswarm.overlay.transport.vxlan import Vxlan
 from pyswarm.overlay.types.network import EGRESS_DEVICE, RESOLVER_ADDR, DeleteLink, is_overlay_bridge
 
 
@@ -16,8 +17,8 @@ async def remove_leftover_devices() -> list[str]:
     """Removes every VXLAN device of ours on a host that is in no swarm, and returns their names. One that stays
     would hold the port that a new overlay needs. The resolver's address and the mesh's rules go too."""
     await asyncio.to_thread(remove_local_addr, RESOLVER_ADDR)
-    await asyncio.to_thread(MeshReconciler("", "", 0).remove)
-    return await asyncio.to_thread(lambda: Reconciler("", "", 0).prune((), ()))
+    await asyncio.to_thread(MeshReconciler("", "", Vxlan()).remove)
+    return await asyncio.to_thread(lambda: Reconciler("", "", Vxlan()).prune((), ()))
 
 
 async def remove_leftover_bridges() -> None:

@@ -29,7 +29,7 @@ from pyswarm.daemon.membership import preflight
 from pyswarm.daemon.membership.init_options import check_pools
 from pyswarm.daemon.membership.state import Folders, Membership, load_membership
 from pyswarm.daemon.options import Options, options_of
-from pyswarm.overlay.api import VXLAN_OVERHEAD_BYTES, OverlayError, RunningContainer, failed_lookups, overlay_mtu
+from pyswarm.overlay.api import OverlayError, RunningContainer, failed_lookups, overhead_bytes, overlay_mtu
 
 INFO_LIMIT_S = 10.0
 _CHILDREN = ("pyswarmd", "gateway", "manager", "etcd")
@@ -61,7 +61,7 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> F
     addr, address_error = _address(options, membership)
     own_addrs = tuple(found.addr for found in host_addresses())
     room_bytes = _overlay_mtu(addr)
-    packet_bytes = (min(options.mtu or room_bytes, room_bytes) or 1450) + VXLAN_OVERHEAD_BYTES
+    packet_bytes = (min(options.mtu or room_bytes, room_bytes) or 1450) + overhead_bytes(addr)
     others = [each for each in membership.managers if each != membership.manager_addr] if membership else []
     return Facts(
         hostname=socket.gethostname(),

@@ -61,7 +61,7 @@ class MemberServices:
             clock=clock,
             ask_engine=engine.firewall_view,
             collectors=collectors,
-            vxlan_port=membership.data_path_port,
+            data_path_port=membership.data_path_port,
             mtu=settings.mtu,
             dns_holder_socket=folders.names_socket,
             upstream_dns=settings.dns,

@@ -9,9 +9,10 @@ from pyswarm.common.types import UnreachableContainer
 from pyswarm.overlay.checks.paths import ContainerPath, paths, sample, unanswered
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState
-from pyswarm.overlay.linux.arp import ArpRequest, ask
+from pyswarm.overlay.linux.arp import ask
 from pyswarm.overlay.metrics import OverlayMetrics
-from pyswarm.overlay.types.network import LocalNetwork
+from pyswarm.overlay.transport.base import Transport
+from pyswarm.overlay.types.network import ArpRequest, LocalNetwork
 
 log = get_logger("overlay")
 
@@ -32,6 +33,7 @@ class PathCheck:
         *,
         node_id: str,
         underlay_addr: str,
+        transport: Transport,
         metrics: OverlayMetrics,
         state: Callable[[], OverlayState | None],
         attached: Callable[[], Iterable[LocalNetwork]],
@@ -39,6 +41,7 @@ class PathCheck:
     ) -> None:
         self._node_id = node_id
         self._underlay_addr = underlay_addr
+        self._transport = transport
         self._metrics = metrics
         self._state = state
         self._attached = attached
@@ -86,7 +89,7 @@ class PathCheck:
         networks, chance = tuple(networks), random.Random()  # noqa: S311 - which are asked is no secret
 
         def choose() -> list[ContainerPath]:
-            found = paths(state, networks, self._node_id, self._underlay_addr, hosts)
+            found = paths(state, networks, self._node_id, self._underlay_addr, hosts, self._transport)
             return sample((path for path in found if own or path.endpoint.service_id), limit, chance)
 
         chosen = await asyncio.to_thread(choose)

@@ -13,9 +13,9 @@ import msgspec
 from pyswarm.common.types import UnreachableContainer
 from pyswarm.overlay.etcd.model import EndpointEntry, OverlayState, endpoint_name
 from pyswarm.overlay.forwarding.plan import remote_entries
-from pyswarm.overlay.linux.arp import ArpRequest
+from pyswarm.overlay.transport.base import Transport
 from pyswarm.overlay.types.addresses import normal_addr, normal_mac
-from pyswarm.overlay.types.network import LocalNetwork, bridge_name, vxlan_name
+from pyswarm.overlay.types.network import ArpRequest, LocalNetwork
 
 
 class ContainerPath(msgspec.Struct, frozen=True):
@@ -27,27 +27,32 @@ class ContainerPath(msgspec.Struct, frozen=True):
 
 
 def paths(
-    state: OverlayState, networks: Iterable[LocalNetwork], node_id: str, underlay_addr: str, hosts: Collection[str]
+    state: OverlayState,
+    networks: Iterable[LocalNetwork],
+    node_id: str,
+    underlay_addr: str,
+    hosts: Collection[str],
+    transport: Transport,
 ) -> list[ContainerPath]:
     """Returns all paths from this host to ready containers on ``hosts`` (node ids). A network without a container
     of this host has none: nobody here needs them, and the other side would not know where to send the answer."""
     by_network: dict[str, list[EndpointEntry]] = {}
     for endpoint in state.endpoints.values():
         by_network.setdefault(endpoint.network_id, []).append(endpoint)
+    peers = transport.peers(state.nodes.values(), node_id, underlay_addr)
     found: list[ContainerPath] = []
     for network in networks:
         endpoints = by_network.get(network.network_id, [])
-        entries = remote_entries(state, endpoints, network, node_id, underlay_addr)
         askers = sorted(mac for e in endpoints if e.node_id == node_id and e.ready and (mac := normal_mac(e.mac)))
-        if entries is None or not askers:
+        if network.network_id not in state.networks or not askers:
             continue
+        entries = remote_entries(endpoints, network, node_id, peers)
         for endpoint in endpoints:
             addr, mac = normal_addr(endpoint.addr), normal_mac(endpoint.mac)
             if addr is None or mac is None or not endpoint.ready or endpoint.node_id not in hosts:
                 continue
             if entries.neighbours.get(addr) == mac:  # otherwise another container holds the address
-                bridge, port = bridge_name(network.vni), vxlan_name(network.vni)
-                found.append(ContainerPath(ArpRequest(bridge, port, askers[0], mac, addr), network, endpoint))
+                found.append(ContainerPath(transport.probe(network, askers[0], mac, addr), network, endpoint))
     return found
 
 

@@ -9,23 +9,21 @@ What a network consists of in the kernel, and who owns it:
 * ``pswb<vni>``, a bridge, made and removed by the engine. Ours on it: the permanent neighbours, and that it is up
   and does not send frames through iptables. The engine does not check whether it still exists with all containers
   on it; so we do.
-* ``pswv<vni>``, the bridge's VXLAN port. Wholly ours, with every FDB entry on it.
-* Each container of another host has three entries: the host of its MAC (FDB ``self``), the bridge port for that
-  MAC (FDB ``master``, as the port is never flooded), and the MAC of its address (neighbour, from which the bridge
-  answers ARP, so that no broadcast crosses the wire).
+* The path from that bridge to the containers of other hosts, which the transport plans.
 
 A network that etcd does not list (no state yet, or an etcd that is being refilled) keeps the entries it has: a
 lack of information is no reason to cut containers off.
 """
 
 import ipaddress
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from socket import inet_aton
 
 import msgspec
 
 from pyswarm.overlay.etcd.model import EndpointEntry, OverlayState
-from pyswarm.overlay.types.addresses import is_ipv4, normal_host, normal_mac
+from pyswarm.overlay.transport.base import Transport
+from pyswarm.overlay.types.addresses import is_ipv4, normal_mac
 from pyswarm.overlay.types.network import (
     ALIAS_PREFIX,
     BridgeLink,
@@ -46,10 +44,8 @@ from pyswarm.overlay.types.network import (
     PutFdbSelf,
     PutNeighbour,
     SetLink,
-    SetPortFlags,
     Underlay,
     VxlanLink,
-    VxlanParams,
     bridge_name,
     is_vxlan_device,
     vxlan_name,
@@ -79,27 +75,16 @@ def _holders(endpoints: Iterable[EndpointEntry], subnet: str) -> dict[str, tuple
 
 
 def remote_entries(
-    state: OverlayState,
-    endpoints: Iterable[EndpointEntry],
-    network: LocalNetwork,
-    node_id: str,
-    underlay_addr: str,
-) -> Entries | None:
-    """Returns the entries that a host needs for ``network``: one for each container on another, known host."""
-    if network.network_id not in state.networks:
-        return None
-    hosts = {
-        node.node_id: addr
-        for node in state.nodes.values()
-        if node.node_id != node_id and (addr := normal_host(node.underlay_addr, underlay_addr)) is not None
-    }
+    endpoints: Iterable[EndpointEntry], network: LocalNetwork, node_id: str, peers: Mapping[str, str]
+) -> Entries:
+    """Returns the entries that a host needs for ``network``: one for each container on one of its ``peers``."""
     fdb: dict[str, str] = {}
     neighbours: dict[str, str] = {}
     local_macs: set[str] = set()
     for addr, (endpoint, mac) in _holders(endpoints, network.subnet).items():
         if endpoint.node_id == node_id:
             local_macs.add(mac)
-        elif (host := hosts.get(endpoint.node_id)) is not None:
+        elif (host := peers.get(endpoint.node_id)) is not None:
             # One MAC on two hosts must not happen; if it does, the choice must not depend on the order.
             fdb[mac] = min(fdb.get(mac, host), host)
             neighbours[addr] = mac
@@ -109,24 +94,30 @@ def remote_entries(
 
 
 def desired_networks(
-    state: OverlayState | None, attached: Iterable[LocalNetwork], node_id: str, underlay: Underlay, port: int
+    state: OverlayState | None,
+    attached: Iterable[LocalNetwork],
+    node_id: str,
+    underlay: Underlay,
+    transport: Transport,
 ) -> list[DesiredNetwork]:
     """Returns the desired state of each attached network. Without a cluster state, the entries are None."""
     networks = sorted(attached, key=lambda n: n.vni)
     by_network: dict[str, list[EndpointEntry]] = {n.network_id: [] for n in networks}
+    peers: dict[str, str] = {}
     if state is not None:
+        peers = transport.peers(state.nodes.values(), node_id, underlay.addr)
         for endpoint in state.endpoints.values():
             if (group := by_network.get(endpoint.network_id)) is not None:
                 group.append(endpoint)
     return [
         DesiredNetwork(
             network=n,
-            vxlan=VxlanParams(n.vni, underlay.addr, port, underlay.index),
+            vxlan=transport.params(n.vni, underlay),
             # The kernel clamps silently; asking for more than fits would never compare equal again.
-            mtu=min(n.mtu, underlay.overlay_mtu()),
-            entries=None
-            if state is None
-            else remote_entries(state, by_network[n.network_id], n, node_id, underlay.addr),
+            mtu=min(n.mtu, transport.mtu(underlay)),
+            entries=remote_entries(by_network[n.network_id], n, node_id, peers)
+            if state is not None and n.network_id in state.networks
+            else None,
             here=_macs_on(node_id, by_network[n.network_id]),
         )
         for n in networks
@@ -138,105 +129,37 @@ def _macs_on(node_id: str, endpoints: Iterable[EndpointEntry]) -> frozenset[str]
     return frozenset(mac for mac in macs if mac is not None)
 
 
-def plan_network(want: DesiredNetwork, have: KernelNetwork) -> list[NetworkOp]:
+def plan_network(want: DesiredNetwork, have: KernelNetwork, transport: Transport) -> list[NetworkOp]:
     """Returns the operations that bring one network to its desired state; none when it is there."""
     if have.bridge is None:
-        return _plan_without_bridge(want, have)
-    bridge, vxlan = have.bridge, have.vxlan
-    links, fresh = _plan_links(want, bridge, vxlan)
-    links += [SetLink(have.loose[mac], master=want.bridge) for mac in sorted(want.here & have.loose.keys())]
-    if vxlan is not None and vxlan.master_index != bridge.index:
-        # Entries that another bridge has for our port do not move with it.
-        have = msgspec.structs.replace(have, fdb_master={})
-    if want.entries is None:
-        return [*links, *_carried_over(want, have, fresh)]
-    if fresh:
-        have = KernelNetwork(neighbours=have.neighbours)
-    return [*links, *_plan_entries(want, want.entries, have)]
+        return _plan_without_bridge(want, have, transport)
+    ops: list[NetworkOp] = []
+    if have.bridge.nf_call:
+        ops.append(ClearBridgeNf(want.bridge))
+    if not have.bridge.up:
+        ops.append(SetLink(want.bridge, up=True))
+    ops += transport.plan_network(want, have, have.bridge.index)
+    ops += [SetLink(have.loose[mac], master=want.bridge) for mac in sorted(want.here & have.loose.keys())]
+    return ops
 
 
-def plan_changes(before: DesiredNetwork, want: DesiredNetwork) -> list[NetworkOp] | None:
+def plan_changes(before: DesiredNetwork, want: DesiredNetwork, transport: Transport) -> list[NetworkOp] | None:
     """Returns the operations that bring a network from one desired state, which is in place, to another. None if
     they differ in more than entries: then the kernel has to be looked at."""
     if before.entries is None or want.entries is None:
         return None
     if msgspec.structs.replace(before, entries=want.entries, here=want.here) != want:
         return None
-    fdb, neighbours = before.entries.fdb, before.entries.neighbours
-    have = KernelNetwork(fdb_self=fdb, fdb_master=dict.fromkeys(fdb, True), neighbours=neighbours)
-    return list(_plan_entries(want, want.entries, have))
+    return transport.plan_changes(want, before.entries, want.entries)
 
 
-def _plan_without_bridge(want: DesiredNetwork, have: KernelNetwork) -> list[NetworkOp]:
+def _plan_without_bridge(want: DesiredNetwork, have: KernelNetwork, transport: Transport) -> list[NetworkOp]:
     """Makes the bridge again. The engine had made it, or would have reported an error, so it was removed since."""
     prefix_length = ipaddress.ip_network(want.network.subnet, strict=False).prefixlen
     addr = f"{want.network.gateway}/{prefix_length}"
     made = BridgeLink(want.bridge, _MADE_NOW, up=True)
     have = msgspec.structs.replace(have, bridge=made, neighbours={}, fdb_master={})
-    return [CreateBridge(want.bridge, addr, want.mtu, want.alias), *plan_network(want, have)]
-
-
-def _plan_links(want: DesiredNetwork, bridge: BridgeLink, vxlan: VxlanLink | None) -> tuple[list[NetworkOp], bool]:
-    """Returns the operations on the devices, and whether the VXLAN device is made anew (with an empty FDB)."""
-    ops: list[NetworkOp] = []
-    if bridge.nf_call:
-        ops.append(ClearBridgeNf(want.bridge))
-    if not bridge.up:
-        ops.append(SetLink(want.bridge, up=True))
-    if vxlan is None or vxlan.params != want.vxlan:
-        if vxlan is not None:
-            ops.append(DeleteLink(want.device))
-        ops += (
-            CreateVxlan(want.device, want.vxlan, want.mtu, want.alias),
-            SetLink(want.device, master=want.bridge),
-            # Before it is up, or the bridge would flood the first frames and learn from them.
-            SetPortFlags(want.device, want.flags),
-            SetLink(want.device, up=True),
-        )
-        return ops, True
-    enslave = vxlan.master_index != bridge.index
-    if enslave:
-        ops.append(SetLink(want.device, master=want.bridge))
-    if enslave or vxlan.flags != want.flags:
-        ops.append(SetPortFlags(want.device, want.flags))
-    mtu = want.mtu if vxlan.mtu != want.mtu else None
-    alias = want.alias if vxlan.alias != want.alias else None
-    up = None if vxlan.up else True
-    if mtu is not None or alias is not None or up is not None:
-        ops.append(SetLink(want.device, mtu=mtu, alias=alias, up=up))
-    return ops, False
-
-
-def _carried_over(want: DesiredNetwork, have: KernelNetwork, fresh: bool) -> Iterator[NetworkOp]:
-    """Keeps the entries that are there while the desired ones are unknown, also on a device or bridge that is made
-    anew."""
-    for mac, dst in have.fdb_self.items():
-        if fresh and not dst.startswith("?"):
-            yield PutFdbSelf(want.device, mac, dst)
-    # The bridge's own entries are lost with the device, and also when the engine makes the bridge anew.
-    for mac, dst in have.fdb_self.items():
-        if not dst.startswith("?") and (fresh or not have.fdb_master.get(mac, False)):
-            yield PutFdbMaster(want.device, mac)
-
-
-def _plan_entries(want: DesiredNetwork, entries: Entries, have: KernelNetwork) -> Iterator[NetworkOp]:
-    """Removes first, and the neighbour before the FDB entry, so that no address is answered that cannot be
-    reached. Then adds, the FDB entry before the neighbour, for the same reason."""
-    bridge, device = want.bridge, want.device
-    for addr in have.neighbours.keys() - entries.neighbours.keys():
-        yield DelNeighbour(bridge, addr)
-    for mac in have.fdb_master.keys() - entries.fdb.keys():
-        yield DelFdbMaster(device, mac)
-    for mac in have.fdb_self.keys() - entries.fdb.keys():
-        yield DelFdbSelf(device, mac)
-    for mac, dst in entries.fdb.items():
-        if have.fdb_self.get(mac) != dst:
-            yield PutFdbSelf(device, mac, dst)
-        if not have.fdb_master.get(mac, False):
-            yield PutFdbMaster(device, mac)
-    for addr, mac in entries.neighbours.items():
-        if have.neighbours.get(addr) != mac:
-            yield PutNeighbour(bridge, addr, mac)
+    return [CreateBridge(want.bridge, addr, want.mtu, want.alias), *plan_network(want, have, transport)]
 
 
 def plan_removal(network_vni: int, have: KernelNetwork) -> list[NetworkOp]:

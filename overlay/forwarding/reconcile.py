@@ -23,6 +23,7 @@ from pyswarm.overlay.forwarding.plan import (
 )
 from pyswarm.overlay.linux.linkchanges import netlink
 from pyswarm.overlay.linux.networks import Devices, Kernel
+from pyswarm.overlay.transport.base import Transport
 from pyswarm.overlay.types.findings import network_findings
 from pyswarm.overlay.types.network import ALIAS_PREFIX, DesiredNetwork, Entries, LocalNetwork, NetworkOp, Underlay
 
@@ -43,11 +44,10 @@ class NetworkOutcome(msgspec.Struct):
 class Reconciler:
     """Compares and repairs. Not thread-safe: one thread at a time."""
 
-    def __init__(self, node_id: str, underlay_addr: str, vxlan_port: int, mtu: int = 0) -> None:
+    def __init__(self, node_id: str, underlay_addr: str, transport: Transport) -> None:
         self._node_id = node_id
         self._underlay_addr = underlay_addr
-        self._port = vxlan_port
-        self._mtu = mtu
+        self._transport = transport
         self._applied: dict[str, DesiredNetwork] = {}
         self._indexes: dict[str, tuple[int, int]] = {}  # network id -> (port, bridge)
         self._bridges: frozenset[int] = frozenset()
@@ -84,9 +84,9 @@ class Reconciler:
         if self._underlay is None:
             return None
         found = []
-        for want in desired_networks(state, networks, self._node_id, self._underlay, self._port):
+        for want in desired_networks(state, networks, self._node_id, self._underlay, self._transport):
             before = self._applied.get(want.network.network_id)
-            ops = plan_changes(before, want) if before is not None else None
+            ops = plan_changes(before, want, self._transport) if before is not None else None
             if ops is None:
                 return None
             found.append((want, ops))
@@ -100,10 +100,10 @@ class Reconciler:
             return outcome
         try:
             with netlink(Kernel) as kernel:
-                underlay = self._underlay = kernel.underlay(self._underlay_addr).narrowed(self._mtu)
+                underlay = self._underlay = kernel.underlay(self._underlay_addr)
                 devices = kernel.devices()
                 self._bridges = frozenset(b.index for b in devices.bridges.values())
-                for want in desired_networks(state, networks, self._node_id, underlay, self._port):
+                for want in desired_networks(state, networks, self._node_id, underlay, self._transport):
                     network_id = want.network.network_id
                     if state is not None and want.entries is None:
                         outcome.unknown.append(want.network.name)
@@ -125,7 +125,7 @@ class Reconciler:
     def _network(self, kernel: Kernel, devices: Devices, want: DesiredNetwork, outcome: NetworkOutcome) -> None:
         network_id = want.network.network_id
         have = kernel.network(want.network.vni, devices)
-        ops = plan_network(want, have)
+        ops = plan_network(want, have, self._transport)
         port_index = have.vxlan.index if have.vxlan is not None else 0
         bridge_index = have.bridge.index if have.bridge is not None else 0
         if ops:

@@ -14,9 +14,8 @@ import struct
 import time
 from collections.abc import Collection, Iterator
 
-import msgspec
-
 from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.types.network import ArpRequest
 
 _ETH_P_ALL, _ETH_P_ARP = 0x0003, 0x0806
 _SO_ATTACH_FILTER, _SO_RCVBUFFORCE, _SOL_PACKET, _PACKET_IGNORE_OUTGOING = 26, 33, 263, 23
@@ -41,17 +40,6 @@ _FILTER = (
     (0x06, 0, 0, 0xFFFF),
     (0x06, 0, 0, 0),
 )
-
-
-class ArpRequest(msgspec.Struct, frozen=True):
-    """An ARP request for ``addr``, sent to ``mac`` into ``bridge`` with ``asker``, the MAC of a container of this
-    host, as its sender. The answer arrives at ``port``."""
-
-    bridge: str
-    port: str
-    asker: str
-    mac: str
-    addr: str
 
 
 def request(question: ArpRequest) -> bytes:

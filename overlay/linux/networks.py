@@ -12,7 +12,7 @@ import msgspec
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux import rtnetlink
 from pyswarm.overlay.linux.bridge_nf import give_back, spare_overlay_bridges
-from pyswarm.overlay.linux.linkchanges import LinkChanges, netlink
+from pyswarm.overlay.linux.linkchanges import LinkChanges
 from pyswarm.overlay.linux.links import bridge_links, find_underlay, index_of, loose_ports, vxlan_links
 from pyswarm.overlay.types.network import (
     BridgeLink,
@@ -186,10 +186,3 @@ def _neighbour(put: bool, index: int, addr: str, lladdr: bytes = b"") -> bytes:
         dst=rtnetlink.addr_bytes(addr),
         lladdr=lladdr,
     )
-
-
-def overlay_mtu(underlay_addr: str, at_most: int = 0) -> int:
-    """Returns the largest packet of a container that fits into one from this address to other hosts; see
-    ``Underlay.narrowed``. Raises OverlayError."""
-    with netlink(Kernel) as kernel:
-        return kernel.underlay(underlay_addr).narrowed(at_most).overlay_mtu()

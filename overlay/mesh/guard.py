@@ -1,10 +1,6 @@
 """The guard's table of nftables. Pure.
 
-It accepts frames of the cluster's networks from the cluster's hosts only, and not from containers behind them.
-VXLAN accepts every packet that arrives at its port, at any address of the host. A container's packets leave with
-the address of its host, which is a member, so only that host can stop them. It cannot do so by the destination, as
-a host has other addresses than the one that members know, nor by the source, as the engine lets containers send
-with any source address.
+It accepts frames of the cluster's networks from the cluster's hosts only, by the rules of the transport.
 
 It also decides who may open connections between this host's bridges. The engine has rules for that too, and for
 the address with which containers leave, but makes them only when it starts. A reloaded firewall removes them, and
@@ -15,6 +11,7 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from pyswarm.overlay.mesh import names
+from pyswarm.overlay.transport.base import Transport
 from pyswarm.overlay.types.network import EGRESS_DEVICE, RESOLVER_ADDR, RESOLVER_PORT, Underlay, bridge_name
 from pyswarm.overlay.types.nftables import NftChain, NftSet, NftTable
 
@@ -57,49 +54,27 @@ def guard_table(
     here: Underlay,
     attached: Iterable[int],
     networks: Mapping[int, bool],
-    port: int,
+    transport: Transport,
     closed: bool,
 ) -> NftTable:
-    """Returns the guard's table. ``members`` are the underlay addresses of all hosts, ``here`` is this one's.
-    ``port`` is the UDP port of VXLAN. ``networks`` has the VNI of each network, and whether it is internal;
-    ``attached`` has those with a device on this host. ``closed``: nothing is published, so nothing is forwarded
-    that comes through the mesh."""
-    frames = f"udp dport {port}"
-    through = [f"{frames} ip daddr @members jump passing", *([f"{_IN} drop"] if closed else [])]
+    """Returns the guard's table. ``members`` are the data-path addresses of all hosts, ``here`` is this one's.
+    ``networks`` has the VNI of each network, and whether it is internal; ``attached`` has those with a device on
+    this host. ``closed``: nothing is published, so nothing is forwarded that comes through the mesh."""
+    frames = transport.guard_rules(here, (names.VNI, *sorted(attached)), (names.VNI, *networks))
+    through = [*frames.forward, *([f"{_IN} drop"] if closed else [])]
     through += [INTO_NETWORKS, OUT_OF_NETWORKS, THROUGH_EGRESS_BRIDGE]
     bridges = {f'"{bridge_name(vni)}"': internal for vni, internal in networks.items()}
-    not_of_members, of_containers = "ip saddr != @members", 'meta iifkind "bridge"'
     return NftTable(
         names.GUARD_TABLE,
         {
             # Before published ports are forwarded, as one of them may be port 53.
             "ask": NftChain((_NAMES_TO_RESOLVER,), "nat hook prerouting priority -106"),
             "arrive": NftChain(
-                (f"{frames} jump arriving", f"{_IN} jump from_mesh", TO_THE_HOST), "filter hook input priority -11"
-            ),
-            # Every packet between hosts passes here, so what is usual leaves early.
-            "arriving": NftChain(
-                (
-                    f"{not_of_members} jump refuse_here",
-                    f"ip daddr != {here.addr} jump refuse_here",
-                    # Containers are behind bridges, whatever their names. A host of virtual machines may have
-                    # its own address on a bridge, and then members' packets arrive there. With an address on the
-                    # loopback device, the index of ``here`` is 0: then packets from every bridge are refused.
-                    f"iif {here.index} accept",
-                    f"{of_containers} jump refuse_here",
-                )
+                (*frames.input, f"{_IN} jump from_mesh", TO_THE_HOST), "filter hook input priority -11"
             ),
             "from_mesh": _FROM_MESH,
-            "refuse_here": _refusal(sorted(attached)),
             "pass": NftChain(tuple(through), "filter hook forward priority -11"),
-            # This host may be the router between other members.
-            "passing": NftChain(
-                tuple(
-                    f"{which} jump refuse_for_all"
-                    for which in (not_of_members, f"iif != {here.index} {of_containers}")
-                )
-            ),
-            "refuse_for_all": _refusal(networks),
+            **frames.chains,
             "leave": _LEAVE,
             "names_only": _NAMES_ONLY,
         },
@@ -109,9 +84,3 @@ def guard_table(
             "internal": NftSet("set", "type ifname", {name: "" for name, inside in bridges.items() if inside}),
         },
     )
-
-
-def _refusal(vnis: Iterable[int]) -> NftChain:
-    """Refuses frames by VNI, as other software may use the same port for its own VXLANs, with a number that a
-    network of the cluster has on other hosts."""
-    return NftChain((f"@th,96,24 {{ {', '.join(map(str, (names.VNI, *vnis)))} }} drop",))

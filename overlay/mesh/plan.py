@@ -23,6 +23,7 @@ from pyswarm.overlay.etcd.model import MAX_MESH_INDEX, EndpointEntry, OverlaySta
 from pyswarm.overlay.mesh import names
 from pyswarm.overlay.mesh.guard import guard_table
 from pyswarm.overlay.mesh.ruleset import mesh_table
+from pyswarm.overlay.transport.base import Transport
 from pyswarm.overlay.types.addresses import normal_addr, normal_host
 from pyswarm.overlay.types.mesh import (
     DelAddr,
@@ -42,15 +43,13 @@ from pyswarm.overlay.types.mesh import (
     SetSetting,
 )
 from pyswarm.overlay.types.network import (
-    CreateVxlan,
     DeleteLink,
     DelFdbSelf,
     DelNeighbour,
     PutFdbSelf,
     PutNeighbour,
-    SetLink,
+    TunnelDevice,
     Underlay,
-    VxlanParams,
 )
 
 _MAIN_TABLE = 254
@@ -64,7 +63,7 @@ class MeshHost(msgspec.Struct, frozen=True):
 
     node_id: str
     underlay: Underlay
-    port: int
+    transport: Transport
     egress_addrs: Mapping[str, str] = {}
     egress_subnets: tuple[str, ...] = ()
     attached: frozenset[int] = frozenset()
@@ -81,16 +80,16 @@ def desired_mesh(state: OverlayState, here: MeshHost) -> Mesh:
         here=here.underlay,
         attached=here.attached,
         networks=networks,
-        port=here.port,
+        transport=here.transport,
         closed=mesh.table is None,
     )
     return msgspec.structs.replace(mesh, guard=guard)
 
 
 def _published(state: OverlayState, here: MeshHost, members: list[str]) -> Mesh:
-    node_id, underlay = here.node_id, here.underlay
+    node_id = here.node_id
     services = {s.service_id: s for s in state.services.values() if s.ports and s.mesh_network_id}
-    peers = _peers(state, node_id, underlay)
+    peers = _peers(state, here)
     own = state.nodes[node_id].mesh_index if node_id in state.nodes else 0
     between = _between_hosts(own, peers, here)
     if not services:
@@ -111,7 +110,7 @@ def _published(state: OverlayState, here: MeshHost, members: list[str]) -> Mesh:
         inside=_disjoint([*(n.subnet for n in state.networks.values()), *here.egress_subnets]),
         targets=sorted(targets),
         egress_addrs={addr: way for addr, way in sorted(local.items()) if way},
-        mtu=underlay.overlay_mtu(),
+        mtu=here.transport.mtu(here.underlay),
     )
     if not own:
         return Mesh(table=table, publications=publications)
@@ -129,15 +128,11 @@ def _between_hosts(own: int, peers: Mapping[int, tuple[str, str]], here: MeshHos
     """Returns the device and the routes to the other hosts; nothing for a host without a number of its own."""
     if not own:
         return Mesh()
-    underlay = here.underlay
+    params, mtu = here.transport.params(names.VNI, here.underlay), here.transport.mtu(here.underlay)
+    device = TunnelDevice(names.DEVICE, params, mtu, names.ALIAS, names.mesh_mac(own))
     there = (MeshRoute(_MAIN_TABLE, names.mesh_addr(index), src=names.mesh_addr(own)) for index in peers)
     return Mesh(
-        link=MeshLink(
-            params=VxlanParams(names.VNI, underlay.addr, here.port, underlay.index),
-            mac=names.mesh_mac(own),
-            mtu=underlay.overlay_mtu(),
-            addr=names.mesh_addr(own),
-        ),
+        link=MeshLink(device, names.mesh_addr(own)),
         fdb={names.mesh_mac(index): host for index, (_, host) in peers.items()},
         neighbours={names.mesh_addr(index): names.mesh_mac(index) for index in peers},
         routes=frozenset(there),
@@ -161,15 +156,15 @@ def _disjoint(subnets: Iterable[str]) -> list[str]:
     return [str(subnet) for subnet in sorted(collapse_addresses(parsed))]
 
 
-def _peers(state: OverlayState, node_id: str, underlay: Underlay) -> dict[int, tuple[str, str]]:
-    """Returns the other hosts in the mesh: their number -> (node, underlay address). Two hosts with one number
+def _peers(state: OverlayState, here: MeshHost) -> dict[int, tuple[str, str]]:
+    """Returns the other hosts in the mesh: their number -> (node, destination). Two hosts with one number
     must not happen; if they do, every host chooses the same one."""
     peers: dict[int, tuple[str, str]] = {}
-    for node in sorted(state.nodes.values(), key=lambda n: n.node_id):
-        host = normal_host(node.underlay_addr, underlay.addr)
-        if node.node_id != node_id and host is not None and 1 <= node.mesh_index <= MAX_MESH_INDEX:
-            peers.setdefault(node.mesh_index, (node.node_id, host))
-    own = state.nodes.get(node_id)
+    hosts = here.transport.peers(state.nodes.values(), here.node_id, here.underlay.addr)
+    for node_id, host in sorted(hosts.items()):
+        if 1 <= (index := state.nodes[node_id].mesh_index) <= MAX_MESH_INDEX:
+            peers.setdefault(index, (node_id, host))
+    own = state.nodes.get(here.node_id)
     if own is not None:
         peers.pop(own.mesh_index, None)
     return peers
@@ -286,10 +281,10 @@ def _routes(peers: Iterable[int], remote: dict[str, int]) -> frozenset[MeshRoute
 # --- from the kernel's state to the desired one
 
 
-def plan_mesh(want: Mesh, have: KernelMesh) -> tuple[list[MeshOp], list[MeshOp]]:
+def plan_mesh(want: Mesh, have: KernelMesh, transport: Transport) -> tuple[list[MeshOp], list[MeshOp]]:
     """Returns the operations before the table of nftables is changed, and those after: a route exists before
     packets are forwarded to it, and is removed when none are any more."""
-    before, after, fresh = _plan_link(want, have)
+    before, after, fresh = _plan_link(want, have, transport)
     if fresh:
         settings = {(device, name): v for (device, name), v in have.settings.items() if device != names.DEVICE}
         have = KernelMesh(rules=have.rules, settings=settings)
@@ -334,26 +329,16 @@ def _plan_routes(want: frozenset[MeshRoute], have: frozenset[MeshRoute]) -> tupl
     return [PutRoute(route) for route in new], [DelRoute(r) for r in have - want if r.key not in replaced]
 
 
-def _plan_link(want: Mesh, have: KernelMesh) -> tuple[list[MeshOp], list[MeshOp], bool]:
+def _plan_link(want: Mesh, have: KernelMesh, transport: Transport) -> tuple[list[MeshOp], list[MeshOp], bool]:
     """Returns the operations on the device, before and after, and whether it is made anew, which removes its
     routes."""
     link = want.link
     if link is None:
         return [], [], False
-    addr = [PutAddr(names.DEVICE, link.addr)]
-    if have.link is None or have.link.params != link.params or have.link.mac != link.mac:
-        gone = [DeleteLink(names.DEVICE)] if have.link is not None else []
-        made = CreateVxlan(names.DEVICE, link.params, link.mtu, names.ALIAS, link.mac)
-        return [*gone, made, *addr, SetLink(names.DEVICE, up=True)], [], True
-    ops: list[MeshOp] = []
-    if link.addr not in have.addrs:
-        ops += addr
-    mtu = link.mtu if have.link.mtu != link.mtu else None
-    alias = names.ALIAS if have.link.alias != names.ALIAS else None
-    up = None if have.link.up else True
-    if mtu is not None or alias is not None or up is not None:
-        ops.append(SetLink(names.DEVICE, mtu=mtu, alias=alias, up=up))
-    return ops, [DelAddr(names.DEVICE, a) for a in sorted(have.addrs) if a != link.addr], False
+    create, finish = transport.plan_device(link.device, have.link)
+    addrs = frozenset() if create else have.addrs
+    put = [] if link.addr in addrs else [PutAddr(names.DEVICE, link.addr)]
+    return [*create, *put, *finish], [DelAddr(names.DEVICE, a) for a in sorted(addrs - {link.addr})], bool(create)
 
 
 def _plan_settings(want: Mesh, have: Mapping[tuple[str, str], str]) -> list[MeshOp]:

@@ -26,6 +26,7 @@ from pyswarm.overlay.mesh.plan import (
 )
 from pyswarm.overlay.mesh.stale import searches
 from pyswarm.overlay.mesh.table_reconciler import TableReconciler
+from pyswarm.overlay.transport.base import Transport
 from pyswarm.overlay.types.findings import MISSING, mesh_findings
 from pyswarm.overlay.types.mesh import Mesh, MeshOp, Publication, SetSetting
 from pyswarm.overlay.types.network import Entries, Underlay
@@ -52,11 +53,10 @@ class SeenHost(msgspec.Struct, frozen=True):
 class MeshReconciler:
     """Compares and repairs. Not thread-safe: one thread at a time."""
 
-    def __init__(self, node_id: str, underlay_addr: str, vxlan_port: int, mtu: int = 0) -> None:
+    def __init__(self, node_id: str, underlay_addr: str, transport: Transport) -> None:
         self._node_id = node_id
         self._underlay_addr = underlay_addr
-        self._port = vxlan_port
-        self._mtu = mtu
+        self._transport = transport
         self._applied: Mesh | None = None  # None: not known
         self._seen: SeenHost | None = None  # at the last look
         self._table = TableReconciler(names.NFT_TABLE)
@@ -91,7 +91,7 @@ class MeshReconciler:
         here = MeshHost(
             node_id=self._node_id,
             underlay=seen.underlay,
-            port=self._port,
+            transport=self._transport,
             egress_addrs={**known, **egress_addrs},
             egress_subnets=tuple(subnet for subnets in seen.egress.values() for subnet in subnets),
             attached=guarded | seen.attached,
@@ -110,7 +110,7 @@ class MeshReconciler:
         """Looks at this host anew to compare, or when the engine had not given a new bridge its address yet."""
         if compare or self._seen is None or not all(self._seen.egress.values()):
             with netlink(MeshNetlink) as kernel:
-                underlay = kernel.underlay(self._underlay_addr).narrowed(self._mtu)
+                underlay = kernel.underlay(self._underlay_addr)
                 self._seen = SeenHost(underlay, kernel.egress_subnets(), kernel.attached())
         return self._seen
 
@@ -149,7 +149,7 @@ class MeshReconciler:
         changed = self._guard.keep(want.guard) if closing else 0
         with netlink(MeshNetlink) as kernel:
             have = kernel.read_state()
-            before, after = plan_mesh(want, have)
+            before, after = plan_mesh(want, have, self._transport)
             kernel.apply(before)
             changed += self._table.keep(want.table)
             if not closing:

@@ -11,8 +11,8 @@ from pyswarm.overlay.types.network import (
     PutFdbSelf,
     PutNeighbour,
     SetLink,
+    TunnelDevice,
     VxlanLink,
-    VxlanParams,
 )
 from pyswarm.overlay.types.nftables import NftTable
 
@@ -75,9 +75,7 @@ class Publication(msgspec.Struct, frozen=True):
 class MeshLink(msgspec.Struct, frozen=True):
     """The mesh's device: ``addr`` is this host's address on it."""
 
-    params: VxlanParams
-    mac: str
-    mtu: int
+    device: TunnelDevice
     addr: str
 
 

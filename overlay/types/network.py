@@ -7,12 +7,6 @@ import re
 
 import msgspec
 
-VXLAN_OVERHEAD_BYTES = 50
-"""Outer IPv4, UDP and VXLAN headers and the inner Ethernet header."""
-
-VXLAN_OVERHEAD_V6_BYTES = 70
-"""The same over an IPv6 underlay."""
-
 ALIAS_PREFIX = "pyswarm:"
 """Each VXLAN device carries ``pyswarm:<network id>`` as its alias, by which it is recognized after a restart."""
 
@@ -66,25 +60,11 @@ def is_vxlan_device(name: str) -> bool:
 
 
 class Underlay(msgspec.Struct, frozen=True):
-    """How this host reaches the others. ``index`` is 0 when the address sits on no usable device (loopback)."""
+    """This host's data-path address and the device that has it. ``index`` is 0 for the loopback device."""
 
     addr: str
     index: int
     mtu: int
-
-    @property
-    def _overhead_bytes(self) -> int:
-        return VXLAN_OVERHEAD_V6_BYTES if ":" in self.addr else VXLAN_OVERHEAD_BYTES
-
-    def overlay_mtu(self) -> int:
-        """The largest frame payload that fits into one packet between hosts."""
-        return self.mtu - self._overhead_bytes
-
-    def narrowed(self, overlay_mtu: int) -> "Underlay":
-        """Returns the same with an ``overlay_mtu`` of at most so many bytes, as packets may meet a smaller limit
-        on their way than this host's device has. 0 means no other limit."""
-        mtu = min(self.mtu, overlay_mtu + self._overhead_bytes) if overlay_mtu else self.mtu
-        return msgspec.structs.replace(self, mtu=mtu)
 
 
 class VxlanParams(msgspec.Struct, frozen=True):
@@ -99,6 +79,16 @@ class VxlanParams(msgspec.Struct, frozen=True):
     #: can segment large packets inside a tunnel, but cannot checksum the outer ones as well, would leave the
     #: segmenting to the processor.
     udp_csum: bool = False
+
+
+class TunnelDevice(msgspec.Struct, frozen=True):
+    """The desired state of a device through which frames leave for other hosts."""
+
+    name: str
+    params: VxlanParams
+    mtu: int
+    alias: str
+    mac: str = ""  # any, when empty
 
 
 class PortFlags(msgspec.Struct, frozen=True):
@@ -293,6 +283,17 @@ class DelNeighbour(KernelOp, frozen=True, tag=True):
 LinkOp = DeleteLink | CreateBridge | CreateVxlan | SetLink | SetPortFlags | ClearBridgeNf
 EntryOp = PutFdbSelf | DelFdbSelf | PutFdbMaster | DelFdbMaster | PutNeighbour | DelNeighbour
 NetworkOp = LinkOp | EntryOp
+
+
+class ArpRequest(msgspec.Struct, frozen=True):
+    """An ARP request for ``addr``, sent to ``mac`` into ``bridge`` with ``asker``, the MAC of a container of this
+    host, as its sender. The answer arrives at ``port``."""
+
+    bridge: str
+    port: str
+    asker: str
+    mac: str
+    addr: str
 
 
 class EntryEvent(msgspec.Struct, frozen=True):

@@ -12,6 +12,7 @@ from pyswarm.overlay.etcd.model import (
     ServiceEntry,
 )
 from pyswarm.overlay.mesh.plan import MeshHost, desired_mesh
+from pyswarm.overlay.transport.vxlan import Vxlan
 from pyswarm.overlay.types.mesh import Mesh
 from pyswarm.overlay.types.network import Underlay
 
@@ -46,5 +47,5 @@ def state(*endpoints: EndpointEntry, nodes: int = 3, **ports: tuple[PublishedPor
 def desired(what: OverlayState, node: str = "n1", **egress_addrs: str) -> Mesh:
     """A task at 10.0.0.5 has the address 172.18.0.5 on the egress bridge by default."""
     ways = {e.endpoint_id: e.addr.replace("10.0.0.", "172.18.0.") for e in what.endpoints.values()}
-    here = MeshHost(node, UNDERLAY, 4789, {**ways, **egress_addrs}, ("172.18.0.1/16",))
+    here = MeshHost(node, UNDERLAY, Vxlan(), {**ways, **egress_addrs}, ("172.18.0.1/16",))
     return desired_mesh(what, here)

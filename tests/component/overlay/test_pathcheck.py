@@ -6,9 +6,9 @@ from prometheus_client import CollectorRegistry
 
 from pyswarm.overlay.checks.pathcheck import PathCheck
 from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, NodeEntry, OverlayState
-from pyswarm.overlay.linux.arp import ArpRequest
 from pyswarm.overlay.metrics import OverlayMetrics
-from pyswarm.overlay.types.network import LocalNetwork
+from pyswarm.overlay.transport.vxlan import Vxlan
+from pyswarm.overlay.types.network import ArpRequest, LocalNetwork
 
 NETS = [LocalNetwork(f"net{n}", f"app{n}", 4096 + n, f"10.0.{n}.0/24", f"10.0.{n}.1", 1450) for n in (1, 2)]
 
@@ -43,6 +43,7 @@ async def test_regular_probes_ask_tasks_and_checks_ask_all_containers() -> None:
     check = PathCheck(
         node_id="n1",
         underlay_addr="192.0.2.1",
+        transport=Vxlan(),
         metrics=OverlayMetrics(metrics),
         state=lambda: known,
         attached=lambda: NETS,

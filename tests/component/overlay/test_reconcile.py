@@ -10,6 +10,7 @@ from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, NodeEntry, O
 from pyswarm.overlay.forwarding import reconcile
 from pyswarm.overlay.forwarding.reconcile import Reconciler
 from pyswarm.overlay.linux.networks import Devices
+from pyswarm.overlay.transport.vxlan import Vxlan
 from pyswarm.overlay.types.network import KernelNetwork, LocalNetwork, NetworkOp, Underlay
 
 NETWORK = LocalNetwork("n", "app", 4097, "10.0.0.0/24", "10.0.0.1", 1450)
@@ -72,7 +73,7 @@ def state(tasks: int) -> OverlayState:
 
 
 def test_the_kernel_is_looked_at_when_it_refuses_an_entry(kernel: Kernel) -> None:
-    reconciler = Reconciler("h1", "192.0.2.1", 4789)
+    reconciler = Reconciler("h1", "192.0.2.1", Vxlan())
     assert not reconciler.run(state(1), [NETWORK]).failures
     looks = kernel.looks
     assert reconciler.follow(state(2), [NETWORK]).operations

@@ -3,6 +3,7 @@
 from pyswarm.overlay.mesh.guard import guard_table
 from pyswarm.overlay.mesh.iptables import leaving_masqueraded
 from pyswarm.overlay.mesh.masquerade import stand_in
+from pyswarm.overlay.transport.vxlan import Vxlan
 from pyswarm.overlay.types.network import Underlay
 from pyswarm.overlay.types.nftables import NftTable
 
@@ -10,7 +11,13 @@ from pyswarm.overlay.types.nftables import NftTable
 def guard(**given: object) -> NftTable:
     """The guard of the first of two hosts, which has one of two networks."""
     members = ("192.0.2.1", "192.0.2.2")
-    rest = {"attached": (4096,), "networks": {4096: False, 4097: False}, "port": 4789, "closed": False, **given}
+    rest = {
+        "attached": (4096,),
+        "networks": {4096: False, 4097: False},
+        "transport": Vxlan(),
+        "closed": False,
+        **given,
+    }
     return guard_table(members=members, here=Underlay("192.0.2.1", 2, 1500), **rest)  # type: ignore[arg-type]
 
 

@@ -138,7 +138,11 @@ def test_a_task_more_or_less_changes_little_however_many_there_are(count: int) -
 def test_replies_are_routed_by_the_number_of_the_entry_host() -> None:
     mesh = desired(state(endpoint(2, 1)), "n1")
     assert mesh.link is not None
-    assert (mesh.link.addr, mesh.link.mac, mesh.link.mtu) == ("169.254.224.1", "0e:fe:00:00:00:01", 1450)
+    assert (mesh.link.addr, mesh.link.device.mac, mesh.link.device.mtu) == (
+        "169.254.224.1",
+        "0e:fe:00:00:00:01",
+        1450,
+    )
     assert mesh.fdb == {"0e:fe:00:00:00:02": "192.0.2.2", "0e:fe:00:00:00:03": "192.0.2.3"}
     assert mesh.table is not None
     assert mesh.table.sets["origins"].elements == {"0e:fe:00:00:00:02": "0x1002", "0e:fe:00:00:00:03": "0x1003"}

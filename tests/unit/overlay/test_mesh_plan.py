@@ -10,6 +10,7 @@ from pyswarm.common.types import Finding
 from pyswarm.overlay.etcd.model import PublishedPort
 from pyswarm.overlay.mesh import names
 from pyswarm.overlay.mesh.plan import only_tasks_differ, plan_mesh, plan_tasks
+from pyswarm.overlay.transport.vxlan import Vxlan
 from pyswarm.overlay.types.findings import mesh_findings
 from pyswarm.overlay.types.mesh import (
     DelAddr,
@@ -88,7 +89,7 @@ def apply(have: KernelMesh, ops: list[MeshOp]) -> KernelMesh:
 
 
 def settled(want: Mesh, have: KernelMesh) -> KernelMesh:
-    before, after = plan_mesh(want, have)
+    before, after = plan_mesh(want, have, Vxlan())
     return apply(apply(have, before), after)
 
 
@@ -156,14 +157,18 @@ meshes = st.just(Mesh()) | st.builds(
 @settings(max_examples=200)
 def test_any_kernel_reaches_the_desired_mesh_once(want: Mesh, have: KernelMesh) -> None:
     done = settled(want, have)
-    assert plan_mesh(want, done) == ([], []), "a second look finds nothing to do"
+    assert plan_mesh(want, done, Vxlan()) == ([], []), "a second look finds nothing to do"
     assert frozenset(done.rules) == want.rules
     assert len(done.rules) == len(want.rules)
     assert frozenset(done.routes) == want.routes
     assert (done.link is None) == (want.link is None)
     if want.link is not None and done.link is not None:
         assert (done.fdb, done.neighbours, done.addrs) == (want.fdb, want.neighbours, {want.link.addr})
-        assert (done.link.mac, done.link.params, done.link.up) == (want.link.mac, want.link.params, True)
+        assert (done.link.mac, done.link.params, done.link.up) == (
+            want.link.device.mac,
+            want.link.device.params,
+            True,
+        )
     assert done.settings["pswgw", "route_localnet"] == ("0" if want.table is None else "1")
 
 
@@ -172,18 +177,18 @@ def test_a_change_of_tasks_alone_needs_no_look_at_the_kernel(known: Mesh, want: 
     have = settled(known, KernelMesh(settings=ENGINE))
     if only_tasks_differ(known, want):
         planned = plan_tasks(want, known, have.settings)
-        assert [set(ops) for ops in planned] == [set(ops) for ops in plan_mesh(want, have)]
+        assert [set(ops) for ops in planned] == [set(ops) for ops in plan_mesh(want, have, Vxlan())]
     else:
         assert (known.guard, known.fdb) != (want.guard, want.fdb)
 
 
 def test_a_route_exists_before_it_is_used_and_is_removed_after() -> None:
     want = desired(state(endpoint(2, 2)))
-    before, after = plan_mesh(want, KernelMesh(settings=ENGINE))
+    before, after = plan_mesh(want, KernelMesh(settings=ENGINE), Vxlan())
     assert after == []
     kinds = [type(op) for op in before]
     assert kinds.index(CreateVxlan) < kinds.index(PutRoute) < kinds.index(PutRule)
-    before, after = plan_mesh(Mesh(), settled(want, KernelMesh(settings=ENGINE)))
+    before, after = plan_mesh(Mesh(), settled(want, KernelMesh(settings=ENGINE)), Vxlan())
     assert {type(op) for op in before} == {SetSetting}
     assert {DelRule, DelRoute, DeleteLink} == {type(op) for op in after}
 
@@ -194,7 +199,7 @@ def test_a_host_with_an_egress_bridge_forwards_packets(published: tuple[Publishe
     want = desired(state(endpoint(2, 1), web=published))
     have = settled(want, KernelMesh(settings=ENGINE))
     off = apply(have, [SetSetting("all", "forwarding", "0")])
-    before, after = plan_mesh(want, off)
+    before, after = plan_mesh(want, off, Vxlan())
     assert (before, after) == ([SetSetting("all", "forwarding", "1")], [])
     assert mesh_findings(before, off) == [Finding("setting", "wrong", "net.ipv4.conf.all.forwarding was 0")]
     # The host's owner has allowed forwarding for some devices only.
@@ -215,4 +220,4 @@ def test_a_device_made_anew_has_its_settings_at_once() -> None:
     have = settled(want, KernelMesh(settings=ENGINE))
     assert have.link is not None
     other = replace(have, link=replace(have.link, mac="0e:fe:00:00:00:09"))
-    assert plan_mesh(want, settled(want, other)) == ([], [])
+    assert plan_mesh(want, settled(want, other), Vxlan()) == ([], [])

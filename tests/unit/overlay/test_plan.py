@@ -21,6 +21,7 @@ from pyswarm.overlay.forwarding.plan import (
     repairs_among,
     stray_devices,
 )
+from pyswarm.overlay.transport.vxlan import Vxlan
 from pyswarm.overlay.types.network import (
     NF_TABLES,
     BridgeLink,
@@ -80,7 +81,7 @@ def state(
 def desired(
     what: OverlayState | None, network: LocalNetwork = NET, underlay: Underlay = UNDERLAY
 ) -> DesiredNetwork:
-    return desired_networks(what, [network], "n1", underlay, 4789)[0]
+    return desired_networks(what, [network], "n1", underlay, Vxlan())[0]
 
 
 # --- a model of the kernel ---
@@ -240,10 +241,10 @@ def test_the_plan_reaches_the_desired_state_and_changes_nothing_else(
     want = desired(what)
     before = copy.deepcopy(kernel)
 
-    kernel.apply(plan_network(want, kernel.network(5)))
+    kernel.apply(plan_network(want, kernel.network(5), Vxlan()))
 
     have = kernel.network(5)
-    assert plan_network(want, have) == []
+    assert plan_network(want, have, Vxlan()) == []
     assert want.entries is not None
     assert have.fdb_self == want.entries.fdb
     assert have.fdb_master == dict.fromkeys(want.entries.fdb, True)
@@ -268,13 +269,13 @@ def test_the_plan_reaches_the_desired_state_and_changes_nothing_else(
 @given(states, states)
 def test_a_new_state_is_followed_without_a_look_at_the_kernel(first: OverlayState, second: OverlayState) -> None:
     kernel = ModelKernel(bridges={"pswb5": BridgeLink("pswb5", 10, True)})
-    kernel.apply(plan_network(desired(first), kernel.network(5)))
+    kernel.apply(plan_network(desired(first), kernel.network(5), Vxlan()))
 
-    changes = plan_changes(desired(first), desired(second))
+    changes = plan_changes(desired(first), desired(second), Vxlan())
 
     assert changes is not None
     kernel.apply(changes)
-    assert plan_network(desired(second), kernel.network(5)) == []
+    assert plan_network(desired(second), kernel.network(5), Vxlan()) == []
 
 
 @pytest.mark.parametrize(
@@ -290,7 +291,7 @@ def test_a_new_state_is_followed_without_a_look_at_the_kernel(first: OverlayStat
 def test_more_than_a_change_of_entries_needs_a_look_at_the_kernel(
     before: DesiredNetwork, want: DesiredNetwork
 ) -> None:
-    assert plan_changes(before, want) is None
+    assert plan_changes(before, want, Vxlan()) is None
 
 
 @settings(max_examples=50, deadline=None)
@@ -299,10 +300,10 @@ def test_an_unknown_network_keeps_its_entries(kernel: ModelKernel, what: Overlay
     before = kernel.network(5)
     want = desired(what)
 
-    kernel.apply(plan_network(want, kernel.network(5)))
+    kernel.apply(plan_network(want, kernel.network(5), Vxlan()))
 
     have = kernel.network(5)
-    assert plan_network(want, have) == []
+    assert plan_network(want, have, Vxlan()) == []
     assert have.neighbours == before.neighbours
     assert {m: d for m, d in before.fdb_self.items() if not d.startswith("?")}.items() <= have.fdb_self.items()
 
@@ -312,7 +313,7 @@ def test_an_unknown_network_keeps_its_entries(kernel: ModelKernel, what: Overlay
 def test_removing_a_network_removes_all_that_pyswarm_made_and_nothing_else(
     kernel: ModelKernel, what: OverlayState
 ) -> None:
-    kernel.apply(plan_network(desired(what), kernel.network(5)))
+    kernel.apply(plan_network(desired(what), kernel.network(5), Vxlan()))
     kernel.apply(plan_removal(5, kernel.network(5)))
 
     assert "pswv5" not in kernel.vxlans
@@ -381,7 +382,7 @@ def test_mtu_follows_the_underlay() -> None:
 def test_only_changes_from_outside_are_counted_as_repairs() -> None:
     first = desired(state(endpoint("a", 2, "n2"), endpoint("b", 3, "n2")))
     kernel = ModelKernel(bridges={"pswb5": BridgeLink("pswb5", 10, True)})
-    made = plan_network(first, kernel.network(5))
+    made = plan_network(first, kernel.network(5), Vxlan())
     assert len(repairs_among(made, None, first)) == 0
     kernel.apply(made)
 
@@ -389,12 +390,12 @@ def test_only_changes_from_outside_are_counted_as_repairs() -> None:
     del kernel.neighbours["pswb5"]["10.50.0.3"]  # not a repair: it had to be removed anyway
     del kernel.neighbours["pswb5"]["10.50.0.2"]
     kernel.fdb_self["pswv5"]["02:99:00:00:00:01"] = "10.0.0.1"
-    ops = plan_network(moved, kernel.network(5))
+    ops = plan_network(moved, kernel.network(5), Vxlan())
     assert len(repairs_among(ops, first, moved)) == 2
     kernel.apply(ops)
 
     kernel.apply([DeleteLink("pswv5")])
-    assert len(repairs_among(plan_network(moved, kernel.network(5)), moved, moved)) == 1
+    assert len(repairs_among(plan_network(moved, kernel.network(5), Vxlan()), moved, moved)) == 1
 
 
 def test_only_devices_with_pyswarms_name_and_mark_are_strays() -> None:
@@ -447,7 +448,7 @@ def test_a_swarm_with_more_tasks_than_are_cached_does_not_pay_much_for_it() -> N
         ]
         now = state(*tasks, networks=(large,))
         began_s = time.thread_time()
-        (network,) = desired_networks(now, [large], "n1", UNDERLAY, 4789)
+        (network,) = desired_networks(now, [large], "n1", UNDERLAY, Vxlan())
         assert network.entries is not None
         assert len(network.entries.neighbours) == len(tasks)
         return time.thread_time() - began_s

@@ -1,0 +1,17 @@
+"""Describes this host's data path to callers that run no overlay, such as ``swarm init`` and ``doctor``."""
+
+from pyswarm.overlay.linux.linkchanges import netlink
+from pyswarm.overlay.linux.networks import Kernel
+from pyswarm.overlay.transport.vxlan import Vxlan
+
+
+def overlay_mtu(data_path_addr: str, at_most: int = 0) -> int:
+    """Returns the largest packet of a container that fits into one from this address to other hosts. ``at_most``
+    is a further limit, unless it is 0. Blocking; raises OverlayError."""
+    with netlink(Kernel) as kernel:
+        return Vxlan(max_mtu=at_most).mtu(kernel.underlay(data_path_addr))
+
+
+def overhead_bytes(data_path_addr: str) -> int:
+    """Returns how much larger a container's packet is when it leaves from this address."""
+    return Vxlan().overhead_bytes(data_path_addr)
