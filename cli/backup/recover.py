@@ -22,7 +22,7 @@ from pyswarm.cli.shared.units import ago
 def recover(client: Client, lost: tuple[str, ...], node: str, force: bool, detach: bool) -> None:
     """Remove lost nodes, and restore their volumes from the newest backups.
 
-    Without LOST-NODE, all nodes that are not ready count as lost. Their services start on the restored volumes.
+    Without LOST-NODE, all nodes that are down count as lost. Their services start on the restored volumes.
     What was written after a volume's backup is lost.
     """
     query = [("node", node), *(("lost", ref) for ref in lost)]
@@ -51,7 +51,7 @@ def recover(client: Client, lost: tuple[str, ...], node: str, force: bool, detac
 
 def _show(plan: dict[str, Any]) -> None:
     if removed := [f"{node['Hostname']} ({node['ID'][:12]})" for node in plan["Nodes"] if not node["Removed"]]:
-        emit(f"These nodes are not ready, and will be removed from the swarm: {', '.join(removed)}")
+        emit(f"These nodes are down, and will be removed from the swarm: {', '.join(removed)}")
     if not plan["Volumes"]:
         return
     now = datetime.now(UTC)

@@ -1,7 +1,7 @@
 """Decides from which backup, and on which node, each volume of a lost node is restored. Pure."""
 
 from collections import Counter
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
 from pyswarm.common.text import excerpt
@@ -20,14 +20,15 @@ from pyswarm.manager.volumes.stranded import hostname_of
 
 def plan_recovery(view: View, refs: Sequence[str] = (), target_ref: str = "") -> RecoveryPlan:
     """The plan for the lost nodes that ``refs`` name by ID or host name, or for all. A slot's volumes go to one
-    node: ``target_ref``, the one with the lost host's name, or the one with the fewest volumes."""
+    node: ``target_ref``, the one with the lost host's name, or the one with the fewest volumes. Raises
+    FailedPrecondition if a failover would lose less."""
     lost = _lost_nodes(view)
     chosen = [node for node in lost if not refs or node.id in refs or node.hostname in refs]
     for ref in refs:
         if not any(ref in (node.id, node.hostname) for node in chosen):
-            raise NotFound(f"{excerpt(ref)} is not a lost node: only one that is not ready can be recovered")
+            raise NotFound(f"{excerpt(ref)} is not a lost node: only one that is down can be recovered")
     ready = [node for node in view.nodes.values() if node.status.state is NodeState.READY]
-    planner = _Planner(view, [_named(ready, target_ref)] if target_ref else ready, {node.id for node in ready})
+    planner = _Planner(view, [_named(ready, target_ref)] if target_ref else ready)
     chosen_ids = {node.id for node in chosen}
     restores: dict[str, PlannedRestore] = {}
     for volume in sorted(view.volumes.values(), key=lambda volume: (volume.spec.name, volume.node_id)):
@@ -37,7 +38,8 @@ def plan_recovery(view: View, refs: Sequence[str] = (), target_ref: str = "") ->
 
 
 def _lost_nodes(view: View) -> list[LostNode]:
-    away = (node for node in view.nodes.values() if node.status.state is not NodeState.READY)
+    # A node whose daemon restarts, or whose engine is stopped, still has its data.
+    away = (node for node in view.nodes.values() if node.status.is_away)
     lost = {node.id: LostNode(id=node.id, hostname=node.description.hostname) for node in away}
     for volume in view.volumes.values():
         if volume.removed_node is not None:
@@ -59,10 +61,10 @@ def _named(ready: Sequence[Node], ref: str) -> Node:
 class _Planner:
     """Remembers what it has placed."""
 
-    def __init__(self, view: View, targets: Sequence[Node], ready_ids: Collection[str]) -> None:
+    def __init__(self, view: View, targets: Sequence[Node]) -> None:
         self._view = view
         self._targets = targets
-        self._ready_ids = ready_ids
+        self._present_ids = {node.id for node in view.nodes.values() if not node.status.is_away}
         self._backups = records.by_volume(records.listed(view))
         self._taken = {volume.id for volume in view.volumes.values()}
         self._load = Counter(volume.node_id for volume in view.volumes.values())
@@ -73,9 +75,10 @@ class _Planner:
 
     def plan(self, together: Sequence[Volume]) -> Iterator[PlannedRestore]:
         """Plans for the lost ones among volumes that have to be on one node."""
-        lost = [volume for volume in together if volume.node_id not in self._ready_ids]
+        lost = [volume for volume in together if volume.node_id not in self._present_ids]
         for volume in lost:
             name = f"{hostname_of(self._view, volume)}/{volume.spec.name}"
+            self._refuse_newer_standby(volume, name)
             try:
                 self._require_waiting(volume)
                 backup = self._newest_backup(volume)
@@ -96,22 +99,40 @@ class _Planner:
                 hostname=node.description.hostname,
             )
 
+    def _refuse_newer_standby(self, volume: Volume, name: str) -> None:
+        """The restored volume would replace the standby, and with it the only copy of the later writes."""
+        copied_at, node_id = volume.replication.copied_at, volume.replication.standby_node_id
+        if not volume.settings.standby or copied_at is None or node_id not in self._present_ids:
+            return
+        if all(backup.started_at < copied_at for backup in self._reachable_backups(volume)):
+            raise FailedPrecondition(
+                f"volume {name} has a standby that is newer than any backup: run 'pyswarm volume failover {name}' "
+                f"first, or give the standby up with 'pyswarm volume update {name} --standby 0'"
+            )
+
     def _require_waiting(self, volume: Volume) -> None:
         """Other operations on a lost volume cannot succeed, and are interrupted."""
         running = running_on(self._view, volume.id)
         if running is not None and running.spec.kind == records.RESTORE:
             require_idle(self._view, volume.id)
 
-    def _newest_backup(self, volume: Volume) -> Backup:
-        backups = self._backups.get(volume.uid, [])
+    def _reachable_backups(self, volume: Volume) -> list[Backup]:
         stores = {store.name for store in stores_of(self._view).stores}
-        for backup in reversed(backups):
-            if backup.repository.store in stores or backup.repository.node_id in self._ready_ids:
-                return backup
-        raise FailedPrecondition("its backups are on nodes that are not ready" if backups else "it has no backup")
+        return [
+            backup
+            for backup in self._backups.get(volume.uid, ())
+            if backup.repository.store in stores or backup.repository.node_id in self._present_ids
+        ]
+
+    def _newest_backup(self, volume: Volume) -> Backup:
+        if backups := self._reachable_backups(volume):
+            return backups[-1]
+        raise FailedPrecondition(
+            "its backups are on nodes that are down" if volume.uid in self._backups else "it has no backup"
+        )
 
     def _target(self, together: Sequence[Volume], lost: Sequence[Volume]) -> Node:
-        placed_on = {volume.node_id for volume in together if volume.node_id in self._ready_ids}
+        placed_on = {volume.node_id for volume in together if volume.node_id in self._present_ids}
         hostname = hostname_of(self._view, lost[0])
         candidates = sorted(
             (node for node in self._targets if not placed_on or node.id in placed_on),

@@ -46,4 +46,12 @@ MUTANTS: tuple[Mutant, ...] = (
         "if any(False and",
         "component/manager/backups/test_backup_operations.py::test_a_node_cannot_pass_off_an_earlier_backup_as_a_new_one",
     ),
+    safeguard(
+        "standby-replaced-by-backup",
+        "a recovery does not replace a standby with an older backup",
+        "manager/recovery/placement.py",
+        "            self._refuse_newer_standby(volume, name)\n",
+        "",
+        "unit/manager/backupstores/test_recovery.py::test_a_backup_does_not_replace_a_newer_standby",
+    ),
 )

@@ -3,10 +3,11 @@
 from datetime import timedelta
 
 import pytest
+from msgspec.structs import replace
 from support.state_objects import add, service
 from support.store import local_store
 
-from pyswarm.common.errors import NotFound
+from pyswarm.common.errors import FailedPrecondition, NotFound
 from pyswarm.common.node_formats import with_format
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import (
@@ -22,6 +23,8 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.backup import Backup, BackupSpec, Snapshot
 from pyswarm.common.types.backup_store import BackupStore, BackupStores, Repository
+from pyswarm.common.types.replication import Replication
+from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.manager.recovery.placement import plan_recovery
 from pyswarm.manager.state import Stored, View
 from pyswarm.manager.volumes.mounts import volume_id
@@ -101,5 +104,34 @@ async def test_a_volume_without_a_backup_is_named() -> None:
     )
     assert outcome(view) == {
         "h2/data": "it has no backup",
-        "h3/data": "its backups are on nodes that are not ready",
+        "h3/data": "its backups are on nodes that are down",
     }
+
+
+@pytest.mark.parametrize(
+    "status",
+    [
+        NodeStatus(state=NodeState.DISCONNECTED),
+        NodeStatus(state=NodeState.UNKNOWN),
+        NodeStatus(state=NodeState.DOWN, engineless=True),
+    ],
+    ids=["restarting", "joining", "without an engine"],
+)
+async def test_a_node_that_is_only_not_ready_keeps_its_volumes_and_backups(status: NodeStatus) -> None:
+    volumes = volume("old2", "data"), volume("b", "wal", 2)
+    backups = backup("data1", 1), backup("data1", 2, node_id="b"), backup("wal2")
+    view = await swarm(node("a", "a"), replace(node("b", "b"), status=status), *volumes, *backups)
+    assert [lost.hostname for lost in plan_recovery(view).nodes] == ["h2", "h3"]
+    assert outcome(view) == {"h2/data": "data1-day2 on a"}
+
+
+async def test_a_backup_does_not_replace_a_newer_standby() -> None:
+    async def with_standby(node_id: str, backup_day: int) -> View:
+        copied = Replication(standby_node_id=node_id, copied_at=EPOCH + timedelta(days=2))
+        data = replace(volume("old2", "data"), settings=VolumeSettings(standby=1), replication=copied)
+        return await swarm(node("a", "a"), data, backup("data1", backup_day))
+
+    with pytest.raises(FailedPrecondition, match="run 'pyswarm volume failover h2/data' first"):
+        outcome(await with_standby("a", 1))
+    assert outcome(await with_standby("a", 3)) == {"h2/data": "data1-day3 on a"}
+    assert outcome(await with_standby("old3", 1)) == {"h2/data": "data1-day1 on a"}
