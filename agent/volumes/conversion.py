@@ -62,6 +62,8 @@ class Conversions:
             if "No space left" in str(exc):
                 raise _too_small(order, total) from exc
             raise
+        # After a power cut the next step is repeated, not this one.
+        await copies.flush(target)
         return b""
 
     async def _switch(self, job: Job) -> bytes:

@@ -1,6 +1,7 @@
 """The jobs that give a plain volume a size, on a real engine and with rsync."""
 
 import itertools
+import mmap
 import os
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -71,6 +72,14 @@ async def test_files_stay_as_they_are_although_each_step_is_repeated(host: Host)
     assert (file.read_text(), os.getxattr(file, "user.note"), file.stat().st_nlink) == ("kept", b"x", 2)
     assert file.parent.stat().st_uid == 70
     assert not (host.plain / "file").exists()
+
+
+async def test_the_copy_is_on_the_disk_before_the_switch_begins(host: Host) -> None:
+    content = os.urandom(64)
+    (host.plain / "file").write_bytes(content)
+    assert await host.do("prepare", "copy") == ""
+    with host.volumes.store.paths("data").image.open("r+b") as file, mmap.mmap(file.fileno(), 0) as image:
+        assert image.find(content) >= 0
 
 
 async def test_a_size_below_what_is_used_leaves_the_plain_volume(host: Host) -> None:

@@ -54,4 +54,12 @@ MUTANTS: tuple[Mutant, ...] = (
         "            pass\n",
         "unit/manager/access/test_volume_allowance.py::test_all_volumes_that_a_service_may_get_count",
     ),
+    safeguard(
+        "conversion-unflushed",
+        "a plain volume is removed only once its copy is on the disk",
+        "agent/volumes/conversion.py",
+        "        await copies.flush(target)\n",
+        "",
+        "integration/test_volume_conversion.py::test_the_copy_is_on_the_disk_before_the_switch_begins",
+    ),
 )
