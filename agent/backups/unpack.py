@@ -22,7 +22,7 @@ _MAX_MEMORY_BYTES = 512 * 1024 * 1024
 _READ_BYTES = 64 * 1024
 _XATTR = "SCHILY.xattr."
 #: These belong to the host that had the files, and other file systems refuse them.
-_HOST_XATTRS = ("btrfs.", "security.selinux")
+_HOST_XATTRS = ("btrfs.", "security.selinux", "com.apple.")
 
 
 class _Input:
@@ -73,11 +73,17 @@ def _unpack() -> None:
                 parents.append((path, member))
             elif not member.islnk():
                 _set_attributes(path, member)
+        continues = False
+        while rest := cast(IO[bytes], archive.fileobj).read(_READ_BYTES):
+            continues = continues or any(rest)
     while parents:
         _set_attributes(*parents.pop())
-    while source.read(_READ_BYTES):
-        pass
     source.checksum.verify()
+    # A header that was overwritten with zeros looks like the end.
+    if continues and not source.checksum.has_trailer:
+        raise InvalidArgument(
+            f"the archive has more data after its end at byte {archive.offset}: it is corrupt or concatenated"
+        )
 
 
 def _path(name: str) -> PurePosixPath:

@@ -88,14 +88,23 @@ async def test_a_flipped_bit_is_noticed(archive: bytes, target: Path, offset: in
         (_crafted(("link", tarfile.LNKTYPE, "/outside")), 'path outside the volume: "/outside"'),
         (_crafted(("disk", tarfile.BLKTYPE, "")), 'a device or another special file: "disk"'),
         (_crafted(("a", tarfile.REGTYPE, ""), ("b", tarfile.REGTYPE, ""))[:512], "truncated"),
+        (bytes(512) + _crafted(("a", tarfile.REGTYPE, "")), "more data after its end at byte 0"),
+        (_crafted(("a", tarfile.REGTYPE, "")) * 2, "more data after its end at byte 512"),
         (b"SELECT 1;\n" * 100, "not a tar archive"),
         (b"", "not a tar archive"),
     ],
-    ids=["parent", "absolute", "hard link", "device", "no end", "text", "empty"],
+    ids=["parent", "absolute", "hard link", "device", "no end", "zeroed header", "joined", "text", "empty"],
 )
 async def test_bad_archives_of_other_programs_are_refused(target: Path, data: bytes, message: str) -> None:
     with pytest.raises(ProgramFailed, match=message):
         await unpack(_pieces(data), target)
+
+
+async def test_the_xattrs_of_macos_are_left_out(target: Path) -> None:
+    member = tarfile.TarInfo("file")
+    member.pax_headers = {"SCHILY.xattr.com.apple.provenance": "1", "SCHILY.xattr.user.note": "2"}
+    await unpack(_pieces(member.tobuf() + bytes(1024)), target)
+    assert os.listxattr(target / "file") == ["user.note"]
 
 
 async def test_a_link_does_not_lead_out_of_the_volume(target: Path, tmp_path: Path) -> None:
