@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+import subprocess
 import time
 from pathlib import Path
 from typing import Any
@@ -9,7 +10,7 @@ from typing import Any
 from support.pki import Pki
 
 from pyswarm.common.security.tls import manager_name
-from pyswarm.overlay.etcd.server import EtcdServerConfig, EtcdTLSFiles, etcd_argv
+from pyswarm.overlay.etcd.server import EtcdServerConfig, EtcdTLSFiles, etcd_argv, release_of
 from storebench.child import BenchProcess
 
 MEMBERS = 3
@@ -93,6 +94,7 @@ class Etcd:
             members.append((identities.save(home / "certs"), home, free_port(), free_port()))
         self.addrs = [f"{HOST}:{client_port}" for _, _, client_port, _ in members]
         initial = ",".join(f"{node_id}=https://{HOST}:{peer_port}" for node_id, _, _, peer_port in members)
+        version = subprocess.run(["etcd", "--version"], capture_output=True, text=True, check=True).stdout
         self._commands = [
             [
                 *etcd_argv(
@@ -107,7 +109,8 @@ class Etcd:
                         token="benchmark",  # noqa: S106 - a name, no secret
                         client_port=client_port,
                         peer_port=peer_port,
-                    )
+                    ),
+                    release_of(version),
                 ),
                 *_ETCD_DEFAULTS,
             ]
