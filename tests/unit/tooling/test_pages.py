@@ -22,7 +22,7 @@ _PATH = re.compile(rf"`((?:{_FOLDERS})/[\w./-]*)`")
 _METRIC = re.compile(r"\bpyswarm_[a-z_]+")
 #: Pages name tests by a part of their names, with an ellipsis for the rest, and their files as below `tests/`.
 _TEST = re.compile(r"`(?:…(\w+)|(\w+)…)`")
-_TEST_FILE = re.compile(r"\b(?:unit|component|integration|e2e|sim)/test_\w+\.py")
+_TEST_FILE = re.compile(r"\b(?:unit|component|integration|e2e|sim)/(?:\w+/)*test_\w+\.py")
 
 pages = pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 
