@@ -226,37 +226,37 @@ class _Option(NamedTuple):
 
 
 _OPTIONS = (
-    _Option("data-dir", "FOLDER", _text, "state that survives a reboot"),
-    _Option("run-dir", "FOLDER", _text, "sockets and pid files"),
-    _Option("volume-dir", "FOLDER", _text,
-            "volumes with a size, and backups; the data directory's path with -volumes added, if not given"),
+    _Option("data-dir", "DIR", _text, "directory for persistent state"),
+    _Option("run-dir", "DIR", _text, "directory for sockets and PID files"),
+    _Option("volume-dir", "DIR", _text,
+            "directory for volumes with a size and for backups [the data directory's path plus -volumes]"),
     _Option("volume-min-free", "BYTES", _size,
-            "space that they leave free on their disk; a tenth of it, from 1G to 10G, if not given"),
-    _Option("engine", "URL", _text, "the Docker Engine"),
+            "space to keep free on the disk of --volume-dir [10% of the disk, from 1G to 10G]"),
+    _Option("engine", "URL", _text, "address of the Docker Engine"),
     _Option("engine-timeout", "SECONDS", _seconds,
             "how long the engine may be down before this host's tasks are rescheduled", number=True),
     _Option("log-level", "LEVEL", _level,
-            f"{', '.join(_LOG_LEVELS[:-1])} or {_LOG_LEVELS[-1]}; info, and on a terminal warning, if not given"),
-    _Option("metrics-addr", "HOST:PORT", _endpoint, "where Prometheus finds /metrics; empty for none"),
-    _Option("metrics-token-file", "FILE", _text, "a file with the token that Prometheus has to send"),
+            f"{', '.join(_LOG_LEVELS[:-1])} or {_LOG_LEVELS[-1]}; on a terminal, the default is warning"),
+    _Option("metrics-addr", "HOST:PORT", _endpoint, "address that serves /metrics; empty to disable"),
+    _Option("metrics-token-file", "FILE", _text, "file with the bearer token that /metrics requires"),
     _Option("socket-group", "GROUP", _group,
-            "who may use the API on this host besides root; empty for nobody"),
+            "group that may use the API socket; empty for root only"),
     _Option("api-addr", "HOST:PORT", _endpoint,
-            "also serve Docker's API here, to the swarm's users or, with tlscacert, to whoever it certified"),
-    _Option("tlscacert", "FILE", _text, "a CA of yours that signs the certificates of clients"),
-    _Option("tlscert", "FILE", _text, "the certificate that the API shows to clients"),
-    _Option("tlskey", "FILE", _text, "the key of that certificate"),
+            "also serve the API over TLS here, to the swarm's users or to clients signed by --tlscacert"),
+    _Option("tlscacert", "FILE", _text, "trust client certificates signed by this CA"),
+    _Option("tlscert", "FILE", _text, "server certificate of the API"),
+    _Option("tlskey", "FILE", _text, "private key of --tlscert"),
     _Option("mtu", "BYTES", _number(MIN_MTU, MAX_MTU, "a number"),
-            "largest packet of containers on the swarm's networks, if the path between hosts allows less than "
+            "MTU of containers on the swarm's networks; set it if the path between hosts has a smaller MTU than "
             "this host's interface", number=True),
     _Option("dns", "ADDR", _name_server,
-            "name server for names outside the swarm, in place of this host's own; can be given again",
+            "DNS server for names outside the swarm, instead of the host's; can be repeated",
             many=True),
-    _Option("advertise-addr", "ADDR", _address_or_interface, "the default of 'swarm init' and 'swarm join'"),
-    _Option("listen-addr", "ADDR", _address_or_interface, "the default of 'swarm init' and 'swarm join'"),
-    _Option("default-addr-pool", "CIDR", _pool, "the default of 'swarm init'; can be given again", many=True),
+    _Option("advertise-addr", "ADDR", _address_or_interface, "default for 'swarm init' and 'swarm join'"),
+    _Option("listen-addr", "ADDR", _address_or_interface, "default for 'swarm init' and 'swarm join'"),
+    _Option("default-addr-pool", "CIDR", _pool, "default for 'swarm init'; can be repeated", many=True),
     _Option("default-addr-pool-mask-length", "BITS", _number(1, 29, "a number"),
-            "the default of 'swarm init'", number=True),
+            "default for 'swarm init'", number=True),
 )  # fmt: skip
 _BY_NAME = {option.name: option for option in _OPTIONS}
 #: Names from earlier releases. They are still accepted, but not listed in the help.
@@ -322,13 +322,13 @@ def _parser() -> argparse.ArgumentParser:
         "--clean",
         action="store_true",
         default=None,
-        help="remove all that pyswarm made on this host, also its place in a swarm, and exit",
+        help="remove everything that pyswarm created on this host, including its swarm membership, and exit",
     )
     parser.add_argument(
         "--force",
         action="store_true",
         default=None,
-        help="with --clean: do so on a manager too, although its state may be the only copy",
+        help="allow --clean on a manager, whose state may be the only copy",
     )
     parser.add_argument("--version", action="version", version=f"pyswarmd {VERSION}")
     return parser

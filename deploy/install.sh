@@ -32,7 +32,7 @@ Installs pyswarm on this host, and starts its daemon where systemd runs.
 
   SOURCE           a clone's directory, a wheel, or a git repository's URL, also URL@BRANCH [the clone this is in]
   --with-packages  install what is missing (Docker Engine, etcd, nftables, restic, ...) with apt
-  --upgrade        replace the pyswarm that is installed; containers and the cluster go on
+  --upgrade        replace the pyswarm that is installed; containers and the cluster keep running
   --uninstall      leave the swarm, and remove pyswarm and all that it made on this host
   --force          with --uninstall: also where the host is a manager, and the swarm's state may be lost
 TEXT
