@@ -213,7 +213,7 @@ class Agent:
         await self._health.asked()
         await self._host.look()
         reason = await self._session.run()
-        log.warning("the leader says that this node was removed: its tasks are given up", reason=reason)
+        log.warning("this node was removed from the swarm: stopping its tasks", reason=reason)
         await self._on_removed(reason)
         await self._worker.complete(())
         try:
@@ -254,12 +254,12 @@ class Agent:
             if not staying.containers:
                 statuses = self._worker.final_statuses()
         except PyswarmError as exc:
-            log.warning("left without removing the containers of this node", reason=str(exc))
+            log.warning("left the swarm without removing the containers of this node", reason=str(exc))
             warning = f"containers and networks of the swarm stay on this host ({exc}); {_LATER}"
             await self._leave_overlay()
         await self._worker.remove_files()
         if heard and (reason := await send_leave_notice(self._identity, managers, statuses)):
-            log.warning("left without telling the managers", reason=reason)
+            log.warning("left the swarm without notifying the managers", reason=reason)
         return warning
 
     async def _withdraw(self, managers: Sequence[str]) -> bool:
@@ -267,7 +267,7 @@ class Agent:
         if not managers:
             return False
         if reason := await send_leave_notice(self._identity, managers, {}):
-            log.warning("left without telling the managers", reason=reason)
+            log.warning("left the swarm without notifying the managers", reason=reason)
             return False
         with suppress(TimeoutError):
             async with asyncio.timeout(WITHDRAWN_TIMEOUT_S):
@@ -280,7 +280,7 @@ class Agent:
         try:
             await self._worker.leave_overlay()
         except PyswarmError as exc:
-            log.warning("left without removing the overlay's devices", reason=str(exc))
+            log.warning("left the swarm without removing the overlay's devices", reason=str(exc))
 
     async def attach(self, options: AttachOptions) -> ContainerAttachment:
         """Reserves a place on a network for a container that a user is about to create here. Raises the leader's
@@ -392,7 +392,7 @@ class Agent:
         except EngineUnavailable:
             raise
         except PyswarmError as exc:
-            log.warning("the network that leads out of this host cannot be made yet", reason=str(exc))
+            log.warning("cannot create the egress network yet", reason=str(exc))
 
     def _engine_event(self, event: EngineEvent) -> None:
         if event.task_id:

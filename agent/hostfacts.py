@@ -51,7 +51,7 @@ class WatchedFact(Generic[T]):
             seen = await self._read()
         except (OSError, ValueError, PyswarmError) as exc:
             if not self._complained:
-                log.warning(f"cannot see {self._what}", reason=str(exc))
+                log.warning(f"cannot determine {self._what}", reason=str(exc))
             self._complained = True
             return
         if seen != self.seen:

@@ -24,7 +24,7 @@ async def keep_listening(
 ) -> None:
     """Calls ``listen`` with a connection of its own to the leader at ``addr``, and again whenever it breaks.
 
-    Goes on until cancelled. ``what`` is the log message for a broken connection: it names what does not arrive.
+    Runs until cancelled. ``what`` is the log message for a broken connection.
     """
     while True:
         try:

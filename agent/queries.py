@@ -108,7 +108,7 @@ class QueryFeed:
 
     async def serve(self, identity: TLSIdentity, addr: str) -> None:
         """Answers the leader at ``addr`` until cancelled."""
-        await keep_listening(identity, addr, self._clock, self._listen, "no questions")
+        await keep_listening(identity, addr, self._clock, self._listen, "cannot receive queries from the leader")
 
     async def stop(self) -> None:
         """Ends the work on queries."""
@@ -129,7 +129,7 @@ class QueryFeed:
             await stub.Answer(answer, timeout=ANSWER_TIMEOUT_S)
         except grpc.aio.AioRpcError as exc:
             error = error_from_rpc(exc)
-            log.debug("an answer was not taken", kind=query.kind, reason=str(error))
+            log.debug("cannot send the response to a query", kind=query.kind, reason=str(error))
             if not isinstance(error, SessionInvalid):
                 # The leader may still wait, and ask again on the next stream.
                 return
@@ -148,16 +148,18 @@ class QueryFeed:
         try:
             handler = self._kinds.get(query.kind)
             if handler is None:
-                raise InvalidArgument(f'this node cannot answer "{query.kind}"; it may run an older version')
+                raise InvalidArgument(f'this node does not support "{query.kind}"; it may run an older version')
             body = await handler(query.body)
             if len(body) > MAX_ANSWER_BYTES:
-                raise InvalidArgument(f"the answer has {len(body)} bytes, at most {MAX_ANSWER_BYTES} can be sent")
+                raise InvalidArgument(
+                    f"the response has {len(body)} bytes, at most {MAX_ANSWER_BYTES} can be sent"
+                )
         except PyswarmError as exc:
             # Error classes that only agents have are sent as "unavailable" or as a plain error.
             code = Unavailable.code if exc.retryable else exc.code
             return pb.QueryAnswer(id=query.id, error=str(exc), error_code=code)
         except Exception:
-            log.exception("a query could not be answered", kind=query.kind)
+            log.exception("a query failed", kind=query.kind)
             return pb.QueryAnswer(id=query.id, error="internal error of the agent", error_code=PyswarmError.code)
         return pb.QueryAnswer(id=query.id, body=body)
 

@@ -87,8 +87,8 @@ class Worker:
         self._known_networks: set[str] = set()
         self._allowed = False
         self._engine_up = asyncio.Event()
-        self._putting_in_order = asyncio.Lock()
-        self._in_order = False  # whether that has succeeded
+        self._reconciling = asyncio.Lock()
+        self._reconciled = False  # whether that has succeeded
         self._networks = JoinedNetworks(engine, overlay, clock, tasks, lambda: describe().routes)
         self._files = files
         self._context = NodeContext(
@@ -148,7 +148,7 @@ class Worker:
             log.info("first full set of assignments", tasks=len(tasks), networks=len(networks))
         if self._engine_up.is_set():
             # Not awaited: assignments must keep flowing while an engine is slow.
-            self._tasks.spawn(self._put_in_order(), "put-in-order")
+            self._tasks.spawn(self._reconcile(), "reconcile")
         else:
             self._allow()
 
@@ -212,7 +212,7 @@ class Worker:
     async def engine_up(self) -> None:
         """Notes that the engine answers, perhaps again, and checks everything, as all of it may have changed."""
         self._engine_up.set()
-        await self._put_in_order()
+        await self._reconcile()
         for manager in self._managers.values():
             manager.look()
 
@@ -259,21 +259,21 @@ class Worker:
         if isinstance(manager := self._managers.get(task_id), AttachmentManager):
             manager.give_up()
 
-    async def _put_in_order(self) -> None:
+    async def _reconcile(self) -> None:
         """Restores the networks of running tasks first; then, if the leader has spoken, removes what belongs to no
         task."""
-        async with self._putting_in_order:
-            self._in_order = False
+        async with self._reconciling:
+            self._reconciled = False
             try:
                 restored = await self._networks.restore()
                 if self._allowed:
                     self._allow()
                     await self.audit()
                     await self._networks.sweep()
-                self._in_order = restored
+                self._reconciled = restored
             except PyswarmError as exc:
-                # The next audit starts this anew.
-                log.warning("cannot put this node's containers in order yet", reason=str(exc))
+                # The next audit tries again.
+                log.warning("cannot reconcile this node's containers yet", reason=str(exc))
                 self._allow()
 
     def _allow(self) -> None:
@@ -291,8 +291,8 @@ class Worker:
         for task_id, manager in self._managers.items():
             if may_be_outdated(manager.record.status, there.get(task_id)):
                 manager.look()
-        if not self._in_order and not self._putting_in_order.locked():
-            self._tasks.spawn(self._put_in_order(), "put-in-order")
+        if not self._reconciled and not self._reconciling.locked():
+            self._tasks.spawn(self._reconcile(), "reconcile")
         if not self._allowed:
             return
         # A container that runs keeps its files, even if it should not run.
@@ -302,7 +302,7 @@ class Worker:
         for container in found:
             task = self._managers.get(container.task_id)
             if task is None:
-                log.info("removing a container of no task", container=container.name, task=container.task_id)
+                log.info("removing an orphaned container", container=container.name, task=container.task_id)
                 self._tasks.spawn(self._remove(container, cut_off=True), f"remove-{container.name}")
             elif container.running and task.state.ended:
                 # For example, its task was declared orphaned while this host was away.

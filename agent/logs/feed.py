@@ -51,7 +51,9 @@ class LogFeed:
 
     async def serve(self, identity: TLSIdentity, addr: str) -> None:
         """Carries out the orders of the leader at ``addr`` until cancelled."""
-        await keep_listening(identity, addr, self._clock, self._listen, "no orders for logs")
+        await keep_listening(
+            identity, addr, self._clock, self._listen, "cannot receive log requests from the leader"
+        )
 
     async def _listen(self, channel: grpc.aio.Channel) -> None:
         stub: Any = logs_pb2_grpc.LogBrokerStub(channel)

@@ -226,7 +226,10 @@ class CertificateRenewal:
                         "certificate rejected: it is not valid according to this host's clock", manager=manager
                     )
                     continue
-                log.warning("this host's clock differs from most managers': correct it", manager=manager)
+                log.warning(
+                    "this host's clock differs from that of a majority of the managers: correct it",
+                    manager=manager,
+                )
             if not await self._take(renewed):
                 return False
             log.info("certificate renewed", manager=manager)

@@ -328,7 +328,7 @@ class NodeService:
             except TimeoutError as exc:
                 raise Unavailable(
                     f"no leader has accepted {addr} for this manager's address within {READY_TIMEOUT_S:g} s; it "
-                    "keeps retrying. If most managers have new addresses, there will be no leader: run "
+                    "keeps retrying. If the addresses of a quorum have changed, there is no leader: run "
                     "'pyswarm swarm init --force-new-cluster' on one of them"
                 ) from exc
             return addr

@@ -111,7 +111,7 @@ async def _ask(
         while len(text) < MAX_ANSWER_BYTES and (more := await response.content.read(MAX_ANSWER_BYTES - len(text))):
             text += more
         if response.status != 200:
-            raise ValueError(_errors_in(text) or f"it answers with status {response.status}")
+            raise ValueError(_errors_in(text) or f"it responded with status {response.status}")
     return text
 
 
@@ -129,7 +129,7 @@ def certificate_from(text: bytes, wanted: CertificateSubject) -> bytes:
     try:
         answer = msgspec.json.decode(text, type=_Answer)
     except UNREADABLE_DATA as exc:
-        raise ValueError("its answer cannot be read") from exc
+        raise ValueError("its response is invalid") from exc
     if not answer.success or answer.result is None:
         raise ValueError(_errors_in(text) or "it gives no reason")
     pem = answer.result.certificate.encode()

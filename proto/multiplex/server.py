@@ -285,7 +285,7 @@ class _Session:
             if len(reply) > MAX_REPLY_BYTES:
                 # gRPC would end the stream, and all other calls on it.
                 raise FailedPrecondition(
-                    f"the answer has {len(reply)} bytes, at most {MAX_REPLY_BYTES} can be sent: ask for less"
+                    f"the response has {len(reply)} bytes, at most {MAX_REPLY_BYTES} can be sent: ask for less"
                 )
             return reply
         except _Aborted:

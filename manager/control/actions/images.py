@@ -105,7 +105,7 @@ def _said(nodes: Mapping[str, Node], answers: Answers, of: type[SaidT]) -> "list
         try:
             said: SaidT | list[SaidT] = msgspec.msgpack.decode(body, type=of | list[of])  # type: ignore[valid-type]
         except UNREADABLE_DATA:
-            answers.failed[node_id] = Unavailable("its answer cannot be read")
+            answers.failed[node_id] = Unavailable("its response is invalid")
             continue
         host = nodes[node_id].description.hostname or node_id
         for one in said if isinstance(said, list) else [said]:

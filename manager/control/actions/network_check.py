@@ -81,6 +81,6 @@ def _of(node: Node, answers: Answers) -> NodeReport:
     try:
         check = msgspec.msgpack.decode(answers.bodies[node.id], type=NodeReport)
     except UNREADABLE_DATA:
-        return NodeReport(node_id=node.id, hostname=hostname, error="its answer cannot be read")
+        return NodeReport(node_id=node.id, hostname=hostname, error="its response is invalid")
     # A host cannot report in another one's name.
     return msgspec.structs.replace(check, node_id=node.id, hostname=hostname)

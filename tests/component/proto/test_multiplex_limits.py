@@ -383,5 +383,5 @@ async def test_an_answer_that_no_message_can_have_is_an_error_of_its_call_alone(
     while len(answers) < 2:
         answers |= {answer.id: answer for answer in (await stream.read()).answers}
     assert answers[1].code == grpc.StatusCode.FAILED_PRECONDITION.value[0]
-    assert answers[1].details == f"the answer has {2 * MIB} bytes, at most {MIB} can be sent: ask for less"
+    assert answers[1].details == f"the response has {2 * MIB} bytes, at most {MIB} can be sent: ask for less"
     assert len(answers[2].reply) == MIB

@@ -131,7 +131,7 @@ async def test_a_node_refuses_questions_that_it_does_not_know() -> None:
     feed = QueryFeed(engine, SystemClock(), volumes=plain_volumes(engine))
     answer = await feed.answer(pb.NodeQuery(id="q", kind="exec.start"))
     assert (answer.error, answer.error_code) == (
-        'this node cannot answer "exec.start"; it may run an older version', "invalid_argument",
+        'this node does not support "exec.start"; it may run an older version', "invalid_argument",
     )  # fmt: skip
     answer = await feed.answer(pb.NodeQuery(id="q", kind="volume.list", body=b"\xc1"))
     assert answer.error.startswith("the query cannot be read")
