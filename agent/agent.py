@@ -31,7 +31,7 @@ from pyswarm.agent.reports import StatusReports
 from pyswarm.agent.secrets_configs import FOLDER, MemoryDirectories, TaskFiles
 from pyswarm.agent.session import LeaderSession
 from pyswarm.agent.taskdb import TaskDB, TaskJournal
-from pyswarm.agent.tmpfs import TmpfsFolders
+from pyswarm.agent.tmpfs import TmpfsDirectories
 from pyswarm.agent.volumes.conversion import Conversions
 from pyswarm.agent.volumes.host import HostVolumes
 from pyswarm.agent.volumes.monitor import VolumeMonitor
@@ -134,7 +134,7 @@ class Agent:
             tasks=self._tasks,
             metrics=self._metrics,
             reports=self._reports,
-            files=TaskFiles(folders or TmpfsFolders(Path(run_dir) / FOLDER), self._tasks),
+            files=TaskFiles(folders or TmpfsDirectories(Path(run_dir) / FOLDER), self._tasks),
             logs=self._logs,
             volumes=self._volumes,
             describe=lambda: self.description,
@@ -211,7 +211,7 @@ class Agent:
     async def _run_session(self) -> None:
         # The first thing the leader hears should be what this host has.
         await self._health.asked()
-        await self._host.look()
+        await self._host.refresh()
         reason = await self._session.run()
         log.warning("this node was removed from the swarm: stopping its tasks", reason=reason)
         await self._on_removed(reason)
@@ -336,7 +336,7 @@ class Agent:
         return self._session.managers
 
     def look_for(self, managers: Sequence[str]) -> None:
-        """Looks for the swarm's managers at these addresses (``ip:port``)."""
+        """Also tries to reach the swarm's managers at these addresses (``ip:port``)."""
         self._session.look_for(managers)
 
     def set_role_error(self, reason: str) -> None:

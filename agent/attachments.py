@@ -25,13 +25,13 @@ log = get_logger("agent")
 #: How long a place is kept for a container that nobody has made yet.
 UNUSED_S = 30.0
 RETRY_S = 1.0
-#: Seconds before further looks after an event: the engine reports a change a moment before its list of containers
+#: Seconds before further checks after an event: the engine reports a change a moment before its list of containers
 #: shows it. The first is short, as somebody may be waiting for a new container.
 AGAIN_S = (0.05, 0.5)
 
 
 class AttachmentManager(TaskDriver):
-    """Looks after one place on a network and the container that has it."""
+    """Manages one network attachment and its container."""
 
     def __init__(self, record: TaskRecord, context: NodeContext, *, allowed: bool) -> None:
         super().__init__(record, context, allowed=allowed)
@@ -54,12 +54,12 @@ class AttachmentManager(TaskDriver):
 
     # --- commands ---
 
-    def look(self) -> None:
+    def request_inspection(self) -> None:
         """Makes the loop inspect the container, which may have changed."""
         self._changed.set()
 
     def heard(self, event: EngineEvent) -> None:
-        """Looks again soon if the event may be about the container of this place."""
+        """Inspects again soon if the event may be about the container of this attachment."""
         if self._container_id in ("", event.container_id):
             self._again = list(AGAIN_S)
             self._changed.set()
@@ -80,7 +80,7 @@ class AttachmentManager(TaskDriver):
     # --- the loop ---
 
     async def run(self) -> None:
-        """Looks after the place until it is forgotten."""
+        """Manages the attachment until it is forgotten."""
         while True:
             self._changed.clear()
             if self.state.ended and self._dropped:

@@ -26,8 +26,8 @@ T = TypeVar("T")
 
 
 class WatchedFact(Generic[T]):
-    """Looks at something at intervals. ``seen`` is what ``look`` found last; ``on_change`` is called when that
-    changed. ``what`` names it in the log when it cannot be seen."""
+    """Polls one fact about the host. ``seen`` is its last value; ``on_change`` is called when that changes.
+    ``what`` names it in the log when it cannot be read."""
 
     def __init__(
         self, clock: Clock, what: str, read: Callable[[], Awaitable[T]], first: T, on_change: Callable[[], None]
@@ -40,13 +40,13 @@ class WatchedFact(Generic[T]):
         self.seen = first
 
     async def run(self, every_s: float) -> None:
-        """Looks at intervals until cancelled."""
+        """Polls until cancelled."""
         while True:
-            await self.look()
+            await self.refresh()
             await self._clock.sleep(every_s)
 
-    async def look(self) -> None:
-        """Looks once."""
+    async def refresh(self) -> None:
+        """Reads the fact once."""
         try:
             seen = await self._read()
         except (OSError, ValueError, PyswarmError) as exc:
@@ -94,15 +94,15 @@ class HostFacts:
         self._underlay_addr = underlay_addr
 
     async def run(self) -> None:
-        """Looks at everything at intervals until cancelled."""
+        """Polls all facts until cancelled."""
         await until_first_ends(
             self._ports.run(POLL_INTERVAL_S), self._routes.run(POLL_INTERVAL_S), self._mtu.run(MTU_POLL_INTERVAL_S)
         )
 
-    async def look(self) -> None:
-        """Looks at everything once."""
+    async def refresh(self) -> None:
+        """Reads all facts once."""
         for watch in (self._ports, self._routes, self._mtu):
-            await watch.look()
+            await watch.refresh()
 
     def added_to(self, description: NodeDescription) -> NodeDescription:
         """``description`` with the facts seen last."""

@@ -14,7 +14,7 @@ from typing import Protocol
 from pyswarm.agent.engine import EngineError, FileMount
 from pyswarm.agent.payloads import payload
 from pyswarm.agent.secret_paths import placement
-from pyswarm.agent.tmpfs import FileInMemory, TmpfsFolders
+from pyswarm.agent.tmpfs import FileInMemory, TmpfsDirectories
 from pyswarm.common.docker.secrets_configs import FileKey, FileKind, file_keys, key_of
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.log import get_logger
@@ -31,7 +31,7 @@ class FileMissing(EngineError):
 
 
 class MemoryDirectories(Protocol):
-    """Makes folders in memory; ``tmpfs.TmpfsFolders`` is the real one. Every method blocks."""
+    """Makes folders in memory; ``tmpfs.TmpfsDirectories`` is the real one. Every method blocks."""
 
     def path(self, name: str) -> Path:
         """Where the folder is, or would be."""
@@ -164,7 +164,7 @@ class TaskFiles:
 
 def remove_leftover_files(run_dir: Path) -> None:
     """Removes the files that an earlier membership left in memory, on a host that is in no swarm. Blocks."""
-    folders = TmpfsFolders(run_dir / FOLDER)
+    folders = TmpfsDirectories(run_dir / FOLDER)
     for name in folders.names():
         try:
             folders.remove(name)

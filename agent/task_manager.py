@@ -65,17 +65,17 @@ class TaskManager(TaskDriver):
         """Whether the task has, or may have, a container on its networks."""
         return TaskState.PREPARING.rank <= self.state.rank and not self.state.ended
 
-    def look(self) -> None:
-        """Has the loop look at the container, to which something may have happened."""
+    def request_inspection(self) -> None:
+        """Makes the loop inspect the container, which may have changed."""
         self._must_inspect = True
         self._changed.set()
 
     def heard(self, action: str) -> None:
-        """Looks at the container after an event of the engine. A start needs no look while it is done here, or
+        """Inspects the container after an event of the engine. A start needs no check while it is done here, or
         when the container was seen to run."""
         runs = self._shown is not None and self._shown.running
         if action != "start" or not (self._starting or runs):
-            self.look()
+            self.request_inspection()
 
     # --- the loop ---
 

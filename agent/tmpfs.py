@@ -38,7 +38,7 @@ class FileInMemory:
     data: bytes = field(repr=False)
 
 
-class TmpfsFolders:
+class TmpfsDirectories:
     """Folders by task id below ``root``, each a file system of its own. Every method blocks for a moment."""
 
     def __init__(self, root: Path) -> None:

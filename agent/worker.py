@@ -214,7 +214,7 @@ class Worker:
         self._engine_up.set()
         await self._reconcile()
         for manager in self._managers.values():
-            manager.look()
+            manager.request_inspection()
 
     def engine_down(self) -> None:
         """Notes that the engine does not answer."""
@@ -290,7 +290,7 @@ class Worker:
         there = {container.task_id: container for container in found}
         for task_id, manager in self._managers.items():
             if may_be_outdated(manager.record.status, there.get(task_id)):
-                manager.look()
+                manager.request_inspection()
         if not self._reconciled and not self._reconciling.locked():
             self._tasks.spawn(self._reconcile(), "reconcile")
         if not self._allowed:

@@ -39,7 +39,7 @@ from pyswarm.manager.logs import LogBroker, LogBrokerServicer, LogsServicer
 from pyswarm.manager.membership import rescue
 from pyswarm.manager.membership.bootstrap import store_bootstrap
 from pyswarm.manager.membership.formats import Formats
-from pyswarm.manager.membership.group import ManagerGroup, RoleKeeper
+from pyswarm.manager.membership.group import ManagerGroup, RoleReconciler
 from pyswarm.manager.membership.joining import JoinServer
 from pyswarm.manager.membership.own import OwnMembership
 from pyswarm.manager.membership.peers import GENERATION_KEY, PeerNetwork, check_generation
@@ -336,7 +336,7 @@ class Manager:
             ("backups", BackupLoop(store, clock, self._identity.node_id)),
             ("backupstores", parts.store_sync),
             ("etcd", parts.etcd),
-            ("roles", RoleKeeper(store, parts.group, clock)),
+            ("roles", RoleReconciler(store, parts.group, clock)),
             ("ca", replacement),
         )
 

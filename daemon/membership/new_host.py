@@ -19,5 +19,5 @@ async def clean_host(engine: DockerEngine, run: Path) -> None:
 async def describe_host(clock: Clock, addr: str, mtu: int) -> NodeDescription:
     """Returns the host's name, and the facts about it that are known before its agent runs."""
     facts = HostFacts(clock, addr, tuple, lambda: None, mtu)
-    await facts.look()
+    await facts.refresh()
     return facts.added_to(NodeDescription(hostname=socket.gethostname()))

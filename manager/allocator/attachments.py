@@ -30,7 +30,7 @@ from pyswarm.manager.state.view import View
 _ENGINE_SLICE = 4
 
 
-class AttachmentWish(msgspec.Struct, frozen=True, kw_only=True):
+class AttachmentRequest(msgspec.Struct, frozen=True, kw_only=True):
     """What a user asks for. ``addr`` has no mask; it is empty if any address will do."""
 
     network: str
@@ -39,23 +39,23 @@ class AttachmentWish(msgspec.Struct, frozen=True, kw_only=True):
     hostname: str = ""
 
 
-def attachment(view: View, node_id: str, task_id: str, wish: AttachmentWish, now: datetime) -> Task:
+def attachment(view: View, node_id: str, task_id: str, request: AttachmentRequest, now: datetime) -> Task:
     """The task that represents the container, with its node and address. Raises NotFound, PermissionDenied for a
     network that is not attachable, AlreadyExists for a name or address that is taken, InvalidArgument for an
     address that cannot be used, and FailedPrecondition when there is none left."""
-    network = view.networks.find(wish.network)
+    network = view.networks.find(request.network)
     if not network.spec.attachable:
         raise PermissionDenied(
             f"could not attach to network {network.spec.name}: rpc error: code = PermissionDenied desc = "
             f"network {network.spec.name} not manually attachable"
         )
-    for name in wish.spec.names:
+    for name in request.spec.names:
         require_no_service(view, network, name)
-    addr = _asked(view, network, wish.addr) if wish.addr else _free(view, network, task_id)
+    addr = _asked(view, network, request.addr) if request.addr else _free(view, network, task_id)
     status = TaskStatus(timestamp=now, state=TaskState.ASSIGNED, message="attached to a network")
-    spec = TaskSpec(runtime="attachment", network_attachment_spec=wish.spec)
-    if wish.hostname:
-        spec = msgspec.structs.replace(spec, container_spec=ContainerSpec(hostname=wish.hostname))
+    spec = TaskSpec(runtime="attachment", network_attachment_spec=request.spec)
+    if request.hostname:
+        spec = msgspec.structs.replace(spec, container_spec=ContainerSpec(hostname=request.hostname))
     return Task(
         id=task_id,
         node_id=node_id,

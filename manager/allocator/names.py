@@ -10,8 +10,8 @@ from pyswarm.common.types import Network, ServiceSpec
 from pyswarm.manager.state.view import View
 
 
-class ContainerHasName(AlreadyExists):
-    """A container that a user attached has the name. It may have been removed a moment ago."""
+class ContainerNameConflict(AlreadyExists):
+    """A standalone container has the name. It may have been removed a moment ago."""
 
 
 def answers_to(spec: ServiceSpec, network_id: str, name: str) -> bool:
@@ -36,7 +36,7 @@ def require_no_service(view: View, network: Network, name: str) -> None:
 def require_no_container(
     view: View, spec: ServiceSpec, before: ServiceSpec | None = None, visible: View | None = None
 ) -> None:
-    """Raises ContainerHasName when a container that a user attached has a name of the service. The spec has its
+    """Raises ContainerNameConflict when a standalone container has a name of the service. The spec has its
     networks by id. The service may keep the names that it had ``before``. The error names only a container
     in ``visible``, if that is given."""
     for task in view.tasks.by_service(""):
@@ -49,10 +49,12 @@ def require_no_container(
                 network = view.networks.get(attached.network_id)
                 where = network.spec.name if network is not None else attached.network_id
                 if visible is not None and task.id not in visible.tasks:
-                    raise ContainerHasName(f"the name {name} is taken on network {where}: choose another name")
+                    raise ContainerNameConflict(
+                        f"the name {name} is taken on network {where}: choose another name"
+                    )
                 node = view.nodes.get(task.node_id)
                 host = node.description.hostname if node is not None else task.node_id
-                raise ContainerHasName(
+                raise ContainerNameConflict(
                     f"the name {name} is that of container {task.name} on {host}, on network {where}: "
                     "remove the container, or choose another name"
                 )

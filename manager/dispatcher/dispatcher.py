@@ -27,7 +27,7 @@ from pyswarm.common.types import (
     NodeState,
     timestamp,
 )
-from pyswarm.manager.allocator.attachments import AttachmentWish, attachment
+from pyswarm.manager.allocator.attachments import AttachmentRequest, attachment
 from pyswarm.manager.audit import AuditedRequest, hostname_of
 from pyswarm.manager.ca.rotation import roots_for
 from pyswarm.manager.dispatcher.liveness import (
@@ -312,7 +312,7 @@ class Dispatcher:
                 heard[task_id] = seen
         return heard, refusal
 
-    async def attach(self, node_id: str, session_id: str, wish: AttachmentWish) -> str:
+    async def attach(self, node_id: str, session_id: str, request: AttachmentRequest) -> str:
         """Attaches a user's container on the node to a network; returns the id of the task that stands for it."""
         self._require_session(node_id, session_id)
         task_id = new_id()
@@ -320,7 +320,7 @@ class Dispatcher:
         def build(tx: Transaction) -> None:
             if tx.view.nodes.get(node_id) is None:
                 raise PermissionDenied(f"node {node_id} is not a member of this swarm")
-            tx.create(attachment(tx.view, node_id, task_id, wish, tx.now))
+            tx.create(attachment(tx.view, node_id, task_id, request, tx.now))
 
         await self._store.update(build, reason="network attach")
         return task_id

@@ -8,7 +8,7 @@ from urllib.parse import unquote
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.security.tls import peer_identity
 from pyswarm.manager.dispatcher.dispatcher import Dispatcher
-from pyswarm.manager.dispatcher.wire import attachment_wish
+from pyswarm.manager.dispatcher.wire import attachment_request
 from pyswarm.proto.errors import errors_to_caller
 from pyswarm.proto.v1 import dispatcher_pb2 as pb
 from pyswarm.proto.v1 import dispatcher_pb2_grpc
@@ -74,8 +74,8 @@ class DispatcherServicer(dispatcher_pb2_grpc.DispatcherServicer):
         """Attaches a user's own container on the node to a network."""
         async with errors_to_caller(context):
             node_id = peer_identity(context).node_id
-            wish = attachment_wish(request)
-            return pb.AttachReply(task_id=await self._dispatcher.attach(node_id, request.session_id, wish))
+            attachment = attachment_request(request)
+            return pb.AttachReply(task_id=await self._dispatcher.attach(node_id, request.session_id, attachment))
 
     async def Leave(self, request: pb.LeaveClusterRequest, context: Any) -> Any:
         """Notes that the node has left the swarm."""

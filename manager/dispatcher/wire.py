@@ -31,7 +31,7 @@ from pyswarm.common.types.node import (
     VolumeSpace,
 )
 from pyswarm.common.volume_settings import FILE_SYSTEM_PACKAGES, VOLUME_NAME
-from pyswarm.manager.allocator.attachments import AttachmentWish
+from pyswarm.manager.allocator.attachments import AttachmentRequest
 from pyswarm.manager.allocator.subnets import MAX_MTU, MIN_MTU, SHORTEST_PREFIX
 from pyswarm.manager.dispatcher.assignments import AssignmentChange
 from pyswarm.manager.dispatcher.statuses import StatusReport
@@ -77,7 +77,7 @@ def _decode(data: bytes, kind: type[T], what: str, max_bytes: int) -> T:
         raise InvalidArgument(f"{what} cannot be read: {one_line(str(exc), 200)}") from exc
 
 
-def attachment_wish(request: pb.AttachRequest) -> AttachmentWish:
+def attachment_request(request: pb.AttachRequest) -> AttachmentRequest:
     """Reads what a node asks for a user's container. Raises InvalidArgument for more than a container can have."""
     names = tuple(request.names)
     if len(names) > MAX_NAMES or len(request.nameservers) > MAX_NAMES:
@@ -90,7 +90,7 @@ def attachment_wish(request: pb.AttachRequest) -> AttachmentWish:
             ip_address(server)
         except ValueError as exc:
             raise InvalidArgument(f"{one_line(server, 64)} is no address of a name server") from exc
-    return AttachmentWish(
+    return AttachmentRequest(
         network=request.network[:MAX_TEXT_CHARS],
         addr=request.addr[:MAX_WORD_CHARS],
         spec=NetworkAttachmentSpec(names=names, nameservers=tuple(request.nameservers)),

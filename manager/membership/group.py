@@ -96,7 +96,7 @@ class ManagerGroup:
         return node.description.hostname if node is not None and node.description.hostname else node_id
 
 
-class RoleKeeper:
+class RoleReconciler:
     """A loop of the leader that makes the store and Raft agree about who is a manager, and where.
 
     A demotion is stored first, and then the manager is removed from Raft's members. A new address is stored in

@@ -69,9 +69,9 @@ class Disk:
         """Creates a folder for its owner only, unless it exists."""
         path.mkdir(parents=True, exist_ok=True, mode=0o700)
 
-    def lock(self, path: Path) -> "FolderLock":
+    def lock(self, path: Path) -> "DirectoryLock":
         """Takes the lock of a data folder; raises RaftStorageError if another process has it."""
-        return FolderLock(path)
+        return DirectoryLock(path)
 
     def open_read(self, path: Path) -> int:
         """Opens a file for ``read_at``; it stays readable when another one takes its name."""
@@ -156,7 +156,7 @@ def check_format(magic: bytes, data: bytes, path: Path) -> None:
         )
 
 
-class FolderLock:
+class DirectoryLock:
     """Keeps a data folder to one process. The lock ends with the process."""
 
     def __init__(self, path: Path) -> None:

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from pyswarm.common.ids import ID_LENGTH, base36
-from pyswarm.manager.raft.disk import Disk, FolderLock
+from pyswarm.manager.raft.disk import DirectoryLock, Disk
 from pyswarm.manager.raft.entries import SnapshotInfo
 from pyswarm.manager.raft.generation import RaftGeneration
 from pyswarm.manager.raft.journal import RaftJournal
@@ -23,7 +23,7 @@ class Storage:
 
     def __init__(
         self,
-        lock: FolderLock,
+        lock: DirectoryLock,
         keys: Keyring,
         journal: RaftJournal,
         snapshots: SnapshotStore,
@@ -88,7 +88,7 @@ def _open(
     folder: Path,
     initial_members: tuple[Member, ...] | None,
     disk: Disk,
-    lock: FolderLock,
+    lock: DirectoryLock,
     keys: Keyring,
     on_sync: Callable[[int], None],
 ) -> Storage:

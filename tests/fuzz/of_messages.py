@@ -43,12 +43,12 @@ def take_report(data: bytes) -> None:
 
 
 def attach(data: bytes) -> None:
-    """A wish for a user's container, as gRPC decodes it."""
+    """A request to attach a standalone container, as gRPC decodes it."""
     try:
         request = dispatcher_pb2.AttachRequest.FromString(data)
     except Exception:  # noqa: BLE001 - gRPC refuses it
         return
-    wire.attachment_wish(request)
+    wire.attachment_request(request)
 
 
 def questions() -> list[bytes]:

@@ -16,7 +16,7 @@ from support.pki import Pki
 from pyswarm.agent.agent import Agent
 from pyswarm.agent.engine import DockerEngine, EngineError, FileMount
 from pyswarm.agent.secrets_configs import remove_leftover_files
-from pyswarm.agent.tmpfs import FileInMemory, TmpfsFolders
+from pyswarm.agent.tmpfs import FileInMemory, TmpfsDirectories
 from pyswarm.common.types import FileTarget, TaskState
 from pyswarm.common.types.container import Mount
 
@@ -40,7 +40,7 @@ def mounts_below(folder: Path) -> list[str]:
 
 
 def test_a_folder_for_secrets_is_in_memory_limited_in_size_and_has_the_right_owners(root: Path) -> None:
-    folders = TmpfsFolders(root)
+    folders = TmpfsDirectories(root)
     old_mask = os.umask(0o077)
     try:
         folders.build(
@@ -74,7 +74,7 @@ def test_a_folder_for_secrets_is_in_memory_limited_in_size_and_has_the_right_own
 
 
 def test_a_folder_for_secrets_is_built_again_unless_it_is_complete(root: Path) -> None:
-    folders = TmpfsFolders(root)
+    folders = TmpfsDirectories(root)
     folders.build("t1", [FileInMemory("single/0", 0, 0, 0o444, b"old")])
     (folders.path("t1") / "complete").unlink()
     assert not folders.is_complete("t1")
@@ -90,7 +90,7 @@ def test_a_folder_for_secrets_is_built_again_unless_it_is_complete(root: Path) -
 
 
 def test_a_folder_for_secrets_that_cannot_be_built_leaves_nothing(root: Path) -> None:
-    folders = TmpfsFolders(root)
+    folders = TmpfsDirectories(root)
     twice = FileInMemory("single/0", 0, 0, 0o444, b"x")
     with pytest.raises(FileExistsError):
         folders.build("t1", [twice, twice])
@@ -99,7 +99,7 @@ def test_a_folder_for_secrets_that_cannot_be_built_leaves_nothing(root: Path) ->
 
 
 def test_removing_a_folder_for_secrets_empties_it_even_while_it_is_open(root: Path) -> None:
-    folders = TmpfsFolders(root)
+    folders = TmpfsDirectories(root)
     folders.build("t1", [FileInMemory("secrets/a/b", 0, 0, 0o444, PAYLOAD)])
     held = os.open(folders.path("t1") / "secrets/a", os.O_RDONLY)
     try:
@@ -109,14 +109,14 @@ def test_removing_a_folder_for_secrets_empties_it_even_while_it_is_open(root: Pa
         os.close(held)
     assert not folders.path("t1").exists()
     folders.remove("t1")
-    assert TmpfsFolders(root / "nowhere").names() == []
+    assert TmpfsDirectories(root / "nowhere").names() == []
 
 
 def test_leftover_folders_for_secrets_are_removed(root: Path, tmp_path: Path) -> None:
     for name in ("t1", "t2"):
-        TmpfsFolders(root).build(name, [FileInMemory("single/0", 0, 0, 0o444, b"x")])
+        TmpfsDirectories(root).build(name, [FileInMemory("single/0", 0, 0, 0o444, b"x")])
     remove_leftover_files(tmp_path / "run")
-    assert TmpfsFolders(root).names() == []
+    assert TmpfsDirectories(root).names() == []
     remove_leftover_files(tmp_path / "elsewhere")
 
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from pyswarm.manager.raft.disk import Disk, FolderLock
+from pyswarm.manager.raft.disk import DirectoryLock, Disk
 from pyswarm.manager.raft.types import RaftStorageError
 from sim.loop import PowerCut, Process
 
@@ -176,7 +176,7 @@ class Platter:
             raise PowerCut
 
 
-class SimLock(FolderLock):
+class SimLock(DirectoryLock):
     """The lock of a simulated folder. It ends with its process."""
 
     def __init__(self, platter: Platter, process: Process, path: Path) -> None:
@@ -258,7 +258,7 @@ class SimDisk(Disk):
     def make_folder(self, path: Path) -> None:
         """Does nothing: every folder exists."""
 
-    def lock(self, path: Path) -> FolderLock:
+    def lock(self, path: Path) -> DirectoryLock:
         return SimLock(self._platter, self._process, path)
 
     def truncate(self, fd: int, size: int) -> None:

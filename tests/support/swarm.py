@@ -24,7 +24,7 @@ from pyswarm.common.types import (
     Version,
 )
 from pyswarm.manager.allocator import Allocator
-from pyswarm.manager.allocator.attachments import AttachmentWish, attachment
+from pyswarm.manager.allocator.attachments import AttachmentRequest, attachment
 from pyswarm.manager.allocator.subnets import allocate_network
 from pyswarm.manager.orchestrator import Orchestrator, TaskReaper, VersionFollower
 from pyswarm.manager.scheduler import Scheduler
@@ -135,8 +135,8 @@ class Swarm:
 
     async def attach(self, node_id: str, network: str) -> str:
         """Does the same as ``docker run --network`` on that node; returns the id of the task for the container."""
-        wish, task_id = AttachmentWish(network=network), new_id()
-        await self.store.update(lambda tx: tx.create(attachment(tx.view, node_id, task_id, wish, tx.now)))
+        request, task_id = AttachmentRequest(network=network), new_id()
+        await self.store.update(lambda tx: tx.create(attachment(tx.view, node_id, task_id, request, tx.now)))
         return task_id
 
     def tasks(self, service: Service) -> list[Task]:

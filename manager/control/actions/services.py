@@ -29,7 +29,7 @@ from pyswarm.manager.access import callers_view, may_use_logins, require_caller
 from pyswarm.manager.access.volumes import require_no_adoption
 from pyswarm.manager.allocator.endpoints import allocate_endpoint
 from pyswarm.manager.allocator.ingress import ensure_ingress
-from pyswarm.manager.allocator.names import ContainerHasName, require_no_container
+from pyswarm.manager.allocator.names import ContainerNameConflict, require_no_container
 from pyswarm.manager.control.actions.nodes import require_version
 from pyswarm.manager.control.actions.secrets_configs import require_files
 from pyswarm.manager.control.names import new_service_name
@@ -168,7 +168,7 @@ class ServiceActions:
             try:
                 built = await self._store.update(build, reason=reason)
                 break
-            except ContainerHasName:
+            except ContainerNameConflict:
                 if self._clock.monotonic() >= until_s:
                     raise
             await self._clock.sleep(REMOVED_POLL_S)

@@ -28,7 +28,7 @@ from pyswarm.common.types import (
 from pyswarm.manager.access import callers_view, check_object, require_caller
 from pyswarm.manager.allocator.endpoints import allocate_endpoint
 from pyswarm.manager.allocator.ingress import ensure_ingress
-from pyswarm.manager.allocator.names import ContainerHasName
+from pyswarm.manager.allocator.names import ContainerNameConflict
 from pyswarm.manager.control.actions.networks_cluster import add_network
 from pyswarm.manager.control.actions.services import NewService, add_service, changed_spec, require_free_names
 from pyswarm.manager.control.actions.volumes.mounted import MountedVolumes
@@ -96,7 +96,7 @@ class StackCheck:
                 if needed > newest:
                     newest = needed
                     await self._store.require_readers(newest)
-            except ContainerHasName:
+            except ContainerNameConflict:
                 # The container may just have been removed. The service will wait for its name.
                 continue
             except PyswarmError as exc:

@@ -10,7 +10,7 @@ from support.virtual_clock import VirtualClock
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.types import Cluster, ClusterSpec, ManagerStatus, Node, NodeDescription, NodeRole, NodeSpec
-from pyswarm.manager.membership.group import LAST_MANAGER, QUORUM_LOSS, ManagerGroup, RoleKeeper
+from pyswarm.manager.membership.group import LAST_MANAGER, QUORUM_LOSS, ManagerGroup, RoleReconciler
 from pyswarm.manager.raft import Member, RaftNode
 from pyswarm.manager.state import Store
 
@@ -104,7 +104,7 @@ async def test_an_interrupted_demotion_is_finished_unless_it_would_cost_the_quor
     away = {"m3"}
     group, raft = group_of(store, 3, away)
     owner = TaskGroupOwner("test")
-    owner.spawn(RoleKeeper(store, group, clock).run(), "keeper")
+    owner.spawn(RoleReconciler(store, group, clock).run(), "roles")
     await clock.advance(3)
     assert raft.removed == []
     demoted = replace(store.view.nodes.find("m2"), spec=NodeSpec(role=NodeRole.WORKER))
@@ -127,7 +127,7 @@ async def test_a_managers_new_address_is_stored_after_its_leader_was_lost() -> N
     await store.update(lambda tx: (tx.create(manager), tx.create(replace(manager, id="m2", manager_status=None))))
     group, _ = group_of(store, 2, set())
     owner = TaskGroupOwner("test")
-    owner.spawn(RoleKeeper(store, group, clock).run(), "keeper")
+    owner.spawn(RoleReconciler(store, group, clock).run(), "roles")
     await clock.advance(3)
     await owner.stop()
     found = [store.view.nodes.find(name).manager_status for name in ("m1", "m2")]

@@ -89,11 +89,11 @@ async def test_listening_ports_are_reported_only_when_they_change() -> None:
     watch = WatchedFact[tuple[str, ...]](clock, "the ports", ports.now, (), lambda: told.append(watch.seen))
     for change in (lambda: None, lambda: there.append(BoundSocket("tcp", 80, "2")), lambda: ours.add(("tcp", 22))):
         change()
-        await watch.look()
-        await watch.look()
+        await watch.refresh()
+        await watch.refresh()
     assert told == [("tcp/22",), ("tcp/22", "tcp/80"), ("tcp/80",)]
     there.clear()
-    await watch.look()
+    await watch.refresh()
     assert told[-1] == watch.seen == ("tcp/80",), "what cannot be read leaves what is known"
 
 

@@ -28,7 +28,7 @@ from pyswarm.common.types import (
     TaskStatus,
     timestamp,
 )
-from pyswarm.manager.allocator.attachments import AttachmentWish, attachment
+from pyswarm.manager.allocator.attachments import AttachmentRequest, attachment
 
 
 @pytest.fixture
@@ -107,8 +107,8 @@ async def test_a_new_service_waits_for_the_name_of_a_container_that_is_being_rem
 ) -> None:
     client = cluster.client()
     await client.create_network(NetworkSpec(name="app", attachable=True))
-    wish = AttachmentWish(network="app", spec=NetworkAttachmentSpec(names=("web",)))
-    task = attachment(cluster.store.view, "n1", new_id(), wish, timestamp(0))
+    request = AttachmentRequest(network="app", spec=NetworkAttachmentSpec(names=("web",)))
+    task = attachment(cluster.store.view, "n1", new_id(), request, timestamp(0))
     await put_task(cluster, task)
     with pytest.raises(AlreadyExists, match="the name web is that of container web on n1, on network app"):
         await client.create_service(service_spec("web", "app"))

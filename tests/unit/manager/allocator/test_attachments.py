@@ -30,8 +30,8 @@ from pyswarm.common.types import (
     TaskState,
 )
 from pyswarm.manager.allocator.addresses import AddressPlanner
-from pyswarm.manager.allocator.attachments import AttachmentWish, attachment
-from pyswarm.manager.allocator.names import ContainerHasName, require_no_container
+from pyswarm.manager.allocator.attachments import AttachmentRequest, attachment
+from pyswarm.manager.allocator.names import ContainerNameConflict, require_no_container
 from pyswarm.manager.state import entry
 from pyswarm.manager.state.view import LiveView
 
@@ -61,8 +61,8 @@ def service(name: str, *aliases: str, network: str = "net-open") -> ServiceSpec:
     return ServiceSpec(name=name, task_template=TaskSpec(networks=(attached,)))
 
 
-def wish(network: str = "open", addr: str = "", *names: str) -> AttachmentWish:
-    return AttachmentWish(network=network, addr=addr, spec=NetworkAttachmentSpec(names=names))
+def request_for(network: str = "open", addr: str = "", *names: str) -> AttachmentRequest:
+    return AttachmentRequest(network=network, addr=addr, spec=NetworkAttachmentSpec(names=names))
 
 
 def test_each_attached_container_gets_an_address_until_none_is_left(view: LiveView) -> None:
@@ -70,55 +70,57 @@ def test_each_attached_container_gets_an_address_until_none_is_left(view: LiveVi
     planner.observe_network("net-open", view.networks.get("net-open"))
     given = []
     for number in range(3):
-        task = attachment(view, "n1", f"t{number}", wish(), NOW)
+        task = attachment(view, "n1", f"t{number}", request_for(), NOW)
         assert (task.node_id, task.status.state, task.is_attachment) == ("n1", TaskState.ASSIGNED, True)
         view.tasks.put(task)
         planner.observe_task(task.id, task)
         given.append(task.networks[0].addr)
     assert sorted(given) == ["10.9.0.2/29", "10.9.0.4/29", "10.9.0.5/29"]
     with pytest.raises(FailedPrecondition, match=r"no address left in network open \(10\.9\.0\.0/29\)"):
-        attachment(view, "n1", "t9", wish(), NOW)
+        attachment(view, "n1", "t9", request_for(), NOW)
     view.tasks.remove("t1")
-    assert attachment(view, "n2", "t9", wish(), NOW).networks[0].addr == given[1]
+    assert attachment(view, "n2", "t9", request_for(), NOW).networks[0].addr == given[1]
 
 
 @pytest.mark.parametrize(
     ("asked", "error", "text"),
     [
-        (wish("none"), NotFound, "network none not found"),
-        (wish("shut"), PermissionDenied, "network shut not manually attachable"),
+        (request_for("none"), NotFound, "network none not found"),
+        (request_for("shut"), PermissionDenied, "network shut not manually attachable"),
         *(
             (
-                wish("open", "", "mine", name),
+                request_for("open", "", "mine", name),
                 AlreadyExists,
                 f"the name {name} is that of service web on network open",
             )
             for name in ("web", "Front", "tasks.web", "web.3")
         ),
-        (wish("open", "10.8.0.3"), InvalidArgument, "does not belong to the subnet 10.9.0.0/29"),
-        (wish("open", "10.9.0.1"), InvalidArgument, "keeps it for itself"),
-        (wish("open", "10.9.0.3"), InvalidArgument, "keeps it for itself"),
-        (wish("open", "10.9.0.7"), InvalidArgument, "keeps it for itself"),
-        (wish("open", "printer"), InvalidArgument, "expected an IPv4 address"),
-        (wish("open", "10.9.0.2"), AlreadyExists, "Address already in use: 10.9.0.2 is that of mine"),
+        (request_for("open", "10.8.0.3"), InvalidArgument, "does not belong to the subnet 10.9.0.0/29"),
+        (request_for("open", "10.9.0.1"), InvalidArgument, "keeps it for itself"),
+        (request_for("open", "10.9.0.3"), InvalidArgument, "keeps it for itself"),
+        (request_for("open", "10.9.0.7"), InvalidArgument, "keeps it for itself"),
+        (request_for("open", "printer"), InvalidArgument, "expected an IPv4 address"),
+        (request_for("open", "10.9.0.2"), AlreadyExists, "Address already in use: 10.9.0.2 is that of mine"),
     ],
 )
 def test_invalid_attachments_are_refused(
-    view: LiveView, asked: AttachmentWish, error: type[PyswarmError], text: str
+    view: LiveView, asked: AttachmentRequest, error: type[PyswarmError], text: str
 ) -> None:
-    view.tasks.put(attachment(view, "n1", "t1", wish("open", "10.9.0.2", "mine"), NOW))
+    view.tasks.put(attachment(view, "n1", "t1", request_for("open", "10.9.0.2", "mine"), NOW))
     with pytest.raises(error) as caught:
         attachment(view, "n1", "t2", asked, NOW)
     assert text in str(caught.value)
 
 
 def test_a_service_cannot_take_a_name_from_a_container(view: LiveView) -> None:
-    mine = attachment(view, "n1", "t1", wish("open", "", "mine", "db"), NOW)
+    mine = attachment(view, "n1", "t1", request_for("open", "", "mine", "db"), NOW)
     view.tasks.put(mine)
     for spec in (service("mine"), service("web", "db"), service("DB")):
-        with pytest.raises(ContainerHasName, match="is that of container mine on n1, on network open"):
+        with pytest.raises(ContainerNameConflict, match="is that of container mine on n1, on network open"):
             require_no_container(view, spec)
-    with pytest.raises(ContainerHasName, match=r"^the name db is taken on network open: choose another name$"):
+    with pytest.raises(
+        ContainerNameConflict, match=r"^the name db is taken on network open: choose another name$"
+    ):
         require_no_container(view, service("web", "db"), visible=LiveView())
     require_no_container(view, service("web", "db"), before=service("web", "db"))
     require_no_container(view, service("db", network="net-shut"))
@@ -140,7 +142,7 @@ def test_a_service_cannot_take_a_name_from_a_container(view: LiveView) -> None:
 def test_an_attached_container_has_its_present_name(
     view: LiveView, asked: tuple[str, ...], called: str, names: tuple[str, ...]
 ) -> None:
-    place = attachment(view, "n1", "t1", wish("open", "", *asked), NOW)
+    place = attachment(view, "n1", "t1", request_for("open", "", *asked), NOW)
     seen = ContainerStatus(container_id="c", name=called)
     place = replace(place, status=replace(place.status, container_status=seen))
     assert place.own_names == names
@@ -153,7 +155,7 @@ def golden_objects(view: LiveView) -> list[entry.Stored]:
     network = view.networks.get("net-open")
     assert network is not None
     spec = NetworkAttachmentSpec(names=("mine", "db"), nameservers=("192.0.2.53",))
-    asked = AttachmentWish(network="open", addr="10.9.0.2", spec=spec)
+    asked = AttachmentRequest(network="open", addr="10.9.0.2", spec=spec)
     return [
         network,
         Service(id="s1", spec=ServiceSpec(name="web", endpoint_spec=EndpointSpec(ports=(port,)))),
