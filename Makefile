@@ -54,7 +54,7 @@ test-names: setup
 test-upgrade: setup
 	@$(PY) tests/upgrade/run.py $(FROM)
 
-# make fuzz [INPUTS=1000000] [SEED=1] [ONLY=dns,service]: damaged inputs for all parsers.
+# make fuzz [INPUTS=1000000] [SEED=1] [ONLY=dns,service]: malformed inputs for all parsers.
 fuzz: setup
 	@$(PY) tests/fuzz/run.py $(if $(INPUTS),--inputs $(INPUTS)) $(if $(SEED),--seed $(SEED)) $(if $(ONLY),--only $(ONLY))
 
