@@ -15,7 +15,7 @@ from pyswarm.manager.backups.prune import lock_of
 from pyswarm.manager.operations.steps import running_on, unfinished
 from pyswarm.manager.state import View
 
-#: A new volume's task gets this long to create it.
+#: A new volume's task gets this long to fill it.
 FIRST_BACKUP_AFTER = timedelta(minutes=1)
 RETRY_BACKUP_AFTER = timedelta(minutes=10)
 RETRY_PRUNING_AFTER = timedelta(minutes=30)
@@ -34,7 +34,9 @@ def due_backups(view: View, now: datetime) -> list[Volume]:
     busy = {
         v.node_id for v in view.volumes.values() if v.id in locked and locked[v.id].spec.kind == records.BACKUP
     }
-    scheduled = (v for v in view.volumes.values() if v.settings.backup_every_s and v.removed_node is None)
+    # A volume does not exist until its first task has its image and is created.
+    existing = (v for v in view.volumes.values() if v.has_data and v.removed_node is None)
+    scheduled = (v for v in existing if v.settings.backup_every_s)
     due_at = {
         volume.id: _due_at(volume, backups.get(volume.uid, ()), attempts.get(volume.id))
         for volume in scheduled

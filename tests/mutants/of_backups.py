@@ -31,6 +31,14 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{_DECISIONS}::test_pruning_and_other_uses_of_a_repository_exclude_each_other",
     ),
     safeguard(
+        "backup-before-the-volume",
+        "a schedule waits until its volume exists",
+        "manager/backups/schedule.py",
+        "if v.has_data and v.removed_node is None",
+        "if v.removed_node is None",
+        f"{_DECISIONS}::test_no_backup_is_due_before_the_first_task_has_created_the_volume",
+    ),
+    safeguard(
         "manual-backups-expire",
         "retention drops only scheduled backups",
         "manager/backups/schedule.py",

@@ -24,7 +24,7 @@ from pyswarm.manager.volumes.settings import check_settings
 NOW = datetime(2026, 3, 18, 20, tzinfo=UTC)
 HOUR = timedelta(hours=1)
 SIZED = VolumeSettings(size_bytes=2**30, backup_every_s=6 * 3600, backup_keep="2")
-VOLUME = Volume(id="v", uid="u", node_id="n", spec=VolumeSpec(name="data"), settings=SIZED)
+VOLUME = Volume(id="v", uid="u", node_id="n", spec=VolumeSpec(name="data"), settings=SIZED, has_data=True)
 REPOSITORY = Repository(node_id="m", volume_id="u")
 
 
@@ -80,6 +80,10 @@ def test_a_backup_is_due_after_its_interval_and_one_runs_on_a_node() -> None:
     other = replace(VOLUME, id="w", uid="never")
     assert schedule.due_backups(_view(VOLUME, other, _backup(7)), NOW) == [other]
     assert schedule.due_backups(_view(VOLUME, other, _operation("backup", OperationState.RUNNING)), NOW) == []
+
+
+def test_no_backup_is_due_before_the_first_task_has_created_the_volume() -> None:
+    assert schedule.due_backups(_view(replace(VOLUME, has_data=False)), NOW) == []
 
 
 def test_a_failed_backup_is_retried_early_only_if_it_pauses_nothing() -> None:
