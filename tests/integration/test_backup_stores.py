@@ -26,6 +26,7 @@ from pyswarm.common.backupstores.rest import ServedRepository, serve_repository
 from pyswarm.common.backupstores.s3 import S3Store
 from pyswarm.common.errors import FailedPrecondition, NotFound, PermissionDenied, Unavailable
 from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.security import encrypted_backup
 from pyswarm.common.types.backup_store import RepositoryAccess
 
 KEY = new_recovery_key()
@@ -185,7 +186,10 @@ def swarm_backup(state: bytes) -> bytes:
     return encode_backup(Backup(head, state))
 
 
-def test_the_swarms_newest_intact_backup_opens_only_with_its_key(s3: S3Server) -> None:
+def test_the_swarms_newest_intact_backup_opens_only_with_its_key(
+    s3: S3Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(encrypted_backup, "_SCRYPT_COST", 2)  # the real one takes 0.2 s for each file
     store = S3Store(s3.store())
     with pytest.raises(NotFound, match="has no backup of a swarm"):
         swarm_backups.load_newest(store, KEY)

@@ -82,6 +82,7 @@ async def test_the_copy_is_on_the_disk_before_the_switch_begins(host: Host) -> N
         assert image.find(content) >= 0
 
 
+@pytest.mark.long
 async def test_a_size_below_what_is_used_leaves_the_plain_volume(host: Host) -> None:
     assert await host.do("prepare") == ""
     (host.plain / "large").write_bytes(b"x" * (260 * MIB))
