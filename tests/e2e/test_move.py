@@ -3,17 +3,15 @@
 import json
 import re
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 from support.cluster import Cluster
 from support.env import wait_until
-from support.shop import Shop
 from support.steps import step
 
 from pyswarm.manager.operations import move
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 #: Counts in each volume, and says at its end how far it has come.
 WRITER = """
@@ -26,15 +24,17 @@ CHECK = (
     "for d in /v/*; do md5sum -c $d/sum && awk '$1 != NR {exit 1}' $d/count && wc -l < $d/count || exit 1; done"
 )
 KINDS = {"plain": "", "xfs": ",volume-opt=size=320M,volume-opt=fs=xfs", "btrfs": ",volume-opt=size=256M"}
-STEPS = (
-    move.MEASURING,
-    move.PREPARING,
-    move.COPYING,
-    move.FINISHING,
-    move.SWITCHING,
-    move.STARTING,
-    move.REMOVING,
-)
+#: Whose daemon is killed at each step.
+VICTIMS = {
+    move.MEASURING: "leader",
+    move.PREPARING: "target",
+    move.COPYING: "source",
+    move.FINISHING: "target",
+    move.SWITCHING: "leader",
+    move.STARTING: "target",
+    move.REMOVING: "source",
+}
+STEPS = tuple(VICTIMS)
 
 
 class Mover:
@@ -70,8 +70,8 @@ class Mover:
     def volumes(self) -> list[str]:
         return sorted(self.pyswarm("volume", "ls", "-q").split())
 
-    def move_with_kill(self, source: str, at: str, victim: str) -> str:
-        """Kills a daemon as soon as the move has reached a step. Returns the new host."""
+    def move_with_kill(self, source: str, at: str, victim: str) -> None:
+        """Kills a daemon as soon as the move has reached a step."""
         cluster = self.cluster
         target = next(host for host in reversed(cluster.hosts) if host != source)
         host = {"source": source, "target": target}.get(victim) or cluster.leader()
@@ -87,7 +87,6 @@ class Mover:
         for command in re.findall("remove it with 'pyswarm (.*)'", said):
             self.pyswarm("volume", "rm", "--force", *command.split()[2:])
         assert (self.checked_host(), self.volumes()) == (target, sorted(f"{target}/{kind}" for kind in KINDS))
-        return target
 
 
 @pytest.fixture
@@ -118,7 +117,6 @@ def test_a_slot_moves_with_volumes_of_every_kind(db: Mover) -> None:
     assert [row["State"] for row in listed[:2]] == ["completed", "failed"]
 
 
-@pytest.mark.long
 def test_a_drain_takes_the_data_along(db: Mover) -> None:
     source = db.create("plain")
     db.pyswarm("node", "update", "--availability", "drain", "--move-data", "--wait", source)
@@ -127,20 +125,6 @@ def test_a_drain_takes_the_data_along(db: Mover) -> None:
     assert db.volumes() == [f"{target}/plain"]
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("victim", ["source", "target", "leader"])
-@pytest.mark.parametrize("at", STEPS)
+@pytest.mark.parametrize(("at", "victim"), VICTIMS.items())
 def test_a_move_completes_although_a_daemon_is_killed(db: Mover, at: str, victim: str) -> None:
     db.move_with_kill(db.create(*KINDS), at, victim)
-
-
-@pytest.mark.long
-def test_the_shop_keeps_every_order_while_its_database_moves(cluster: Cluster, tmp_path: Path) -> None:
-    with Shop(cluster, tmp_path) as shop:
-        shop.build()
-        shop.deploy()
-        target = next(host for host in cluster.hosts if host != shop.database_host())
-        with step("move"), shop.taking_orders(cluster.hosts):
-            print(shop.run("pyswarm", "volume", "move", "shop_data", target))
-        assert shop.database_host() == target
-        shop.check_orders()

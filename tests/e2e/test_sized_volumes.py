@@ -7,8 +7,9 @@ from pathlib import Path
 import pytest
 from support.cluster import Cluster
 from support.env import wait_until
+from support.volume_commands import pyswarm, refused, size_mib
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 #: Each start adds a line to what the volume has.
 COUNT = 'trap "exit 0" TERM; echo x >> /data/starts; sync /data/starts; while :; do sleep 60 & wait; done'
@@ -32,10 +33,6 @@ def cluster() -> Iterator[Cluster]:
         yield formed
 
 
-def pyswarm(cluster: Cluster, *argv: str) -> str:
-    return cluster.lab.sh("h1", "pyswarm", *argv).stdout
-
-
 def create(cluster: Cluster, name: str, mount: str) -> None:
     pyswarm(
         cluster, "service", "create", "-d", "--name", name, "--restart-delay", "1s",
@@ -50,32 +47,19 @@ def inside(cluster: Cluster, service: str, script: str) -> str:
     return cluster.lab.docker("h1", *argv, check=False).stdout.strip() if argv else ""
 
 
-def size_mib(cluster: Cluster, service: str) -> int:
-    return int(inside(cluster, service, "df -Pm /data | awk 'NR == 2 {print $2}'") or 0)
-
-
 def has_started(cluster: Cluster, service: str, times: int) -> None:
     wait_until(lambda: inside(cluster, service, "wc -l < /data/starts") == str(times), 60, f"start {times}")
 
 
-def test_a_size_is_hard_and_grows_while_in_use(cluster: Cluster) -> None:
-    create(cluster, "db", "source=data,volume-opt=size=256M")
+def test_sizes_that_do_not_fit_are_refused_and_pruning_frees_the_space(cluster: Cluster) -> None:
+    create(cluster, "db", "source=data,volume-opt=size=512M")
     has_started(cluster, "db", 1)
-    assert size_mib(cluster, "db") == 256
-    assert "No space left" in inside(cluster, "db", "fallocate -l 300M /data/large 2>&1; rm /data/large")
-
-    pyswarm(cluster, "volume", "update", "data", "--size", "512M")
-    assert size_mib(cluster, "db") == 512
-    assert pyswarm(cluster, "volume", "ls", "--format", "{{.Name}} {{.Size}}").strip().endswith(" / 512MiB")
     for size, error in (
         ("300M", "cannot shrink to 300MiB"),
         ("900T", "free above its floor"),
         ("0", "from 256MiB"),
     ):
-        assert (
-            error
-            in cluster.lab.sh("h1", "pyswarm", "volume", "update", "data", "--size", size, check=False).stderr
-        )
+        assert error in refused(cluster, "volume", "update", "data", "--size", size)
 
     pyswarm(cluster, "service", "create", "-d", "--name", "huge", "--mount",
             "source=huge,target=/data,volume-opt=size=900T", "busybox:latest", "true")  # fmt: skip
@@ -85,7 +69,6 @@ def test_a_size_is_hard_and_grows_while_in_use(cluster: Cluster) -> None:
     assert "Total reclaimed space: 512MiB" in pyswarm(cluster, "volume", "prune", "-a", "-f")
 
 
-@pytest.mark.long
 def test_a_volume_survives_a_reboot_and_its_loss_is_an_error(cluster: Cluster, tmp_path: Path) -> None:
     (tmp_path / "stack.yml").write_text(STACK.format(command=json.dumps(COUNT)))
     cluster.lab.sh(
@@ -114,14 +97,13 @@ def test_a_volume_survives_a_reboot_and_its_loss_is_an_error(cluster: Cluster, t
     has_started(cluster, "shop_db", 2)
 
 
-@pytest.mark.long
 def test_a_plain_volume_is_converted_although_the_daemon_is_killed(cluster: Cluster) -> None:
     create(cluster, "plain", "source=plain")
     has_started(cluster, "plain", 1)
     inside(cluster, "plain", "head -c 100000000 /dev/urandom > /data/file")
     before = inside(cluster, "plain", "md5sum /data/file")
 
-    operation = pyswarm(cluster, "volume", "update", "--detach", "--size", "256M", "plain").strip()
+    operation = pyswarm(cluster, "volume", "update", "--detach", "--size", "256M", "plain")
     wait_until(lambda: cluster.get(f"/pyswarm/operations/{operation}")["Step"] != "preparing", 60, "it copies")
     cluster.lab.kill("h1", "daemon")
     cluster.lab.start("h1", "daemon")

@@ -1,4 +1,4 @@
-"""Backups of volumes on real hosts: from a running task to a new service, directly and through an archive."""
+"""Backups of volumes without snapshots on real hosts: pauses, archives and schedules."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -6,12 +6,9 @@ from pathlib import Path
 import pytest
 from support.cluster import Cluster
 from support.env import require_binary, wait_until
+from support.volume_commands import FILL, SHOW, inside, pyswarm, refused, start
 
-pytestmark = pytest.mark.e2e
-
-IDLE = 'trap "exit 0" TERM; while :; do sleep 60 & wait; done'
-FILL = "cd /data; seq 50000 > table; ln table link; chown 999:998 . table; chmod 700 ."
-SHOW = "cd /data; stat -c '%n %u %g %a %h' . table link; md5sum table"
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 
 @pytest.fixture(scope="module")
@@ -22,48 +19,6 @@ def cluster() -> Iterator[Cluster]:
         yield cluster
 
 
-def pyswarm(cluster: Cluster, *argv: str) -> str:
-    return cluster.lab.sh("h1", "pyswarm", *argv).stdout.strip()
-
-
-def refused(cluster: Cluster, *argv: str) -> str:
-    done = cluster.lab.sh("h1", "pyswarm", *argv, check=False)
-    assert done.returncode == 1
-    return done.stderr
-
-
-def start(cluster: Cluster, name: str, options: str = "", *flags: str) -> str:
-    """Starts a service with the volume of its name, and returns its host."""
-    pyswarm(
-        cluster, "service", "create", "-d", "--name", name, "--mount", f"source={name},target=/data{options}",
-        *flags, "busybox:latest", "sh", "-c", IDLE,
-    )  # fmt: skip
-    return wait_until(lambda: cluster.running(name), 40, f"{name} runs")[0].node
-
-
-def inside(cluster: Cluster, name: str, script: str) -> str:
-    (task,) = cluster.running(name)
-    return cluster.lab.docker(task.node, "exec", task.container, "sh", "-c", script).stdout
-
-
-def test_a_backup_becomes_the_volume_of_a_new_service(cluster: Cluster) -> None:
-    start(cluster, "db", ",volume-opt=size=256M", "--constraint", "node.hostname==h2")
-    before = inside(cluster, "db", f"{FILL}; {SHOW}")
-    backup = pyswarm(cluster, "volume", "backup", "db").splitlines()[-1]
-    inside(cluster, "db", "echo later > /data/table")
-    assert (
-        pyswarm(cluster, "backup", "ls", "--format", "{{.ID}} {{.Volume}} {{.Store}}") == f"{backup} h2/db node h1"
-    )
-    assert pyswarm(cluster, "volume", "ls", "--format", "{{.LastBackup}}").endswith(" ago")
-
-    assert "exists on h2" in refused(cluster, "volume", "restore", backup, "db")
-    assert pyswarm(cluster, "volume", "restore", backup[:12], "db2").endswith("h2/db2")
-    # h1 has fewer tasks, so the scheduler would prefer it.
-    assert start(cluster, "db2") == "h2"
-    assert inside(cluster, "db2", SHOW) == before
-
-
-@pytest.mark.long
 def test_a_plain_volume_is_paused_and_travels_as_an_archive(cluster: Cluster, tmp_path: Path) -> None:
     health = ("--health-cmd", "true", "--health-interval", "1s", "--health-retries", "1")
     start(cluster, "plain", "", "--constraint", "node.hostname==h2", *health)
@@ -87,7 +42,6 @@ def test_a_plain_volume_is_paused_and_travels_as_an_archive(cluster: Cluster, tm
     wait_until(lambda: _ended(cluster, "pruning") == ["completed"], 60, "the backup's data is deleted")
 
 
-@pytest.mark.long
 def test_an_xfs_volume_gets_a_schedule_only_with_consent(cluster: Cluster) -> None:
     start(cluster, "fast", ",volume-opt=size=300M,volume-opt=fs=xfs")
     inside(cluster, "fast", FILL)

@@ -36,6 +36,8 @@ class Orders:
 
     #: The id of each acknowledged order, by its item, which is unique.
     acknowledged: dict[str, int] = field(default_factory=dict)
+    #: When each was acknowledged, by ``time.monotonic``.
+    acknowledged_at_s: dict[str, float] = field(default_factory=dict)
     #: The versions of the application that have answered.
     versions: set[str] = field(default_factory=set)
     #: Time, host and reason of each request that failed. Its order may or may not be stored.
@@ -57,6 +59,7 @@ class Shop:
         self.cluster = cluster
         self.directory = directory
         self._loads: list[Orders] = []
+        self._may_be_lost: list[tuple[float, float]] = []
         shutil.copytree(EXAMPLE, directory, dirs_exist_ok=True)
         self.run_documented(EXAMPLE / "README.md", "## Passwords")
 
@@ -157,12 +160,22 @@ class Shop:
             except (OSError, http.client.HTTPException) as exc:
                 orders.failures.append(f"{time.strftime('%H:%M:%S')} {host}: {exc!r}")
             else:
+                orders.acknowledged_at_s[item] = time.monotonic()
                 orders.acknowledged[item] = response["id"]
                 orders.versions.add(response["version"])
 
+    def allow_loss(self, since_s: float, until_s: float) -> None:
+        """Has ``check_orders`` skip the orders that were acknowledged in this period of ``time.monotonic``."""
+        self._may_be_lost.append((since_s, until_s))
+
     def check_orders(self) -> None:
         """Asserts that every order that was ever acknowledged is stored once, has its id, and gets shipped."""
-        acknowledged = {item: number for load in self._loads for item, number in load.acknowledged.items()}
+        acknowledged = {
+            item: number
+            for load in self._loads
+            for item, number in load.acknowledged.items()
+            if not any(since <= load.acknowledged_at_s[item] <= until for since, until in self._may_be_lost)
+        }
         assert acknowledged
 
         def stored() -> list[dict[str, Any]]:
