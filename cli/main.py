@@ -6,7 +6,7 @@ from io import RawIOBase, TextIOWrapper
 import click
 
 from pyswarm.cli.shared.base import Entry, LazyGroup
-from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.errors import CliError, Detached
 from pyswarm.cli.shared.interruption import CHANGES
 from pyswarm.common.text import escaped
 from pyswarm.common.version import VERSION
@@ -227,6 +227,8 @@ def main() -> int:
     except (click.Abort, KeyboardInterrupt):
         if said := CHANGES.left_behind(sys.argv[1:]):
             _complain(said)
+        return 130
+    except Detached:
         return 130
     except BrokenPipeError:
         # The reader of the output has closed it; without stdout, the interpreter does not complain at its end.

@@ -42,8 +42,6 @@ def recover(client: Client, lost: tuple[str, ...], node: str, force: bool, detac
                 raise CliError(volume["Problem"])
             if follow(client, client.get(f"/pyswarm/operations/{volume['OperationID']}"), detach=detach):
                 emit(f"Restored {volume['Name']} on {volume['Hostname']}")
-            elif not detach:
-                return  # interrupted; the restores go on
         except CliError as exc:
             errors.append(f"{volume['Name']} was not restored: {exc}")
     fail_with(errors)

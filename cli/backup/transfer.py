@@ -15,7 +15,7 @@ from typing import Any, BinaryIO, cast
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.operation.progress import follow
-from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon, UsageError
+from pyswarm.cli.shared.errors import CliError, DaemonError, Detached, NoDaemon, UsageError
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.volume_archive import TRUNCATED, Checksum
 
@@ -142,10 +142,11 @@ def _while_following(
     thread = Thread(target=run, daemon=True)
     thread.start()
     try:
-        if (finished := follow(client, operation)) is None:
-            client.post(f"/pyswarm/operations/{operation['ID']}/cancel")
-            raise CliError(f"the {operation['Kind']} was cancelled: it cannot continue without this command")
+        finished = follow(client, operation)
         thread.join()
+    except Detached:
+        client.post(f"/pyswarm/operations/{operation['ID']}/cancel")
+        raise CliError(f"the {operation['Kind']} was cancelled: it cannot continue without this command") from None
     except CliError:
         if not errors:
             raise

@@ -135,8 +135,8 @@ def update(client: Client, node: str, quiet: bool, wait: bool, move_data: bool, 
     if wait:
         before = tasks_on(client, found_node(client, node))
     found = _change(client, node, put)
-    if move_data and follow(client, client.post(f"/pyswarm/nodes/{found['ID']}/drain"), quiet=quiet) is None:
-        return
+    if move_data:
+        follow(client, client.post(f"/pyswarm/nodes/{found['ID']}/drain"), quiet=quiet)
     emit(node)
     if given["drain_order"] and not move_data and found["Spec"]["Availability"] != "drain":
         click.echo(escaped(f"{node} is not being drained; its drain order is stored for the next drain"), err=True)

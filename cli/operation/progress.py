@@ -7,7 +7,7 @@ from typing import Any
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.outages import asked_again
 from pyswarm.cli.service.progress.convergence import Display
-from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.errors import CliError, Detached
 from pyswarm.cli.shared.output import emit, truncated_id, warn
 from pyswarm.common.sizes import human_size
 
@@ -19,19 +19,19 @@ _UNFINISHED = ("running", "aborting")
 
 def follow(client: Client, operation: Any, *, detach: bool = False, quiet: bool = False) -> Any:
     """Returns the operation once it has completed, after its warnings. Raises CliError if it fails or is
-    cancelled. With ``detach`` or after Ctrl-C it goes on in the background, and None is returned."""
+    cancelled. With ``detach`` it goes on in the background, and None is returned."""
     if detach:
         emit(operation["ID"])
         return None
     ended = wait_ended(client, operation, quiet=quiet)
-    if ended is not None and ended["State"] != "completed":
+    if ended["State"] != "completed":
         reason = f"failed: {ended['Error']}" if ended["Error"] else "was cancelled"
         raise CliError(f"the {ended['Kind']} of {ended['Name']} {reason}")
     return ended
 
 
 def wait_ended(client: Client, operation: Any, *, quiet: bool = False) -> Any:
-    """Returns the operation once it has ended in any way, after its warnings; None after Ctrl-C."""
+    """Returns the operation once it has ended in any way, after its warnings. Raises Detached after Ctrl-C."""
     display, title = Display(quiet), f"{operation['Kind']} of {operation['Name']}"
     path, short_id = f"/pyswarm/operations/{operation['ID']}", truncated_id(operation["ID"])
     shown, shown_s = ("", ""), -math.inf
@@ -46,7 +46,7 @@ def wait_ended(client: Client, operation: Any, *, quiet: bool = False) -> Any:
     except KeyboardInterrupt:
         display.say("Operation continuing in background.")
         display.say(f"Use `pyswarm operation wait {short_id}` or `pyswarm operation cancel {short_id}`.")
-        return None
+        raise Detached from None
     display.set(title, operation["State"])
     warn(operation)
     return operation

@@ -63,3 +63,8 @@ class RemoteExit(ReportedError):
 def not_supported(what: str) -> CliError:
     """The error for an option that Docker has and this version does not: refused by name, never ignored."""
     return CliError(f"{what} is not supported by this version of pyswarm")
+
+
+class Detached(Exception):
+    """Ctrl-C has ended the wait for an operation, which goes on. The command exits with 130, as its result is not
+    known."""

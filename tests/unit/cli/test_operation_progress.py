@@ -1,10 +1,13 @@
 """What a command shows while it follows a long operation, and how it ends."""
 
+import io
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
+from pyswarm.cli import main
+from pyswarm.cli.api.client import Client
 from pyswarm.cli.operation import progress
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState, Progress
@@ -58,6 +61,18 @@ def test_an_operation_that_does_not_complete_fails_the_command(state: Any, error
         followed(shown(state=state, error=error))
 
 
-def test_ctrl_c_detaches(capsys: pytest.CaptureFixture[str]) -> None:
-    assert followed(KeyboardInterrupt()) is None
+def test_ctrl_c_detaches_and_is_no_success(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(main.root, "main", lambda **_options: followed(KeyboardInterrupt()))
+    assert main.main() == 130
     assert f"pyswarm operation cancel {'o' * 12}" in capsys.readouterr().out
+
+
+def test_a_failover_that_is_declined_is_no_success(monkeypatch: pytest.MonkeyPatch) -> None:
+    plan = {"Source": "h1", "Target": "h2", "Volumes": [{"Name": "data", "Age": 5}]}
+    monkeypatch.setattr(Client, "get", lambda *_path, **_query: plan)
+    monkeypatch.setattr("sys.argv", ["pyswarm", "volume", "failover", "data"])
+    monkeypatch.setattr("sys.stdin", io.StringIO("n\n"))
+    monkeypatch.setattr(Client, "post", lambda *_path, **_query: pytest.fail("the failover was begun"))
+    assert main.main() == 1
