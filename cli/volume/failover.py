@@ -8,7 +8,7 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.operation.progress import follow
 from pyswarm.cli.shared.base import command, is_confirmed, pass_client
-from pyswarm.cli.shared.errors import UsageError
+from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.output import emit
 from pyswarm.cli.shared.units import go_duration
 
@@ -28,7 +28,7 @@ def failover(client: Client, ref: str, force: bool, detach: bool) -> None:
     for line in consequences(plan):
         emit(line)
     if not force and not is_confirmed(client):
-        raise click.exceptions.Exit(1)
+        raise CliError("the volume was not failed over")
     if follow(client, client.post(path, node=node, token=plan["Token"]), detach=detach) is not None:
         emit(f"{plan['Target']}/{name}")
 
@@ -49,4 +49,6 @@ def consequences(plan: Any) -> list[str]:
         lines.append(f"{source} is not down. A move of the volume would lose nothing.")
     else:
         lines.append(f"If {source} is only cut off, its task keeps running until it reconnects.")
+    if plan.get("Obstacle"):
+        lines.append(f"{plan['Obstacle']}. It will wait until that changes.")
     return lines

@@ -85,5 +85,7 @@ class FailoverPlan(Object, frozen=True):
     target: str = ""
     source_is_up: bool = False
     volumes: tuple[FailoverVolume, ...] = ()
+    #: Why a task would have to wait on the target, such as a lack of memory.
+    obstacle: str = ""
     #: Names the volume and its epoch, so that a confirmation cannot apply to a later state.
     token: str = ""

@@ -16,7 +16,7 @@ from pyswarm.common.types.replication import Epoch, FailoverPlan, FailoverVolume
 from pyswarm.manager.operations import steps
 from pyswarm.manager.operations.replicas import age_s, promote_order, promoted
 from pyswarm.manager.operations.steps import Order, Run
-from pyswarm.manager.operations.targets import require_open
+from pyswarm.manager.operations.targets import require_open, why_unplaceable
 from pyswarm.manager.orchestrator.replacement import replace_tasks
 from pyswarm.manager.state import Transaction, View
 from pyswarm.manager.state.taskhistory import given_up
@@ -48,6 +48,7 @@ def plan(view: View, volume: Volume, now: datetime) -> FailoverPlan:
             FailoverVolume(name=each.spec.name, age_s=None if each.replication.newer_node_id else age_s(each, now))
             for each in volumes
         ),
+        obstacle=why_unplaceable(view, volumes, target),
         token=f"{volume.uid}/{volume.replication.epoch}/{target.id}",
     )
 

@@ -213,11 +213,14 @@ def _switch(tx: Transaction, volume: Volume, target_id: str, epoch: int) -> None
 
 def _await_tasks(view: View, op: Operation, move: Move) -> Run | Wait:
     copies = (view.volumes.get(volume_id(move.target_id, moved.name)) for moved in move.volumes)
-    warnings = []
+    warnings, has_started = [], False
     for slot in sorted({slot for volume in copies if volume is not None for slot in slots_of(volume)}):
         tasks = [t for t in view.tasks.by_slot(*slot) if t.node_id != move.source_id]
         tasks = [t for t in tasks if t.is_wanted or t.created_at >= op.created_at]
-        if not any(t.is_wanted for t in tasks) or any(t.status.state in _STARTED for t in tasks):
+        if any(t.status.state in _STARTED for t in tasks):
+            has_started = True
+            continue
+        if not any(t.is_wanted for t in tasks):
             continue
         name = f"{tasks[0].service_name}.{tasks[0].slot_name}"
         obstacle = (
@@ -226,7 +229,18 @@ def _await_tasks(view: View, op: Operation, move: Move) -> Run | Wait:
         if not obstacle:
             return Wait(f"task {name}")
         warnings.append(f"{name} does not run yet: {obstacle}; see 'pyswarm service why {tasks[0].service_name}'")
-    return Run((), lambda _tx, _results: advanced(op, REMOVING, warnings=(*op.warnings, *warnings)))
+
+    def lost(reason: str) -> Operation:
+        old = f"{name_of_node(view, move.source_id)}/{move.volumes[0].name}"
+        return steps.aborted(op, f"the copy cannot be used ({reason}); {old} was kept, see 'pyswarm volume ls'")
+
+    # A task that has started proves that the copies are still there. Without its target, the source stays anyway.
+    needs_check = not has_started and not is_gone(view, move.target_id)
+    return Run(
+        [_about_all(move.target_id, "move.measure", move)] if needs_check else (),
+        lambda _tx, _results: advanced(op, REMOVING, warnings=(*op.warnings, *warnings)),
+        on_error=lost,
+    )
 
 
 _STARTED = (TaskState.RUNNING, TaskState.COMPLETE)

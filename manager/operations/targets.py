@@ -70,11 +70,12 @@ def require_target(view: View, volumes: Sequence[Volume], node: Node) -> None:
         if volume_id(node.id, name := volume.spec.name) in view.volumes:
             raise AlreadyExists(f"{hostname} has a volume {name} already: remove it, or choose another node")
         require_open(view, volume, node)
-    _require_room(view, volumes, node)
+    if obstacle := why_unplaceable(view, volumes, node):
+        raise FailedPrecondition(obstacle)
 
 
-def _require_room(view: View, volumes: Sequence[Volume], node: Node) -> None:
-    """Asks the scheduler's filters whether the tasks would be placed on the node."""
+def why_unplaceable(view: View, volumes: Sequence[Volume], node: Node) -> str:
+    """Why the scheduler's filters would not place the volumes' tasks on the node; empty if they would."""
     cluster = ClusterLoad([node])
     for task in view.tasks.by_node(node.id):
         cluster.observe_task(None, task)
@@ -82,11 +83,12 @@ def _require_room(view: View, volumes: Sequence[Volume], node: Node) -> None:
     for slot in sorted({slot for volume in volumes for slot in slots_of(volume)}):
         for task in [task for task in view.tasks.by_slot(*slot) if task.is_wanted][:1]:
             if failed := NodeFilters(requirements_of(task, None, ()), policy).failed(cluster.loads[node.id]):
-                raise FailedPrecondition(
+                return (
                     f"{task.service_name}.{task.slot_name} could not run on {name_of_node(view, node.id)}: "
                     f"{failed.explain(1)}"
                 )
             cluster.place(task, node.id, ())
+    return ""
 
 
 def best_target(view: View, volumes: Sequence[Volume], excluded: Container[str] = ()) -> Node:

@@ -71,6 +71,14 @@ MUTANTS: tuple[Mutant, ...] = (
         "component/manager/volumes/test_volumes_last_copy.py",
     ),
     safeguard(
+        "source-removed-unchecked",
+        "the source of a move stays if no task has started on the copy and that is gone",
+        "manager/operations/move.py",
+        "needs_check = not has_started and",
+        "needs_check = False and",
+        "component/manager/operations/test_move.py",
+    ),
+    safeguard(
         "confirmed-failover-outdated",
         "a confirmation does not start a second failover",
         "manager/operations/failover.py",

@@ -154,6 +154,20 @@ async def test_a_source_that_cannot_be_removed_is_a_warning(hosts: Hosts) -> Non
     assert "pyswarm volume rm h1/data h1/wal" in ended.warnings[0]
 
 
+@pytest.mark.parametrize("is_lost", [False, True])
+async def test_without_a_task_on_the_copy_it_is_checked_before_the_source_goes(
+    hosts: Hosts, is_lost: bool
+) -> None:
+    await hosts.add("h2")
+    await hosts.store.update(
+        lambda tx: tx.update(replace(tx.view.services.find("db"), spec=service_spec("db", 0)))
+    )
+    hosts.failing.update([("measure", "h2")] if is_lost else [])
+    ended = await hosts.ended(await hosts.move())
+    assert ended.state is (OperationState.FAILED if is_lost else OperationState.COMPLETED)
+    assert ("h1/data was kept" in ended.error, ("remove", "h1", "") in hosts.jobs) == (is_lost, not is_lost)
+
+
 async def test_it_can_be_cancelled_until_the_copy_is_verified(hosts: Hosts) -> None:
     await hosts.add("h2")
     op = await hosts.move()

@@ -22,6 +22,8 @@ from pyswarm.common.types import (
     NodeState,
     NodeStatus,
     Placement,
+    ResourceRequirements,
+    Resources,
     Volume,
     VolumeClaim,
     VolumeInfo,
@@ -199,3 +201,12 @@ async def test_a_promotion_is_undone_only_if_the_original_has_all_its_data(
     view, replica = await view_of(data()), replace(promoted, is_live=True)
     (step,) = steps_for(view, "h3", replica, data(), "h2", was_removed=False, original=original)
     assert step.action is action
+
+
+async def test_a_failover_warns_of_a_task_that_would_wait_on_the_target() -> None:
+    task = replace(a_task("h1"), service_id="s", service_name="db", slot=1)
+    resources = ResourceRequirements(reservations=Resources(memory_bytes=1 << 40))
+    volume = replace(data(), claims=(VolumeClaim(service_id="s", service_name="db", slot=1),))
+    view = await view_of(service("s", "db"), volume, replace(task, spec=replace(task.spec, resources=resources)))
+    warning = consequences(msgspec.to_builtins(failover.plan(view, volume, NOW)))[-1]
+    assert warning.startswith("db.1 could not run on h2: insufficient resources")
