@@ -335,9 +335,9 @@ class Agent:
         """The addresses at which it looks for the leader (``ip:port``)."""
         return self._session.managers
 
-    def look_for(self, managers: Sequence[str]) -> None:
+    def add_managers(self, managers: Sequence[str]) -> None:
         """Also tries to reach the swarm's managers at these addresses (``ip:port``)."""
-        self._session.look_for(managers)
+        self._session.add_managers(managers)
 
     def set_role_error(self, reason: str) -> None:
         """Tells the managers why this node does not yet do what its role says; an empty ``reason``: it does."""

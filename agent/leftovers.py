@@ -81,6 +81,6 @@ async def _tried(work: Callable[[], Awaitable[None]], what: str, pauses_s: Seque
             raise
         except PyswarmError as exc:
             if pause_s is None:
-                log.warning("cannot remove what an earlier membership left", what=what, reason=str(exc))
+                log.warning("cannot remove leftovers of an earlier membership", what=what, reason=str(exc))
             else:
                 await asyncio.sleep(pause_s)

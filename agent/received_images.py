@@ -67,7 +67,7 @@ def _read(path: Path) -> dict[str, str]:
     try:
         return read_struct(path, dict[str, str], _MEANING) or {}
     except FailedPrecondition as exc:
-        log.warning("it is not known which images came from the swarm", reason=str(exc))
+        log.warning("cannot read the list of images received from the swarm", reason=str(exc))
         return {}
 
 
@@ -76,4 +76,4 @@ def _write(path: Path, values: dict[str, str]) -> None:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         write_durably(path, msgspec.msgpack.encode(values))
     except OSError as exc:
-        log.warning("after a restart an image counts as this host's own", reason=exc.strerror)
+        log.warning("cannot save the list of images received from the swarm", reason=exc.strerror)

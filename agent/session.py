@@ -119,7 +119,7 @@ class LeaderSession:
         self._open: tuple[Any, str] | None = None
         self._error = self._removal = self._leader = ""
         self._new_description = asyncio.Event()
-        #: Set to open the session anew, as something that it began with is out of date.
+        #: Set to reopen the session, as something that it began with is out of date.
         self._outdated = asyncio.Event()
 
     @property
@@ -142,17 +142,17 @@ class LeaderSession:
         return self._error
 
     def set_identity(self, identity: TLSIdentity) -> None:
-        """Uses a renewed certificate: the session is opened anew with it."""
+        """Uses a renewed certificate: the session is reopened with it."""
         self._identity = identity
         self._outdated.set()
 
-    def look_for(self, managers: Sequence[str]) -> None:
+    def add_managers(self, managers: Sequence[str]) -> None:
         """Asks these managers as well while there is no session. The known ones are kept: they may have moved, but
         may also just be unreachable."""
         self._managers = tuple(dict.fromkeys((*managers, *self._managers)))
 
     def move(self, underlay_addr: str) -> None:
-        """Uses another address of the host: the session is opened anew from there, as the old one is dead."""
+        """Uses another address of the host: the session is reopened from there, as the old one is dead."""
         self._underlay_addr = underlay_addr
         self._outdated.set()
 
@@ -403,7 +403,7 @@ class LeaderSession:
 
 
 class _SessionOutdated(PyswarmError):
-    """Ends a session so that it is opened anew with another certificate or from another address."""
+    """Ends a session so that it is reopened with another certificate or from another address."""
 
 
 async def connected(channel: grpc.aio.Channel) -> None:

@@ -128,4 +128,8 @@ class TaskImages:
         try:
             await self._store.retain(image)
         except EngineError as exc:
-            log.warning("a new build may delete this one", image=task.spec.container_spec.image, reason=str(exc))
+            log.warning(
+                "cannot retain a task's image; a new build may delete it",
+                image=task.spec.container_spec.image,
+                reason=str(exc),
+            )

@@ -115,7 +115,7 @@ def _names(image: Any) -> Iterator[tuple[str, str, str]]:
 @command(
     "push",
     "pyswarm image push shop:1\npyswarm image push --node h4 shop:1",
-    help="Give an image of this host, or of another one, to all nodes.",
+    help="Distribute an image from this or another host to all nodes.",
 )
 @click.argument("name", metavar="NAME[:TAG]")
 @click.option("--node", default="", help="Only give it to this node")

@@ -417,7 +417,7 @@ class NodeService:
         managers = [manager_endpoint(addr) for addr in remote_addrs]
         try:
             async with asyncio.timeout(READY_TIMEOUT_S):
-                await self._current.look_for(managers)
+                await self._current.add_managers(managers)
                 await self._current.session_ready()
         except TimeoutError as exc:
             raise Unavailable(

@@ -229,7 +229,7 @@ class RunningMembership:
         )
         await self._member.start()
         renewal.start()
-        self._recovery_tasks.spawn(self._address.run(), "look")
+        self._recovery_tasks.spawn(self._address.run(), "own-address")
         self._recovery = CertificateRecovery(
             load=lambda: self._newest,
             managers=lambda: self._member.agent.managers if self._member is not None else (),
@@ -307,12 +307,12 @@ class RunningMembership:
         if (present := self.present) is not None:
             await until_ready(TLSIdentity.load(self._folders.certs), present, lambda: self.error)
 
-    async def look_for(self, managers: Sequence[str]) -> None:
+    async def add_managers(self, managers: Sequence[str]) -> None:
         """Looks for the leader at these addresses as well, and gets a new certificate there if need be.
 
         Raises the managers' refusal.
         """
-        self.agent.look_for(managers)
+        self.agent.add_managers(managers)
         if self._recovery is not None:
             with suppress(Unavailable):
                 await self._recovery.ask(managers)

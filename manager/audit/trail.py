@@ -63,7 +63,7 @@ class AuditTrail:
             for start in range(0, len(notes), _NOTES_PER_ENTRY):
                 await self._store.note(notes[start : start + _NOTES_PER_ENTRY])
         except PyswarmError as exc:
-            log.warning("refused requests are not noted", count=len(events), reason=str(exc))
+            log.warning("cannot record refused requests in the audit trail", count=len(events), reason=str(exc))
 
     async def read(self, filters: Mapping[str, Sequence[str]]) -> list[bytes]:
         """The notes, the oldest first, encoded as ``ClusterEvent``. ``since`` and ``until`` are nanoseconds since

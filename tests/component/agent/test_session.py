@@ -137,7 +137,7 @@ async def test_a_node_finds_managers_with_new_addresses_if_the_user_gives_one(
         pass
     async with node.running(former) as agent:
         await until(lambda: agent.error, "a reason why there is no session")
-        agent.look_for([leader.addr])
+        agent.add_managers([leader.addr])
         await until(lambda: agent.connected, "a session")
 
 
@@ -148,7 +148,7 @@ async def test_a_node_finds_its_known_managers_even_if_the_user_gives_a_wrong_ad
         pass
     leader.leads = False
     async with node.running(leader) as agent:
-        agent.look_for([former.addr])
+        agent.add_managers([former.addr])
         leader.leads = True
         await until(lambda: agent.connected, "a session")
 
