@@ -32,7 +32,7 @@ def check(client: Client, networks: tuple[str, ...], form: str | None, quiet: bo
     elif not quiet:
         emit_lines([*report_lines(found), "", verdict(found)])
     if wrong := troubles(found):
-        raise CliError(f"the data plane is not in order: {'; '.join(wrong)}")
+        raise CliError(f"the data plane is unhealthy: {'; '.join(wrong)}")
 
 
 def _nodes(found: Any) -> list[Any]:

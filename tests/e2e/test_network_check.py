@@ -93,7 +93,7 @@ def test_network_check_reports_repaired_damage_and_a_host_that_is_cut_off(cluste
     status, out, err = check(cluster)
     assert status == 1
     assert err == (
-        "Error: the data plane is not in order: no answer from h4; "
+        "Error: the data plane is unhealthy: no answer from h4; "
         "nothing comes through from h1 to h4, h2 to h4, h3 to h4\n"
     )
     assert len(re.findall("no answer$", out, re.MULTILINE)) == 3, "in the column of h4"

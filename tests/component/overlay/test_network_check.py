@@ -89,7 +89,7 @@ async def test_the_command_fails_only_for_problems_that_were_not_repaired(tmp_pa
         assert out == "h1 h2 \n"
         rig.control.checked = NetworkCheck((one, replace(two, error="the node is down", reached=())))
         status, out, err = await pyswarm("-q")
-        assert (status, out, err) == (1, "", "Error: the data plane is not in order: no answer from h2\n")
+        assert (status, out, err) == (1, "", "Error: the data plane is unhealthy: no answer from h2\n")
         status, out, _ = await pyswarm("--format", "json")
         assert (status, json.loads(out)["Nodes"][1]["Error"]) == (1, "the node is down")
         status, _, err = await pyswarm("nonet")
