@@ -18,6 +18,7 @@ from pyswarm.agent.engine import Engine, NoSuchContainer
 from pyswarm.agent.engine.mounts import VOLUME_LABEL
 from pyswarm.agent.jobs import Job, Jobs
 from pyswarm.agent.moves import rsync
+from pyswarm.agent.moves.changed import Baseline
 from pyswarm.agent.volumes.host import HostVolumes
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
@@ -32,6 +33,8 @@ from pyswarm.common.volume_settings import BTRFS
 #: The operation that has made a plain volume.
 MOVE_LABEL = "com.pyswarm.move"
 _SPACE_CHECK_S = 0.5
+#: The source is not told of a move that is cancelled, so it keeps those of the latest ones.
+_MAX_BASELINES = 32
 _All = tuple[MovedVolume, ...]
 
 
@@ -48,6 +51,8 @@ class Mover:
         self._volumes = volumes
         self._store = volumes.store
         self._clock = clock
+        #: By the volume's name. Without one, as after a restart, the last round reads all files.
+        self._baselines: dict[str, Baseline] = {}
 
     def register(self, jobs: Jobs) -> None:
         """Has ``jobs`` hand the orders of moves to this object."""
@@ -68,7 +73,12 @@ class Mover:
         directory, info = await self._volumes.directory(name), await self._found(name)
         await self._require_unused(info, tasks_may_run=True)
         usage = info.usage
-        require_program("btrfs" if usage is not None and usage.file_system == BTRFS else "rsync")
+        if usage is not None and usage.file_system == BTRFS:
+            require_program("btrfs")
+        else:
+            require_program("rsync")
+            self._baselines.pop(name, None)
+            self._keep_baseline(name, await Baseline.of(directory))
         return MovedVolume(
             name=name,
             options=info.options,
@@ -76,6 +86,11 @@ class Mover:
             file_system=usage.file_system if usage is not None else "",
             used_bytes=usage.used_bytes if usage is not None else await used_bytes(directory),
         )
+
+    def _keep_baseline(self, name: str, baseline: Baseline) -> None:
+        self._baselines[name] = baseline
+        if len(self._baselines) > _MAX_BASELINES:
+            del self._baselines[next(iter(self._baselines))]
 
     async def _found(self, name: str) -> VolumeInfo:
         for info in await self._volumes.all(name):
@@ -95,11 +110,15 @@ class Mover:
         """Returns the number of bytes sent."""
         order = job.decoded(MoveRound)
         name = order.volume.name
+        # A round that fails loses it: the target may have lost power with a file half written.
+        baseline = self._baselines.pop(name, None)
         async with job.stream() as stream:
             directory = await self._volumes.directory(name)
             job.progress(0, order.volume.used_bytes if order.is_first else 0)
             await self._require_unused(await self._found(name), tasks_may_run=not order.is_last)
-            await rsync.send(stream, directory, order.volume.used_bytes, is_last=order.is_last)
+            await rsync.send(stream, directory, order.volume.used_bytes, is_last=order.is_last, baseline=baseline)
+        if baseline is not None and not order.is_last:
+            self._keep_baseline(name, baseline)
         return msgspec.msgpack.encode(stream.sent_bytes)
 
     async def _remove(self, job: Job) -> bytes:

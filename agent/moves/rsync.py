@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from pyswarm.agent.moves.changed import Baseline, receive_changed
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.system.programs import require_program
@@ -53,10 +54,15 @@ _KEPT_ERROR_BYTES = 16 * 1024
 _MAX_ERROR_CHARS = 240
 
 
-async def send(stream: ByteStream, directory: Path, used_bytes: int, *, is_last: bool) -> None:
-    """Makes the receiver's directory the same as this one. The last round compares all files by their checksums;
-    any other goes by size and time, and leaves files that change meanwhile to the next."""
-    options = [*_OPTIONS, *(["--checksum"] if is_last else [])]
+async def send(
+    stream: ByteStream, directory: Path, used_bytes: int, *, is_last: bool, baseline: Baseline | None = None
+) -> None:
+    """Makes the receiver's directory the same as this one. A round goes by size and time, and leaves files that
+    change meanwhile to the next. The last one also compares the contents of all files that have changed since the
+    ``baseline``, or without one of all files."""
+    if is_last:
+        await (baseline or Baseline(directory)).send_changed(stream)
+    options = list(_OPTIONS)
     options += [f"--block-size={_BLOCK_BYTES}"] if used_bytes <= _SMALL_BLOCKS_UP_TO_BYTES else []
     argv = [*_WITH_SOCKET, require_program("rsync"), *options, "--rsh", _REMOTE_SHELL, "./", "target::volume/"]
     exit_code, stderr = await _run(stream, argv, directory, to_socket=False)
@@ -72,6 +78,8 @@ async def send(stream: ByteStream, directory: Path, used_bytes: int, *, is_last:
 async def receive(stream: ByteStream, directory: Path, *, is_last: bool) -> None:
     """Lets the sender change the directory, and nothing else. The sender's rsync does not report every file that
     fails here, so a copy is whole only if both ends return."""
+    if is_last:
+        await receive_changed(stream, directory)
     with tempfile.NamedTemporaryFile("w", prefix="pyswarm-rsyncd-") as configuration:
         configuration.write(_CONFIGURATION)
         configuration.flush()

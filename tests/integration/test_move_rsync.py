@@ -1,6 +1,7 @@
 """Real rsync at both ends of a byte stream: what a move keeps, and what a sender cannot do."""
 
 import asyncio
+import mmap
 import os
 import random
 import subprocess
@@ -9,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from pyswarm.agent.moves import rsync
+from pyswarm.agent.moves import changed, rsync
+from pyswarm.agent.moves.changed import Baseline
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, Unavailable
 from pyswarm.common.system.programs import run_program
 from pyswarm.proto.streams import ByteStream, Frame, failure_frame
@@ -45,9 +47,10 @@ async def connected(sender: End, receiver: End) -> int:
     return streams[0].sent_bytes
 
 
-async def copy(source: Path, target: Path, *, is_last: bool = False) -> int:
+async def copy(source: Path, target: Path, *, is_last: bool = False, baseline: Baseline | None = None) -> int:
     return await connected(
-        lambda s: rsync.send(s, source, 0, is_last=is_last), lambda s: rsync.receive(s, target, is_last=is_last)
+        lambda stream: rsync.send(stream, source, 0, is_last=is_last, baseline=baseline),
+        lambda stream: rsync.receive(stream, target, is_last=is_last),
     )
 
 
@@ -107,6 +110,52 @@ async def test_the_last_round_finds_a_change_that_kept_size_and_time(source: Pat
     assert (target / "table").read_bytes() == file.read_bytes()
 
 
+async def test_the_last_round_reads_only_what_has_changed_in_any_way(
+    source: Path, target: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(changed, "RECENT_S", 0.0)
+    names = ("untouched", "time kept", "mapped", "blue/file", "green/file", "linked")
+    for name in names:
+        (source / name).parent.mkdir(exist_ok=True)
+        (source / name).write_text(f"{name:12}")
+        os.utime(source / name, (0, 0))
+    os.link(source / "linked", source / "split")
+    with (source / "mapped").open("r+b") as file, mmap.mmap(file.fileno(), 0) as mapped:
+        mapped[0:1] = b"1"
+        baseline = await Baseline.of(source)
+        await copy(source, target)
+        mapped[0:1] = b"2"
+    (source / "time kept").write_text("TIME KEPT   ")
+    os.utime(source / "time kept", (0, 0))
+    for old, new in (("blue", "swapped"), ("green", "blue"), ("swapped", "green")):
+        (source / old).rename(source / new)
+    (source / "split").unlink()
+    (source / "split").write_text("its own file")
+    # Only a round that reads this file would undo the mark.
+    (target / "untouched").write_text("not read    ")
+    os.utime(target / "untouched", (0, 0))
+
+    await copy(source, target, is_last=True, baseline=baseline)
+    differing = [n for n in (*names, "split") if (source / n).read_text() != (target / n).read_text()]
+    assert differing == ["untouched"]
+
+
+async def test_the_list_of_changed_files_reaches_nothing_outside_the_copy(target: Path, tmp_path: Path) -> None:
+    outside = tmp_path / "outside"
+    outside.touch()
+    before = outside.stat()
+    (target / "up").symlink_to(tmp_path)
+    (target / "link").symlink_to(outside)
+
+    async def receive(stream: ByteStream) -> None:
+        await changed.receive_changed(stream, target)
+
+    await connected(lambda stream: stream.write(b"up/outside\0link\0%s\0\0" % os.fsencode(outside)), receive)
+    with pytest.raises(FailedPrecondition, match="outside the volume"):
+        await connected(lambda stream: stream.write(b"../outside\0\0"), receive)
+    assert outside.stat() == before
+
+
 async def test_a_sender_cannot_write_outside_the_copy(source: Path, target: Path, tmp_path: Path) -> None:
     outside = tmp_path / "outside"
     outside.mkdir()
@@ -127,7 +176,7 @@ async def test_a_sender_cannot_write_outside_the_copy(source: Path, target: Path
         ]
         await rsync._run(stream, argv, source, to_socket=False)
 
-    await connected(send_through_link, lambda stream: rsync.receive(stream, target, is_last=True))
+    await connected(send_through_link, lambda stream: rsync.receive(stream, target, is_last=False))
     assert not list(outside.iterdir())
     assert (target / "link/file").exists()
 
@@ -151,12 +200,13 @@ async def test_a_cut_stream_ends_rsync_and_may_be_tried_again(target: Path) -> N
         raise Unavailable("cut")
 
     with pytest.raises(Unavailable, match="cut"):
-        await connected(vanish, lambda stream: rsync.receive(stream, target, is_last=True))
+        await connected(vanish, lambda stream: rsync.receive(stream, target, is_last=False))
 
 
 async def test_garbage_is_no_copy(target: Path) -> None:
     with pytest.raises(FailedPrecondition):
         await connected(
-            lambda stream: stream.write(b"\xff" * 5000), lambda stream: rsync.receive(stream, target, is_last=True)
+            lambda stream: stream.write(b"\xff" * 5000),
+            lambda stream: rsync.receive(stream, target, is_last=False),
         )
     assert not list(target.iterdir())

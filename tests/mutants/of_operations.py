@@ -34,11 +34,19 @@ MUTANTS: tuple[Mutant, ...] = (
     ),
     safeguard(
         "copy-unverified",
-        "the last round of a move compares the contents of all files",
-        "agent/moves/rsync.py",
-        '["--checksum"] if is_last else []',
-        "[]",
+        "the last round of a move compares the contents of all files that may have changed",
+        "agent/moves/changed.py",
+        "await asyncio.to_thread(_mark_outdated, copy, paths)",
+        "pass",
         f"{_RSYNC}::test_the_last_round_finds_a_change_that_kept_size_and_time",
+    ),
+    safeguard(
+        "changed-files-through-links",
+        "a sender's list of changed files reaches nothing outside the copy",
+        "agent/moves/changed.py",
+        "(0 if directory is None else os.O_NOFOLLOW)",
+        "0",
+        f"{_RSYNC}::test_the_list_of_changed_files_reaches_nothing_outside_the_copy",
     ),
     safeguard(
         "receiver-makes-devices",
