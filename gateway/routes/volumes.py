@@ -291,6 +291,7 @@ async def _stale_listing(control: ControlClient) -> web.Response:
         )
         for volume in await control.kept_volumes()
     ]
+    volumes.sort(key=lambda volume: (volume.hostname, volume.node_id, volume.name))
     warning = "only volumes in which services keep data are listed"
     return json_response({"Volumes": [_shown(volume) for volume in volumes], "Warnings": [warning]})
 

@@ -10,6 +10,22 @@ _RANKS = "unit/overlay/test_name_ranks.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
+        "restore-over-others",
+        "a restore does not take the name of another stack's volume that only its host knows",
+        "manager/control/actions/volumes/backups.py",
+        "existing = await self._volumes.named(name)",
+        "existing, _ = await self._volumes.find({}, name=name)",
+        _PROPERTY,
+    ),
+    safeguard(
+        "others-volumes-named",
+        "an operator lists, changes, backs up and fails over only the volumes of their stacks",
+        "manager/control/actions/volumes/listing_removal.py",
+        "if _labels(volume).get(STACK_LABEL) in caller.stacks]",
+        "]",
+        _PROPERTY,
+    ),
+    safeguard(
         "one-view-for-all",
         "the objects of other stacks do not exist for a limited user",
         "manager/access/visibility.py",

@@ -48,9 +48,9 @@ MINE = "shop"
 #: What stacks share by design, as it appears in responses: version numbers and times, addresses, chosen ports.
 _SHARED = re.compile(
     r'"Index": ?\d+|\d{4}-\d\d-\d\dT[\d:.]+Z|\b10(?:\.\d+){3}\b|vxlanid_list": ?"\d+"|"PublishedPort": ?3\d{4}'
-    r'|"time(?:Nano)?": ?\d+'
+    r'|"(?:time|timeNano|Age|age_s)": ?\d+'
 )
-_ID = re.compile(r"\b[0-9a-z]{25}\b")
+_ID = re.compile(r"\b[0-9a-z]{25}\b|(?<=operation cancel )[0-9a-z]{12}\b|(?<=backup )[0-9a-z]{12}\b")
 
 
 class Response(NamedTuple):
@@ -84,6 +84,7 @@ class StackWorld:
 
     def __init__(self, api: UserApi, operator: aiohttp.ClientSession, admin: aiohttp.ClientSession) -> None:
         self.api, self.store = api, api.cluster.store
+        (self._node_id,) = (node.id for node in self.store.view.nodes.values())
         self._operator, self._admin = operator, admin
         self._volumes: dict[str, set[str]] = defaultdict(set)
         self._numbers: dict[str, int] = {}
@@ -99,7 +100,7 @@ class StackWorld:
     async def _send(self, session: aiohttp.ClientSession, method: str, path: str, body: Any) -> Response:
         async with session.request(method, f"/v1.41{path}", json=body) as response:
             found = Response(response.status, await response.text())
-        if method != "GET" and found.status < 300:
+        if method != "GET" and found.status < 300 and path.startswith("/services"):
             await self.store.update(self._run_tasks)
             self._show_bridges()
         return found
@@ -111,7 +112,7 @@ class StackWorld:
             for obj in reversed(list(getattr(tx.view, kind).values())):
                 tx.delete(obj)
 
-        for kind in ("tasks", "volumes", "services", "secrets", "configs", "networks"):
+        for kind in ("operations", "backups", "tasks", "volumes", "services", "secrets", "configs", "networks"):
             await self.store.update(partial(remove, kind))
         self._volumes.clear()
         self._numbers.clear()
@@ -149,7 +150,6 @@ class StackWorld:
     def _run_tasks(self, tx: Transaction) -> None:
         """Gives each service two tasks of its present spec."""
         view = tx.view
-        (node,) = view.nodes.values()
         for task in list(view.tasks.values()):
             service = view.services.get(task.service_id)
             if service is None or (task.spec, task.service_labels) != (
@@ -169,7 +169,7 @@ class StackWorld:
                     service_name=service.spec.name,
                     service_labels=service.spec.labels,
                     slot=slot,
-                    node_id=node.id,
+                    node_id=self._node_id,
                     spec=service.spec.task_template,
                     desired_state=TaskState.RUNNING,
                     status=TaskStatus(state=TaskState.RUNNING, container_status=container),
@@ -177,7 +177,7 @@ class StackWorld:
                 targets = [attached.target for attached in task.spec.networks]
                 task = replace(task, networks=tuple(TaskNetwork(network_id=target) for target in targets))
                 tx.create(task)
-                keep(tx, task, node.id)
+                keep(tx, task, self._node_id)
                 for name in self._mounted(task):
                     self._volumes[name].add(stack_of(service))
 
@@ -219,7 +219,7 @@ class StackWorld:
     def _captured(self) -> dict[str, set[str]]:
         """For each service, the names of another stack's services that resolve to it in that stack's tasks."""
         view, isolated = self.store.view, isolated_stacks(self.store.view)
-        (node,) = (replace(node, status=NodeStatus(state=NodeState.READY)) for node in view.nodes.values())
+        node = replace(view.nodes.find(self._node_id), status=NodeStatus(state=NodeState.READY))
         networks = {network.id: network_entry(network) for network in view.networks.values()}
         state, owners, addrs = OverlayState(networks=networks), {}, {}
         for service in view.services.values():
@@ -242,9 +242,8 @@ class StackWorld:
 
     def normalised(self, response: Response) -> Response:
         """The response without what stacks share, and with ids numbered in the order of their appearance."""
-        text = _ID.sub(lambda m: f"id{self._numbers.setdefault(m[0], len(self._numbers))}", response.text)
-        (node,) = self.store.view.nodes.values()
-        text = text.replace(node.id[:12], "node")
+        text = _ID.sub(lambda m: f"id{self._numbers.setdefault(m[0][:12], len(self._numbers))}", response.text)
+        text = text.replace(self._node_id[:12], "node")
         return Response(response.status, _SHARED.sub("#", text))
 
 

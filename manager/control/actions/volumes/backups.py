@@ -91,12 +91,12 @@ class VolumeBackups:
             raise InvalidArgument(
                 f'invalid volume name "{excerpt(name)}": it must have 2 to 255 of [a-zA-Z0-9][a-zA-Z0-9_.-]'
             )
+        existing = await self._volumes.named(name)
         caller = require_caller(self._store.view, ORIGIN.get())
         if caller is not None:
             container = ContainerSpec(mounts=(Mount(type="volume", source=name),))
             mounting = ServiceSpec(task_template=TaskSpec(container_spec=container))
-            require_own_volumes(caller, mounting, None, self._store.view)
-        existing, _ = await self._volumes.find({}, name=name)
+            require_own_volumes(caller, mounting, None, self._store.view, existing)
 
         def build(tx: Transaction) -> tuple[Operation, str]:
             view = tx.view

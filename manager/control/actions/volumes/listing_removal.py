@@ -40,6 +40,7 @@ from pyswarm.manager.volumes.stranded import hostname_of, stranded_volumes
 _MAX_SHOWN = 10
 #: The time for a removal in addition to that of a question. Callers wait longer.
 REMOVAL_EXTRA_S = 15.0
+_Found = tuple[list[VolumeInfo], Mapping[str, Node], Answers]
 
 
 class VolumeActions:
@@ -62,7 +63,18 @@ class VolumeActions:
         found, nodes, answers = await self._ask(node_ref, name)
         return [volume for volume in found if passes(volume, wanted)], left_out(nodes, answers)
 
-    async def _ask(self, node_ref: str, name: str) -> tuple[list[VolumeInfo], Mapping[str, Node], Answers]:
+    async def named(self, name: str) -> list[VolumeInfo]:
+        """The volumes of a name, including those that the caller may not see."""
+        return (await self._ask_for_all_stacks("", name))[0]
+
+    async def _ask(self, node_ref: str, name: str) -> _Found:
+        found, nodes, answers = await self._ask_for_all_stacks(node_ref, name)
+        caller = require_caller(self._store.view, ORIGIN.get())
+        if caller is not None and caller.stacks:
+            found = [volume for volume in found if _labels(volume).get(STACK_LABEL) in caller.stacks]
+        return found, nodes, answers
+
+    async def _ask_for_all_stacks(self, node_ref: str, name: str) -> _Found:
         await self._raft.read_barrier()
         nodes = _with_removed_nodes(self._store.view, node_ref)
         query = msgspec.msgpack.encode(VolumeQuery(name=name))
@@ -85,9 +97,6 @@ class VolumeActions:
                 stored = view.volumes.get(volume_id(node_id, volume.name))
                 shown = replace(volume, node_id=node_id, hostname=hostname, claims=claims, stored=stored)
                 found.append(replace(shown, last_backup_at=backed_up_at.get(stored.uid) if stored else None))
-        caller = require_caller(view, ORIGIN.get())
-        if caller is not None and caller.stacks:
-            return [volume for volume in found if _labels(volume).get(STACK_LABEL) in caller.stacks]
         return found
 
     async def resolve(self, ref: str) -> Volume:

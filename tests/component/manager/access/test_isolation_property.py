@@ -1,8 +1,9 @@
 """For any requests of an operator of one stack, the responses and what that stack's tasks can read are the same
 whether or not other stacks exist.
 
-Each request goes to two swarms. In one of them an admin deploys and removes ``blog`` and ``shop_eu`` in between.
-A new kind of object needs its names in the lists below, and its requests in ``Requests``.
+Each request goes to two swarms. In one of them an admin deploys and removes ``blog`` and ``shop_eu`` in between,
+and works with their volumes. A new kind of object needs its names in the lists below, and its requests in
+``Requests``.
 """
 
 import json
@@ -10,11 +11,12 @@ import random
 import re
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
 import pytest
+from support.stack_volumes import STORE, VolumeHosts, add_volume_hosts
 from support.stack_world import MINE, Response, StackWorld, container_id, file_spec, labels, stack_world
 
 from pyswarm.common.docker.labels import STACK_LABEL
@@ -36,6 +38,13 @@ NAMES = {
         ],
     ),
 }
+#: The volumes that commands name: one that a service mounts, one that was made by hand, and one for restores.
+VOLUMES = {stack: [f"{stack}_data", f"{stack}_old", f"{stack}_copy"] for stack in (MINE, *OTHERS)}
+SETTINGS = [
+    *({"size": size} for size in ("1G", "2G", "20G")),
+    {"size": "2G", "standby": "1"},
+    {"backup-every": "6h", "backup-max-pause": "30s", "backup-to": STORE},
+]
 #: The refusals that may tell of another stack: each for a name, port or subnet that it has taken.
 TAKEN = re.compile(
     r"(service|secret|config|network with name) (blog|shop_eu)_\w+ already exists"
@@ -50,12 +59,13 @@ Request = Callable[[StackWorld], tuple[str, str, Any]]
 def services_of(stack: str) -> list[dict[str, Any]]:
     sources = (f"{stack}_data", "{{.Service.Name}}_{{.Task.Slot}}")
     mounts = [{"Type": "volume", "Source": source, "Target": f"/{n}"} for n, source in enumerate(sources)]
+    mounts[0]["VolumeOptions"] = {"DriverConfig": {"Options": {"size": "3G", "standby": "1"}}}
     networks = [{"Target": name, "Aliases": ["db"]} for name in (f"{stack}_default", "shared")]
     return [
         {
             "Name": f"{stack}_db",
             "TaskTemplate": {"ContainerSpec": {"Image": "busybox", "Mounts": mounts}, "Networks": networks},
-            "EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": OTHERS[stack]}]},
+            "EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": OTHERS.get(stack, 0)}]},
         }
     ]
 
@@ -227,6 +237,74 @@ class Requests:
         return lambda world: ("GET", f"/events?since={world.since_s}&until={time.time()}&filters={filters}", None)
 
 
+class VolumeRequests:
+    """Makes up requests about the volumes, backups and operations of ``stack``, and half as often about those of
+    ``aims``. The last of ``hosts`` are those of the swarm with all stacks."""
+
+    def __init__(
+        self, rng: random.Random, hosts: dict[StackWorld, VolumeHosts], stack: str, aims: Sequence[str] = ()
+    ) -> None:
+        self._rng, self._hosts, self._own, self._aims = rng, hosts, stack, aims
+
+    def any(self) -> Request:
+        return self._rng.choices([self.change, self.restore, self.use, self.read], [4, 2, 3, 3])[0]()
+
+    def _stack(self) -> str:
+        return self._rng.choice(self._aims) if self._aims and self._rng.random() < 1 / 3 else self._own
+
+    def _ref(self, of: Callable[[VolumeHosts, str], Sequence[Any]]) -> Callable[[StackWorld], str]:
+        """The ID of a recent backup or operation."""
+        stack, position = self._stack(), self._rng.randrange(2)
+        *_, crowded = self._hosts
+
+        def ref(world: StackWorld) -> str:
+            found = of(self._hosts[world if stack == MINE else crowded], stack)
+            return str(found[position % len(found)].id) if found else "0" * 25
+
+        return ref
+
+    def change(self) -> Request:
+        rng = self._rng
+        name, node = rng.choices(VOLUMES[self._stack()], [3, 3, 1])[0], rng.choice(["", "", "", "h1"])
+        path, body = rng.choice(
+            [
+                *((f"{name}/update?node={node}", rng.choice(SETTINGS)),) * 2,
+                *((f"{name}/backup?node={node}&store={rng.choice(['', STORE])}", None),) * 2,
+                (f"{name}/move?node={node}&to=h2", None),
+                (f"{name}/failover?node={node}", None),
+            ]
+        )
+        return lambda _world: ("POST", f"/pyswarm/volumes/{path}", body)
+
+    def restore(self) -> Request:
+        """Always with a node: otherwise it goes to the one with the fewest volumes, and placement is shared."""
+        rng, backup = self._rng, self._ref(VolumeHosts.backups)
+        name = rng.choice([*VOLUMES[MINE][1:], *VOLUMES["shop_eu"], "shop_eu_old", "blog_copy"])
+        query, body = rng.choice([("&backup=@", {}), ("&backup=@", {}), ("", {}), ("", {"size": "20G"})])
+        path = f"/pyswarm/volumes/{name}/restore?node={rng.choice(['h1', 'h2'])}{query}"
+        return lambda world: ("POST", path.replace("@", backup(world)), body)
+
+    def use(self) -> Request:
+        method, path = self._rng.choice(
+            [
+                *(("POST", "backups/@/verify"), ("POST", "backups/@/download"), ("DELETE", "backups/@")),
+                *(("GET", "operations/@"), ("POST", "operations/@/cancel")),
+            ]
+        )
+        ref = self._ref(VolumeHosts.backups if path.startswith("backups") else VolumeHosts.operations)
+        return lambda world: (method, f"/pyswarm/{path.replace('@', ref(world))}", None)
+
+    def read(self) -> Request:
+        name = self._rng.choice(VOLUMES[self._stack()])
+        path = self._rng.choice(
+            [
+                *("volumes", f"volumes?name={name}", "volumes?stale=1", f"volumes/{name}/failover"),
+                *("backups", "operations", self._rng.choice(["backup-stores", "recovery-key", "swarm/recovery"])),
+            ]
+        )
+        return lambda _world: ("GET", f"/pyswarm/{path}", None)
+
+
 def is_taken(response: Response) -> bool:
     """Whether it is one of the refusals that may differ, and says no more than that."""
     if not response.text.startswith(('{"message"', '{"Kind"')):
@@ -248,41 +326,114 @@ async def change_other_stack(rng: random.Random, crowded: StackWorld) -> str:
 
 
 async def test_other_stacks_make_no_difference_to_an_operator(tmp_path: Path) -> None:
-    await compare(tmp_path, range(12))
+    await compare(tmp_path, range(7), range(2))
 
 
 @pytest.mark.long
 async def test_nor_do_they_in_many_more_runs(tmp_path: Path) -> None:
-    await compare(tmp_path, range(12, 112))
+    await compare(tmp_path, range(7, 47), range(2, 22))
 
 
-async def compare(tmp_path: Path, seeds: range) -> None:
+async def compare(tmp_path: Path, seeds: range, volume_seeds: range) -> None:
     seen: Counter[object] = Counter()
     async with stack_world(tmp_path / "a") as alone, stack_world(tmp_path / "b") as crowded:
+        hosts = {world: await add_volume_hosts(world) for world in (alone, crowded)}
         for seed in seeds:
-            rng = random.Random(seed)
-            requests, history = Requests(rng, crowded), [f"seed {seed}"]
-            await alone.reset()
-            await crowded.reset()
-            # In every other run, the operator comes first and can take names.
-            first = 0 if seed % 2 else STEPS // 2
-            for step in range(STEPS):
-                if step in (first, first + 1, first + 2) or (step > first and rng.random() < 0.05):
-                    history.append(await change_other_stack(rng, crowded))
-                    seen[history[-1]] += 1
-                else:
-                    request = requests.any()
-                    for_alone, for_crowded = request(alone), request(crowded)
-                    response = await crowded.operator(*for_crowded)
-                    history.append(f"{json.dumps(for_crowded)} -> {response.status}")
-                    seen["taken" if is_taken(response) else response.status] += 1
-                    if response.status < 300 and response.text:
-                        seen[for_crowded[1].partition("?")[0].rpartition("/")[2]] += 1
-                    if not is_taken(response):
-                        expected = alone.normalised(await alone.operator(*for_alone))
-                        found = crowded.normalised(response)
-                        assert found == expected, "\n".join([*history, found.text, expected.text])
-                read = crowded.readable(), alone.readable()
-                assert read[0] == read[1], "\n".join([*history, *map(str, read)])
+            await Run(seed, hosts, seen).compare()
+        for seed in volume_seeds:
+            await VolumeRun(seed, hosts, seen).compare()
     outcomes = (200, 201, 204, 400, 403, 404, 409, "taken", "deployed", "not deployed", "removed")
-    assert all(seen[outcome] for outcome in (*outcomes, "stats", "events", "exec")), seen
+    actions = ("stats", "events", "exec", "backup", "restore", "verify", "cancel", "operations", "backups")
+    assert all(seen[each] for each in (*outcomes, *actions)), seen
+
+
+class Run:
+    """The steps of one seed."""
+
+    def __init__(self, seed: int, hosts: dict[StackWorld, VolumeHosts], seen: Counter[object]) -> None:
+        self._hosts, self._seen = hosts, seen
+        self._alone, self._crowded = hosts
+        self._rng = random.Random(seed)
+        self._history = [f"{type(self).__name__} with seed {seed}"]
+        # In every other run, the operator comes first and can take names.
+        self._first = 0 if seed % 2 else STEPS // 2
+
+    async def compare(self) -> None:
+        for world, hosts in self._hosts.items():
+            hosts.handmade.clear()
+            await self._reset(world)
+        for step in range(STEPS):
+            if 0 <= step - self._first <= 2 or (step > self._first and self._rng.random() < 0.05):
+                await self._change_other_stack()
+            elif not await self._operate():
+                continue
+            read = [(world.readable(), hosts.taken_over()) for world, hosts in self._hosts.items()]
+            assert read[0] == read[1], "\n".join([*self._history, *map(str, read)])
+
+    async def _reset(self, world: StackWorld) -> None:
+        await world.reset()
+
+    async def _change_other_stack(self) -> None:
+        self._history.append(await change_other_stack(self._rng, self._crowded))
+        self._seen[self._history[-1]] += 1
+
+    async def _operate(self) -> bool:
+        """Does what is the same in both swarms. Returns whether that may have changed anything."""
+        return await self._send(Requests(self._rng, self._crowded).any())
+
+    async def _send(self, request: Request) -> bool:
+        """Sends a request to both swarms and compares the responses."""
+        alone, crowded, seen = self._alone, self._crowded, self._seen
+        for_alone, for_crowded = request(alone), request(crowded)
+        response = await crowded.operator(*for_crowded)
+        self._history.append(f"{json.dumps(for_crowded)} -> {response.status}")
+        seen["taken" if is_taken(response) else response.status] += 1
+        if response.status < 300 and response.text:
+            seen[for_crowded[1].partition("?")[0].rpartition("/")[2]] += 1
+        if not is_taken(response):
+            expected = alone.normalised(await alone.operator(*for_alone))
+            found = crowded.normalised(response)
+            assert found == expected, "\n".join([*self._history, found.text, expected.text])
+        return for_crowded[0] != "GET"
+
+
+class VolumeRun(Run):
+    """All stacks have volumes, backups and operations, and most requests are about these."""
+
+    def __init__(self, seed: int, hosts: dict[StackWorld, VolumeHosts], seen: Counter[object]) -> None:
+        super().__init__(seed, hosts, seen)
+        self._first = STEPS // 4 if seed % 3 == 2 else 0
+
+    async def _reset(self, world: StackWorld) -> None:
+        await world.reset()
+        assert (await world.deploy(MINE, services_of(MINE))).status < 300
+        await self._give_volume(world, MINE)
+        await self._hosts[world].let_time_pass()
+
+    async def _give_volume(self, world: StackWorld, stack: str) -> None:
+        """Makes a stack's volume by hand and begins its backup, unless its name is taken."""
+        name = VOLUMES[stack][1]
+        if all(volume.spec.name != name for volume in world.store.view.volumes.values()):
+            self._hosts[world].handmade[name] = stack
+            # Until an admin names that of shop_eu, only its host knows it.
+            if stack != "shop_eu":
+                assert (await world.admin("POST", f"/pyswarm/volumes/{name}/backup")).status == 200
+
+    async def _change_other_stack(self) -> None:
+        await super()._change_other_stack()
+        crowded = self._crowded
+        own = [v.spec.name for v in crowded.store.view.volumes.values() if v.spec.labels == labels(MINE)]
+        for stack in OTHERS:
+            await self._give_volume(crowded, stack)
+        method, path, body = VolumeRequests(self._rng, self._hosts, self._rng.choice([*OTHERS])).change()(crowded)
+        if path.split("/")[3] not in own:
+            self._history.append(f"admin: {path} -> {(await crowded.admin(method, path, body)).status}")
+
+    async def _operate(self) -> bool:
+        if (chance := self._rng.random()) < 0.1:
+            return await super()._operate()
+        if chance < 0.2:
+            for hosts in self._hosts.values():
+                await hosts.let_time_pass()
+            return True
+        return await self._send(VolumeRequests(self._rng, self._hosts, MINE, list(OTHERS)).any())
