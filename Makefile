@@ -4,7 +4,7 @@ PY := .venv/bin/python
 # modules again: half of what a start takes.
 unexport PYTHONDONTWRITEBYTECODE
 COMPONENTS := cli gateway manager agent overlay daemon proto common
-.PHONY: demo demo-down test test-long test-quick test-explore test-systemd test-vm test-names test-upgrade fuzz sim mutants chaos check bench bench-growth bench-network bench-scheduler bench-services bench-store proto setup format
+.PHONY: demo demo-down test test-long test-quick test-explore test-systemd test-vm test-names test-upgrade fuzz sim mutants chaos check bench bench-growth bench-network bench-scheduler bench-services bench-store bench-volumes proto setup format
 
 setup:
 	@deploy/setup.sh
@@ -100,6 +100,11 @@ bench-growth: setup
 
 bench-store: setup
 	@$(PY) benchmarks/store.py
+
+# make bench-volumes [ONLY=pgbench,downtime,backup,bytes,memory] [SIZE_MIB=64] [REPEAT=3]
+bench-volumes: setup
+	@$(PY) benchmarks/volumes.py $(if $(ONLY),--only $(ONLY)) $(if $(SIZE_MIB),--size-mib $(SIZE_MIB)) \
+		$(if $(REPEAT),--repeat $(REPEAT))
 
 proto: setup
 	deploy/gen-proto.sh

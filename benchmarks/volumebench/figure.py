@@ -1,0 +1,43 @@
+"""A figure beside its peer's, as JSON and as a table for people."""
+
+import statistics
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from servicebench.table import aligned
+from storebench.figures import median
+
+
+@dataclass(frozen=True)
+class Figure:
+    """Samples of pyswarm and of its peer, of which those at the same position are from the same round."""
+
+    what: str
+    ours: Sequence[float]
+    peer: str
+    theirs: Sequence[float]
+    aim: str = ""
+
+    @property
+    def ratio(self) -> float:
+        """Returns the median of the rounds' ratios, which a machine that changes its speed disturbs least."""
+        return round(statistics.median(a / b for a, b in zip(self.ours, self.theirs, strict=True)), 2)
+
+    def as_json(self) -> dict[str, Any]:
+        samples = {"pyswarm": self.ours, self.peer: self.theirs}
+        return {
+            **{name: median(found, 2) for name, found in samples.items()},
+            "ratio": self.ratio,
+            **({"aim": self.aim} if self.aim else {}),
+            "all": {name: [round(x, 2) for x in found] for name, found in samples.items()},
+        }
+
+
+def table(figures: Sequence[Figure]) -> str:
+    """Returns a line for each figure."""
+    lines = [["", "pyswarm", "peer", "", "ratio", "aim"]]
+    for figure in figures:
+        ours, theirs = (f"{median(samples):.2f}" for samples in (figure.ours, figure.theirs))
+        lines.append([figure.what, ours, figure.peer, theirs, f"{figure.ratio:.2f}", figure.aim])
+    return aligned(lines)

@@ -1,0 +1,45 @@
+"""The daemons' peak memory while a volume is backed up, restored and moved, for two sizes."""
+
+import re
+from pathlib import Path
+
+from storebench.figures import log, timed
+
+from volumebench.figure import Figure
+from volumebench.rig import BTRFS, MIB, WORKERS, Rig
+
+FACTOR = 10
+#: Written to ``clear_refs``, it resets a process's peak to its present memory.
+_RESET_PEAK = "5"
+
+
+def bench_memory(rig: Rig) -> list[Figure]:
+    """The small volume comes first, so what the daemons keep from it counts against the large one."""
+    small, large = _peaks_mib(rig, rig.size_bytes), _peaks_mib(rig, FACTOR * rig.size_bytes)
+    return [
+        Figure(f"peak memory of {name}, {FACTOR} times the data, MiB", [large[name]], "1 time", [small[name]], "1")
+        for name in small
+    ]
+
+
+def _peaks_mib(rig: Rig, size_bytes: int) -> dict[str, float]:
+    """At most two volumes and the backup are on the disk at a time."""
+    rig.start_with_files("data", BTRFS, size_bytes)
+    daemons = {
+        "the manager": [rig.cluster.processes("h1")["manager"]],
+        "its pyswarmd": [rig.cluster.processes("h1")["pyswarmd"]],
+        "a worker's pyswarmd": [rig.cluster.processes(host)["pyswarmd"] for host in WORKERS],
+    }
+    for pid in (pid for pids in daemons.values() for pid in pids):
+        Path(f"/proc/{pid}/clear_refs").write_text(_RESET_PEAK)
+    backup_id = rig.pyswarm("volume", "backup", "data")
+    rig.clear()
+    restore_s = timed(lambda: rig.pyswarm("volume", "restore", "--node", WORKERS[0], backup_id, "data"))
+    move_s = timed(lambda: rig.pyswarm("volume", "move", "--quiet", "data", WORKERS[1]))
+    log(f"{size_bytes // MIB} MiB: restore {restore_s:.1f} s, move {move_s:.1f} s")
+    rig.clear()
+    return {name: max(map(_peak_mib, pids)) for name, pids in daemons.items()}
+
+
+def _peak_mib(pid: int) -> float:
+    return int(re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())[0]) / 1024
