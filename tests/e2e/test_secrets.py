@@ -1,5 +1,6 @@
 """Secrets and configs on real hosts, through both clients: read where they should be, and found nowhere else."""
 
+import base64
 import hashlib
 import json
 import os
@@ -285,7 +286,7 @@ def test_payloads_up_to_the_limits_are_accepted_and_arrive_unchanged(swarm: Clus
     for (kind, client), digest in digests.items():
         assert inside(swarm, task, f"sha256sum < /large-{kind}-{client}").split()[0] == digest
     shown = json.loads(lab.sh("h1", "docker", "config", "inspect", "large-docker").stdout)[0]
-    assert len(shown["Spec"]["Data"]) == 4 * 341_333
+    assert len(shown["Spec"]["Data"]) == len(base64.b64encode(bytes(limits["config"])))
 
 
 @pytest.mark.long
