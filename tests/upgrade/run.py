@@ -2,8 +2,8 @@
 there answers requests without a break; meanwhile one goes back to the earlier release. Workers of both releases
 learn of each new service, whatever the managers are.
 
-The arguments are the releases to upgrade from; without any, all are. It needs a quiet machine: lookups fail on a
-host whose daemon is down for more than some seconds, and its tasks are replaced after 15 s.
+The arguments are the releases to upgrade from; without any, all are. It needs a quiet machine: a host's tasks are
+replaced if its daemon is down for 15 s.
 """
 
 import sys
@@ -27,9 +27,17 @@ from pyswarm.manager.state.entry import schema_of  # noqa: E402
 HOSTS = ("h1", "h2", "h3")
 OLD_WORKER, NEW_WORKER = WORKERS = "h4", "h5"
 LIMIT_S = 60.0
+#: A lookup waits this long for a daemon that restarts, as docs/guarantees.md states.
+LOOKUP_TIMEOUT_S = 8
 #: A web server, and on each host a client that asks it by its name.
 WEB = "mkdir -p /www && hostname >/www/index.html && exec httpd -f -h /www"
-CLIENT = "while usleep 100000; do timeout 20 wget -qO /dev/null http://web/ && echo good || echo failed; done"
+CLIENT = f"""
+while usleep 100000; do
+  began=$(date +%s)
+  if timeout 20 wget -qO /dev/null http://web/; then echo good
+  elif [ $(($(date +%s) - began)) -ge {LOOKUP_TIMEOUT_S} ]; then echo timed-out
+  else echo failed; fi
+done"""
 #: Features that are first stored in each format. Managers that do not read it yet refuse them.
 NEW_IN_FORMAT = {2: ("pyswarm", "config", "create", "--template-driver", "golang", "new", "/etc/hostname")}
 STACK = """
@@ -167,22 +175,24 @@ def encrypted(host: Path) -> bool:
 
 
 def replace(lab: Lab, host: str) -> int:
-    """Starts a host's daemon anew, from the release that daemons are of now, while requests go to another host's
-    published port. Returns how many of them failed."""
+    """Restarts a host's daemon with the release that is selected now, while requests go to another host's
+    published port. Returns how many of them failed, and how many lookups timed out without a reason."""
     other = next(other for other in HOSTS if other != host)
-    before = tasks(lab, other)
+    before, timed_out_before = tasks(lab, other), lookups(lab, host)["timed-out"]
     with Requester(f"/run/netns/{lab.netns(other)}", lab.ip(other), 8080, dense=4) as requester:
         stopped_s = time.monotonic()
         lab.kill(host, "daemon", "TERM")
         lab.start(host, "daemon")
-        print(f"    the daemon was down for {time.monotonic() - stopped_s:.0f} s")
+        down_s = time.monotonic() - stopped_s
+        print(f"    the daemon was down for {down_s:.1f} s")
         wanted = ["ready", "reachable"] if host in HOSTS else ["ready"]
         wait_until(lambda: state_of(lab, host, other) == wanted, LIMIT_S, f"{host} is back")
         time.sleep(5)  # requests go on for a while after it
     print(f"    to a published port: {requester.tally}")
     assert tasks(lab, other) == before, "tasks were replaced"
     assert lab.docker(host, "exec", client(lab, host), "cat", "/run/secrets/word").stdout, "a secret is gone"
-    return requester.tally.failed
+    timed_out = lookups(lab, host)["timed-out"] - timed_out_before
+    return requester.tally.failed + max(0, timed_out - int(down_s // LOOKUP_TIMEOUT_S))
 
 
 def tasks(lab: Lab, host: str) -> set[str]:
@@ -192,12 +202,15 @@ def tasks(lab: Lab, host: str) -> set[str]:
 
 
 def failed_lookups(lab: Lab) -> int:
-    """How many requests by name failed so far in containers on all hosts."""
-    asked: Counter[str] = Counter()
-    for host in HOSTS:
-        asked.update(lab.docker(host, "logs", client(lab, host)).stdout.split())
+    """How many requests by name failed so far on the managers' hosts, other than by a timeout."""
+    asked = sum((lookups(lab, host) for host in HOSTS), Counter[str]())
     print(f"--- in containers, by name, until now: {dict(asked)}")
     return asked["failed"]
+
+
+def lookups(lab: Lab, host: str) -> Counter[str]:
+    """Counts the results of the requests by name that a host's client has made so far."""
+    return Counter(lab.docker(host, "logs", client(lab, host)).stdout.split())
 
 
 def client(lab: Lab, host: str) -> str:
