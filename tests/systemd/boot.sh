@@ -1,9 +1,12 @@
 #!/usr/bin/env bash
 # Starts a host whose first process is systemd, in the network namespace that this runs in, and ends with it.
-#   boot.sh ROOT FOLDER NAME
+#   boot.sh ROOT FOLDER NAME CGROUP
 # What the host changes of ROOT is kept in FOLDER, so that it can be started again.
 set -euo pipefail
-if [[ ${4:-} != inside ]]; then
+if [[ ${5:-} != inside ]]; then
+  # Two systemds in one cgroup would remove each other's units.
+  mkdir -p "$4"
+  echo $$ >"$4/cgroup.procs"
   exec unshare --mount --pid --fork --kill-child --cgroup --uts --ipc "$0" "$@" inside
 fi
 below=$1 folder=$2 name=$3
@@ -25,6 +28,11 @@ mount -t tmpfs -o mode=755 tmpfs dev
 for device in null zero full random urandom tty; do
   touch "dev/$device"
   mount --bind "/dev/$device" "dev/$device"
+done
+# For volumes with a size. No udev runs here that would create a loop device's file.
+mknod dev/loop-control c 10 237
+for number in {0..127}; do
+  mknod "dev/loop$number" b 7 "$number"
 done
 mkdir dev/pts dev/shm
 mount -t devpts -o newinstance,ptmxmode=666,mode=620 devpts dev/pts

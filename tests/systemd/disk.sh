@@ -17,12 +17,12 @@ chroot "$root" depmod "${package#linux-image-}"
 
 # An emulated processor takes minutes for what others do in a second.
 mkdir "$root/etc/systemd/system.conf.d"
-printf '[Manager]\nDefaultTimeoutStartSec=15min\n' >"$root/etc/systemd/system.conf.d/patience.conf"
+printf '[Manager]\nDefaultTimeoutStartSec=15min\n' >"$root/etc/systemd/system.conf.d/timeout.conf"
 
 units=$root/etc/systemd/system
 mkdir "$units/systemd-networkd-wait-online.service.d"
 printf '[Service]\nExecStart=\nExecStart=/lib/systemd/systemd-networkd-wait-online --timeout=0\n' \
-  >"$units/systemd-networkd-wait-online.service.d/patience.conf"
+  >"$units/systemd-networkd-wait-online.service.d/timeout.conf"
 cat >"$units/commands.socket" <<'UNIT'
 [Socket]
 ListenStream=99

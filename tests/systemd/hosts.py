@@ -63,9 +63,12 @@ class Host(ABC):
 
     def wait_for_units(self) -> None:
         """Returns once all units on the host are started."""
+        state = "systemctl is-system-running 2>&1"
         wait_until(
-            lambda: "running" in self.sh("systemctl is-system-running 2>&1", check=False), self.limit_s, "it is up"
+            lambda: self.sh(state, check=False).strip() in ("running", "degraded"), self.limit_s, "it is up"
         )
+        failed = self.sh("systemctl --failed --no-legend")
+        assert not failed, failed
 
     @abstractmethod
     def _boot(self) -> subprocess.Popen[bytes]: ...
@@ -90,6 +93,7 @@ class Container(Host):
     def __init__(self, name: str, address: str) -> None:
         super().__init__(name, address)
         self._netns = f"{SWITCH}-{name}"
+        self._cgroup = Path(run("findmnt", "-nf", "-t", "cgroup2", "-o", "TARGET").strip()) / self._netns
         run("ip", "netns", "add", self._netns)
         run("ip", "link", "add", "eth0", "netns", self._netns, "type", "veth", "peer", name, "netns", SWITCH)
         run("ip", "-n", SWITCH, "link", "set", name, "master", "switch", "up")
@@ -104,7 +108,14 @@ class Container(Host):
     def _boot(self) -> subprocess.Popen[bytes]:
         boot = [str(HERE / "boot.sh"), str(self.folder / "root"), str(self.folder / self.name), self.name]
         enter = ["nsenter", f"--net=/run/netns/{self._netns}"]
-        return subprocess.Popen([*enter, *boot], stdin=subprocess.DEVNULL)
+        self._remove_cgroup()
+        return subprocess.Popen([*enter, *boot, str(self._cgroup)], stdin=subprocess.DEVNULL)
+
+    def _remove_cgroup(self) -> None:
+        if self._cgroup.exists():
+            events = self._cgroup / "cgroup.events"
+            wait_until(lambda: "populated 0" in events.read_text(), self.limit_s, "its processes have ended")
+            run("find", str(self._cgroup), "-depth", "-type", "d", "-delete")
 
     @property
     def _first(self) -> str:
@@ -124,6 +135,7 @@ class Container(Host):
 
     def remove(self) -> None:
         self._kill()  # its first process, and with it all others, ends too
+        self._remove_cgroup()
         run("ip", "netns", "del", self._netns)
         shutil.rmtree(self.folder / self.name, ignore_errors=True)
 
@@ -147,7 +159,7 @@ class VirtualMachine(Host):
 
     @classmethod
     def make_folder(cls) -> None:
-        # To unpack the last three takes an emulated processor a quarter of an hour.
+        # To unpack them takes an emulated processor a quarter of an hour.
         packages = (
             "udev",
             "kmod",

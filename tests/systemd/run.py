@@ -1,5 +1,5 @@
 """``make test-systemd`` and ``make test-vm``: the Vagrant lab's provisioning on two Debian hosts with systemd and
-cgroup v2, a reboot, and pyswarm's removal.
+cgroup v2, a volume with a size, a reboot, and pyswarm's removal.
 
 The hosts are namespaces on this machine's kernel, or with ``vm`` virtual machines.
 """
@@ -21,8 +21,10 @@ ASK = (
     "import sys, urllib.request as u; "
     "print(u.urlopen('http://' + sys.argv[1] + ':8080/', timeout=5).read().decode(), end='')"
 )
+VOLUME_DIRECTORY = "/var/lib/pyswarm-volumes"
+MOUNT = "source=data,target=/data,volume-opt=size=256M"
 #: Where pyswarm leaves something on a host while it is installed.
-PLACES = """
+LIST_TRACES = """
 nft list tables; iptables-save; ip link; ip rule; ip route show table all; mount; docker ps -a; docker network ls
 systemctl list-unit-files; ls -d /opt/* /etc/* /run/* /var/lib/* /usr/local/bin/*
 """
@@ -75,10 +77,13 @@ def tell(manager: Host, worker: Host) -> None:
             host.sh("ls /var/backups/pyswarm 2>&1", check=False).count(".backup") for host in (manager, worker)
         ]
         assert made == [1, 0], made
+    with step("a volume with a size is backed up, restored and moved within the limits of the unit"):
+        use_volume(manager, worker)
     with step("the worker is started again"):
         worker.shut_down()
         worker.start()
         wait_until_all_answer(manager, worker)
+        wait_until(lambda: in_db(worker, "cat /data/order") == "42\n", worker.limit_s, "the data is back")
     with step("the daemon ends amid its work, and systemd starts it again"):
         manager.sh("kill -9 $(cat /run/pyswarm/pyswarmd.pid)")
         wait_until(
@@ -87,12 +92,31 @@ def tell(manager: Host, worker: Host) -> None:
             "it answers again",
         )
         wait_until_all_answer(manager, worker)
-    with step("pyswarm is removed from the worker, and nothing of it stays"):
+    with step("pyswarm is removed from the worker, and only the volumes stay"):
         worker.sh("/pyswarm/deploy/install.sh --uninstall 2>&1")
         traces = [
-            line for line in worker.sh(PLACES, check=False).splitlines() if "psw" in line or "pyswarm" in line
+            line for line in worker.sh(LIST_TRACES, check=False).splitlines() if "psw" in line or "pyswarm" in line
         ]
-        assert not traces, traces
+        assert all(VOLUME_DIRECTORY in line for line in traces), traces
+        by_hand = "(mountpoint -q mnt || mount -o loop,nodiscard disk.img mnt) && cat mnt/live/order"
+        assert worker.sh(f"cd {VOLUME_DIRECTORY}/volumes/data && {by_hand}") == "42\n"
+
+
+def use_volume(manager: Host, worker: Host) -> None:
+    """Runs each program that the daemon confines: the unit's restrictions must allow that."""
+    create = f"pyswarm service create -q --name db --constraint node.role==worker --mount {MOUNT} --init"
+    manager.sh(f"{create} busybox sleep 99999")
+    assert in_db(worker, "echo 42 >/data/order && sync && echo written") == "written\n"
+    backup = manager.sh("pyswarm volume backup data").split()[-1]
+    manager.sh(f"pyswarm volume restore --node {manager.name} {backup} restored")
+    assert manager.sh(f"cat {VOLUME_DIRECTORY}/volumes/restored/mnt/live/order") == "42\n"
+    manager.sh(f"pyswarm volume move restored {worker.name}")
+    assert worker.sh(f"cat {VOLUME_DIRECTORY}/volumes/restored/mnt/live/order") == "42\n"
+
+
+def in_db(host: Host, command: str) -> str:
+    """Returns what a command prints in the task that mounts the volume; nothing if it does not run."""
+    return host.sh(f"docker exec $(docker ps -q --filter name=db.1) sh -c '{command}' 2>/dev/null", check=False)
 
 
 def install(host: Host) -> None:
