@@ -55,11 +55,18 @@ class VolumeSettings(Object, frozen=True):
 
 
 class RestoreState(enum.Enum):
-    """Tasks wait for a volume whose restore is ``RUNNING``, and are pinned to it once that is ``COMPLETE``."""
+    """Tasks wait for a volume whose restore is ``RUNNING`` or has ``FAILED``, and are pinned to it once that is
+    ``COMPLETE``."""
 
     NONE = ""
     RUNNING = "running"
     COMPLETE = "complete"
+    FAILED = "failed"
+
+    @property
+    def is_incomplete(self) -> bool:
+        """Whether the volume has at most a part of its data."""
+        return self in (RestoreState.RUNNING, RestoreState.FAILED)
 
 
 class RemovedNode(Object, frozen=True):

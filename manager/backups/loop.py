@@ -11,6 +11,7 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import NodeRole, Volume, timestamp
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.operation import Operation
+from pyswarm.common.types.volume import RestoreState
 from pyswarm.manager.backups import create, prune, schedule
 from pyswarm.manager.backupstores import ensure_recovery_key
 from pyswarm.manager.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
@@ -53,7 +54,7 @@ class BackupLoop(StoreLoop):
     async def _check(self) -> None:
         store, now = self.store, timestamp(self.clock.now())
         if schedule.failed_restores(store.view):
-            await store.update(_forget_failed_restores, reason="failed restore")
+            await store.update(_end_failed_restores, reason="failed restore")
         if schedule.expired_backups(store.view):
             await store.update(_expire, reason="backup retention")
         # Before backups, or a volume that is backed up without a break would never be pruned.
@@ -64,9 +65,12 @@ class BackupLoop(StoreLoop):
             await store.update(_begin_backup, reason="scheduled backup")
 
 
-def _forget_failed_restores(tx: Transaction) -> None:
+def _end_failed_restores(tx: Transaction) -> None:
     for volume in schedule.failed_restores(tx.view)[:MAX_CHANGES]:
-        tx.delete(volume)
+        if schedule.must_stay(tx.view, volume):
+            tx.update(replace(volume, restore=RestoreState.FAILED))
+        else:
+            tx.delete(volume)
 
 
 def _expire(tx: Transaction) -> None:

@@ -56,9 +56,16 @@ def begin(
         restore=RestoreState.RUNNING,
     )
     steps.require_idle(tx.view, volume.id)
-    if volume.id in tx.view.volumes:
+    if (present := tx.view.volumes.get(volume.id)) is None:
+        tx.create(volume)
+    elif present.restore is RestoreState.FAILED:
+        tx.update(replace(volume, version=present.version))
+    else:
         raise AlreadyExists(f"volume {name} already exists, and a restore always makes a new one")
-    tx.create(volume)
+    # Only now may the tasks that wait for a failed attempt on another node lose its record.
+    for other in [] if replaces else tx.view.volumes.named(spec.name):
+        if other.restore is RestoreState.FAILED and other.spec.name == spec.name:
+            tx.delete(other)
     backup, sender = (source, None) if isinstance(source, Backup) else (None, source)
     repository = backup.repository if backup is not None else Repository()
     data = _Data(repository=repository, volume=volume, backup=backup, sender=sender, replaces=replaces)

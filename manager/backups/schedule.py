@@ -14,6 +14,7 @@ from pyswarm.manager.backups import records
 from pyswarm.manager.backups.prune import lock_of
 from pyswarm.manager.operations.steps import running_on, unfinished
 from pyswarm.manager.state import View
+from pyswarm.manager.volumes.mounts import claim_of, named_volumes
 
 #: A new volume's task gets this long to fill it.
 FIRST_BACKUP_AFTER = timedelta(minutes=1)
@@ -40,7 +41,7 @@ def due_backups(view: View, now: datetime) -> list[Volume]:
     due_at = {
         volume.id: _due_at(volume, backups.get(volume.uid, ()), attempts.get(volume.id))
         for volume in scheduled
-        if volume.id not in locked and volume.node_id not in busy and volume.restore is not RestoreState.RUNNING
+        if volume.id not in locked and volume.node_id not in busy and not volume.restore.is_incomplete
     }
     first: dict[str, Volume] = {}
     for volume in map(view.volumes.find, sorted(due_at, key=due_at.__getitem__)):
@@ -98,3 +99,15 @@ def failed_restores(view: View) -> list[Volume]:
     """The records of volumes whose restore has failed or was cancelled."""
     running = (volume for volume in view.volumes.values() if volume.restore is RestoreState.RUNNING)
     return [volume for volume in running if running_on(view, volume.id) is None]
+
+
+def must_stay(view: View, volume: Volume) -> bool:
+    """Whether a failed restore keeps its record. Without it, a task could start on what the node could not remove,
+    and one that waits would get an empty volume."""
+    attempt, name = latest_operations(view, records.RESTORE).get(volume.id), volume.spec.name
+    return (attempt is not None and bool(attempt.warnings)) or any(
+        any(spec.name == name for spec in named_volumes(task))
+        and not view.volumes.claimed_by(claim_of(task), name)
+        for task in view.tasks.values()
+        if task.is_wanted and task.slot and not task.is_placed
+    )

@@ -128,7 +128,7 @@ class VolumeIndex:
         held = {node_id for _, node_id in self._locations(task)}
         if not held:
             return None
-        if self._being_restored(task):
+        if self._incomplete(task) is not None:
             return frozenset()
         return frozenset(held) if len(held) == 1 else frozenset()
 
@@ -145,10 +145,10 @@ class VolumeIndex:
                 found.append((spec.name, node_id))
         return found
 
-    def _being_restored(self, task: Task) -> str:
-        """The name of a volume that the task has to wait for; empty if there is none."""
-        locations = self._locations(task) if self._restored else ()
-        return next((key[0] for key in locations if self._volumes[key].restore is RestoreState.RUNNING), "")
+    def _incomplete(self, task: Task) -> Volume | None:
+        """A volume whose restore the task has to wait for."""
+        volumes = (self._volumes.get(key) for key in (self._locations(task) if self._restored else ()))
+        return next((volume for volume in volumes if volume is not None and volume.restore.is_incomplete), None)
 
     def preferred(self, task: Task) -> frozenset[str]:
         """The nodes to prefer for a task that may go anywhere: those on which an earlier service of the same name
@@ -167,8 +167,8 @@ class VolumeIndex:
         locations = self._locations(task)
         if not locations:
             return ""
-        if name := self._being_restored(task):
-            return f"volume {name} is being restored"
+        if (volume := self._incomplete(task)) is not None:
+            return restore_problem(volume, self._host(*_key(volume), find))
         if len({node_id for _, node_id in locations}) > 1:
             where = ", ".join(f"{name} on {self._host(name, node_id, find)}" for name, node_id in locations)
             return f"the data of slot {task.slot_name} is on different nodes: {where}"
@@ -183,6 +183,17 @@ class VolumeIndex:
             return node.description.hostname or node_id
         removed = self._volumes[name, node_id].removed_node
         return (removed.hostname if removed is not None else "") or node_id
+
+
+def restore_problem(volume: Volume, hostname: str) -> str:
+    """Why a volume whose restore is incomplete cannot be used."""
+    name = volume.spec.name
+    if volume.restore is RestoreState.RUNNING:
+        return f"volume {name} is being restored"
+    return (
+        f"the restore of volume {name} has failed: restore it again, or give it up with "
+        f"'pyswarm volume rm {hostname}/{name}'"
+    )
 
 
 def _key(volume: Volume) -> tuple[str, str]:

@@ -62,4 +62,12 @@ MUTANTS: tuple[Mutant, ...] = (
         "",
         "unit/manager/backupstores/test_recovery.py::test_a_backup_does_not_replace_a_newer_standby",
     ),
+    safeguard(
+        "failed-restore-forgotten",
+        "a task that waits for a restore does not get an empty volume when that fails",
+        "manager/backups/loop.py",
+        "if schedule.must_stay(tx.view, volume):",
+        "if False:",
+        "component/manager/backups/test_backup_operations.py::test_a_failed_restore_holds_its_tasks_until_the_next_one",
+    ),
 )

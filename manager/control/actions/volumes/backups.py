@@ -18,11 +18,12 @@ from pyswarm.common.types import (
     ServiceSpec,
     TaskSpec,
     User,
+    VolumeInfo,
     VolumeSpec,
 )
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.operation import Operation, StreamEnd
-from pyswarm.common.types.volume import VolumeSettings
+from pyswarm.common.types.volume import RestoreState, VolumeSettings
 from pyswarm.common.volume_settings import VOLUME_NAME, parse_pause, with_options
 from pyswarm.manager.access import callers_view, require_caller
 from pyswarm.manager.access.allowance import require_allowance
@@ -101,7 +102,8 @@ class VolumeBackups:
         def build(tx: Transaction) -> tuple[Operation, str]:
             view = tx.view
             backup = records.find_backup(callers_view(view), backup_ref) if backup_ref else None
-            if here := next((volume for volume in existing if _works(view.nodes.get(volume.node_id))), None):
+            real = (volume for volume in existing if not _is_only_a_failed_restore(volume))
+            if here := next((volume for volume in real if _works(view.nodes.get(volume.node_id))), None):
                 raise AlreadyExists(
                     f"volume {name} exists on {here.hostname}, and a restore always makes a new one: "
                     "choose another name"
@@ -118,6 +120,11 @@ class VolumeBackups:
             return restore.begin(tx, backup or _gateway(view, gateway_id), spec, settings, node), node.id
 
         return await self._store.update(build, reason="volume restore")
+
+
+def _is_only_a_failed_restore(volume: VolumeInfo) -> bool:
+    """Whether the volume is the record of one, of which its node has no files."""
+    return volume.stored is not None and volume.stored.restore is RestoreState.FAILED and not volume.mountpoint
 
 
 def _works(node: Node | None) -> bool:

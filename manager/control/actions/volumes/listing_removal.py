@@ -23,7 +23,7 @@ from pyswarm.common.types import (
     VolumeSpec,
 )
 from pyswarm.common.types.replication import Replication
-from pyswarm.common.types.volume import VolumeUsage
+from pyswarm.common.types.volume import RestoreState, VolumeUsage
 from pyswarm.common.volume_settings import BTRFS, MAX_SIZE_BYTES, MIN_SIZE_BYTES
 from pyswarm.manager.access import require_caller
 from pyswarm.manager.backups import records
@@ -35,6 +35,7 @@ from pyswarm.manager.nodequery.broker import NodeUnreachable
 from pyswarm.manager.operations.steps import require_idle, unfinished
 from pyswarm.manager.state import Store, Transaction, View
 from pyswarm.manager.volumes import give_up_volume, release_volume, volume_id
+from pyswarm.manager.volumes.index import restore_problem
 from pyswarm.manager.volumes.stranded import hostname_of, stranded_volumes
 
 _MAX_SHOWN = 10
@@ -96,6 +97,8 @@ class VolumeActions:
                 claims = _claims(view, node_id, volume.name)
                 stored = view.volumes.get(volume_id(node_id, volume.name))
                 shown = replace(volume, node_id=node_id, hostname=hostname, claims=claims, stored=stored)
+                if stored is not None and stored.restore is RestoreState.FAILED:
+                    shown = replace(shown, usage=VolumeUsage(problem=restore_problem(stored, hostname)))
                 found.append(replace(shown, last_backup_at=backed_up_at.get(stored.uid) if stored else None))
         return found
 
@@ -113,6 +116,8 @@ class VolumeActions:
         (info,) = found
         if info.driver != "local" or "device" in info.options:
             raise InvalidArgument(f"the files of volume {name} are kept by its driver, not by {info.hostname}")
+        if info.stored is not None and info.stored.restore.is_incomplete:
+            raise FailedPrecondition(restore_problem(info.stored, info.hostname))
         uid = new_id()
 
         def build(tx: Transaction) -> Volume:
@@ -212,6 +217,7 @@ class VolumeActions:
         awaited = (v for v in stranded_volumes(view) if _claims(view, v.node_id, v.spec.name))
         # By name, as the copy on the target of a move is not stored yet.
         locked = {each for op in unfinished(view) for each in op.spec.volumes}
+        locked |= {v.id for v in view.volumes.values() if v.restore.is_incomplete}
         busy = (v for v in view.volumes.values() if volume_id(node_id, v.spec.name) in locked)
         return replace(order, keep=tuple(dict.fromkeys(v.spec.name for v in (*kept, *awaited, *busy))))
 
@@ -284,7 +290,8 @@ def _claims(view: View, node_id: str, name: str) -> tuple[VolumeClaim, ...]:
 def _with_lost(found: list[VolumeInfo], view: View, node_id: str) -> list[VolumeInfo]:
     """Adds the volumes that the node should have and has not, so that they can be given up."""
     names = {volume.name for volume in found}
-    lost = (v for v in view.volumes.values() if v.node_id == node_id and v.has_data and v.spec.name not in names)
+    absent = (v for v in view.volumes.values() if v.node_id == node_id and v.spec.name not in names)
+    lost = (v for v in absent if v.has_data or v.restore is RestoreState.FAILED)
     return found + [
         replace(
             _remembered(v),

@@ -1,6 +1,7 @@
 """Backups, their retention and restores on a real leader, with nodes whose jobs only answer."""
 
 from collections.abc import AsyncIterator
+from functools import partial
 
 import msgspec
 import pytest
@@ -8,19 +9,19 @@ from prometheus_client import CollectorRegistry
 from support.job_hosts import JobCluster, running
 from support.managers import eventually
 
-from pyswarm.agent.jobs import Job
+from pyswarm.agent.jobs import Handler, Job
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.clock import SystemClock
-from pyswarm.common.types import Volume, VolumeSpec
+from pyswarm.common.types import ContainerSpec, Mount, Task, TaskSpec, Volume, VolumeSpec
 from pyswarm.common.types.backup import Snapshot
 from pyswarm.common.types.operation import Operation
-from pyswarm.common.types.volume import VolumeSettings
+from pyswarm.common.types.volume import RestoreState, VolumeSettings
 from pyswarm.manager.backups import BACKUP_KINDS, create, records, restore
 from pyswarm.manager.backups.loop import BackupLoop
 from pyswarm.manager.backups.metrics import BackupMetrics
 from pyswarm.manager.backupstores import ensure_recovery_key
 from pyswarm.manager.events.changes import described
-from pyswarm.manager.volumes import volume_id
+from pyswarm.manager.volumes import VolumeIndex, volume_id
 
 
 class World:
@@ -94,3 +95,39 @@ async def test_a_failed_restore_leaves_no_volume(world: World) -> None:
     assert (await world.swarm.ended(op)).error == "h1: no space left on device"
     assert discarded == ["copy"]
     await eventually(lambda: not world.store.view.volumes.named("copy"), "the volume is forgotten")
+
+
+@pytest.mark.parametrize("reason", ["a task waits", "files are left"])
+async def test_a_failed_restore_holds_its_tasks_until_the_next_one(world: World, reason: str) -> None:
+    async def fail(_job: Job) -> bytes:
+        raise FailedPrecondition("input/output error")
+
+    async def succeed(_job: Job) -> bytes:
+        return b""
+
+    async def restore_with(handler: Handler) -> None:
+        jobs.register("backup.restore", handler)
+        begin = partial(restore.begin, source=backup, spec=VolumeSpec(name="copy"), settings=VolumeSettings())
+        await world.swarm.ended(await world.store.update(partial(begin, node=node)))
+
+    def state() -> list[RestoreState]:
+        return [volume.restore for volume in world.store.view.volumes.named("copy")]
+
+    jobs = world.swarm.hosts[0].jobs
+    container = ContainerSpec(mounts=(Mount(type="volume", source="copy", target="/data"),))
+    task = Task(id="t", service_id="s", service_name="db", slot=1, spec=TaskSpec(container_spec=container))
+    if reason == "a task waits":
+        await world.store.update(lambda tx: tx.create(task))
+    jobs.register("backup.discard", succeed if reason == "a task waits" else fail)
+    await world.back_up("a" * 64)
+    world.swarm.cluster.owner.spawn(BackupLoop(world.store, SystemClock(), "leader").run(), "backups")
+    (backup,), node = records.listed(world.store.view), world.store.view.nodes.find(world.node_id)
+
+    await restore_with(fail)
+    await eventually(lambda: state() != [RestoreState.RUNNING], "the failure is noticed")
+    index = VolumeIndex(world.store.view.volumes.values())
+    assert index.nodes_for(task) == frozenset()
+    assert index.reason(task, world.store.view.nodes.get).endswith("give it up with 'pyswarm volume rm h1/copy'")
+
+    await restore_with(succeed)
+    assert state() == [RestoreState.COMPLETE]
