@@ -20,6 +20,7 @@ from pyswarm.manager.allocator import Allocator
 from pyswarm.manager.backups import BACKUP_KINDS
 from pyswarm.manager.backups.loop import BackupLoop
 from pyswarm.manager.backups.metrics import BackupMetrics
+from pyswarm.manager.backups.rejoin import BackupFinder
 from pyswarm.manager.backupstores.buckets import Buckets
 from pyswarm.manager.backupstores.relay import RepositoryRelay
 from pyswarm.manager.ca.replacement import RootReplacement
@@ -118,6 +119,7 @@ class _Parts:
     jobs: JobRunner
     operations: OperationLoop
     store_sync: StoreSync
+    repositories: RepositoryRelay
 
 
 class Manager:
@@ -300,7 +302,7 @@ class Manager:
             self._store, queries, self._streams, self._buckets, self._clock, self._config.advertise
         )
         sync = self._make_store_sync(raft, relay)
-        return _Parts(raft, group, etcd, dispatcher, logs, queries, events, jobs, operations, sync)
+        return _Parts(raft, group, etcd, dispatcher, logs, queries, events, jobs, operations, sync, relay)
 
     def _make_store_sync(self, raft: RaftNode, relay: RepositoryRelay) -> StoreSync:
         async def read_backup() -> bytes:
@@ -334,6 +336,7 @@ class Manager:
             ("operations", parts.operations),
             ("standby", StandbyLoop(store, clock, parts.jobs, self._collectors)),
             ("backups", BackupLoop(store, clock, self._identity.node_id)),
+            ("backup-finder", BackupFinder(store, clock, parts.repositories.read_snapshot)),
             ("backupstores", parts.store_sync),
             ("etcd", parts.etcd),
             ("roles", RoleReconciler(store, parts.group, clock)),

@@ -39,7 +39,7 @@ def _shown(backup: Backup, hostnames: dict[str, str]) -> dict[str, Any]:
         "Scheduled": backup.is_scheduled,
         "SizeBytes": backup.snapshot.size_bytes,
         "AddedBytes": backup.snapshot.added_bytes,
-        "Store": repository.store or f"node {hostnames.get(repository.node_id, repository.node_id)}",
+        "Store": repository.store or f"node {hostnames.get(repository.node_id, '(removed)')}",
         "Repository": repository.volume_id,
         "Snapshot": backup.snapshot.id,
     }

@@ -21,6 +21,9 @@ from pyswarm.manager.volumes.stranded import hostname_of
 
 MAX_BACKUPS_PER_VOLUME = 1000
 _PREPARING, _COPYING, _SAVING_SWARM = "choosing a store", "copying", "saving the swarm"
+_KEY_REMINDER = (
+    "without this swarm, only its recovery key opens the backup: keep the output of 'pyswarm backup key' elsewhere"
+)
 
 
 class _Data(records.RepositoryUser, frozen=True, kw_only=True):
@@ -88,9 +91,10 @@ def _prepared(view: View, op: Operation, data: _Data) -> Operation:
         )
     previous = earlier[-1].repository if earlier else None
     repository, warning = choose_repository(view, uid, data.node_id, data.store_name, previous)
-    return steps.advanced(
-        op, _COPYING, replace(data, repository=repository), warnings=(warning,) if warning else ()
-    )
+    # 'backup store add' shows the key. Without a store, nothing else would.
+    reminder = _KEY_REMINDER if not earlier and not repository.store else ""
+    warnings = tuple(filter(None, (warning, reminder)))
+    return steps.advanced(op, _COPYING, replace(data, repository=repository), warnings=warnings)
 
 
 def _recorded(tx: Transaction, op: Operation, data: _Data, snapshot: Snapshot) -> Operation:

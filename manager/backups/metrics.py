@@ -34,7 +34,7 @@ class BackupMetrics(Collector):
         failed = GaugeMetricFamily(
             "pyswarm_volume_backup_failed", "Whether the latest attempt failed", labels=labels
         )
-        backups = records.by_volume(backup for backup in tuple(view.backups.values()) if not backup.is_removed)
+        backups = records.by_volume(records.existing(view, tuple(view.backups.values())))
         ended = (op for op in tuple(view.operations.values()) if op.spec.kind == records.BACKUP and op.state.ended)
         states = {each: op.state for op in sorted(ended, key=lambda op: op.created_at) for each in op.spec.volumes}
         for volume in tuple(view.volumes.values()):

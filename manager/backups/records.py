@@ -28,6 +28,11 @@ def listed(view: View) -> list[Backup]:
     return sorted((b for b in view.backups.values() if not b.is_removed), key=lambda b: (b.started_at, b.id))
 
 
+def existing(view: View, backups: Iterable[Backup]) -> list[Backup]:
+    """Those that protect their volume: not the ones on the disk of a node that was removed."""
+    return [b for b in backups if not b.is_removed and (b.repository.store or b.repository.node_id in view.nodes)]
+
+
 def by_volume(backups: Iterable[Backup]) -> dict[str, list[Backup]]:
     """The backups by the ``uid`` of their volume, in their order."""
     found: dict[str, list[Backup]] = {}

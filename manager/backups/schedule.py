@@ -30,7 +30,8 @@ def latest_operations(view: View, kind: str) -> dict[str, Operation]:
 
 def due_backups(view: View, now: datetime) -> list[Volume]:
     """The volumes to back up now. Each node makes one backup at a time, the longest overdue first."""
-    backups, attempts = records.by_volume(records.listed(view)), latest_operations(view, records.BACKUP)
+    backups = records.by_volume(records.existing(view, view.backups.values()))
+    attempts = latest_operations(view, records.BACKUP)
     locked = {each: op for op in unfinished(view) for each in op.spec.volumes}
     busy = {
         v.node_id for v in view.volumes.values() if v.id in locked and locked[v.id].spec.kind == records.BACKUP

@@ -88,6 +88,12 @@ class RepositoryRelay:
         password = repository_password(recovery_key_of(self._store.view), repository.volume_id)
         return serve_repository(send, password, self._clock)
 
+    async def read_snapshot(self, repository: Repository, snapshot_id: str) -> bytes:
+        """The encrypted file of a snapshot. Raises NotFound."""
+        return await self._execute(
+            repository, RepositoryAccess.READ, Request("get", "snapshots", snapshot_id), b""
+        )
+
     async def _serve_node(self, node_id: str, encoded: bytes, stream: ByteStream) -> None:
         try:
             asked = msgspec.msgpack.decode(encoded, type=RelayRequest)
@@ -124,7 +130,9 @@ class RepositoryRelay:
     ) -> bytes:
         node = self._store.view.nodes.get(repository.node_id)
         if node is None:
-            raise FailedPrecondition(f"node {repository.node_id}, whose disk has these backups, was removed")
+            raise FailedPrecondition(
+                f"node {repository.node_id}, whose disk has these backups, was removed: let its host join again"
+            )
         asked = DiskRequest(new_id(), self._addr, repository.volume_id, access, request)
         call = self._disk_calls[asked.id] = _DiskCall(node.id, body)
         try:

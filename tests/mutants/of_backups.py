@@ -70,4 +70,12 @@ MUTANTS: tuple[Mutant, ...] = (
         "if False:",
         "component/manager/backups/test_backup_operations.py::test_a_failed_restore_holds_its_tasks_until_the_next_one",
     ),
+    safeguard(
+        "backups-claimed-unproven",
+        "a new node gets the backups of a former one only if it has their snapshot",
+        "manager/backups/rejoin.py",
+        "if hashlib.sha256(content).hexdigest() == backup.snapshot.id:",
+        "if content:",
+        "unit/manager/backups/test_backup_finder.py::test_backups_go_to_the_new_node_that_has_their_snapshot",
+    ),
 )

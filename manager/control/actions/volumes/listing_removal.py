@@ -85,7 +85,7 @@ class VolumeActions:
 
     def _shown(self, view: View, nodes: Mapping[str, Node], answers: Answers, name: str = "") -> list[VolumeInfo]:
         found: list[VolumeInfo] = []
-        backed_up_at = {backup.repository.volume_id: backup.started_at for backup in records.listed(view)}
+        backed_up_at = {b.repository.volume_id: b.started_at for b in records.existing(view, records.listed(view))}
         for node_id, node in nodes.items():
             hostname = node.description.hostname or node_id
             if node_id in answers.failed:

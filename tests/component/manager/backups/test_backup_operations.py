@@ -56,6 +56,7 @@ async def test_a_node_cannot_pass_off_an_earlier_backup_as_a_new_one(world: Worl
     collectors, labels = CollectorRegistry(), {"host": "h1", "volume": "data"}
     BackupMetrics(world.store, SystemClock(), collectors)
     first = await world.back_up("a" * 64)
+    assert "'pyswarm backup key'" in first.warnings[-1]
     assert collectors.get_sample_value("pyswarm_volume_backup_failed", labels) == 0
 
     assert "reported an earlier backup" in (await world.back_up("a" * 64)).error

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.backup_retention import kept_times, parse_keep
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.types import ContainerSpec, Mount, Task, TaskSpec, Volume, VolumeClaim, VolumeSpec
+from pyswarm.common.types import ContainerSpec, Mount, Node, Task, TaskSpec, Volume, VolumeClaim, VolumeSpec
 from pyswarm.common.types.backup import Backup, Snapshot
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
@@ -30,7 +30,7 @@ REPOSITORY = Repository(node_id="m", volume_id="u")
 
 def _view(*objects: Stored) -> LiveView:
     view = LiveView()
-    for obj in objects:
+    for obj in (Node(id="m"), *objects):
         view.tables[kind_of(obj)].put(obj)
     return view
 
@@ -84,6 +84,11 @@ def test_a_backup_is_due_after_its_interval_and_one_runs_on_a_node() -> None:
 
 def test_no_backup_is_due_before_the_first_task_has_created_the_volume() -> None:
     assert schedule.due_backups(_view(replace(VOLUME, has_data=False)), NOW) == []
+
+
+def test_a_backup_that_was_lost_with_its_node_is_made_again() -> None:
+    lost = _backup(1, repository=replace(REPOSITORY, node_id="removed"))
+    assert schedule.due_backups(_view(VOLUME, lost), NOW) == [VOLUME]
 
 
 def test_a_failed_backup_is_retried_early_only_if_it_pauses_nothing() -> None:
