@@ -2,6 +2,18 @@
 
 from pyswarm.common.types.base import Object
 from pyswarm.common.types.operation import Operation
+from pyswarm.common.types.volume import VolumeSettings
+
+#: The kind of the operation.
+CONVERSION = "conversion"
+
+
+class ConversionData(Object, frozen=True):
+    """What the operation stores: the volume, and the settings that it has at the end."""
+
+    node_id: str = ""
+    name: str = ""
+    settings: VolumeSettings = VolumeSettings()
 
 
 class VolumeConversion(Object, frozen=True):

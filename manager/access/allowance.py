@@ -3,13 +3,17 @@
 All volumes of the user's stacks count, whoever made them, and so do those that their services are yet to get.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
+
+import msgspec
+from msgspec.structs import replace
 
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import PermissionDenied
 from pyswarm.common.sizes import human_bytes
 from pyswarm.common.types import Service, User, Volume
+from pyswarm.common.types.conversion import CONVERSION, ConversionData
 from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.volume_settings import own_options, with_options
 from pyswarm.manager.access.visibility import stacks_in_words
@@ -33,7 +37,7 @@ def require_allowance(user: User | None, view: View, more_bytes: int = 0) -> Non
     if user is None or not user.stacks:
         return
     services = (s for s in view.services.values() if s.spec.labels.get(STACK_LABEL) in user.stacks)
-    volumes = (volume for volume in view.volumes.values() if _is_of(volume, user))
+    volumes = (volume for volume in _as_converted(view) if _is_of(volume, user))
     total = _reserved(volumes, _demands(services, view)) + more_bytes
     if total > user.volume_allowance_bytes:
         raise PermissionDenied(
@@ -48,6 +52,13 @@ def needs_more_space(old: Service | None, new: Service, view: View) -> bool:
     before = _demands([old] if old is not None else [], view)
     pairs = ((demand, before.get(name, _Demand())) for name, demand in _demands([new], view).items())
     return any(now.size_bytes > was.size_bytes or now.copies > was.copies for now, was in pairs)
+
+
+def _as_converted(view: View) -> Iterator[Volume]:
+    """All volumes, with the settings that they have once their conversions are complete."""
+    running = (op for op in view.operations.values() if op.spec.kind == CONVERSION and not op.state.ended)
+    planned = {op.spec.volumes: msgspec.msgpack.decode(op.data, type=ConversionData).settings for op in running}
+    return (replace(v, settings=planned.get((v.id,), v.settings)) for v in view.volumes.values())
 
 
 def _is_of(volume: Volume, user: User) -> bool:

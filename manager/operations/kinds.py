@@ -1,5 +1,6 @@
 """The kinds of operations, by the name in their spec."""
 
+from pyswarm.common.types.conversion import CONVERSION
 from pyswarm.manager.operations import conversion, drain, failover, move
 from pyswarm.manager.operations.steps import Kind
 
@@ -7,5 +8,5 @@ KINDS: dict[str, Kind] = {
     failover.KIND: failover,
     "drain": drain,
     "move": move,
-    conversion.KIND: conversion,
+    CONVERSION: conversion,
 }

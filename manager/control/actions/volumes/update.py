@@ -1,14 +1,16 @@
 """Changes the settings of a volume."""
 
+import asyncio
 from collections.abc import Mapping
+from contextlib import nullcontext
 
 import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.errors import InvalidArgument, Unavailable
 from pyswarm.common.security.origin import ORIGIN
-from pyswarm.common.types import Volume
-from pyswarm.common.types.conversion import VolumeUpdated
+from pyswarm.common.types import User, Volume
+from pyswarm.common.types.conversion import CONVERSION, VolumeUpdated
 from pyswarm.common.types.volume import VolumeResize, VolumeSettings
 from pyswarm.common.volume_settings import SETTINGS, with_options
 from pyswarm.manager.access import require_caller
@@ -17,7 +19,7 @@ from pyswarm.manager.control.actions.volumes.listing_removal import VolumeAction
 from pyswarm.manager.nodequery import QueryBroker
 from pyswarm.manager.nodequery.broker import NodeUnreachable
 from pyswarm.manager.operations import conversion
-from pyswarm.manager.operations.steps import require_idle
+from pyswarm.manager.operations.steps import require_idle, running_on
 from pyswarm.manager.state import Store, Transaction, View
 from pyswarm.manager.volumes.settings import check_settings
 from pyswarm.manager.volumes.stranded import hostname_of
@@ -33,17 +35,23 @@ class VolumeUpdates:
         self._store = store
         self._queries = queries
         self._volumes = volumes
+        # A volume grows before its size is stored, so two at once would each fit into the same allowance.
+        self._within_allowance = asyncio.Lock()
 
     async def update(self, ref: str, options: Mapping[str, str]) -> VolumeUpdated:
         """Changes the settings that ``options`` names, or begins the conversion of a plain volume."""
         if not options:
             raise InvalidArgument(f"no setting is given: a volume has {', '.join(s.name for s in SETTINGS)}")
         with_options(VolumeSettings(), options)  # before any node is asked
-        volume = await self._volumes.resolve(ref)
+        caller = require_caller(self._store.view, ORIGIN.get())
+        async with self._within_allowance if caller is not None and caller.stacks else nullcontext():
+            return await self._update(await self._volumes.resolve(ref), options, caller)
+
+    async def _update(self, volume: Volume, options: Mapping[str, str], caller: User | None) -> VolumeUpdated:
         view = self._store.view
         settings = _changed(view, volume, options).settings
         if (more_bytes := settings.reserved_bytes - volume.settings.reserved_bytes) > 0:
-            require_allowance(require_caller(view, ORIGIN.get()), view, more_bytes)
+            require_allowance(caller, view, more_bytes)
         size_bytes = settings.size_bytes
         is_conversion = size_bytes > 0 and not volume.settings.size_bytes
         if size_bytes > volume.settings.size_bytes:
@@ -52,6 +60,8 @@ class VolumeUpdates:
                 await self._grow(volume, size_bytes)
 
         def build(tx: Transaction) -> VolumeUpdated:
+            if (running := running_on(tx.view, volume.id)) is not None and running.spec.kind == CONVERSION:
+                require_idle(tx.view, volume.id)  # its end would undo this change
             changed = _changed(tx.view, tx.view.volumes.find(volume.id), options)
             if is_conversion:
                 return VolumeUpdated(conversion=conversion.begin(tx, changed))

@@ -1,6 +1,9 @@
 """``volume update`` through real managers and agents over loopback."""
 
+import asyncio
+
 import pytest
+from msgspec.structs import replace
 from support.managers import TestCluster
 from support.sized_volumes import sized_spec
 from support.virtual_clock import VirtualClock
@@ -8,6 +11,8 @@ from support.volume_hosts import running
 
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, PermissionDenied
+from pyswarm.common.formats import NEWEST_FORMAT
+from pyswarm.common.node_formats import with_format
 from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.origin import ORIGIN, Origin
 from pyswarm.common.types import User
@@ -67,3 +72,24 @@ async def test_a_limited_user_reaches_only_the_stacks_volumes_up_to_the_allowanc
                 await update(cluster, "shop_data", size="11G")
         finally:
             ORIGIN.reset(token)
+
+
+async def test_a_running_conversion_counts_towards_the_allowance_and_keeps_its_settings() -> None:
+    async with running(1) as (cluster, (host,)):
+        host.has("shop_a", "shop_b", labels={STACK_LABEL: "shop"})
+        (node,) = cluster.store.view.nodes.values()
+        upgraded = replace(node, description=with_format(node.description, NEWEST_FORMAT))
+        await cluster.store.update(lambda tx: tx.update(upgraded))
+        ann = User(name="ann", role="operator", stacks=("shop",))
+        made = await UserActions(cluster.store, VirtualClock()).create(ann, new_key_and_request()[1])
+        assert made.user is not None
+        token = ORIGIN.set(Origin("user ann", "", made.user.certificate))
+        try:
+            both = (update(cluster, name, size="6G") for name in ("shop_a", "shop_b"))
+            (refusal,) = filter(None, await asyncio.gather(*both, return_exceptions=True))
+        finally:
+            ORIGIN.reset(token)
+        assert "would have 12GiB" in str(refusal)
+        (conversion,) = cluster.store.view.operations.values()
+        with pytest.raises(FailedPrecondition, match=r"the conversion of h1/shop_. is in progress"):
+            await update(cluster, conversion.spec.name, **{"backup-keep": "3"})
