@@ -7,13 +7,14 @@ from concurrent.futures import Future
 from typing import TypeVar
 
 from pyswarm.common.backupstores.objects import ObjectStore
+from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types.backup_store import BackupStore
 
 T = TypeVar("T")
 
 
 class Buckets:
-    """Keeps a client for each store, until its URL or key changes."""
+    """Keeps a client for each store, until its URL or key changes or it is refused."""
 
     def __init__(self) -> None:
         self._clients: dict[str, tuple[BackupStore, ObjectStore]] = {}
@@ -31,6 +32,9 @@ class Buckets:
             try:
                 result.set_result(work(self._client(store)))
             except Exception as exc:  # noqa: BLE001 - raised again in the caller
+                if isinstance(exc, FailedPrecondition):
+                    # A client reads the trusted CAs only once, and the remedy may be to add one.
+                    self._clients.pop(store.name, None)
                 result.set_exception(exc)
 
         threading.Thread(target=call, name="s3", daemon=True).start()

@@ -33,9 +33,9 @@ class S3Server:
         credentials = S3Credentials(access_key=ACCESS_KEY, secret_key=secret_key)
         return BackupStore(name=name, url=url or self.url, credentials=credentials)
 
-    def start(self) -> None:
+    def start(self, *options: str) -> None:
         command = [str(program("rclone")), "serve", "s3", str(self._directory), "--addr", self.endpoint]
-        command += ["--auth-key", f"{ACCESS_KEY},{SECRET_KEY}", "--config", os.devnull]
+        command += ["--auth-key", f"{ACCESS_KEY},{SECRET_KEY}", "--config", os.devnull, *options]
         self._process = subprocess.Popen(command, stderr=subprocess.DEVNULL, env={})
         wait_until(self._listens, 20, "rclone listens")
 
