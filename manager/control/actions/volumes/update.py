@@ -19,7 +19,7 @@ from pyswarm.manager.control.actions.volumes.listing_removal import VolumeAction
 from pyswarm.manager.nodequery import QueryBroker
 from pyswarm.manager.nodequery.broker import NodeUnreachable
 from pyswarm.manager.operations import conversion
-from pyswarm.manager.operations.steps import require_idle, running_on
+from pyswarm.manager.operations.steps import require_idle, require_upgraded, running_on
 from pyswarm.manager.state import Store, Transaction, View
 from pyswarm.manager.volumes.settings import check_settings
 from pyswarm.manager.volumes.stranded import hostname_of
@@ -83,4 +83,6 @@ class VolumeUpdates:
 def _changed(view: View, volume: Volume, options: Mapping[str, str]) -> Volume:
     settings = with_options(volume.settings, options)
     check_settings(view, volume.spec.name, settings, volume.settings)
+    if settings.backup_every_s and (node := view.nodes.get(volume.node_id)) is not None:
+        require_upgraded(node)
     return replace(volume, settings=settings)
