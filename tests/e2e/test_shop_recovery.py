@@ -28,6 +28,7 @@ PLACEMENT = "services: {db: {deploy: {placement: {constraints: [node.role == wor
 SHOW = "cat /usr/local/bin/start.sh /run/secrets/postgres_password; stat -c '%u %g %a' $PGDATA"
 
 
+@pytest.mark.timeout(1800)  # the images are built, and sent to five hosts
 def test_the_shop_outlives_its_databases_host_and_then_its_swarm(tmp_path: Path) -> None:
     require_binary("restic", "btrfs")
     with Cluster.on_a_new_lab("rec", hosts=3, managers=1) as cluster:
@@ -119,11 +120,11 @@ def lose_the_host(shop: Shop) -> None:
         cluster.lab.off(host)
         wait_until(lambda: cluster.node_state(host) == "down", 60, f"{host} is down")
         asked_s = time.monotonic()
-        done = cluster.lab.sh("h1", "pyswarm", "volume", "failover", "--force", VOLUME)
+        report = pyswarm(cluster, "volume", "failover", "--force", VOLUME)
         orders.wait_for_more(timeout_s=120)
-    print(done.stderr)
-    age = re.search(rf"The copy of {VOLUME} on {standby} is (?:(\d+)m)?(\d+)s old", done.stdout + done.stderr)
-    assert age, done
+    print(report)
+    age = re.search(rf"The copy of {VOLUME} on {standby} is (?:(\d+)m)?(\d+)s old", report)
+    assert age, report
     # The age was reported some time after the command began, so this allows no less than it promised.
     shop.allow_loss(max(copied_s, asked_s - 60 * int(age[1] or 0) - int(age[2])), asked_s)
     assert shop.database_host() == standby
