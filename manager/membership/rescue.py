@@ -16,6 +16,8 @@ from pyswarm.common.system.durable import read_struct, remove_durably
 from pyswarm.common.types import ManagerStatus, Node, NodeRole, NodeState
 from pyswarm.common.types.node import RECOVERED_MESSAGE, RESTORED_MESSAGE
 from pyswarm.manager.allocator.meshindex import free_mesh_index
+from pyswarm.manager.backups import create
+from pyswarm.manager.backupstores.choice import stores_of
 from pyswarm.manager.operations.steps import aborted, unfinished
 from pyswarm.manager.raft import RaftStorageError
 from pyswarm.manager.raft.disk import Disk
@@ -102,9 +104,8 @@ async def carry_out(store: Store, path: Path, node_id: str, manager_addr: str) -
                     changed = replace(changed, status=gone)
             if changed != node:
                 tx.update(changed)
-        for op in unfinished(tx.view) if order.restored else ():
-            # Its next step might delete data that was written after the backup.
-            tx.update(aborted(op, "the swarm was restored from a backup"))
+        if order.restored:
+            _end_operations(tx)
         cluster = tx.view.cluster
         if cluster is not None:
             plan = decode_plan(cluster.etcd_plan)
@@ -114,3 +115,13 @@ async def carry_out(store: Store, path: Path, node_id: str, manager_addr: str) -
     await store.update(build, reason="force new cluster")
     remove_durably(path)
     log.warning("this is the swarm's only manager now; promote nodes to have more", node=node_id)
+
+
+def _end_operations(tx: Transaction) -> None:
+    """Ends the operations that ran when the swarm's backup was made."""
+    # A volume's backup waits for the swarm's, so it was complete but for the backup that is being restored.
+    for backup_store in stores_of(tx.view).stores:
+        create.finish(create.awaiting_swarm_backup(tx.view, backup_store.name), "", tx)
+    for op in unfinished(tx.view):
+        # Its next step might delete data that was written after the backup.
+        tx.update(aborted(op, "the swarm was restored from a backup"))

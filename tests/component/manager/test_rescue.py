@@ -19,8 +19,13 @@ from pyswarm.common.types import (
     NodeStatus,
     Service,
     ServiceSpec,
+    Volume,
 )
+from pyswarm.common.types.backup_store import BackupStore, BackupStores, Repository
+from pyswarm.common.types.operation import OperationState
+from pyswarm.manager.backups import create
 from pyswarm.manager.membership.rescue import RescueOrder, carry_out, has_begun, load_order
+from pyswarm.manager.operations import steps
 from pyswarm.manager.raft import RaftConfig
 from pyswarm.manager.raft.disk import Disk
 from pyswarm.manager.raft.storage import open_storage
@@ -106,6 +111,24 @@ async def test_the_addresses_of_lost_workers_are_free_at_once(path: Path) -> Non
     path.write_bytes(msgspec.msgpack.encode(msgspec.structs.replace(ORDER, restored=True, hosts_lost=True)))
     await carry_out(store, path, "m1", "192.0.2.9:2377")
     assert {node.id for node in store.view.nodes.values() if node.status.is_away} == {"m2", "m3", "w1"}
+
+
+async def test_a_restore_completes_the_backup_that_waited_for_it_and_aborts_other_operations(path: Path) -> None:
+    store, _ = await three_managers()
+
+    def begin_backups(tx: Transaction) -> None:
+        assert tx.view.cluster is not None
+        tx.update(replace(tx.view.cluster, backup_stores=BackupStores(stores=(BackupStore(name="offsite"),))))
+        for name in ("saved", "copying"):
+            op = create.begin(tx, Volume(id=name, uid=name, node_id="w1"), max_pause_s=0)
+            data = replace(steps.data_of(op, create._Data), repository=Repository(store="offsite", volume_id=name))
+            tx.update(steps.advanced(op, create._SAVING_SWARM if name == "saved" else create._COPYING, data))
+
+    await store.update(begin_backups)
+    path.write_bytes(msgspec.msgpack.encode(msgspec.structs.replace(ORDER, restored=True)))
+    await carry_out(store, path, "m1", "192.0.2.9:2377")
+    states = {op.spec.volumes[0]: op.state for op in store.view.operations.values()}
+    assert states == {"saved": OperationState.COMPLETED, "copying": OperationState.ABORTING}
 
 
 async def test_after_a_rescue_the_other_managers_are_workers(path: Path) -> None:
