@@ -134,6 +134,8 @@ def steps_for(
 def _for_copy(view: View, node_id: str, copy: Replica, volume: Volume, *, is_wanted: bool) -> Action | None:
     """A copy is deleted only while the volume itself and any standby that it should have can be reached."""
     state, is_lost = volume.replication, is_gone(view, volume.node_id)
+    if node_id == volume.node_id and not copy.copied_at_s:
+        return Action.DROP  # it was never filled, and the volume was recovered onto its node
     if volume.settings.standby:
         lacks_standby = is_gone(view, state.standby_node_id)
         is_newer = state.copied_at is None or copy.copied_at_s > state.copied_at.timestamp()

@@ -19,6 +19,7 @@ from pyswarm.manager.standby.metrics import StandbyMetrics
 from pyswarm.manager.standby.orders import Orders, update_state
 from pyswarm.manager.state import Store
 from pyswarm.manager.volumes.slots import inseparable
+from pyswarm.manager.volumes.stranded import is_gone
 
 log = get_logger("standby")
 
@@ -102,6 +103,9 @@ class Rounds:
     async def _round(self, volume: Volume, target_id: str) -> None:
         key = f"standby-{volume.uid}"
         if target_id != volume.replication.standby_node_id:
+            if is_gone(self._store.view, volume.node_id):
+                # The copy would stay empty, and take the room that the volume's recovery needs.
+                raise FailedPrecondition("the volume's node is down")
             try:
                 await self._orders.run(key, [Order(target_id, "replica.prepare", order_body(volume, target_id))])
             except FailedPrecondition as exc:

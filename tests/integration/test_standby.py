@@ -255,3 +255,13 @@ async def test_a_copy_that_a_failed_move_has_promoted_does_not_replace_the_volum
     await wait(lambda: not target.has("data"), "the promoted copy is deleted")
     await swarm.write(volume, "after")
     assert (swarm.stored(volume).node_id, swarm.stored(volume).replication.newer_node_id) == (volume.node_id, "")
+
+
+@pytest.mark.long
+async def test_a_volume_whose_node_is_down_reserves_no_room_for_a_standby(swarm: Swarm) -> None:
+    await swarm.set_connected(0, False)
+    volume = await swarm.hosts.create(settings=SETTINGS)
+    await wait(lambda: swarm.stored(volume).replication.error == "the volume's node is down", "the error")
+    assert [host.store.names() for host in swarm.hosts.volumes[1:]] == [[], []]
+    await swarm.set_connected(0, True)
+    await swarm.write(volume, "sent")

@@ -79,6 +79,14 @@ MUTANTS: tuple[Mutant, ...] = (
         "component/manager/operations/test_move.py",
     ),
     safeguard(
+        "filled-copy-on-own-node-dropped",
+        "only an empty copy is deleted for being on the volume's own node",
+        "manager/standby/decisions.py",
+        "if node_id == volume.node_id and not copy.copied_at_s:",
+        "if node_id == volume.node_id:",
+        f"{_PLAN}::test_what_becomes_of_a_replica",
+    ),
+    safeguard(
         "confirmed-failover-outdated",
         "a confirmation does not start a second failover",
         "manager/operations/failover.py",

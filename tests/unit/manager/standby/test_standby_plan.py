@@ -114,6 +114,8 @@ async def test_a_new_standby_meets_the_constraints_and_prefers_the_node_with_few
         ("h3", Replica(epoch=1), "", 1, Action.DROP),
         ("h3", Replica(epoch=2), "", 1, Action.RELEASE),
         ("h3", Replica(epoch=1), "h2", 1, None),
+        ("h1", Replica(epoch=1), "h2", 1, Action.DROP),
+        ("h1", Replica(epoch=1, copied_at_s=COPIED_S), "h2", 1, None),
         ("h3", Replica(epoch=1, copied_at_s=COPIED_S - 60), "h1", 1, None),
         ("h3", Replica(epoch=1, copied_at_s=COPIED_S + 9), "h1", 1, Action.ADOPT_STANDBY),
         ("h3", Replica(epoch=1, copied_at_s=COPIED_S - 60), "h1 h2", 1, Action.ADOPT_STANDBY),
