@@ -88,6 +88,7 @@ class Agent:
         clock: Clock,
         collectors: CollectorRegistry,
         underlay_addr: str,
+        data_path_addr: str = "",
         manager_port: int = 2377,
         mtu: int = 0,
         proofs: Sequence[NodeProof] = (),
@@ -181,6 +182,7 @@ class Agent:
             identity=identity,
             managers=managers,
             underlay_addr=underlay_addr,
+            data_path_addr=data_path_addr,
             manager_port=manager_port,
             etcd_version=etcd_version or _no_etcd,
             describe=lambda: self.description,
@@ -192,7 +194,9 @@ class Agent:
             on_session=on_session,
             alongside=self._serve_leader,
         )
-        self._host = HostFacts(clock, underlay_addr, self._worker.host_ports, self._description_changed, mtu)
+        self._host = HostFacts(
+            clock, data_path_addr or underlay_addr, self._worker.host_ports, self._description_changed, mtu
+        )
         self._started = False
         self._role_error = ""
 
@@ -325,10 +329,10 @@ class Agent:
         """Gives up this node's tasks, as it was removed from the cluster."""
         self._session.removed(reason)
 
-    def move(self, underlay_addr: str) -> None:
+    def move(self, underlay_addr: str, data_path_addr: str = "") -> None:
         """Takes another address for this host, and tells the leader at once."""
-        self._host.move(underlay_addr)
-        self._session.move(underlay_addr)
+        self._host.move(data_path_addr or underlay_addr)
+        self._session.move(underlay_addr, data_path_addr)
 
     @property
     def managers(self) -> Sequence[str]:

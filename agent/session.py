@@ -88,6 +88,7 @@ class LeaderSession:
         identity: TLSIdentity,
         managers: Sequence[str],
         underlay_addr: str,
+        data_path_addr: str = "",
         manager_port: int,
         etcd_version: Callable[[], Awaitable[str]],
         describe: Callable[[], NodeDescription],
@@ -102,6 +103,7 @@ class LeaderSession:
         self._identity = identity
         self._managers = tuple(managers)
         self._underlay_addr = underlay_addr
+        self._data_path_addr = data_path_addr
         self._manager_port = manager_port
         self._etcd_version = etcd_version
         self._describe = describe
@@ -151,9 +153,10 @@ class LeaderSession:
         may also just be unreachable."""
         self._managers = tuple(dict.fromkeys((*managers, *self._managers)))
 
-    def move(self, underlay_addr: str) -> None:
+    def move(self, underlay_addr: str, data_path_addr: str) -> None:
         """Uses another address of the host: the session is reopened from there, as the old one is dead."""
         self._underlay_addr = underlay_addr
+        self._data_path_addr = data_path_addr
         self._outdated.set()
 
     def removed(self, reason: str) -> None:
@@ -269,6 +272,7 @@ class LeaderSession:
                     pb.SessionRequest(
                         description=msgspec.msgpack.encode(description),
                         underlay_addr=self._underlay_addr,
+                        data_path_addr=self._data_path_addr,
                         etcd_version=etcd_version,
                     )
                 )

@@ -144,19 +144,20 @@ def _named(wanted: str, found: Sequence[HostAddress], option: str, port: int, al
     return str(ip)
 
 
-def check_data_path_addr(wanted: str, addr: str, found: Sequence[HostAddress]) -> None:
-    """Raises InvalidArgument if the user wants containers' traffic elsewhere than at the advertised ``addr``.
-
-    Any address will do when no other host reaches the advertised one.
-    """
+def choose_data_path_addr(wanted: str, advertised: str, found: Sequence[HostAddress]) -> str:
+    """Returns the address that ``wanted``, an address or an interface, names for containers' traffic. It is empty
+    if that is the ``advertised`` one. Raises InvalidArgument."""
     if not wanted:
-        return
-    chosen = choose_advertise_addr(wanted, found, "--data-path-addr")
-    if chosen != addr and not ipaddress.ip_address(addr).is_loopback:
+        return ""
+    option = "--data-path-addr"
+    host, colon, port = wanted.partition(":")
+    # Scripts may pass the same text as to --advertise-addr.
+    if host and colon and is_number(port) and port != str(DEFAULT_PORT):
         raise InvalidArgument(
-            f'invalid --data-path-addr "{wanted}": another address than the advertised one, {addr}, is not '
-            "supported by this version of pyswarm"
+            f"invalid {option} \"{wanted}\": it takes no port; 'swarm init --data-path-port' sets that"
         )
+    chosen = choose_advertise_addr(wanted, found, option, alone=ipaddress.ip_address(advertised).is_loopback)
+    return "" if chosen == advertised else chosen
 
 
 def check_listen_addr(

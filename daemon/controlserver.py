@@ -71,6 +71,7 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
             options = InitOptions(
                 advertise_addr=first.advertise_addr,
                 listen_addr=first.listen_addr,
+                data_path_addr=first.data_path_addr,
                 force_new_cluster=first.force,
                 hosts_lost=first.hosts_lost,
             )

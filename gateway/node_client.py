@@ -87,6 +87,7 @@ class NodeClient:
             yield node_pb2.RestoreRequest(
                 advertise_addr=options.advertise_addr,
                 listen_addr=options.listen_addr,
+                data_path_addr=options.data_path_addr,
                 force=options.force_new_cluster,
                 hosts_lost=options.hosts_lost,
             )

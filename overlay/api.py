@@ -16,7 +16,7 @@ from pyswarm.overlay.applied import AppliedState
 from pyswarm.overlay.bridge import bridge_network_options, engine_range
 from pyswarm.overlay.checks.pathcheck import PathCheck
 from pyswarm.overlay.checks.selfcheck import SelfCheck
-from pyswarm.overlay.datapath import overhead_bytes, overlay_mtu
+from pyswarm.overlay.datapath import overhead_bytes, overlay_mtu, peer_addrs
 from pyswarm.overlay.desired import DesiredState
 from pyswarm.overlay.dns.nameservers import name_servers, others_servers
 from pyswarm.overlay.dns.probe import RunningContainer, failed_lookups
@@ -75,6 +75,7 @@ __all__ = [
     "overhead_bytes",
     "overlay_mtu",
     "own_addrs",
+    "peer_addrs",
     "remove_leftover_bridges",
     "remove_leftover_devices",
     "tcp_listeners",

@@ -2,6 +2,7 @@
 
 from pyswarm.overlay.linux.linkchanges import netlink
 from pyswarm.overlay.linux.networks import Kernel
+from pyswarm.overlay.mesh.netlink import MeshNetlink
 from pyswarm.overlay.transport.vxlan import Vxlan
 
 
@@ -15,3 +16,9 @@ def overlay_mtu(data_path_addr: str, at_most: int = 0) -> int:
 def overhead_bytes(data_path_addr: str) -> int:
     """Returns how much larger a container's packet is when it leaves from this address."""
     return Vxlan().overhead_bytes(data_path_addr)
+
+
+def peer_addrs() -> list[str]:
+    """Returns the other hosts' data-path addresses, as the kernel has them. Blocking; raises OverlayError."""
+    with netlink(MeshNetlink) as kernel:
+        return sorted(addr for addr in kernel.read_state().fdb.values() if not addr.startswith("?"))

@@ -157,6 +157,9 @@ def _check(content: bytes, name: str) -> None:
 @click.option("--s3-key-file", metavar="FILE", help="For a store: file with its key, as ACCESS_KEY:SECRET_KEY")
 @click.option("--recovery-key-file", metavar="FILE", help="For a store: file with the recovery key")
 @click.option("--advertise-addr", metavar="ADDR", default="", help='Advertised address ("<ip|interface>[:port]")')
+@click.option(
+    "--data-path-addr", metavar="ADDR", default="", help='Address for data path traffic ("<ip|interface>")'
+)
 @click.option("--listen-addr", metavar="ADDR", default="", help="Listen address [0.0.0.0:2377]")
 @click.option("--force", "-f", is_flag=True, help="Restore even if a manager of the swarm still answers")
 @pass_client
@@ -167,6 +170,7 @@ def restore(
     s3_key_file: str | None,
     recovery_key_file: str | None,
     advertise_addr: str,
+    data_path_addr: str,
     listen_addr: str,
     force: bool,
 ) -> None:
@@ -176,7 +180,12 @@ def restore(
     encrypted, it asks for the passphrase, or for the unlock key that the swarm had when the backup was made. From
     a backup store it takes the newest backup, and asks for the recovery key.
     """
-    given = {"advertise-addr": advertise_addr, "listen-addr": listen_addr, "force": "true" if force else ""}
+    given = {
+        "advertise-addr": advertise_addr,
+        "data-path-addr": data_path_addr,
+        "listen-addr": listen_addr,
+        "force": "true" if force else "",
+    }
     query = {name: value for name, value in given.items() if value}
     if is_s3_url(path):
         if passphrase_file is not None:

@@ -108,7 +108,9 @@ def print_join_command(client: Client, role: str, only: bool = False) -> None:
 )
 @click.option("--autolock", is_flag=True, help="Lock managers: each needs the unlock key after a restart")
 @click.option("--cert-expiry", type=_DURATION, help="Validity period of node certificates [2160h0m0s]")
-@click.option("--data-path-addr", metavar="ADDR", default="", help="Address for data path traffic")
+@click.option(
+    "--data-path-addr", metavar="ADDR", default="", help='Address for data path traffic ("<ip|interface>")'
+)
 @click.option("--data-path-port", type=_UINT, help="UDP port of the overlay (1024 - 49151) [4789]")
 @click.option("--default-addr-pool", multiple=True, metavar="CIDR", help="Pool of subnets [10.0.0.0/8]")
 @click.option("--default-addr-pool-mask-length", type=_UINT, help="Mask length of subnets from the pool [24]")
@@ -165,7 +167,9 @@ def init(client: Client, **given: Any) -> None:
 @click.option(
     "--availability", type=_AVAILABILITY, default="active", show_default=True, help="Availability of this node"
 )
-@click.option("--data-path-addr", metavar="ADDR", default="", help="Address for data path traffic")
+@click.option(
+    "--data-path-addr", metavar="ADDR", default="", help='Address for data path traffic ("<ip|interface>")'
+)
 @click.option("--listen-addr", metavar="ADDR", default="0.0.0.0:2377", show_default=True, help="Listen address")
 @click.option("--token", default="", help="Token for entry into the swarm")
 @pass_client

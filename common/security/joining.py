@@ -9,6 +9,8 @@ import msgspec
 
 ROOT_PATH = "/v1/root"
 CERTIFICATE_PATH = "/v1/certificate"
+#: The same request with a data-path address. Earlier releases would ignore the field, but refuse this path.
+DATA_PATH_CERTIFICATE_PATH = "/v2/certificate"
 RETURN_PATH = "/v1/return"
 
 
@@ -41,6 +43,8 @@ class CertificateRequest(msgspec.Struct, frozen=True, kw_only=True):
     availability: str = "active"
     #: The newest format of the managers' log that this host's release reads; the first release does not send it.
     reads: int = 1
+    #: Empty if the packets of containers use ``addr``.
+    data_path_addr: str = ""
 
     def __repr__(self) -> str:
         return f"CertificateRequest(hostname={self.hostname!r}, addr={self.addr!r})"

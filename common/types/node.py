@@ -193,8 +193,8 @@ class ManagerStatus(Object, frozen=True):
 
 
 class Node(Object, frozen=True):
-    """A host that joined the cluster. ``underlay_addr`` is where VXLAN packets of other hosts reach it,
-    ``spec_after`` the last version of the node that had another spec."""
+    """A host that joined the cluster. ``underlay_addr`` is the address that it advertises, ``spec_after`` the
+    last version of the node that had another spec."""
 
     id: str
     version: Version = Version()
@@ -210,6 +210,13 @@ class Node(Object, frozen=True):
     spec_after: int = 0
     #: Until then the node gets a new certificate although its old one has expired.
     readmit_until: Annotated[datetime | None, Since(2)] = None
+    #: Where other hosts send the packets of containers, if that is not the advertised address.
+    data_path_addr: Annotated[str, Since(3)] = ""
+
+    @property
+    def effective_data_path_addr(self) -> str:
+        """Where other hosts send the packets of containers."""
+        return self.data_path_addr or self.underlay_addr
 
     @property
     def runs_on(self) -> bool:

@@ -7,7 +7,7 @@ import msgspec
 from pyswarm.daemon.addresses import endpoint_of
 from pyswarm.daemon.doctor.facts import Facts, Listener
 from pyswarm.manager.allocator.subnets import MIN_MTU
-from pyswarm.overlay.api import RESOLVER_ADDR
+from pyswarm.overlay.api import RESOLVER_ADDR, overhead_bytes
 
 MIN_FREE_BYTES = 200 * 1024 * 1024
 LOW_FREE_BYTES = 2 * 1024 * 1024 * 1024
@@ -194,10 +194,25 @@ def _managers(facts: Facts) -> Iterator[Problem]:
             )
             yield _broken(text) if apart_s > MAX_APART_S else _warning(text)
         if manager.room_bytes:
-            yield _broken(
-                f"packets of more than {manager.room_bytes} bytes do not reach {manager.addr}: set mtu = "
-                f"{manager.room_bytes - 50} in the configuration of all hosts"
-            )
+            yield _narrow_path(manager.addr, manager.room_bytes, facts)
+
+
+def _data_path(facts: Facts) -> Iterator[Problem]:
+    if facts.data_path_addr and not facts.overlay_mtu:
+        yield _broken(
+            f"no interface of this host has its data-path address, {facts.data_path_addr}, so containers cannot "
+            "reach other hosts: restore the address, or leave the swarm and join with another --data-path-addr"
+        )
+    for peer, room_bytes in facts.narrow_peers.items():
+        yield _narrow_path(peer, room_bytes, facts)
+
+
+def _narrow_path(addr: str, room_bytes: int, facts: Facts) -> Problem:
+    mtu = room_bytes - overhead_bytes(facts.data_path_addr or facts.advertise_addr)
+    return _broken(
+        f"packets of more than {room_bytes} bytes do not reach {addr}: set mtu = {mtu} in the configuration of "
+        "all hosts"
+    )
 
 
 def _firewall(facts: Facts) -> Iterator[Problem]:
@@ -267,6 +282,6 @@ def _disks(facts: Facts) -> Iterator[Problem]:
 
 
 _CHECKS = (
-    _configuration, _programs, _engine, _daemon, _ports, _metrics, _addresses, _mtu, _clock, _managers, _firewall,
-    _names, _disks,
+    _configuration, _programs, _engine, _daemon, _ports, _metrics, _addresses, _mtu, _clock, _managers, _data_path,
+    _firewall, _names, _disks,
 )  # fmt: skip

@@ -80,6 +80,10 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     manager_port: int = 2377
     data_path_port: int = 4789
     advertise_addr: str = ""
+    #: Empty if it is the advertised one.
+    data_path_addr: str = ""
+    #: Hosts on that data path that large packets do not reach, and the size of the largest that does.
+    narrow_peers: dict[str, int] = {}
     own_addrs: tuple[str, ...] = ()
     certificate_left_s: float = 1e9
     #: Ports that pyswarm needs and others hold, such as ``2377/tcp``, and what it needs them for.

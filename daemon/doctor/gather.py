@@ -23,19 +23,28 @@ from pyswarm.common.system.programs import PACKAGES, find_program
 from pyswarm.common.types import ENGINE_NETWORKS
 from pyswarm.daemon.addresses import choose_advertise_addr, host_addresses, port_of
 from pyswarm.daemon.doctor.facts import DiskSpace, EngineFacts, Facts
-from pyswarm.daemon.doctor.managers import check_manager
+from pyswarm.daemon.doctor.managers import check_manager, narrow_path_bytes
 from pyswarm.daemon.doctor.programs import firewalls, listeners_in, missing_features, output_of
 from pyswarm.daemon.membership import preflight
 from pyswarm.daemon.membership.init_options import check_pools
 from pyswarm.daemon.membership.state import Folders, Membership, load_membership
 from pyswarm.daemon.options import Options, options_of
-from pyswarm.overlay.api import OverlayError, RunningContainer, failed_lookups, overhead_bytes, overlay_mtu
+from pyswarm.overlay.api import (
+    OverlayError,
+    RunningContainer,
+    failed_lookups,
+    overhead_bytes,
+    overlay_mtu,
+    peer_addrs,
+)
 
 INFO_LIMIT_S = 10.0
 _CHILDREN = ("pyswarmd", "gateway", "manager", "etcd")
 #: What ``adjtimex`` returns when nothing keeps the clock right.
 _TIME_ERROR = 5
 _TIMEX_BYTES = 256
+#: A narrow path mostly affects all hosts, and one that is down costs a second.
+_MAX_PROBED_PEERS = 5
 
 
 async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> Facts:
@@ -63,6 +72,9 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> F
     room_bytes = _overlay_mtu(addr)
     packet_bytes = (min(options.mtu or room_bytes, room_bytes) or 1450) + overhead_bytes(addr)
     others = [each for each in membership.managers if each != membership.manager_addr] if membership else []
+    data_path_addr = membership.separate_data_path_addr if membership else ""
+    # With a data path of their own, containers' packets need not fit the path to the managers.
+    to_managers_bytes = 0 if data_path_addr else packet_bytes
     return Facts(
         hostname=socket.gethostname(),
         config_error=config_error,
@@ -78,6 +90,8 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> F
         manager_port=port_of(membership.listen_addr) if membership else 2377,
         data_path_port=membership.data_path_port if membership else 4789,
         advertise_addr=membership.advertise_addr if membership else "",
+        data_path_addr=data_path_addr,
+        narrow_peers=await _narrow_peers(packet_bytes) if data_path_addr and room_bytes else {},
         own_addrs=own_addrs,
         certificate_left_s=_certificate_left_s(folders) if membership else 1e9,
         taken_ports={} if membership else dict(_taken_ports()),
@@ -93,7 +107,7 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> F
         failed_lookups=await _failed_lookups(options.engine) if info and membership and not engine.error else (),
         disks=tuple(_disks([options.data_dir, *engine.settings.get("Docker Root Dir", [])])),
         managers=tuple(
-            await asyncio.gather(*(check_manager(each, packet_bytes) for each in (*others, *managers)))
+            await asyncio.gather(*(check_manager(each, to_managers_bytes) for each in (*others, *managers)))
         ),
     )
 
@@ -174,9 +188,9 @@ async def _failed_lookups(url: str) -> tuple[str, ...]:
 
 
 def _address(options: Options, membership: Membership | None) -> tuple[str, str]:
-    """Returns the address at which others reach this host, or would, and why there is none."""
+    """Returns the address at which containers' traffic reaches this host, or would, and why there is none."""
     if membership is not None:
-        return membership.advertise_addr, ""
+        return membership.effective_data_path_addr, ""
     try:
         return choose_advertise_addr(options.advertise_addr, host_addresses(), alone=True), ""
     except InvalidArgument as exc:
@@ -187,6 +201,16 @@ def _overlay_mtu(addr: str) -> int:
     with suppress(OverlayError):
         return overlay_mtu(addr) if addr else 0
     return 0
+
+
+async def _narrow_peers(packet_bytes: int) -> dict[str, int]:
+    """Probes some hosts on the data path. Returns those that only smaller packets reach, with that size."""
+    try:
+        peers = (await asyncio.to_thread(peer_addrs))[:_MAX_PROBED_PEERS]
+    except OverlayError:
+        return {}
+    found = await asyncio.gather(*(asyncio.to_thread(narrow_path_bytes, peer, packet_bytes) for peer in peers))
+    return {peer: room_bytes for peer, room_bytes in zip(peers, found, strict=True) if room_bytes}
 
 
 async def _pool_error(options: Options) -> str:

@@ -24,7 +24,8 @@ _IP_MTU_DISCOVER, _IP_PMTUDISC_PROBE = 10, 3
 
 
 async def check_manager(addr: str, packet_bytes: int) -> ManagerFacts:
-    """Checks the manager at ``ip:2377`` or ``ip``, which packets of ``packet_bytes`` should reach."""
+    """Checks the manager at ``ip:2377`` or ``ip``, which packets of ``packet_bytes`` should reach; 0 for no
+    such check."""
     try:
         endpoint = join_endpoint(addr)
         clock_ahead_s = await _clock_ahead_s(endpoint)
@@ -34,7 +35,8 @@ async def check_manager(addr: str, packet_bytes: int) -> ManagerFacts:
         reason = getattr(exc, "os_error", exc)
         error = getattr(reason, "strerror", None) or str(reason)
         return ManagerFacts(addr=addr, error=error, is_refused=isinstance(reason, ConnectionRefusedError))
-    room_bytes = await asyncio.to_thread(narrow_path_bytes, endpoint.rpartition(":")[0], packet_bytes)
+    host = endpoint.rpartition(":")[0]
+    room_bytes = await asyncio.to_thread(narrow_path_bytes, host, packet_bytes) if packet_bytes else 0
     return ManagerFacts(addr=addr, clock_ahead_s=clock_ahead_s, room_bytes=room_bytes)
 
 

@@ -22,7 +22,6 @@ from pyswarm.common.types import NetworkMap, timestamp
 from pyswarm.common.types.image import ImageFilter, ImagesPruned, RemovalCheck
 from pyswarm.common.version import VERSION
 from pyswarm.daemon.addresses import (
-    check_data_path_addr,
     choose_advertise_addr,
     choose_manager_addrs,
     host_addresses,
@@ -49,6 +48,7 @@ from pyswarm.daemon.membership.preflight import (
     check_manager_ports,
     check_programs,
     check_root,
+    local_data_path_addr,
 )
 from pyswarm.daemon.membership.rescue import force_new_cluster
 from pyswarm.daemon.membership.restore import SwarmRestore, refuse_data, settle
@@ -222,13 +222,13 @@ class NodeService:
             addr, listen = choose_manager_addrs(
                 options.advertise_addr, options.listen_addr, host_addresses(), alone=True
             )
-            check_data_path_addr(options.data_path_addr, addr, host_addresses())
+            data_path_addr = local_data_path_addr(options.data_path_addr, addr)
             check_local_address(addr, "--advertise-addr")
             check_local_address(listen.rpartition(":")[0], "--listen-addr")
             availability = check_availability(options.availability)
             check_cluster(options.spec)
             check_init_data_path_port(options.data_path_port)
-            host = await describe_host(self._clock, addr, self._settings.mtu)
+            host = await describe_host(self._clock, data_path_addr or addr, self._settings.mtu)
             pools, subnet_size = check_pools(options.default_addr_pool, options.subnet_size, host.routes)
             data_path_port = options.data_path_port or 4789
             await check_manager_ports(self._engine, port_of(listen), own_etcd=own_etcd)
@@ -237,6 +237,7 @@ class NodeService:
             membership, identity, bootstrap = new_cluster(
                 addr, listen, availability, pools, subnet_size, data_path_port, host, options
             )
+            membership = msgspec.structs.replace(membership, data_path_addr=data_path_addr)
             if options.spec.ca.external_cas:
                 identity, bootstrap = await with_external_root(bootstrap, timestamp(self._clock.now()))
             self._folders.manager.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -249,7 +250,7 @@ class NodeService:
     async def restore(self, backup: bytes, options: InitOptions) -> str:
         """Starts a swarm again from a backup, with this node as its only manager. Returns the node's id.
 
-        Only the addresses to advertise and to listen on are taken from the options, and ``force_new_cluster``:
+        Only this host's addresses are taken from the options, and ``force_new_cluster``:
         start it even if a manager of the swarm still answers.
         """
         async with self._changing:
@@ -272,7 +273,7 @@ class NodeService:
             options = self._defaults.of_join(options)
             check_root()
             addr, listen = choose_manager_addrs(options.advertise_addr, options.listen_addr, host_addresses())
-            check_data_path_addr(options.data_path_addr, addr, host_addresses())
+            data_path_addr = local_data_path_addr(options.data_path_addr, addr)
             check_local_address(addr, "--advertise-addr")
             check_local_address(listen.rpartition(":")[0], "--listen-addr")
             check_availability(options.availability)
@@ -287,6 +288,7 @@ class NodeService:
                     options.token,
                     hostname=socket.gethostname(),
                     addr=addr,
+                    data_path_addr=data_path_addr,
                     port=port_of(listen),
                     availability=options.availability,
                     check_data_path_port=check_data_path_port,
@@ -302,6 +304,7 @@ class NodeService:
                 listen_addr=listen,
                 managers=tuple(m.addr for m in reply.managers),
                 data_path_port=reply.data_path_port,
+                data_path_addr=data_path_addr,
             )
             await self._begin(membership, joined.identity, bootstrap=False)
             return await self.info()

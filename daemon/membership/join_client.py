@@ -6,7 +6,12 @@ from dataclasses import dataclass
 from pyswarm.common.errors import InvalidArgument, PermissionDenied, PyswarmError, Unavailable
 from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.join_token import digest_of, token_digest
-from pyswarm.common.security.joining import CERTIFICATE_PATH, CertificateReply, CertificateRequest
+from pyswarm.common.security.joining import (
+    CERTIFICATE_PATH,
+    DATA_PATH_CERTIFICATE_PATH,
+    CertificateReply,
+    CertificateRequest,
+)
 from pyswarm.common.security.roots import roots_in
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.daemon.addresses import DEFAULT_PORT
@@ -34,6 +39,7 @@ async def join_cluster(
     *,
     hostname: str,
     addr: str,
+    data_path_addr: str = "",
     port: int = 2377,
     availability: str,
     check_data_path_port: Callable[[int], None] = lambda _port: None,
@@ -58,7 +64,9 @@ async def join_cluster(
         port=port,
         availability=availability,
         reads=SCHEMA,
+        data_path_addr=data_path_addr,
     )
+    path, feature = (DATA_PATH_CERTIFICATE_PATH, "--data-path-addr") if data_path_addr else (CERTIFICATE_PATH, "")
     failure: PyswarmError | None = None
     async with JoinPort.session() as session:
         for remote in remote_addrs:
@@ -74,7 +82,7 @@ async def join_cluster(
                     )
                 check_data_path_port(root.data_path_port)
                 trusted = trusted_roots(root, known)
-                reply = await join_port.ask(CERTIFICATE_PATH, request, CertificateReply, trusted, cluster_in(root))
+                reply = await join_port.ask(path, request, CertificateReply, trusted, cluster_in(root), feature)
             except Unavailable as exc:
                 failure = _with_usual_port(exc, remote)
                 continue

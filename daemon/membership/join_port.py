@@ -15,7 +15,14 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.x509.oid import NameOID
 
 from pyswarm.common.decoding import UNREADABLE_DATA
-from pyswarm.common.errors import InvalidArgument, PermissionDenied, PyswarmError, Unavailable, error_from_code
+from pyswarm.common.errors import (
+    FailedPrecondition,
+    InvalidArgument,
+    PermissionDenied,
+    PyswarmError,
+    Unavailable,
+    error_from_code,
+)
 from pyswarm.common.security.joining import ROOT_PATH, ErrorReply, RootReply
 from pyswarm.common.security.roots import root_ids, roots_in, succeeds
 from pyswarm.common.security.tls import client_context, manager_name
@@ -82,8 +89,10 @@ class JoinPort:
         answer: type[T],
         roots: Iterable[x509.Certificate],
         cluster_id: str,
+        feature: str = "",
     ) -> T:
-        """Sends a request to the leader, over connections verified against these roots."""
+        """Sends a request to the leader, over connections verified against these roots. ``feature`` names what
+        the user asked for, if managers of earlier releases do not serve ``path``."""
         context = client_context(roots)
         body, endpoint = msgspec.json.encode(request), self._endpoint
         deadline = asyncio.get_running_loop().time() + LEADER_WAIT_S
@@ -95,6 +104,11 @@ class JoinPort:
                 except UNREADABLE_DATA as exc:
                     raise Unavailable(f"the manager at {self.shown} sent a response that cannot be read") from exc
             refusal = _error_reply(text)
+            if status == 404 and refusal is None and feature:
+                raise FailedPrecondition(
+                    f"{feature} needs a newer release of pyswarm on every node: "
+                    f"upgrade the manager at {endpoint.rpartition(':')[0]}"
+                )
             waiting = refusal is not None and refusal.code in ("not_leader", "unavailable", "outcome_unknown")
             if refusal is None or not waiting or asyncio.get_running_loop().time() > deadline:
                 raise _refusal(text, self.shown)

@@ -57,7 +57,7 @@ class MemberServices:
         self._on_removed = on_removed
         self.overlay = Overlay(
             node_id=membership.node_id,
-            underlay_addr=membership.advertise_addr,
+            underlay_addr=membership.effective_data_path_addr,
             clock=clock,
             ask_engine=engine.firewall_view,
             collectors=collectors,
@@ -85,6 +85,7 @@ class MemberServices:
             clock=clock,
             collectors=collectors,
             underlay_addr=membership.advertise_addr,
+            data_path_addr=membership.separate_data_path_addr,
             manager_port=port_of(membership.listen_addr),
             proofs=proofs_for(folders, membership.cluster_id),
             on_session=self._session,
@@ -126,11 +127,11 @@ class MemberServices:
         await self._watcher.stop()
         await self._etcd.stop()
 
-    async def move(self, addr: str) -> None:
+    async def move(self, present: Membership) -> None:
         """Takes the host's new address. Containers and their networks stay."""
-        self._etcd.move(addr)
-        self.agent.move(addr)
-        await self.overlay.move(addr)
+        self._etcd.move(present.advertise_addr)
+        self.agent.move(present.advertise_addr, present.separate_data_path_addr)
+        await self.overlay.move(present.effective_data_path_addr)
 
     def renew_trust(self) -> None:
         """Has this node's etcd trust the roots that are on disk now."""

@@ -21,7 +21,7 @@ from pyswarm.common.types import (
     NodeStatus,
 )
 from pyswarm.daemon.addresses import check_listen_addr, choose_manager_addrs, host_addresses, port_of
-from pyswarm.daemon.membership.preflight import check_local_address
+from pyswarm.daemon.membership.preflight import check_local_address, local_data_path_addr
 from pyswarm.daemon.membership.state import Membership
 from pyswarm.manager.ca import create_root, sign_node_certificate
 from pyswarm.manager.membership.bootstrap import BootstrapFile
@@ -36,7 +36,6 @@ def refuse_settings(options: InitOptions) -> None:
         ("--default-addr-pool", options.default_addr_pool),
         ("--default-addr-pool-mask-length", options.subnet_size not in (0, DOCKERS_SUBNET_SIZE)),
         ("--availability", options.availability not in ("", NodeAvailability.ACTIVE.value)),
-        ("--data-path-addr", options.data_path_addr),
         ("--data-path-port", options.data_path_port),
         ("--etcd-endpoints", options.etcd_endpoints),
         *((setting, True) for setting in options.given_settings),
@@ -51,6 +50,12 @@ def rescued_membership(membership: Membership, options: InitOptions) -> Membersh
     Raises InvalidArgument for options of a new swarm.
     """
     refuse_settings(options)
+    # Only a swarm that has such an address already is known to have no node of an earlier release.
+    if options.data_path_addr and not membership.separate_data_path_addr:
+        raise InvalidArgument(
+            "--data-path-addr cannot be given with --force-new-cluster on a manager that has none: "
+            "to add one, have the node leave and join again"
+        )
     addr, listen = membership.advertise_addr, membership.listen_addr
     if options.listen_addr != InitOptions().listen_addr:
         listen = check_listen_addr(options.listen_addr, host_addresses())
@@ -58,7 +63,11 @@ def rescued_membership(membership: Membership, options: InitOptions) -> Membersh
     if options.advertise_addr:
         addr, listen = choose_manager_addrs(options.advertise_addr, listen, host_addresses(), alone=True)
         check_local_address(addr, "--advertise-addr")
-    moved = msgspec.structs.replace(membership, advertise_addr=addr, listen_addr=listen)
+    kept = membership.at(addr).data_path_addr
+    data_path_addr = local_data_path_addr(options.data_path_addr, addr) if options.data_path_addr else kept
+    moved = msgspec.structs.replace(
+        membership, advertise_addr=addr, listen_addr=listen, data_path_addr=data_path_addr
+    )
     return msgspec.structs.replace(moved, managers=(moved.manager_addr,))
 
 

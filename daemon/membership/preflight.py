@@ -10,6 +10,7 @@ from typing import Literal, Protocol
 
 from pyswarm.agent.engine import EngineError
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
+from pyswarm.daemon.addresses import choose_data_path_addr, host_addresses
 
 #: Each program, its Debian package, and whether only managers need it.
 _PROGRAMS = (
@@ -57,6 +58,13 @@ def check_local_address(addr: str, option: str) -> None:
             probe.bind((addr, 0))
         except OSError as exc:
             raise InvalidArgument(f'invalid {option} "{addr}": it is not an address of this host') from exc
+
+
+def local_data_path_addr(wanted: str, advertised: str) -> str:
+    """Returns what `choose_data_path_addr` does. Raises InvalidArgument unless this host has that address."""
+    if addr := choose_data_path_addr(wanted, advertised, host_addresses()):
+        check_local_address(addr, "--data-path-addr")
+    return addr
 
 
 def manager_ports(port: int, *, own_etcd: bool = True) -> tuple[tuple[int, str], ...]:

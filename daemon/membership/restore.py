@@ -43,9 +43,11 @@ from pyswarm.daemon.membership.preflight import (
     check_manager_ports,
     check_programs,
     check_root,
+    local_data_path_addr,
 )
 from pyswarm.daemon.membership.state import Folders, Membership
 from pyswarm.manager.control.actions.backups import backup_of_folder
+from pyswarm.manager.dispatcher.underlay import require_data_path_support
 from pyswarm.manager.membership.rescue import RescueOrder
 from pyswarm.manager.raft import Keyring, RaftGeneration
 from pyswarm.manager.raft.disk import Disk
@@ -131,12 +133,14 @@ class SwarmRestore:
         await check_manager_ports(self._engine, port_of(listen), own_etcd=own_etcd)
         await self._engine.check_usable()
         former = await find_former_node(self._engine, view, socket.gethostname())
+        data_path_addr = restored_data_path_addr(options.data_path_addr, addr, view, former.node)
         if not former.has_containers:
             # Otherwise, the containers here belong to the swarm, and go on.
             await clean_host(self._engine, self._folders.run)
             check_data_path_port(cluster.data_path_port)
-        host = await describe_host(self._clock, addr, self._mtu)
+        host = await describe_host(self._clock, data_path_addr or addr, self._mtu)
         membership, identity, order = await restored_node(cluster, former.node, addr, listen, host)
+        membership = msgspec.structs.replace(membership, data_path_addr=data_path_addr)
         order = msgspec.structs.replace(order, hosts_lost=options.hosts_lost)
         try:
             keys = self._lock.keyring()
@@ -165,6 +169,16 @@ def state_of(backup: Backup, clock: Clock) -> tuple[View, Cluster]:
     if store.view.cluster is None:
         raise InvalidArgument("the backup holds no swarm")
     return store.view, store.view.cluster
+
+
+def restored_data_path_addr(wanted: str, advertised: str, view: View, former: Node | None) -> str:
+    """Returns the data-path address that the user gave, or else the ``former`` node's if this host still has it.
+    Raises InvalidArgument and FailedPrecondition."""
+    if not wanted and former is not None and any(own.addr == former.data_path_addr for own in host_addresses()):
+        return local_data_path_addr(former.data_path_addr, advertised)
+    if addr := local_data_path_addr(wanted, advertised):
+        require_data_path_support(node for node in view.nodes.values() if node != former)
+    return addr
 
 
 def managers_elsewhere(view: View, own_addrs: Collection[str]) -> dict[str, str]:

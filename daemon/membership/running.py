@@ -363,9 +363,9 @@ class RunningMembership:
     async def _address_changed(self, addr: str) -> None:
         if moved := self._moved():
             log.error("other nodes cannot reach this manager", reason=moved)
-        if self._member is not None:
+        if self._member is not None and self._membership is not None:
             self._tell_role_error()
-            await self._member.move(addr)
+            await self._member.move(self._membership.at(addr))
 
     def _managers_changed(self, managers: Sequence[str]) -> None:
         membership = self._membership

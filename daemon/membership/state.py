@@ -1,5 +1,6 @@
 """What a node stores about itself: its cluster, its role and its addresses."""
 
+from ipaddress import ip_address
 from pathlib import Path
 
 import msgspec
@@ -19,6 +20,21 @@ class Membership(msgspec.Struct, frozen=True, kw_only=True):
     listen_addr: str = "0.0.0.0:2377"
     managers: tuple[str, ...] = ()
     data_path_port: int = 4789
+    #: From ``--data-path-addr``; empty if containers' traffic follows the advertised address when that changes.
+    data_path_addr: str = ""
+
+    @property
+    def separate_data_path_addr(self) -> str:
+        """The address for containers' traffic, or an empty text if that is the advertised one.
+
+        A swarm on the loopback has no other hosts, and must keep working when its machine changes networks.
+        """
+        return "" if ip_address(self.advertise_addr).is_loopback else self.data_path_addr
+
+    @property
+    def effective_data_path_addr(self) -> str:
+        """The address for containers' traffic."""
+        return self.separate_data_path_addr or self.advertise_addr
 
     @property
     def manager_addr(self) -> str:
@@ -29,7 +45,10 @@ class Membership(msgspec.Struct, frozen=True, kw_only=True):
         """Returns the same node with ``addr`` as the address at which others reach it and its manager."""
         host, _, port = self.listen_addr.rpartition(":")
         listen = f"{addr}:{port}" if host == self.advertise_addr else self.listen_addr
-        moved = msgspec.structs.replace(self, advertise_addr=addr, listen_addr=listen)
+        data_path_addr = "" if self.data_path_addr == addr else self.data_path_addr
+        moved = msgspec.structs.replace(
+            self, advertise_addr=addr, listen_addr=listen, data_path_addr=data_path_addr
+        )
         managers = tuple(moved.manager_addr if known == self.manager_addr else known for known in self.managers)
         return msgspec.structs.replace(moved, managers=managers)
 

@@ -41,7 +41,7 @@ def network_services(
                 "EndpointID": task.id,
                 "EndpointIP": addr.partition("/")[0],
                 "Info": {
-                    "Host IP": host.underlay_addr or host.status.addr if host is not None else "",
+                    "Host IP": host.effective_data_path_addr or host.status.addr if host is not None else "",
                     "Host": host.description.hostname if host is not None else "",
                 },
             }

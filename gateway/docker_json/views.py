@@ -226,6 +226,8 @@ def node(obj: Node, tls_info: Json) -> Json:
     message = obj.status.message or "; ".join(filter(None, (description.engine_error, description.role_error)))
     if message:
         view["Status"]["Message"] = message
+    if obj.data_path_addr:
+        view["Status"]["DataPathAddr"] = obj.data_path_addr  # not in Docker's API
     if description.role_error:
         # Not in Docker's API: tells a node whose engine is down from one whose role is not in effect.
         view["Status"]["RoleError"] = description.role_error

@@ -62,6 +62,7 @@ async def restore_swarm(request: web.Request, content: bytes, *, hosts_lost: boo
     options = InitOptions(
         advertise_addr=request.query.get("advertise-addr", ""),
         listen_addr=request.query.get("listen-addr", ""),
+        data_path_addr=request.query.get("data-path-addr", ""),
         force_new_cluster=flag(request, "force"),
         hosts_lost=hosts_lost,
     )

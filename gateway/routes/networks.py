@@ -268,7 +268,9 @@ def _peers(tasks: Sequence[Task], nodes: Sequence[Node]) -> list[dict[str, Any]]
     """The nodes with a task or a user's container on the network."""
     ids = {task.node_id for task in tasks if task.node_id and task.is_wanted}
     return [
-        {"Name": node.id[:12], "IP": node.underlay_addr or node.status.addr} for node in nodes if node.id in ids
+        {"Name": node.id[:12], "IP": node.effective_data_path_addr or node.status.addr}
+        for node in nodes
+        if node.id in ids
     ]
 
 

@@ -112,7 +112,7 @@ def check_subnet(view: View, config: IPAMConfig, visible: View | None = None) ->
                 raise InvalidArgument(f"{_OVERLAP}: {subnet} overlaps a network of another stack")
             raise InvalidArgument(f"{_OVERLAP}: {subnet} overlaps {network.subnet} of network {network.spec.name}")
     for node in view.nodes.values():
-        for addr in _addresses_of(node.underlay_addr, node.status.addr):
+        for addr in _addresses_of(node.underlay_addr, node.status.addr, node.data_path_addr):
             if addr in subnet:
                 raise InvalidArgument(
                     f"{_OVERLAP}: {subnet} contains {addr}, the address of node {_name_of(node)}"
@@ -220,7 +220,10 @@ def _free_subnet(view: View, *, ingress: bool) -> IPv4Network:
     pools, prefix = _pools(view.cluster)
     taken = [network_of(n.subnet) for n in view.networks.values() if n.subnet]
     for node in view.nodes.values():
-        taken += [network_of(str(addr)) for addr in _addresses_of(node.underlay_addr, node.status.addr)]
+        taken += [
+            network_of(str(addr))
+            for addr in _addresses_of(node.underlay_addr, node.status.addr, node.data_path_addr)
+        ]
         taken += [network_of(route.subnet) for route in node.description.routes]
     spans = sorted((int(net.network_address), int(net.broadcast_address)) for net in taken)
     skip_first = keeps_first_subnet(view.cluster) and not ingress

@@ -43,7 +43,7 @@ from pyswarm.manager.dispatcher.session import AgentSession, Feed
 from pyswarm.manager.dispatcher.silence import SilenceWatch
 from pyswarm.manager.dispatcher.statuses import StatusReport, StatusWriter
 from pyswarm.manager.dispatcher.takeover import HostProbe, TakeoverWatch, host_answers
-from pyswarm.manager.dispatcher.underlay import check_free, check_underlay_addr
+from pyswarm.manager.dispatcher.underlay import check_data_path_free, check_free, check_underlay_addr
 from pyswarm.manager.dispatcher.wire import decode_description, in_parts, observed
 from pyswarm.manager.dispatcher.withdrawals import Withdrawals
 from pyswarm.manager.leading.leadership import RaftLeadership, not_leader
@@ -155,10 +155,10 @@ class Dispatcher:
     # What agents call
 
     async def session(
-        self, caller: PeerIdentity, description: bytes, underlay_addr: str, peer_host: str
+        self, caller: PeerIdentity, description: bytes, underlay_addr: str, data_path_addr: str, peer_host: str
     ) -> AsyncGenerator[pb.SessionMessage, None]:
         """Registers the node and tells it, now and after every change, where the managers and etcd are."""
-        session = await self._register(caller, description, underlay_addr, peer_host)
+        session = await self._register(caller, description, underlay_addr, data_path_addr, peer_host)
         sent: pb.SessionMessage | None = None
         try:
             while not session.ended:
@@ -176,7 +176,7 @@ class Dispatcher:
             raise session.error
 
     async def _register(
-        self, caller: PeerIdentity, description: bytes, underlay_addr: str, peer_host: str
+        self, caller: PeerIdentity, description: bytes, underlay_addr: str, data_path_addr: str, peer_host: str
     ) -> AgentSession:
         self._require_active()
         node_id = caller.node_id
@@ -184,6 +184,8 @@ class Dispatcher:
         given = self._storable(whole)
         if underlay_addr:
             check_underlay_addr(underlay_addr)
+        if data_path_addr:
+            check_underlay_addr(data_path_addr, "data-path")
         if self._store.view.nodes.get(node_id) is None:
             raise PermissionDenied(f"node {node_id} is not a member of this swarm")
         self._heard(node_id)
@@ -194,12 +196,15 @@ class Dispatcher:
                 raise PermissionDenied(f"node {node_id} is not a member of this swarm")
             if underlay_addr:
                 check_free(tx.view.nodes.values(), node, underlay_addr, peer_host)
+            if data_path_addr not in ("", node.data_path_addr):
+                check_data_path_free(tx.view.nodes.values(), node_id, data_path_addr)
             addr = underlay_addr or node.status.addr or peer_host
             heard = described(node, given, tx.now, is_locked=caller.is_locked)
             changed = replace(
                 heard,
                 status=replace(heard.status, addr=addr),
                 underlay_addr=underlay_addr or node.underlay_addr or addr,
+                data_path_addr=data_path_addr,
             )
             if changed != node:
                 tx.update(changed)

@@ -1,24 +1,30 @@
-"""Checks the address at which the VXLAN of other hosts reaches a node, before they send to it."""
+"""Checks the addresses at which other hosts reach a node, before they send to it."""
 
 from collections.abc import Iterable
 from ipaddress import AddressValueError, IPv4Address
 
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
+from pyswarm.common.node_formats import read_by
 from pyswarm.common.text import one_line
 from pyswarm.common.types import Node, NodeState
 
+#: Hosts that read an older format know one address of each node. They would not answer a host that connects to a
+#: published port from its other one.
+DATA_PATH_FORMAT = 3
+_MAX_NAMED = 10
 
-def check_underlay_addr(addr: str) -> None:
+
+def check_underlay_addr(addr: str, kind: str = "underlay") -> None:
     """Raises InvalidArgument unless other hosts could send to ``addr``."""
     try:
         parsed = IPv4Address(addr)
     except AddressValueError as exc:
         raise InvalidArgument(
-            f'invalid underlay address "{one_line(addr, 64)}": it must be an IPv4 address'
+            f'invalid {kind} address "{one_line(addr, 64)}": it must be an IPv4 address'
         ) from exc
     # Reserved includes the broadcast address. Loopback is allowed for a swarm of one host.
     if parsed.is_multicast or parsed.is_unspecified or parsed.is_reserved or int(parsed) >> 24 == 0:
-        raise InvalidArgument(f"invalid underlay address {addr}: it is not the address of one host")
+        raise InvalidArgument(f"invalid {kind} address {addr}: it is not the address of one host")
 
 
 def check_free(nodes: Iterable[Node], node: Node, addr: str, peer_host: str) -> None:
@@ -36,4 +42,37 @@ def check_free(nodes: Iterable[Node], node: Node, addr: str, peer_host: str) -> 
         raise FailedPrecondition(
             f"the underlay address {addr} is that of node {other.id} ({other.description.hostname}); "
             "every node needs one of its own"
+        )
+
+
+def check_data_path_free(nodes: Iterable[Node], node_id: str, addr: str) -> None:
+    """Raises FailedPrecondition when a node wants the data-path address of another one that is up."""
+    for other in nodes:
+        is_up = other.status.state is not NodeState.UNKNOWN and not other.status.is_away
+        if other.id != node_id and is_up and addr in (other.underlay_addr, other.data_path_addr):
+            raise FailedPrecondition(
+                f"the data-path address {addr} is that of node {other.id} ({other.description.hostname}); "
+                "every node needs one of its own"
+            )
+
+
+def require_data_path_support(nodes: Iterable[Node]) -> None:
+    """Raises FailedPrecondition, with their names, if any of ``nodes`` runs a release without data-path addresses.
+    A node that never had a session has not reported its release."""
+    known = (node for node in nodes if node.status.state is not NodeState.UNKNOWN)
+    if old := sorted(n.description.hostname or n.id for n in known if read_by(n.description) < DATA_PATH_FORMAT):
+        more = f" and {len(old) - _MAX_NAMED} more" if len(old) > _MAX_NAMED else ""
+        raise FailedPrecondition(
+            "--data-path-addr needs a newer release of pyswarm on every node: "
+            f"upgrade or remove {', '.join(old[:_MAX_NAMED])}{more}"
+        )
+
+
+def refuse_older_release(nodes: Iterable[Node], reads: int) -> None:
+    """Raises FailedPrecondition if a joining host, which reads formats up to ``reads``, cannot work with the
+    data-path address of one of ``nodes``."""
+    if reads < DATA_PATH_FORMAT and (user := next((node for node in nodes if node.data_path_addr), None)):
+        raise FailedPrecondition(
+            f"node {user.description.hostname or user.id} uses --data-path-addr, which the release of pyswarm on "
+            "this host does not support: upgrade it, then join"
         )

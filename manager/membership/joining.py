@@ -22,6 +22,7 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.join_token import same_token
 from pyswarm.common.security.joining import (
     CERTIFICATE_PATH,
+    DATA_PATH_CERTIFICATE_PATH,
     RETURN_PATH,
     ROOT_PATH,
     CertificateReply,
@@ -52,7 +53,12 @@ from pyswarm.manager.audit import AuditedRequest, hostname_of
 from pyswarm.manager.ca.returning import proven, returning_node
 from pyswarm.manager.ca.rotation import all_roots
 from pyswarm.manager.ca.signing import certify, recertify
-from pyswarm.manager.dispatcher.underlay import check_underlay_addr
+from pyswarm.manager.dispatcher.underlay import (
+    check_data_path_free,
+    check_underlay_addr,
+    refuse_older_release,
+    require_data_path_support,
+)
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.membership.formats import require_reader
 from pyswarm.manager.membership.join_listener import JoinListener
@@ -116,6 +122,7 @@ class JoinServer:
         app = web.Application(client_max_size=MAX_BODY_BYTES, middlewares=[self._guard])
         app.router.add_get(ROOT_PATH, self._root)
         app.router.add_post(CERTIFICATE_PATH, self._certificate)
+        app.router.add_post(DATA_PATH_CERTIFICATE_PATH, self._certificate)
         app.router.add_post(RETURN_PATH, self._return)
         runner = web.AppRunner(app, access_log=None, shutdown_timeout=1.0)
         await runner.setup()
@@ -241,6 +248,10 @@ class JoinServer:
             # The node exists already if its host did not get the first answer and asks again.
             if tx.view.nodes.get(node.id) is None:
                 require_unpublished(tx.view, wanted.port)
+                refuse_older_release(tx.view.nodes.values(), wanted.reads)
+                if node.data_path_addr:
+                    require_data_path_support(tx.view.nodes.values())
+                    check_data_path_free(tx.view.nodes.values(), node.id, node.data_path_addr)
                 tx.create(msgspec.structs.replace(node, mesh_index=free_mesh_index(tx.view)))
 
         caller = Origin(f"whoever has the {role.value} token", client)
@@ -304,6 +315,8 @@ def new_member(wanted: CertificateRequest, role: NodeRole) -> Node:
     if not is_hostname(wanted.hostname):
         raise InvalidArgument(f'the joining host has no valid host name: "{one_line(wanted.hostname, 64)}"')
     check_underlay_addr(wanted.addr)
+    if wanted.data_path_addr:
+        check_underlay_addr(wanted.data_path_addr, "data-path")
     if not 0 < wanted.port < 65535:
         raise InvalidArgument(f"the joining host has no valid port for a manager: {wanted.port}")
     try:
@@ -320,6 +333,7 @@ def new_member(wanted: CertificateRequest, role: NodeRole) -> Node:
         status=NodeStatus(addr=wanted.addr),
         manager_status=ManagerStatus(addr=f"{wanted.addr}:{wanted.port}") if role is NodeRole.MANAGER else None,
         underlay_addr=wanted.addr,
+        data_path_addr=wanted.data_path_addr,
     )
 
 

@@ -25,8 +25,9 @@ def node_entry(node: Node) -> NodeEntry:
     return NodeEntry(
         node_id=node.id,
         hostname=node.description.hostname,
-        underlay_addr=node.underlay_addr,
+        underlay_addr=node.effective_data_path_addr,
         mesh_index=node.mesh_index,
+        advertise_addr=node.underlay_addr if node.data_path_addr else "",
     )
 
 

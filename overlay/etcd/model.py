@@ -13,13 +13,15 @@ MAX_MESH_INDEX = 4094
 
 
 class NodeEntry(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A host of the cluster and the address at which its VXLAN port is reached."""
+    """A host of the cluster and its data-path address, ``underlay_addr``."""
 
     node_id: str
     hostname: str
     underlay_addr: str
     #: The host's number in the routing mesh, from 1; 0 while it has none.
     mesh_index: int = 0
+    #: The address that the host advertises, if that is another one.
+    advertise_addr: str = ""
 
 
 class NetworkEntry(msgspec.Struct, frozen=True):

@@ -72,11 +72,13 @@ class MeshHost(msgspec.Struct, frozen=True):
 def desired_mesh(state: OverlayState, here: MeshHost) -> Mesh:
     """Returns the desired state of this host. While no service publishes a port, that is the guard, and the routes
     to the other hosts, which are needed for probing them."""
-    members = sorted({a for n in state.nodes.values() if (a := normal_host(n.underlay_addr, "")) is not None})
+    data_path_addrs = [node.underlay_addr for node in state.nodes.values()]
+    advertised = [node.advertise_addr for node in state.nodes.values() if node.advertise_addr]
     networks = {n.vni: n.internal is True for n in sorted(state.networks.values(), key=lambda n: n.vni)}
-    mesh = _published(state, here, members)
+    # A host connects to published ports from either address, but sends frames from its data path only.
+    mesh = _published(state, here, _valid_hosts([*data_path_addrs, *advertised]))
     guard = guard_table(
-        members=members,
+        members=_valid_hosts(data_path_addrs),
         here=here.underlay,
         attached=here.attached,
         networks=networks,
@@ -84,6 +86,10 @@ def desired_mesh(state: OverlayState, here: MeshHost) -> Mesh:
         closed=mesh.table is None,
     )
     return msgspec.structs.replace(mesh, guard=guard)
+
+
+def _valid_hosts(addrs: Iterable[str]) -> list[str]:
+    return sorted({host for addr in addrs if (host := normal_host(addr, "")) is not None})
 
 
 def _published(state: OverlayState, here: MeshHost, members: list[str]) -> Mesh:

@@ -8,14 +8,16 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class SessionRequest(_message.Message):
-    __slots__ = ("description", "underlay_addr", "etcd_version")
+    __slots__ = ("description", "underlay_addr", "etcd_version", "data_path_addr")
     DESCRIPTION_FIELD_NUMBER: _ClassVar[int]
     UNDERLAY_ADDR_FIELD_NUMBER: _ClassVar[int]
     ETCD_VERSION_FIELD_NUMBER: _ClassVar[int]
+    DATA_PATH_ADDR_FIELD_NUMBER: _ClassVar[int]
     description: bytes
     underlay_addr: str
     etcd_version: str
-    def __init__(self, description: _Optional[bytes] = ..., underlay_addr: _Optional[str] = ..., etcd_version: _Optional[str] = ...) -> None: ...
+    data_path_addr: str
+    def __init__(self, description: _Optional[bytes] = ..., underlay_addr: _Optional[str] = ..., etcd_version: _Optional[str] = ..., data_path_addr: _Optional[str] = ...) -> None: ...
 
 class Peer(_message.Message):
     __slots__ = ("node_id", "addr")

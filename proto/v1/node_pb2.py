@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1bpyswarm/proto/v1/node.proto\x12\npyswarm.v1\"\x11\n\x0fNodeInfoRequest\"\xd0\x01\n\x08NodeInfo\x12\x13\n\x0blocal_state\x18\x01 \x01(\t\x12\x0f\n\x07node_id\x18\x02 \x01(\t\x12\x12\n\ncluster_id\x18\x03 \x01(\t\x12\x0c\n\x04role\x18\x04 \x01(\t\x12\x0c\n\x04\x61\x64\x64r\x18\x05 \x01(\t\x12\r\n\x05\x65rror\x18\x06 \x01(\t\x12\x15\n\rmanager_addrs\x18\x07 \x03(\t\x12\x0e\n\x06\x65ngine\x18\x08 \x01(\t\x12\x11\n\tcerts_dir\x18\t \x01(\t\x12\x0f\n\x07version\x18\n \x01(\t\x12\x14\n\x0cmanager_addr\x18\x0b \x01(\t\"\x89\x02\n\x0bInitRequest\x12\x16\n\x0e\x61\x64vertise_addr\x18\x01 \x01(\t\x12\x13\n\x0blisten_addr\x18\x02 \x01(\t\x12\x19\n\x11\x64\x65\x66\x61ult_addr_pool\x18\x03 \x03(\t\x12\x13\n\x0bsubnet_size\x18\x04 \x01(\r\x12\x16\n\x0e\x64\x61ta_path_port\x18\x05 \x01(\r\x12\x14\n\x0c\x61vailability\x18\x06 \x01(\t\x12\x19\n\x11\x66orce_new_cluster\x18\x07 \x01(\x08\x12\x0c\n\x04spec\x18\x08 \x01(\x0c\x12\x16\n\x0e\x65tcd_endpoints\x18\t \x03(\t\x12\x16\n\x0egiven_settings\x18\n \x03(\t\x12\x16\n\x0e\x64\x61ta_path_addr\x18\x0b \x01(\t\"\x1c\n\tInitReply\x12\x0f\n\x07node_id\x18\x01 \x01(\t\"o\n\x0eRestoreRequest\x12\r\n\x05piece\x18\x01 \x01(\x0c\x12\x16\n\x0e\x61\x64vertise_addr\x18\x02 \x01(\t\x12\x13\n\x0blisten_addr\x18\x03 \x01(\t\x12\r\n\x05\x66orce\x18\x04 \x01(\x08\x12\x12\n\nhosts_lost\x18\x05 \x01(\x08\"\x8d\x01\n\x0bJoinRequest\x12\x14\n\x0cremote_addrs\x18\x01 \x03(\t\x12\r\n\x05token\x18\x02 \x01(\t\x12\x16\n\x0e\x61\x64vertise_addr\x18\x03 \x01(\t\x12\x13\n\x0blisten_addr\x18\x04 \x01(\t\x12\x14\n\x0c\x61vailability\x18\x05 \x01(\t\x12\x16\n\x0e\x64\x61ta_path_addr\x18\x06 \x01(\t\"*\n\tJoinReply\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x0c\n\x04role\x18\x02 \x01(\t\" \n\x10\x41\x64vertiseRequest\x12\x0c\n\x04\x61\x64\x64r\x18\x01 \x01(\t\"\x1e\n\x0e\x41\x64vertiseReply\x12\x0c\n\x04\x61\x64\x64r\x18\x01 \x01(\t\" \n\x11NetworkMapRequest\x12\x0b\n\x03ref\x18\x01 \x01(\t\"\x1e\n\x0fNetworkMapReply\x12\x0b\n\x03map\x18\x01 \x01(\x0c\"\x1d\n\x0cLeaveRequest\x12\r\n\x05\x66orce\x18\x01 \x01(\x08\"\x1e\n\nLeaveReply\x12\x10\n\x08warnings\x18\x01 \x03(\t\"\x1c\n\rUnlockRequest\x12\x0b\n\x03key\x18\x01 \x01(\t\"\r\n\x0bUnlockReply\"\x91\x01\n\x14\x41ttachNetworkRequest\x12\x0f\n\x07network\x18\x01 \x01(\t\x12\x0c\n\x04\x61\x64\x64r\x18\x02 \x01(\t\x12\r\n\x05names\x18\x03 \x03(\t\x12\x13\n\x0bnameservers\x18\x04 \x03(\t\x12\x0e\n\x06\x65gress\x18\x05 \x01(\x08\x12\x14\n\x0c\x63ontainer_id\x18\x06 \x01(\t\x12\x10\n\x08hostname\x18\x07 \x01(\t\"w\n\x12\x41ttachNetworkReply\x12\x10\n\x08place_id\x18\x01 \x01(\t\x12\x0f\n\x07network\x18\x02 \x01(\t\x12\x0c\n\x04\x61\x64\x64r\x18\x03 \x01(\t\x12\x13\n\x0bnameservers\x18\x04 \x03(\t\x12\x0e\n\x06\x65gress\x18\x05 \x01(\t\x12\x0b\n\x03mac\x18\x06 \x01(\t\"(\n\x14\x44\x65tachNetworkRequest\x12\x10\n\x08place_id\x18\x01 \x01(\t\"\x14\n\x12\x44\x65tachNetworkReply\"(\n\x16PruneHostImagesRequest\x12\x0e\n\x06\x66ilter\x18\x01 \x01(\x0c\"&\n\x14PruneHostImagesReply\x12\x0e\n\x06pruned\x18\x01 \x01(\x0c\"\"\n\x13ImageRemovalRequest\x12\x0b\n\x03ref\x18\x01 \x01(\t\"=\n\x11ImageRemovalReply\x12\x11\n\tneeded_by\x18\x01 \x01(\t\x12\x15\n\rkeeps_parents\x18\x02 \x01(\x08\x32\xc4\x06\n\x0bNodeControl\x12\x39\n\x04Info\x12\x1b.pyswarm.v1.NodeInfoRequest\x1a\x14.pyswarm.v1.NodeInfo\x12\x36\n\x04Init\x12\x17.pyswarm.v1.InitRequest\x1a\x15.pyswarm.v1.InitReply\x12\x36\n\x04Join\x12\x17.pyswarm.v1.JoinRequest\x1a\x15.pyswarm.v1.JoinReply\x12>\n\x07Restore\x12\x1a.pyswarm.v1.RestoreRequest\x1a\x15.pyswarm.v1.InitReply(\x01\x12\x45\n\tAdvertise\x12\x1c.pyswarm.v1.AdvertiseRequest\x1a\x1a.pyswarm.v1.AdvertiseReply\x12\x39\n\x05Leave\x12\x18.pyswarm.v1.LeaveRequest\x1a\x16.pyswarm.v1.LeaveReply\x12<\n\x06Unlock\x12\x19.pyswarm.v1.UnlockRequest\x1a\x17.pyswarm.v1.UnlockReply\x12H\n\nNetworkMap\x12\x1d.pyswarm.v1.NetworkMapRequest\x1a\x1b.pyswarm.v1.NetworkMapReply\x12J\n\x06\x41ttach\x12 .pyswarm.v1.AttachNetworkRequest\x1a\x1e.pyswarm.v1.AttachNetworkReply\x12J\n\x06\x44\x65tach\x12 .pyswarm.v1.DetachNetworkRequest\x1a\x1e.pyswarm.v1.DetachNetworkReply\x12S\n\x0bPruneImages\x12\".pyswarm.v1.PruneHostImagesRequest\x1a .pyswarm.v1.PruneHostImagesReply\x12S\n\x11\x43heckImageRemoval\x12\x1f.pyswarm.v1.ImageRemovalRequest\x1a\x1d.pyswarm.v1.ImageRemovalReplyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1bpyswarm/proto/v1/node.proto\x12\npyswarm.v1\"\x11\n\x0fNodeInfoRequest\"\xd0\x01\n\x08NodeInfo\x12\x13\n\x0blocal_state\x18\x01 \x01(\t\x12\x0f\n\x07node_id\x18\x02 \x01(\t\x12\x12\n\ncluster_id\x18\x03 \x01(\t\x12\x0c\n\x04role\x18\x04 \x01(\t\x12\x0c\n\x04\x61\x64\x64r\x18\x05 \x01(\t\x12\r\n\x05\x65rror\x18\x06 \x01(\t\x12\x15\n\rmanager_addrs\x18\x07 \x03(\t\x12\x0e\n\x06\x65ngine\x18\x08 \x01(\t\x12\x11\n\tcerts_dir\x18\t \x01(\t\x12\x0f\n\x07version\x18\n \x01(\t\x12\x14\n\x0cmanager_addr\x18\x0b \x01(\t\"\x89\x02\n\x0bInitRequest\x12\x16\n\x0e\x61\x64vertise_addr\x18\x01 \x01(\t\x12\x13\n\x0blisten_addr\x18\x02 \x01(\t\x12\x19\n\x11\x64\x65\x66\x61ult_addr_pool\x18\x03 \x03(\t\x12\x13\n\x0bsubnet_size\x18\x04 \x01(\r\x12\x16\n\x0e\x64\x61ta_path_port\x18\x05 \x01(\r\x12\x14\n\x0c\x61vailability\x18\x06 \x01(\t\x12\x19\n\x11\x66orce_new_cluster\x18\x07 \x01(\x08\x12\x0c\n\x04spec\x18\x08 \x01(\x0c\x12\x16\n\x0e\x65tcd_endpoints\x18\t \x03(\t\x12\x16\n\x0egiven_settings\x18\n \x03(\t\x12\x16\n\x0e\x64\x61ta_path_addr\x18\x0b \x01(\t\"\x1c\n\tInitReply\x12\x0f\n\x07node_id\x18\x01 \x01(\t\"\x87\x01\n\x0eRestoreRequest\x12\r\n\x05piece\x18\x01 \x01(\x0c\x12\x16\n\x0e\x61\x64vertise_addr\x18\x02 \x01(\t\x12\x13\n\x0blisten_addr\x18\x03 \x01(\t\x12\r\n\x05\x66orce\x18\x04 \x01(\x08\x12\x12\n\nhosts_lost\x18\x05 \x01(\x08\x12\x16\n\x0e\x64\x61ta_path_addr\x18\x06 \x01(\t\"\x8d\x01\n\x0bJoinRequest\x12\x14\n\x0cremote_addrs\x18\x01 \x03(\t\x12\r\n\x05token\x18\x02 \x01(\t\x12\x16\n\x0e\x61\x64vertise_addr\x18\x03 \x01(\t\x12\x13\n\x0blisten_addr\x18\x04 \x01(\t\x12\x14\n\x0c\x61vailability\x18\x05 \x01(\t\x12\x16\n\x0e\x64\x61ta_path_addr\x18\x06 \x01(\t\"*\n\tJoinReply\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x0c\n\x04role\x18\x02 \x01(\t\" \n\x10\x41\x64vertiseRequest\x12\x0c\n\x04\x61\x64\x64r\x18\x01 \x01(\t\"\x1e\n\x0e\x41\x64vertiseReply\x12\x0c\n\x04\x61\x64\x64r\x18\x01 \x01(\t\" \n\x11NetworkMapRequest\x12\x0b\n\x03ref\x18\x01 \x01(\t\"\x1e\n\x0fNetworkMapReply\x12\x0b\n\x03map\x18\x01 \x01(\x0c\"\x1d\n\x0cLeaveRequest\x12\r\n\x05\x66orce\x18\x01 \x01(\x08\"\x1e\n\nLeaveReply\x12\x10\n\x08warnings\x18\x01 \x03(\t\"\x1c\n\rUnlockRequest\x12\x0b\n\x03key\x18\x01 \x01(\t\"\r\n\x0bUnlockReply\"\x91\x01\n\x14\x41ttachNetworkRequest\x12\x0f\n\x07network\x18\x01 \x01(\t\x12\x0c\n\x04\x61\x64\x64r\x18\x02 \x01(\t\x12\r\n\x05names\x18\x03 \x03(\t\x12\x13\n\x0bnameservers\x18\x04 \x03(\t\x12\x0e\n\x06\x65gress\x18\x05 \x01(\x08\x12\x14\n\x0c\x63ontainer_id\x18\x06 \x01(\t\x12\x10\n\x08hostname\x18\x07 \x01(\t\"w\n\x12\x41ttachNetworkReply\x12\x10\n\x08place_id\x18\x01 \x01(\t\x12\x0f\n\x07network\x18\x02 \x01(\t\x12\x0c\n\x04\x61\x64\x64r\x18\x03 \x01(\t\x12\x13\n\x0bnameservers\x18\x04 \x03(\t\x12\x0e\n\x06\x65gress\x18\x05 \x01(\t\x12\x0b\n\x03mac\x18\x06 \x01(\t\"(\n\x14\x44\x65tachNetworkRequest\x12\x10\n\x08place_id\x18\x01 \x01(\t\"\x14\n\x12\x44\x65tachNetworkReply\"(\n\x16PruneHostImagesRequest\x12\x0e\n\x06\x66ilter\x18\x01 \x01(\x0c\"&\n\x14PruneHostImagesReply\x12\x0e\n\x06pruned\x18\x01 \x01(\x0c\"\"\n\x13ImageRemovalRequest\x12\x0b\n\x03ref\x18\x01 \x01(\t\"=\n\x11ImageRemovalReply\x12\x11\n\tneeded_by\x18\x01 \x01(\t\x12\x15\n\rkeeps_parents\x18\x02 \x01(\x08\x32\xc4\x06\n\x0bNodeControl\x12\x39\n\x04Info\x12\x1b.pyswarm.v1.NodeInfoRequest\x1a\x14.pyswarm.v1.NodeInfo\x12\x36\n\x04Init\x12\x17.pyswarm.v1.InitRequest\x1a\x15.pyswarm.v1.InitReply\x12\x36\n\x04Join\x12\x17.pyswarm.v1.JoinRequest\x1a\x15.pyswarm.v1.JoinReply\x12>\n\x07Restore\x12\x1a.pyswarm.v1.RestoreRequest\x1a\x15.pyswarm.v1.InitReply(\x01\x12\x45\n\tAdvertise\x12\x1c.pyswarm.v1.AdvertiseRequest\x1a\x1a.pyswarm.v1.AdvertiseReply\x12\x39\n\x05Leave\x12\x18.pyswarm.v1.LeaveRequest\x1a\x16.pyswarm.v1.LeaveReply\x12<\n\x06Unlock\x12\x19.pyswarm.v1.UnlockRequest\x1a\x17.pyswarm.v1.UnlockReply\x12H\n\nNetworkMap\x12\x1d.pyswarm.v1.NetworkMapRequest\x1a\x1b.pyswarm.v1.NetworkMapReply\x12J\n\x06\x41ttach\x12 .pyswarm.v1.AttachNetworkRequest\x1a\x1e.pyswarm.v1.AttachNetworkReply\x12J\n\x06\x44\x65tach\x12 .pyswarm.v1.DetachNetworkRequest\x1a\x1e.pyswarm.v1.DetachNetworkReply\x12S\n\x0bPruneImages\x12\".pyswarm.v1.PruneHostImagesRequest\x1a .pyswarm.v1.PruneHostImagesReply\x12S\n\x11\x43heckImageRemoval\x12\x1f.pyswarm.v1.ImageRemovalRequest\x1a\x1d.pyswarm.v1.ImageRemovalReplyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -39,44 +39,44 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_INITREQUEST']._serialized_end=539
   _globals['_INITREPLY']._serialized_start=541
   _globals['_INITREPLY']._serialized_end=569
-  _globals['_RESTOREREQUEST']._serialized_start=571
-  _globals['_RESTOREREQUEST']._serialized_end=682
-  _globals['_JOINREQUEST']._serialized_start=685
-  _globals['_JOINREQUEST']._serialized_end=826
-  _globals['_JOINREPLY']._serialized_start=828
-  _globals['_JOINREPLY']._serialized_end=870
-  _globals['_ADVERTISEREQUEST']._serialized_start=872
-  _globals['_ADVERTISEREQUEST']._serialized_end=904
-  _globals['_ADVERTISEREPLY']._serialized_start=906
-  _globals['_ADVERTISEREPLY']._serialized_end=936
-  _globals['_NETWORKMAPREQUEST']._serialized_start=938
-  _globals['_NETWORKMAPREQUEST']._serialized_end=970
-  _globals['_NETWORKMAPREPLY']._serialized_start=972
-  _globals['_NETWORKMAPREPLY']._serialized_end=1002
-  _globals['_LEAVEREQUEST']._serialized_start=1004
-  _globals['_LEAVEREQUEST']._serialized_end=1033
-  _globals['_LEAVEREPLY']._serialized_start=1035
-  _globals['_LEAVEREPLY']._serialized_end=1065
-  _globals['_UNLOCKREQUEST']._serialized_start=1067
-  _globals['_UNLOCKREQUEST']._serialized_end=1095
-  _globals['_UNLOCKREPLY']._serialized_start=1097
-  _globals['_UNLOCKREPLY']._serialized_end=1110
-  _globals['_ATTACHNETWORKREQUEST']._serialized_start=1113
-  _globals['_ATTACHNETWORKREQUEST']._serialized_end=1258
-  _globals['_ATTACHNETWORKREPLY']._serialized_start=1260
-  _globals['_ATTACHNETWORKREPLY']._serialized_end=1379
-  _globals['_DETACHNETWORKREQUEST']._serialized_start=1381
-  _globals['_DETACHNETWORKREQUEST']._serialized_end=1421
-  _globals['_DETACHNETWORKREPLY']._serialized_start=1423
-  _globals['_DETACHNETWORKREPLY']._serialized_end=1443
-  _globals['_PRUNEHOSTIMAGESREQUEST']._serialized_start=1445
-  _globals['_PRUNEHOSTIMAGESREQUEST']._serialized_end=1485
-  _globals['_PRUNEHOSTIMAGESREPLY']._serialized_start=1487
-  _globals['_PRUNEHOSTIMAGESREPLY']._serialized_end=1525
-  _globals['_IMAGEREMOVALREQUEST']._serialized_start=1527
-  _globals['_IMAGEREMOVALREQUEST']._serialized_end=1561
-  _globals['_IMAGEREMOVALREPLY']._serialized_start=1563
-  _globals['_IMAGEREMOVALREPLY']._serialized_end=1624
-  _globals['_NODECONTROL']._serialized_start=1627
-  _globals['_NODECONTROL']._serialized_end=2463
+  _globals['_RESTOREREQUEST']._serialized_start=572
+  _globals['_RESTOREREQUEST']._serialized_end=707
+  _globals['_JOINREQUEST']._serialized_start=710
+  _globals['_JOINREQUEST']._serialized_end=851
+  _globals['_JOINREPLY']._serialized_start=853
+  _globals['_JOINREPLY']._serialized_end=895
+  _globals['_ADVERTISEREQUEST']._serialized_start=897
+  _globals['_ADVERTISEREQUEST']._serialized_end=929
+  _globals['_ADVERTISEREPLY']._serialized_start=931
+  _globals['_ADVERTISEREPLY']._serialized_end=961
+  _globals['_NETWORKMAPREQUEST']._serialized_start=963
+  _globals['_NETWORKMAPREQUEST']._serialized_end=995
+  _globals['_NETWORKMAPREPLY']._serialized_start=997
+  _globals['_NETWORKMAPREPLY']._serialized_end=1027
+  _globals['_LEAVEREQUEST']._serialized_start=1029
+  _globals['_LEAVEREQUEST']._serialized_end=1058
+  _globals['_LEAVEREPLY']._serialized_start=1060
+  _globals['_LEAVEREPLY']._serialized_end=1090
+  _globals['_UNLOCKREQUEST']._serialized_start=1092
+  _globals['_UNLOCKREQUEST']._serialized_end=1120
+  _globals['_UNLOCKREPLY']._serialized_start=1122
+  _globals['_UNLOCKREPLY']._serialized_end=1135
+  _globals['_ATTACHNETWORKREQUEST']._serialized_start=1138
+  _globals['_ATTACHNETWORKREQUEST']._serialized_end=1283
+  _globals['_ATTACHNETWORKREPLY']._serialized_start=1285
+  _globals['_ATTACHNETWORKREPLY']._serialized_end=1404
+  _globals['_DETACHNETWORKREQUEST']._serialized_start=1406
+  _globals['_DETACHNETWORKREQUEST']._serialized_end=1446
+  _globals['_DETACHNETWORKREPLY']._serialized_start=1448
+  _globals['_DETACHNETWORKREPLY']._serialized_end=1468
+  _globals['_PRUNEHOSTIMAGESREQUEST']._serialized_start=1470
+  _globals['_PRUNEHOSTIMAGESREQUEST']._serialized_end=1510
+  _globals['_PRUNEHOSTIMAGESREPLY']._serialized_start=1512
+  _globals['_PRUNEHOSTIMAGESREPLY']._serialized_end=1550
+  _globals['_IMAGEREMOVALREQUEST']._serialized_start=1552
+  _globals['_IMAGEREMOVALREQUEST']._serialized_end=1586
+  _globals['_IMAGEREMOVALREPLY']._serialized_start=1588
+  _globals['_IMAGEREMOVALREPLY']._serialized_end=1649
+  _globals['_NODECONTROL']._serialized_start=1652
+  _globals['_NODECONTROL']._serialized_end=2488
 # @@protoc_insertion_point(module_scope)

@@ -69,18 +69,20 @@ class InitReply(_message.Message):
     def __init__(self, node_id: _Optional[str] = ...) -> None: ...
 
 class RestoreRequest(_message.Message):
-    __slots__ = ("piece", "advertise_addr", "listen_addr", "force", "hosts_lost")
+    __slots__ = ("piece", "advertise_addr", "listen_addr", "force", "hosts_lost", "data_path_addr")
     PIECE_FIELD_NUMBER: _ClassVar[int]
     ADVERTISE_ADDR_FIELD_NUMBER: _ClassVar[int]
     LISTEN_ADDR_FIELD_NUMBER: _ClassVar[int]
     FORCE_FIELD_NUMBER: _ClassVar[int]
     HOSTS_LOST_FIELD_NUMBER: _ClassVar[int]
+    DATA_PATH_ADDR_FIELD_NUMBER: _ClassVar[int]
     piece: bytes
     advertise_addr: str
     listen_addr: str
     force: bool
     hosts_lost: bool
-    def __init__(self, piece: _Optional[bytes] = ..., advertise_addr: _Optional[str] = ..., listen_addr: _Optional[str] = ..., force: _Optional[bool] = ..., hosts_lost: _Optional[bool] = ...) -> None: ...
+    data_path_addr: str
+    def __init__(self, piece: _Optional[bytes] = ..., advertise_addr: _Optional[str] = ..., listen_addr: _Optional[str] = ..., force: _Optional[bool] = ..., hosts_lost: _Optional[bool] = ..., data_path_addr: _Optional[str] = ...) -> None: ...
 
 class JoinRequest(_message.Message):
     __slots__ = ("remote_addrs", "token", "advertise_addr", "listen_addr", "availability", "data_path_addr")

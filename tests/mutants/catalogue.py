@@ -10,6 +10,7 @@ import of_calls
 import of_certificates
 import of_client
 import of_daemon
+import of_data_path
 import of_elections
 import of_images
 import of_isolation
@@ -36,6 +37,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_store.MUTANTS,
     *of_managers.MUTANTS,
     *of_daemon.MUTANTS,
+    *of_data_path.MUTANTS,
     *of_certificates.MUTANTS,
     *of_orchestrator.MUTANTS,
     *of_updates.MUTANTS,

@@ -64,6 +64,14 @@ BROKEN = {
     "what the daemon knows": (member(node_error="no manager accepts this node's session"), "no manager accepts"),
     "address": (member(own_addrs=("192.0.2.9",)), "run 'pyswarm swarm advertise'"),
     "certificate": (member(certificate_left_s=0.0), "this node's certificate is not valid now"),
+    "data-path address": (
+        member(data_path_addr="198.51.100.1", overlay_mtu=0),
+        "no interface of this host has its data-path address, 198.51.100.1",
+    ),
+    "narrow data path": (
+        member(data_path_addr="198.51.100.1", narrow_peers={"198.51.100.2": 1400}),
+        "more than 1400 bytes do not reach 198.51.100.2: set mtu = 1350",
+    ),
     "narrow interface": (without(overlay_mtu=500), "leaves containers an MTU of only 500"),
     "manager": (
         member(managers=(ManagerFacts(addr="192.0.2.2:2377", error="nothing within 5 s"),)),

@@ -1,6 +1,7 @@
 """The options that may be given with --force-new-cluster: the stock client's defaults, but none of a new swarm."""
 
 import pytest
+from msgspec.structs import replace
 
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.node_control import InitOptions
@@ -39,3 +40,17 @@ def test_force_new_cluster_accepts_the_defaults_that_the_stock_client_sends() ->
 def test_force_new_cluster_refuses_options_of_a_new_swarm_by_name(given: InitOptions, option: str) -> None:
     with pytest.raises(InvalidArgument, match=f"{option} cannot be given with --force-new-cluster"):
         rescued_membership(BEFORE, given)
+
+
+def test_a_data_path_address_outlasts_a_new_advertised_one_and_force_new_cluster() -> None:
+    separate = replace(BEFORE, data_path_addr="198.51.100.1")
+    assert separate.at("192.0.2.9").effective_data_path_addr == "198.51.100.1"
+    assert rescued_membership(separate, InitOptions()).effective_data_path_addr == "198.51.100.1"
+    assert BEFORE.at("192.0.2.9").effective_data_path_addr == "192.0.2.9"
+    assert separate.at("198.51.100.1").separate_data_path_addr == ""
+
+
+def test_a_swarm_on_the_loopback_uses_its_data_path_address_only_once_it_advertises_another() -> None:
+    alone = replace(BEFORE, advertise_addr="127.0.0.1", data_path_addr="198.51.100.1")
+    assert alone.effective_data_path_addr == "127.0.0.1"
+    assert alone.at("192.0.2.1").effective_data_path_addr == "198.51.100.1"

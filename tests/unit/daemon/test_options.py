@@ -7,9 +7,9 @@ from pyswarm.common.types import HostRoute
 from pyswarm.daemon.addresses import (
     HostAddress,
     candidates,
-    check_data_path_addr,
     check_listen_addr,
     choose_advertise_addr,
+    choose_data_path_addr,
     choose_manager_addrs,
 )
 from pyswarm.daemon.membership.init_options import check_availability, check_etcd_endpoints, check_pools
@@ -85,14 +85,26 @@ def test_different_ports_to_listen_on_and_to_advertise_are_refused(advertise: st
         choose_manager_addrs(advertise, "0.0.0.0:12000", [ETH0])
 
 
-def test_data_path_addr_must_be_the_advertised_address() -> None:
-    for same in ("", "eth0", "192.0.2.1"):
-        check_data_path_addr(same, "192.0.2.1", [ETH0, ETH1])
-    with pytest.raises(InvalidArgument, match='--data-path-addr "eth1": another address than the advertised one'):
-        check_data_path_addr("eth1", "192.0.2.1", [ETH0, ETH1])
-    check_data_path_addr("eth1", "127.0.0.1", [ETH0, ETH1])
-    with pytest.raises(InvalidArgument, match='--data-path-addr "eth9": it must be'):
-        check_data_path_addr("eth9", "127.0.0.1", [ETH0, ETH1])
+def test_a_data_path_address_is_named_by_itself_or_by_its_interface() -> None:
+    for same in ("", "eth0", "192.0.2.1", "192.0.2.1:2377"):
+        assert choose_data_path_addr(same, "192.0.2.1", [ETH0, ETH1]) == ""
+    for other in ("eth1", ETH1.addr):
+        assert choose_data_path_addr(other, "192.0.2.1", [ETH0, ETH1]) == ETH1.addr
+
+
+@pytest.mark.parametrize(
+    ("wanted", "reason"),
+    [
+        ("eth9", "it must be an IPv4 address or an interface"),
+        ("fd00::1", "it must be an IPv4 address or an interface"),
+        ("eth1:4789", "it takes no port"),
+        ("0.0.0.0", "other hosts cannot reach"),
+        ("127.0.0.1", "other hosts cannot reach"),
+    ],
+)
+def test_an_unusable_data_path_address_is_refused_by_name(wanted: str, reason: str) -> None:
+    with pytest.raises(InvalidArgument, match=f'--data-path-addr "{wanted}": {reason}'):
+        choose_data_path_addr(wanted, "192.0.2.1", [ETH0, ETH1])
 
 
 def test_the_loopback_can_be_advertised_only_in_a_swarm_of_one_host() -> None:
