@@ -17,6 +17,7 @@ from pyswarm.common.node_formats import with_format
 from pyswarm.common.types import NodeState, NodeStatus, Volume, VolumeInfo
 from pyswarm.common.types.backup import Backup, Snapshot
 from pyswarm.common.types.backup_store import BackupStore
+from pyswarm.common.types.conversion import CONVERSION
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.volume import VolumeUsage
@@ -28,7 +29,7 @@ from support.stack_world import StackWorld, labels
 
 STORE = "offsite"
 #: Operations of other kinds fail, as their volumes would have to change hosts.
-_COMPLETING = {**BACKUP_KINDS, conversion.KIND: conversion}
+_COMPLETING = {**BACKUP_KINDS, CONVERSION: conversion}
 
 
 class VolumeHosts:
