@@ -1,4 +1,4 @@
-"""The daemons' peak memory while a volume is backed up, restored and moved, for two sizes."""
+"""The daemons' peak memory while a volume is backed up and moved, for two sizes."""
 
 import re
 from pathlib import Path
@@ -6,7 +6,7 @@ from pathlib import Path
 from storebench.figures import log, timed
 
 from volumebench.figure import Figure
-from volumebench.rig import BTRFS, MIB, WORKERS, Rig
+from volumebench.rig import BTRFS, MIB, WORKERS, Rig, other_worker
 
 FACTOR = 10
 #: Written to ``clear_refs``, it resets a process's peak to its present memory.
@@ -23,8 +23,8 @@ def bench_memory(rig: Rig) -> list[Figure]:
 
 
 def _peaks_mib(rig: Rig, size_bytes: int) -> dict[str, float]:
-    """At most two volumes and the backup are on the disk at a time."""
-    rig.start_with_files("data", BTRFS, size_bytes)
+    """A restore is left out, for its time: its requests take the same way as those of a backup."""
+    task = rig.start_with_files("data", BTRFS, size_bytes)
     daemons = {
         "the manager": [rig.cluster.processes("h1")["manager"]],
         "its pyswarmd": [rig.cluster.processes("h1")["pyswarmd"]],
@@ -32,11 +32,10 @@ def _peaks_mib(rig: Rig, size_bytes: int) -> dict[str, float]:
     }
     for pid in (pid for pids in daemons.values() for pid in pids):
         Path(f"/proc/{pid}/clear_refs").write_text(_RESET_PEAK)
-    backup_id = rig.pyswarm("volume", "backup", "data")
-    rig.clear()
-    restore_s = timed(lambda: rig.pyswarm("volume", "restore", "--node", WORKERS[0], backup_id, "data"))
-    move_s = timed(lambda: rig.pyswarm("volume", "move", "--quiet", "data", WORKERS[1]))
-    log(f"{size_bytes // MIB} MiB: restore {restore_s:.1f} s, move {move_s:.1f} s")
+    backup_s = timed(lambda: rig.pyswarm("volume", "backup", "data"))
+    rig.remove_services()
+    move_s = timed(lambda: rig.pyswarm("volume", "move", "--quiet", "data", other_worker(task.node)))
+    log(f"{size_bytes // MIB} MiB: backup {backup_s:.1f} s, move {move_s:.1f} s")
     rig.clear()
     return {name: max(map(_peak_mib, pids)) for name, pids in daemons.items()}
 

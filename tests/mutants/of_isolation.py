@@ -63,7 +63,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "manager/access/volumes.py",
         "    if not contested:",
         "    if True:",
-        _PROPERTY,
+        f"{_EXAMPLES}::test_a_deployment_names_what_another_stack_has_taken",
     ),
     safeguard(
         "data-of-other-stacks",

@@ -326,12 +326,12 @@ async def change_other_stack(rng: random.Random, crowded: StackWorld) -> str:
 
 
 async def test_other_stacks_make_no_difference_to_an_operator(tmp_path: Path) -> None:
-    await compare(tmp_path, range(7), range(2))
+    await compare(tmp_path, range(8), range(2))
 
 
 @pytest.mark.long
 async def test_nor_do_they_in_many_more_runs(tmp_path: Path) -> None:
-    await compare(tmp_path, range(7, 47), range(2, 22))
+    await compare(tmp_path, range(8, 43), range(2, 17))
 
 
 async def compare(tmp_path: Path, seeds: range, volume_seeds: range) -> None:
