@@ -124,7 +124,7 @@ def decoded(data: bytes, of: type[T]) -> T:
     try:
         return msgspec.msgpack.decode(data, type=of)
     except UNREADABLE_DATA as exc:
-        raise FailedPrecondition(f"a node's answer cannot be read: {exc}") from exc
+        raise FailedPrecondition(f"a node's response cannot be decoded: {exc}") from exc
 
 
 def advanced(op: Operation, step: str, data: msgspec.Struct | None = None, **fields: Any) -> Operation:

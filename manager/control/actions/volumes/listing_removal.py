@@ -321,5 +321,5 @@ def decoded(body: bytes, node_id: str, answers: Answers) -> list[VolumeInfo]:
     try:
         return msgspec.msgpack.decode(body, type=list[VolumeInfo])
     except UNREADABLE_DATA:
-        answers.failed[node_id] = Unavailable("its answer cannot be read")
+        answers.failed[node_id] = Unavailable("its response cannot be decoded")
         return []
