@@ -110,7 +110,7 @@ async def carry_out(store: Store, path: Path, node_id: str, manager_addr: str) -
         if cluster is not None:
             plan = decode_plan(cluster.etcd_plan)
             if plan.members:
-                tx.update(replace(cluster, etcd_plan=encode_plan(replace(plan, members=()))))
+                tx.update(replace(cluster, etcd_plan=encode_plan(replace(plan, members=(), rescue_id=order.id))))
 
     await store.update(build, reason="force new cluster")
     remove_durably(path)

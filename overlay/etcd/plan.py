@@ -59,6 +59,8 @@ class EtcdPlan(msgspec.Struct, frozen=True):
     members: tuple[EtcdMember, ...] = ()
     sealed: bool = False
     last_incarnation: int = 0
+    rescue_id: str = ""
+    """Of the last restore or forced new cluster. It is part of the token, as a restore repeats generations."""
 
     @property
     def client_endpoints(self) -> tuple[str, ...]:
@@ -115,7 +117,7 @@ def assignment_for(plan: EtcdPlan, node_id: str) -> EtcdAssignment | None:
     return EtcdAssignment(
         generation=plan.generation,
         incarnation=member.incarnation,
-        token=f"pyswarm-{plan.generation}",
+        token=f"pyswarm-{plan.generation}{plan.rescue_id}",
         initial_cluster=",".join(f"{m.node_id}={m.peer_url}" for m in plan.members),
         # Only a lone member may found a cluster. One that loses its folder later has to join like all others: a
         # second founding under the same token would be mistaken for the real cluster.
@@ -333,7 +335,13 @@ def _bootstrap(plan: EtcdPlan, managers: EtcdHosts, reason: str) -> EtcdStep:
 
 def _found(plan: EtcdPlan, managers: EtcdHosts, node_id: str, reason: str) -> Bootstrap:
     first_member = _new_member(plan, managers, node_id)
-    new = EtcdPlan(plan.generation + 1, (first_member,), sealed=True, last_incarnation=first_member.incarnation)
+    new = EtcdPlan(
+        plan.generation + 1,
+        (first_member,),
+        sealed=True,
+        last_incarnation=first_member.incarnation,
+        rescue_id=plan.rescue_id,
+    )
     return Bootstrap(new, reason)
 
 
@@ -410,7 +418,9 @@ def _missing(plan: EtcdPlan, managers: EtcdHosts, health: EtcdHealth, limits: Et
         release = managers.releases.get(node_id)
         if release is None or health.release is None or joins(release, health.release):
             member = _new_member(plan, managers, node_id)
-            new = EtcdPlan(plan.generation, (*plan.members, member), plan.sealed, member.incarnation)
+            new = EtcdPlan(
+                plan.generation, (*plan.members, member), plan.sealed, member.incarnation, plan.rescue_id
+            )
             return AddLearner(member, new)
         rested_s = managers.failed_for_s.get(node_id, limits.refound_after_s)
         if release < health.release and rested_s >= limits.refound_after_s:

@@ -150,8 +150,8 @@ async def test_after_a_rescue_the_other_managers_are_workers(path: Path) -> None
     cluster = view.cluster
     assert cluster is not None
     assert (cluster.root_ca_key, cluster.join_tokens) == (b"key", JoinTokens(worker="w", manager="m"))
-    # etcd is set up anew with the next generation.
-    assert decode_plan(cluster.etcd_plan) == replace(PLAN, members=())
+    # etcd is bootstrapped again with the next generation.
+    assert decode_plan(cluster.etcd_plan) == replace(PLAN, members=(), rescue_id=ORDER.id)
     assert not path.exists()
 
 

@@ -343,3 +343,15 @@ def test_after_any_changes_the_etcd_members_are_the_live_managers(events: list[t
     assert sim.members.keys() == {m.peer_url for m in sim.plan.members}
     assert not any(learner for _, learner in sim.members.values())
     assert not sim.plan.sealed
+
+
+def test_two_restores_of_one_backup_bootstrap_etcd_with_different_tokens() -> None:
+    """With the same token and address, etcd has the same cluster id, and watchers would miss that it is new."""
+    tokens = set()
+    for rescue_id in ("first", "second"):
+        step = next_step(EtcdPlan(3, rescue_id=rescue_id), managers_of(), EtcdHealth(False))
+        assert isinstance(step, Bootstrap)
+        assignment = assignment_for(step.plan, "a")
+        assert assignment is not None
+        tokens.add(assignment.token)
+    assert len(tokens) == 2
