@@ -89,6 +89,7 @@ DENIED = grpc.StatusCode.PERMISSION_DENIED
 #: A call that is let in may go on for ever, so that this is waited for.
 LET_IN_AFTER_S = 1.0
 REFUSED_WITHIN_S = 30.0
+LEAVE = "/pyswarm.v1.Dispatcher/Leave"
 DAY = timedelta(days=1)
 
 
@@ -152,8 +153,11 @@ async def let_in(manager: WholeManager, identity: TLSIdentity | None, expected: 
     """The methods that somebody may call. Accepted calls may never end, so only refusals are waited for."""
     limits_s = {method: LET_IN_AFTER_S if method in expected else REFUSED_WITHIN_S for method in METHODS}
     async with channel(manager, identity) as connection:
-        found = await asyncio.gather(*(outcome(connection, method, limits_s[method]) for method in METHODS))
-    return {method for method, became in zip(METHODS, found, strict=True) if became == "let in"}
+        others = [method for method in METHODS if method != LEAVE]
+        found = await asyncio.gather(*(outcome(connection, method, limits_s[method]) for method in others))
+        # Last, because it removes the caller, whose further calls are then refused.
+        found.append(await outcome(connection, LEAVE, limits_s[LEAVE]))
+    return {method for method, became in zip([*others, LEAVE], found, strict=True) if became == "let in"}
 
 
 async def test_nodes_call_only_what_their_role_needs_and_all_others_nothing(manager: WholeManager) -> None:
@@ -204,6 +208,8 @@ async def test_hosts_without_a_valid_certificate_get_one_only_by_a_token_or_thei
         ("POST", joining.CERTIFICATE_PATH, joins(""), 403),
         ("POST", joining.CERTIFICATE_PATH, joins(new_join_token(manager.cluster.root_ca_cert)), 403),
         ("POST", joining.CERTIFICATE_PATH, joins(manager.cluster.join_tokens.worker), 200),
+        ("POST", joining.DATA_PATH_CERTIFICATE_PATH, joins(""), 403),
+        ("POST", joining.DATA_PATH_CERTIFICATE_PATH, joins(new_join_token(manager.cluster.root_ca_cert)), 403),
         ("POST", joining.RETURN_PATH, returns(member, stranger.key_pem), 403),
         ("POST", joining.RETURN_PATH, returns(stranger, stranger.key_pem), 403),
         ("POST", joining.RETURN_PATH, returns(removed, removed.key_pem), 403),

@@ -60,7 +60,7 @@ async def test_a_node_cannot_pass_off_an_earlier_backup_as_a_new_one(world: Worl
     assert collectors.get_sample_value("pyswarm_volume_backup_failed", labels) == 0
 
     assert "reported an earlier backup" in (await world.back_up("a" * 64)).error
-    assert "cannot be read" in (await world.back_up("--all")).error
+    assert "cannot be decoded" in (await world.back_up("--all")).error
     (backup,) = records.listed(world.store.view)
     assert backup.id == first.result
     assert collectors.get_sample_value("pyswarm_volume_backup_failed", labels) == 1
