@@ -242,6 +242,7 @@ def test_logs_include_tasks_that_have_ended(cluster: Cluster) -> None:
     assert (one.stdout, one.stderr) == ("one\ntwo\n", "three\n"), "following ends with the task"
 
 
+@pytest.mark.long
 def test_following_a_log_ends_when_the_service_is_removed(cluster: Cluster, tmp_path: Path) -> None:
     create(cluster, 2)
     with followers(cluster, tmp_path) as following:

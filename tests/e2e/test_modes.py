@@ -124,6 +124,7 @@ def test_a_failing_job_ends_with_an_error(cluster: Cluster) -> None:
     assert [t["Status"]["State"] for t in tasks(cluster, "bad")] == ["failed"]
 
 
+@pytest.mark.long
 def test_a_drained_node_replaces_its_tasks_in_the_chosen_order(cluster: Cluster) -> None:
     create(cluster, "web", *MONITOR, "--replicas", "4")
     wait_places(cluster, "web", ["h1", "h2", "h3", "h4"])

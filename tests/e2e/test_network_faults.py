@@ -199,6 +199,7 @@ def scale(cluster: Cluster, name: str, replicas: int) -> None:
     cluster.lab.sh("h1", "pyswarm", "service", "scale", "-d", f"{name}={replicas}")
 
 
+@pytest.mark.long
 def test_services_stay_reachable_while_etcd_stops_or_restarts(
     cluster: Cluster, network: str, web: list[RunningTask], outside: Outside
 ) -> None:

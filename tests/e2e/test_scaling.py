@@ -69,6 +69,7 @@ def web(cluster: Cluster) -> Iterator[None]:
     )
 
 
+@pytest.mark.long
 def test_no_request_fails_during_scaling_updates_and_an_unhealthy_task(cluster: Cluster, web: None) -> None:
     vip = cluster.get("/services/web")["Endpoint"]["VirtualIPs"][0]["Addr"].partition("/")[0]
     clients = {

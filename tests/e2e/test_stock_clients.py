@@ -45,6 +45,7 @@ def listed(cluster: Cluster) -> list[str]:
     return sorted(cluster.lab.sh("h1", "docker", "service", "ls", "--format", form).stdout.splitlines())
 
 
+@pytest.mark.long
 def test_attached_docker_commands_wait_for_services_of_every_mode(cluster: Cluster) -> None:
     job = ("--no-resolve-image", "--mode", "replicated-job", "--replicas", "3", "--max-concurrent", "2")
     said = side_by_side(

@@ -112,6 +112,7 @@ def test_the_failure_action_decides_whether_a_failed_update_pauses_goes_on_or_ro
     assert commands(cluster, "pause") == [RUNS] * 5
 
 
+@pytest.mark.long
 def test_changing_a_label_with_the_stock_client_replaces_no_task(cluster: Cluster) -> None:
     options = ("--mount", "type=volume,source=zz,target=/a", "--mount", "type=tmpfs,target=/z")
     options += ("--mount", "type=volume,source=bb,target=/m", "--ulimit", "nofile=100:200", "--ulimit", "core=1:2")

@@ -128,6 +128,7 @@ def test_a_name_reaches_every_task_by_tcp_udp_and_ping(cluster: Cluster, network
     assert len(heard) > 1
 
 
+@pytest.mark.long
 def test_a_service_with_dns_round_robin_has_no_virtual_ip(cluster: Cluster, network: str) -> None:
     tasks = create(cluster, "each", network, 2, *SERVER, option="--endpoint-mode=dnsrr")
     client = create(cluster, "client", network, 1, *SLEEPER)[0]
@@ -196,6 +197,7 @@ def test_a_container_reaches_virtual_ips_from_its_first_instruction_on(cluster: 
     assert exit_codes(cluster, eager) == [0] * len(eager)
 
 
+@pytest.mark.long
 def test_virtual_ips_work_while_the_daemon_is_stopped(cluster: Cluster, network: str) -> None:
     # Not on the client's host, or a new server would start while that is down.
     create(cluster, "web", network, 3, *SERVER, option="--constraint=node.hostname!=h4")

@@ -81,6 +81,7 @@ async def test_only_a_container_that_ends_by_itself_completes(dockerd: Dockerd, 
         await node.leader.until((stopped_unseen, S.FAILED), (finished_unseen, S.COMPLETE))
 
 
+@pytest.mark.long
 async def test_a_task_fails_if_the_engine_stopped_it_while_no_agent_ran(dockerd: Dockerd, node: Host) -> None:
     task = node.job(1)
     async with node.agent(task):
@@ -92,6 +93,7 @@ async def test_a_task_fails_if_the_engine_stopped_it_while_no_agent_ran(dockerd:
     assert (node.status(task).err, node.status(task).was_interrupted) == (ENGINE_STOPPED, True)
 
 
+@pytest.mark.long
 async def test_a_paused_container_with_a_health_check_is_not_taken_for_unhealthy(
     dockerd: Dockerd, node: Host
 ) -> None:

@@ -82,6 +82,7 @@ def host(dockerd: Dockerd) -> Iterator[Host]:
     shutil.rmtree(folder)
 
 
+@pytest.mark.long
 def test_clean_removes_everything_that_a_killed_daemon_left_on_the_host(host: Host, dockerd: Dockerd) -> None:
     dockerd.sh("sh", "-c", "echo 1 > /proc/sys/net/bridge/bridge-nf-call-iptables")
     before = host.traces()

@@ -67,6 +67,7 @@ SWEEPS = (
 )
 
 
+@pytest.mark.long
 async def test_the_engines_iptables_rules_are_restored_after_each_kind_of_flush(
     dockerd: Dockerd, reconciler: RulesRig
 ) -> None:

@@ -101,6 +101,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
     await cluster.close()
 
 
+@pytest.mark.long
 async def test_managers_can_be_upgraded_to_a_newer_etcd_one_by_one(cluster: Cluster) -> None:
     for release in (OLD, NEW, OLD):
         await cluster.join(release)
@@ -112,6 +113,7 @@ async def test_managers_can_be_upgraded_to_a_newer_etcd_one_by_one(cluster: Clus
     assert cluster.plan.generation == 1
 
 
+@pytest.mark.long
 async def test_etcd_is_founded_anew_if_a_manager_with_an_older_release_joins(cluster: Cluster) -> None:
     for _ in range(2):
         await cluster.join(NEW)

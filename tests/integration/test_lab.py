@@ -83,6 +83,7 @@ def remains(lab: Lab) -> list[str]:
     return found
 
 
+@pytest.mark.long
 def test_a_lab_of_two_hosts_works_and_is_taken_down_completely(lab: Lab) -> None:
     lab.up(2, engines_only=True)
     assert lab.sh("h2", "hostname").stdout == "h2\n"

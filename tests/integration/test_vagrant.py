@@ -42,6 +42,7 @@ def _vagrant(folder: Path, *command: str) -> str:
     return done.stdout
 
 
+@pytest.mark.long
 def test_vagrant_accepts_the_vagrantfile(folder: Path) -> None:
     assert "validated successfully" in _vagrant(folder, "vagrant", "validate", "--ignore-provider")
 

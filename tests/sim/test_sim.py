@@ -40,6 +40,7 @@ def test_simulated_clusters_lose_nothing(tmp_path: Path, seeds: int) -> None:
         assert re.search(rf"\b[1-9]\d* {what}", done.stdout), f"never: {what}"
 
 
+@pytest.mark.long
 def test_the_same_seed_gives_the_same_run_in_any_process(tmp_path: Path) -> None:
     alone = run("--seeds", "6", "--first", "7", "--jobs", "1", "--digests", "--quiet", "--folder", str(tmp_path))
     shared = run("--seeds", "6", "--first", "7", "--jobs", "2", "--digests", "--quiet", "--folder", str(tmp_path))
