@@ -13,12 +13,13 @@ from pyswarm.manager.operations import move
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
-#: Counts in each volume, and says at its end how far it has come.
+#: Counts in each volume, and says at its end how far it has come. A signal must not end it between two volumes.
 WRITER = """
-trap 'for d in /v/*; do echo $n > $d/last; done; exit 0' TERM
+trap stop=1 TERM
 for d in /v/*; do [ -e $d/bulk ] || { head -c 20000000 /dev/urandom > $d/bulk; md5sum $d/bulk > $d/sum; }; done
 n=$(cat $d/last 2>/dev/null || echo 0)
-while :; do n=$((n+1)); for d in /v/*; do echo $n >> $d/count; done; sleep 0.2 & wait; done
+until [ "$stop" ]; do n=$((n+1)); for d in /v/*; do echo $n >> $d/count; done; sleep 0.2 & wait; done
+for d in /v/*; do echo $n > $d/last; done
 """
 CHECK = (
     "for d in /v/*; do md5sum -c $d/sum && awk '$1 != NR {exit 1}' $d/count && wc -l < $d/count || exit 1; done"
