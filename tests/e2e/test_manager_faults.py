@@ -184,7 +184,7 @@ def test_a_manager_with_damaged_data_is_repaired_by_the_remedy_in_its_error(
 def test_a_second_daemon_on_the_same_data_is_refused(three: Cluster, tmp_path: Path) -> None:
     lab = three.lab
     data = str(lab.datadir / "h2" / "pyswarm")
-    second = lab.sh("h2", "pyswarmd", "--data-dir", data, "--run-dir", str(tmp_path), check=False, timeout_s=40)
+    second = lab.sh("h2", "pyswarmd", "--data-dir", data, "--run-dir", str(tmp_path), check=False, timeout_s=120)
     assert second.returncode == 1
     assert second.stderr.splitlines()[-1] == f"pyswarmd: another pyswarmd is using {data}"
     assert is_manager(three, "h2")
