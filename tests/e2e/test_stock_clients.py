@@ -108,7 +108,9 @@ def test_the_newest_client_deploys_updates_and_inspects_a_stack(cluster: Cluster
     }
     stack.write_text(json.dumps({"services": {"web": web}}))
     newest("stack", "deploy", "--detach=false", "--resolve-image", "never", "-c", str(stack), "new")
-    assert "converged" in newest("service", "update", "--env-add", "A=1", "new_web")
+    # The client omits "converged" if it first sees the new task when the short monitor period is already over.
+    newest("service", "update", "--env-add", "A=1", "new_web")
+    assert cluster.get("/services/new_web")["UpdateStatus"]["State"] == "completed"
     (task,) = cluster.running("new_web")
     assert "A=1" in cluster.containers(task.node)[task.container]["Config"]["Env"]
     # Unlike earlier clients, it refuses a whole response in which an address or a subnet is malformed.
