@@ -335,12 +335,12 @@ def _bootstrap(plan: EtcdPlan, managers: EtcdHosts, reason: str) -> EtcdStep:
 
 def _found(plan: EtcdPlan, managers: EtcdHosts, node_id: str, reason: str) -> Bootstrap:
     first_member = _new_member(plan, managers, node_id)
-    new = EtcdPlan(
-        plan.generation + 1,
-        (first_member,),
+    new = msgspec.structs.replace(
+        plan,
+        generation=plan.generation + 1,
+        members=(first_member,),
         sealed=True,
         last_incarnation=first_member.incarnation,
-        rescue_id=plan.rescue_id,
     )
     return Bootstrap(new, reason)
 
@@ -418,8 +418,8 @@ def _missing(plan: EtcdPlan, managers: EtcdHosts, health: EtcdHealth, limits: Et
         release = managers.releases.get(node_id)
         if release is None or health.release is None or joins(release, health.release):
             member = _new_member(plan, managers, node_id)
-            new = EtcdPlan(
-                plan.generation, (*plan.members, member), plan.sealed, member.incarnation, plan.rescue_id
+            new = msgspec.structs.replace(
+                plan, members=(*plan.members, member), last_incarnation=member.incarnation
             )
             return AddLearner(member, new)
         rested_s = managers.failed_for_s.get(node_id, limits.refound_after_s)
