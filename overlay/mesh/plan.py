@@ -336,7 +336,7 @@ def _plan_routes(want: frozenset[MeshRoute], have: frozenset[MeshRoute]) -> tupl
 
 
 def _plan_link(want: Mesh, have: KernelMesh, transport: Transport) -> tuple[list[MeshOp], list[MeshOp], bool]:
-    """Returns the operations on the device, before and after, and whether it is made anew, which removes its
+    """Returns the operations on the device, before and after, and whether it is recreated, which removes its
     routes."""
     link = want.link
     if link is None:

@@ -156,12 +156,12 @@ class Vxlan(msgspec.Struct, frozen=True):
 
 
 def _carried_over(want: DesiredNetwork, have: KernelNetwork, *, fresh: bool) -> Iterator[NetworkOp]:
-    """Keeps the entries that are there while the desired ones are unknown, also on a device or bridge that is made
-    anew."""
+    """Keeps the entries that are there while the desired ones are unknown, also on a device or bridge that is
+    recreated."""
     for mac, dst in have.fdb_self.items():
         if fresh and not dst.startswith("?"):
             yield PutFdbSelf(want.device, mac, dst)
-    # The bridge's own entries are lost with the device, and also when the engine makes the bridge anew.
+    # The bridge's own entries are lost with the device, and also when the engine recreates the bridge.
     for mac, dst in have.fdb_self.items():
         if not dst.startswith("?") and (fresh or not have.fdb_master.get(mac, False)):
             yield PutFdbMaster(want.device, mac)
