@@ -75,4 +75,5 @@ def local(network: Network) -> LocalNetwork:
         subnet=network.subnet,
         gateway=network.gateway,
         mtu=network.mtu,
+        transport=network.transport,
     )

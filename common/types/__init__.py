@@ -84,6 +84,7 @@ from pyswarm.common.types.network import (
     IPAMConfig,
     Network,
     NetworkSpec,
+    NetworkTransport,
 )
 from pyswarm.common.types.node import (
     DiscreteGenericResource,
@@ -233,6 +234,7 @@ __all__ = [
     "NetworkCheckQuery",
     "NetworkMap",
     "NetworkSpec",
+    "NetworkTransport",
     "Node",
     "NodeAvailability",
     "NodeCheck",

@@ -69,6 +69,8 @@ class ClusterSpec(Object, frozen=True):
     #: Whether managers need the unlock key after each start.
     auto_lock_managers: Annotated[bool, Since(2)] = False
     ca: Annotated[CASettings, Since(2)] = CASettings()
+    #: Whether new networks and the routing mesh are encrypted.
+    encrypted: Annotated[bool, Since(3)] = False
 
 
 class JoinTokens(Object, frozen=True):

@@ -1,8 +1,20 @@
 """Overlay networks."""
 
 from datetime import datetime
+from enum import StrEnum
+from typing import Annotated
 
-from pyswarm.common.types.base import EPOCH, Object, Version
+from pyswarm.common.types.base import EPOCH, Object, Since, Version
+
+
+class NetworkTransport(StrEnum):
+    """How the packets of a network travel between hosts."""
+
+    VXLAN = "vxlan"
+    #: Without encapsulation between hosts that can route to each other, and in VXLAN between the others.
+    ROUTED = "routed"
+    #: In VXLAN inside WireGuard.
+    ENCRYPTED = "encrypted"
 
 
 class IPAMConfig(Object, frozen=True):
@@ -41,3 +53,5 @@ class Network(Object, frozen=True):
     gateway: str = ""
     vni: int = 0
     mtu: int = 1450
+    #: Fixed when the network is created, by its options and by whether the swarm is encrypted.
+    transport: Annotated[NetworkTransport, Since(3)] = NetworkTransport.VXLAN

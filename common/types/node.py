@@ -154,6 +154,10 @@ class NodeDescription(Object, frozen=True):
     mtu: int = 0
     #: Stored only once the swarm has other things of that format.
     volume_space: Annotated[VolumeSpace | None, Since(3)] = None
+    #: The host's public WireGuard key in base64; empty if it cannot run encrypted networks.
+    wireguard_key: Annotated[str, Since(3)] = ""
+    #: Why it cannot, and what to do.
+    wireguard_error: Annotated[str, Since(3)] = ""
 
 
 #: The message of a node that is down because the swarm was restored without it.

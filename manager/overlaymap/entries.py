@@ -8,7 +8,16 @@ from pyswarm.common.docker.hostname import MAX_BYTES
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.name_templates import expand_names
 from pyswarm.common.docker.templates import has_template, template_values
-from pyswarm.common.types import PREFER_LOCAL_LABEL, Network, Node, PortConfig, Service, Task, TaskState
+from pyswarm.common.types import (
+    PREFER_LOCAL_LABEL,
+    Network,
+    NetworkTransport,
+    Node,
+    PortConfig,
+    Service,
+    Task,
+    TaskState,
+)
 from pyswarm.common.types.task import SHORT_ID_CHARS
 from pyswarm.overlay.etcd.model import (
     EndpointEntry,
@@ -28,6 +37,7 @@ def node_entry(node: Node) -> NodeEntry:
         underlay_addr=node.effective_data_path_addr,
         mesh_index=node.mesh_index,
         advertise_addr=node.underlay_addr if node.data_path_addr else "",
+        wireguard_key=node.description.wireguard_key,
     )
 
 
@@ -80,6 +90,7 @@ def network_entry(network: Network) -> NetworkEntry:
         gateway=network.gateway,
         mtu=network.mtu,
         internal=True if network.spec.internal else msgspec.UNSET,
+        transport=msgspec.UNSET if network.transport is NetworkTransport.VXLAN else network.transport,
     )
 
 

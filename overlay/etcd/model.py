@@ -7,6 +7,7 @@ field needs a default, because hosts of two versions read the same keys during a
 import msgspec
 
 from pyswarm.common.fence import Fence
+from pyswarm.common.types import NetworkTransport
 
 MAX_MESH_INDEX = 4094
 """Hosts are numbered from 1 in the routing mesh; the number has twelve bits in packets' marks."""
@@ -22,6 +23,8 @@ class NodeEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     mesh_index: int = 0
     #: The address that the host advertises, if that is another one.
     advertise_addr: str = ""
+    #: Its public WireGuard key in base64, if it has one.
+    wireguard_key: str = ""
 
 
 class NetworkEntry(msgspec.Struct, frozen=True):
@@ -35,6 +38,8 @@ class NetworkEntry(msgspec.Struct, frozen=True):
     gateway: str
     mtu: int
     internal: bool | msgspec.UnsetType = msgspec.UNSET
+    #: Written only if it is not VXLAN.
+    transport: NetworkTransport | msgspec.UnsetType = msgspec.UNSET
 
 
 class PublishedPort(msgspec.Struct, frozen=True):

@@ -7,6 +7,8 @@ import re
 
 import msgspec
 
+from pyswarm.common.types import NetworkTransport
+
 ALIAS_PREFIX = "pyswarm:"
 """Each VXLAN device carries ``pyswarm:<network id>`` as its alias, by which it is recognized after a restart."""
 
@@ -34,6 +36,7 @@ class LocalNetwork(msgspec.Struct, frozen=True):
     subnet: str
     gateway: str
     mtu: int
+    transport: NetworkTransport = NetworkTransport.VXLAN
 
 
 def bridge_name(vni: int) -> str:
