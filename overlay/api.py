@@ -42,7 +42,7 @@ from pyswarm.overlay.order import UpdateOrder
 from pyswarm.overlay.repairs import Repairs
 from pyswarm.overlay.shaping.plan import BandwidthLimits
 from pyswarm.overlay.shaping.service import ShapingService
-from pyswarm.overlay.transport.base import Transport
+from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.transport.vxlan import Vxlan
 from pyswarm.overlay.types.network import (
     EGRESS_DEVICE,
@@ -107,7 +107,7 @@ class Overlay:
         on_failure: Callable[[str, BaseException], None] | None = None,
     ) -> None:
         self._node_id = node_id
-        self._transport: Transport = Vxlan(data_path_port, mtu)
+        self._transports = Transports(Vxlan(data_path_port, mtu))
         self._dns_addr = dns_addr
         self._clock = clock
         self._resync_s = resync_s
@@ -122,8 +122,8 @@ class Overlay:
         self.forwarding = Forwarding(
             clock=clock,
             thread=self._thread,
-            reconciler=Reconciler(node_id, underlay_addr, self._transport),
-            mesh=MeshService(MeshReconciler(node_id, underlay_addr, self._transport), self._thread.run),
+            reconciler=Reconciler(node_id, underlay_addr, self._current_transports),
+            mesh=MeshService(MeshReconciler(node_id, underlay_addr, self._current_transports), self._thread.run),
             desired=self._desired,
             order=order,
             applied_state=self._applied_state,
@@ -167,7 +167,7 @@ class Overlay:
         self._paths = PathCheck(
             node_id=node_id,
             underlay_addr=underlay_addr,
-            transport=self._transport,
+            transports=self._current_transports,
             metrics=self._metrics,
             state=lambda: self._desired.state,
             attached=lambda: self.forwarding.attached,
@@ -303,7 +303,10 @@ class Overlay:
         """Returns who has which address on the network that ``ref`` means. Raises NotFound."""
         device = await self.forwarding.underlay_device()
         here = {network.network_id for network in self.forwarding.attached}
-        return network_map(self._desired.state, ref, device, self._transport.port, here)
+        return network_map(self._desired.state, ref, device, self._transports.clear.port, here)
+
+    def _current_transports(self) -> Transports:
+        return self._transports
 
     async def _resync(self) -> None:
         """Has everything compared regularly, as a report of the kernel can be lost."""

@@ -9,16 +9,22 @@ from pyswarm.overlay.linux.networks import Kernel
 from pyswarm.overlay.mesh.enginetable import let_pass
 from pyswarm.overlay.mesh.reconcile import MeshReconciler
 from pyswarm.overlay.shaping.service import bring_all
+from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.transport.vxlan import Vxlan
 from pyswarm.overlay.types.network import EGRESS_DEVICE, RESOLVER_ADDR, DeleteLink, is_overlay_bridge
+
+
+def _any_transports() -> Transports:
+    """Devices are removed by their names and marks, whichever transport made them."""
+    return Transports(Vxlan())
 
 
 async def remove_leftover_devices() -> list[str]:
     """Removes every VXLAN device of ours on a host that is in no swarm, and returns their names. One that stays
     would hold the port that a new overlay needs. The resolver's address and the mesh's rules go too."""
     await asyncio.to_thread(remove_local_addr, RESOLVER_ADDR)
-    await asyncio.to_thread(MeshReconciler("", "", Vxlan()).remove)
-    return await asyncio.to_thread(lambda: Reconciler("", "", Vxlan()).prune((), ()))
+    await asyncio.to_thread(MeshReconciler("", "", _any_transports).remove)
+    return await asyncio.to_thread(lambda: Reconciler("", "", _any_transports).prune((), ()))
 
 
 async def remove_leftover_bridges() -> None:

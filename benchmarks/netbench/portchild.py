@@ -15,6 +15,7 @@ from netbench.generated import behind_one_port
 from pyswarm.common.runtime.log import configure_logging
 from pyswarm.overlay.etcd.model import OverlayState
 from pyswarm.overlay.mesh.reconcile import MeshReconciler
+from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.transport.vxlan import Vxlan
 
 
@@ -26,7 +27,7 @@ def used_s() -> float:
 
 def main(node_id: str, addr: str, count: int, rounds: int) -> None:
     """Measures and prints the result."""
-    reconciler = MeshReconciler(node_id, addr, Vxlan())
+    reconciler = MeshReconciler(node_id, addr, lambda: Transports(Vxlan()))
 
     def cost_of_pass(state: OverlayState, *, compare: bool) -> float:
         before = used_s()

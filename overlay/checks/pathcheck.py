@@ -11,7 +11,7 @@ from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState
 from pyswarm.overlay.linux.arp import ask
 from pyswarm.overlay.metrics import OverlayMetrics
-from pyswarm.overlay.transport.base import Transport
+from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.types.network import ArpRequest, LocalNetwork
 
 log = get_logger("overlay")
@@ -33,7 +33,7 @@ class PathCheck:
         *,
         node_id: str,
         underlay_addr: str,
-        transport: Transport,
+        transports: Callable[[], Transports],
         metrics: OverlayMetrics,
         state: Callable[[], OverlayState | None],
         attached: Callable[[], Iterable[LocalNetwork]],
@@ -41,7 +41,7 @@ class PathCheck:
     ) -> None:
         self._node_id = node_id
         self._underlay_addr = underlay_addr
-        self._transport = transport
+        self._transports = transports
         self._metrics = metrics
         self._state = state
         self._attached = attached
@@ -89,7 +89,7 @@ class PathCheck:
         networks, chance = tuple(networks), random.Random()  # noqa: S311 - which are asked is no secret
 
         def choose() -> list[ContainerPath]:
-            found = paths(state, networks, self._node_id, self._underlay_addr, hosts, self._transport)
+            found = paths(state, networks, self._node_id, self._underlay_addr, hosts, self._transports())
             return sample((path for path in found if own or path.endpoint.service_id), limit, chance)
 
         chosen = await asyncio.to_thread(choose)

@@ -13,7 +13,7 @@ import msgspec
 from pyswarm.common.types import UnreachableContainer
 from pyswarm.overlay.etcd.model import EndpointEntry, OverlayState, endpoint_name
 from pyswarm.overlay.forwarding.plan import remote_entries
-from pyswarm.overlay.transport.base import Transport
+from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.types.addresses import normal_addr, normal_mac
 from pyswarm.overlay.types.network import ArpRequest, LocalNetwork
 
@@ -32,20 +32,21 @@ def paths(
     node_id: str,
     underlay_addr: str,
     hosts: Collection[str],
-    transport: Transport,
+    transports: Transports,
 ) -> list[ContainerPath]:
     """Returns all paths from this host to ready containers on ``hosts`` (node ids). A network without a container
     of this host has none: nobody here needs them, and the other side would not know where to send the answer."""
     by_network: dict[str, list[EndpointEntry]] = {}
     for endpoint in state.endpoints.values():
         by_network.setdefault(endpoint.network_id, []).append(endpoint)
-    peers = transport.peers(state.nodes.values(), node_id, underlay_addr)
     found: list[ContainerPath] = []
     for network in networks:
         endpoints = by_network.get(network.network_id, [])
         askers = sorted(mac for e in endpoints if e.node_id == node_id and e.ready and (mac := normal_mac(e.mac)))
         if network.network_id not in state.networks or not askers:
             continue
+        transport = transports.of(network)
+        peers = transport.peers(state.nodes.values(), node_id, underlay_addr)
         entries = remote_entries(endpoints, network, node_id, peers)
         for endpoint in endpoints:
             addr, mac = normal_addr(endpoint.addr), normal_mac(endpoint.mac)

@@ -21,8 +21,10 @@ from socket import inet_aton
 
 import msgspec
 
+from pyswarm.common.types import NetworkTransport
 from pyswarm.overlay.etcd.model import EndpointEntry, OverlayState
 from pyswarm.overlay.transport.base import Transport
+from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.types.addresses import is_ipv4, normal_mac
 from pyswarm.overlay.types.network import (
     ALIAS_PREFIX,
@@ -98,30 +100,34 @@ def desired_networks(
     attached: Iterable[LocalNetwork],
     node_id: str,
     underlay: Underlay,
-    transport: Transport,
+    transports: Transports,
 ) -> list[DesiredNetwork]:
     """Returns the desired state of each attached network. Without a cluster state, the entries are None."""
     networks = sorted(attached, key=lambda n: n.vni)
     by_network: dict[str, list[EndpointEntry]] = {n.network_id: [] for n in networks}
-    peers: dict[str, str] = {}
-    if state is not None:
-        peers = transport.peers(state.nodes.values(), node_id, underlay.addr)
-        for endpoint in state.endpoints.values():
-            if (group := by_network.get(endpoint.network_id)) is not None:
-                group.append(endpoint)
-    return [
-        DesiredNetwork(
-            network=n,
-            vxlan=transport.params(n.vni, underlay),
-            # The kernel clamps silently; asking for more than fits would never compare equal again.
-            mtu=min(n.mtu, transport.mtu(underlay)),
-            entries=remote_entries(by_network[n.network_id], n, node_id, peers)
-            if state is not None and n.network_id in state.networks
-            else None,
-            here=_macs_on(node_id, by_network[n.network_id]),
+    for endpoint in state.endpoints.values() if state is not None else ():
+        if (group := by_network.get(endpoint.network_id)) is not None:
+            group.append(endpoint)
+    peers: dict[NetworkTransport, dict[str, str]] = {}
+    desired = []
+    for network in networks:
+        transport, endpoints = transports.of(network), by_network[network.network_id]
+        entries = None
+        if state is not None and network.network_id in state.networks:
+            if network.transport not in peers:
+                peers[network.transport] = transport.peers(state.nodes.values(), node_id, underlay.addr)
+            entries = remote_entries(endpoints, network, node_id, peers[network.transport])
+        desired.append(
+            DesiredNetwork(
+                network=network,
+                vxlan=transport.params(network.vni, underlay),
+                # The kernel clamps silently; asking for more than fits would never compare equal again.
+                mtu=min(network.mtu, transport.mtu(underlay)),
+                entries=entries,
+                here=_macs_on(node_id, endpoints),
+            )
         )
-        for n in networks
-    ]
+    return desired
 
 
 def _macs_on(node_id: str, endpoints: Iterable[EndpointEntry]) -> frozenset[str]:

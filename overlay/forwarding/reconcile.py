@@ -5,7 +5,7 @@ It remembers what the last pass applied. That tells repairs from changes of the 
 follow such changes without reading the kernel."""
 
 import socket
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 import msgspec
 
@@ -24,6 +24,7 @@ from pyswarm.overlay.forwarding.plan import (
 from pyswarm.overlay.linux.linkchanges import netlink
 from pyswarm.overlay.linux.networks import Devices, Kernel
 from pyswarm.overlay.transport.base import Transport
+from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.types.findings import network_findings
 from pyswarm.overlay.types.network import ALIAS_PREFIX, DesiredNetwork, Entries, LocalNetwork, NetworkOp, Underlay
 
@@ -44,10 +45,10 @@ class NetworkOutcome(msgspec.Struct):
 class Reconciler:
     """Compares and repairs. Not thread-safe: one thread at a time."""
 
-    def __init__(self, node_id: str, underlay_addr: str, transport: Transport) -> None:
+    def __init__(self, node_id: str, underlay_addr: str, transports: Callable[[], Transports]) -> None:
         self._node_id = node_id
         self._underlay_addr = underlay_addr
-        self._transport = transport
+        self._transports = transports
         self._applied: dict[str, DesiredNetwork] = {}
         self._indexes: dict[str, tuple[int, int]] = {}  # network id -> (port, bridge)
         self._bridges: frozenset[int] = frozenset()
@@ -83,10 +84,10 @@ class Reconciler:
         kernel is needed."""
         if self._underlay is None:
             return None
-        found = []
-        for want in desired_networks(state, networks, self._node_id, self._underlay, self._transport):
+        found, transports = [], self._transports()
+        for want in desired_networks(state, networks, self._node_id, self._underlay, transports):
             before = self._applied.get(want.network.network_id)
-            ops = plan_changes(before, want, self._transport) if before is not None else None
+            ops = plan_changes(before, want, transports.of(want.network)) if before is not None else None
             if ops is None:
                 return None
             found.append((want, ops))
@@ -98,19 +99,20 @@ class Reconciler:
         networks = list(networks)
         if not networks:
             return outcome
+        transports = self._transports()
         try:
             with netlink(Kernel) as kernel:
                 underlay = self._underlay = kernel.underlay(self._underlay_addr)
                 devices = kernel.devices()
                 self._bridges = frozenset(b.index for b in devices.bridges.values())
-                for want in desired_networks(state, networks, self._node_id, underlay, self._transport):
+                for want in desired_networks(state, networks, self._node_id, underlay, transports):
                     network_id = want.network.network_id
                     if state is not None and want.entries is None:
                         outcome.unknown.append(want.network.name)
                     if want.mtu < want.network.mtu:
                         outcome.clamped.append(want.network.name)
                     try:
-                        self._network(kernel, devices, want, outcome)
+                        self._network(kernel, devices, want, transports.of(want.network), outcome)
                     except OverlayError as exc:
                         self._applied.pop(network_id, None)
                         outcome.failures[network_id] = exc
@@ -122,10 +124,12 @@ class Reconciler:
             outcome.failures = {n.network_id: exc for n in networks}
         return outcome
 
-    def _network(self, kernel: Kernel, devices: Devices, want: DesiredNetwork, outcome: NetworkOutcome) -> None:
+    def _network(
+        self, kernel: Kernel, devices: Devices, want: DesiredNetwork, transport: Transport, outcome: NetworkOutcome
+    ) -> None:
         network_id = want.network.network_id
         have = kernel.network(want.network.vni, devices)
-        ops = plan_network(want, have, self._transport)
+        ops = plan_network(want, have, transport)
         port_index = have.vxlan.index if have.vxlan is not None else 0
         bridge_index = have.bridge.index if have.bridge is not None else 0
         if ops:

@@ -2,7 +2,7 @@
 thread. It remembers what was applied, to tell repairs from changes of the desired state."""
 
 import contextlib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 import msgspec
 
@@ -26,7 +26,7 @@ from pyswarm.overlay.mesh.plan import (
 )
 from pyswarm.overlay.mesh.stale import searches
 from pyswarm.overlay.mesh.table_reconciler import TableReconciler
-from pyswarm.overlay.transport.base import Transport
+from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.types.findings import MISSING, mesh_findings
 from pyswarm.overlay.types.mesh import Mesh, MeshOp, Publication, SetSetting
 from pyswarm.overlay.types.network import Entries, Underlay
@@ -53,10 +53,10 @@ class SeenHost(msgspec.Struct, frozen=True):
 class MeshReconciler:
     """Compares and repairs. Not thread-safe: one thread at a time."""
 
-    def __init__(self, node_id: str, underlay_addr: str, transport: Transport) -> None:
+    def __init__(self, node_id: str, underlay_addr: str, transports: Callable[[], Transports]) -> None:
         self._node_id = node_id
         self._underlay_addr = underlay_addr
-        self._transport = transport
+        self._transports = transports
         self._applied: Mesh | None = None  # None: not known
         self._seen: SeenHost | None = None  # at the last look
         self._table = TableReconciler(names.NFT_TABLE)
@@ -91,7 +91,7 @@ class MeshReconciler:
         here = MeshHost(
             node_id=self._node_id,
             underlay=seen.underlay,
-            transport=self._transport,
+            transport=self._transports().clear,
             egress_addrs={**known, **egress_addrs},
             egress_subnets=tuple(subnet for subnets in seen.egress.values() for subnet in subnets),
             attached=guarded | seen.attached,
@@ -149,7 +149,7 @@ class MeshReconciler:
         changed = self._guard.keep(want.guard) if closing else 0
         with netlink(MeshNetlink) as kernel:
             have = kernel.read_state()
-            before, after = plan_mesh(want, have, self._transport)
+            before, after = plan_mesh(want, have, self._transports().clear)
             kernel.apply(before)
             changed += self._table.keep(want.table)
             if not closing:

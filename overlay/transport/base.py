@@ -61,6 +61,10 @@ class Transport(Protocol):
         """Returns the other hosts that the node ``node_id`` can send to from ``addr``: node id -> destination."""
         ...
 
+    def describe(self, node_id: str) -> str:
+        """Returns how packets get to that host: ``vxlan``, ``routed``, ``udp``, ``wireguard`` or ``relayed``."""
+        ...
+
     def params(self, vni: int, underlay: Underlay) -> VxlanParams:
         """Returns the fixed settings of the tunnel device with this VNI."""
         ...

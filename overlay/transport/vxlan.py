@@ -75,6 +75,10 @@ class Vxlan(msgspec.Struct, frozen=True):
             if node.node_id != node_id and (host := normal_host(node.underlay_addr, addr)) is not None
         }
 
+    def describe(self, node_id: str) -> str:
+        """Returns the same for every host."""
+        return "vxlan"
+
     def params(self, vni: int, underlay: Underlay) -> VxlanParams:
         """Returns settings that bind the device to the data path."""
         return VxlanParams(vni, underlay.addr, self.port, underlay.index)

@@ -7,6 +7,7 @@ from prometheus_client import CollectorRegistry
 from pyswarm.overlay.checks.pathcheck import PathCheck
 from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, NodeEntry, OverlayState
 from pyswarm.overlay.metrics import OverlayMetrics
+from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.transport.vxlan import Vxlan
 from pyswarm.overlay.types.network import ArpRequest, LocalNetwork
 
@@ -43,7 +44,7 @@ async def test_regular_probes_ask_tasks_and_checks_ask_all_containers() -> None:
     check = PathCheck(
         node_id="n1",
         underlay_addr="192.0.2.1",
-        transport=Vxlan(),
+        transports=lambda: Transports(Vxlan()),
         metrics=OverlayMetrics(metrics),
         state=lambda: known,
         attached=lambda: NETS,

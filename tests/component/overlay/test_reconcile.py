@@ -10,6 +10,7 @@ from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, NodeEntry, O
 from pyswarm.overlay.forwarding import reconcile
 from pyswarm.overlay.forwarding.reconcile import Reconciler
 from pyswarm.overlay.linux.networks import Devices
+from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.transport.vxlan import Vxlan
 from pyswarm.overlay.types.network import KernelNetwork, LocalNetwork, NetworkOp, Underlay
 
@@ -73,7 +74,7 @@ def state(tasks: int) -> OverlayState:
 
 
 def test_the_kernel_is_looked_at_when_it_refuses_an_entry(kernel: Kernel) -> None:
-    reconciler = Reconciler("h1", "192.0.2.1", Vxlan())
+    reconciler = Reconciler("h1", "192.0.2.1", lambda: Transports(Vxlan()))
     assert not reconciler.run(state(1), [NETWORK]).failures
     looks = kernel.looks
     assert reconciler.follow(state(2), [NETWORK]).operations

@@ -9,6 +9,7 @@ from pyswarm.manager.control.actions.network_check import MAX_NAMED, with_paths
 from pyswarm.overlay.checks.paths import paths, sample, unanswered
 from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, NodeEntry, OverlayState
 from pyswarm.overlay.linux.arp import read_reply, request
+from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.transport.vxlan import Vxlan
 from pyswarm.overlay.types.network import ArpRequest, LocalNetwork
 
@@ -36,7 +37,7 @@ def state(*endpoints: EndpointEntry) -> OverlayState:
 def test_ready_containers_are_asked_on_networks_that_hosts_share() -> None:
     here, there = endpoint(1, "n1", 2), endpoint(1, "n2", 3)
     known = state(here, there, endpoint(1, "n2", 4, ready=False), endpoint(1, "n3", 5), endpoint(2, "n2", 3))
-    (path,) = paths(known, NETS, "n1", "192.0.2.1", ["n2"], Vxlan())
+    (path,) = paths(known, NETS, "n1", "192.0.2.1", ["n2"], Transports(Vxlan()))
     assert path.endpoint == there, "nobody here is on the second network, and n3 is not reached at all"
     assert path.request == ArpRequest("pswb4097", "pswv4097", here.mac, there.mac, there.addr)
 
@@ -44,7 +45,7 @@ def test_ready_containers_are_asked_on_networks_that_hosts_share() -> None:
 def test_each_network_and_host_is_asked_once_before_any_is_asked_twice() -> None:
     mine = [endpoint(net, "n1", 2) for net in (1, 2)]
     theirs = [endpoint(net, host, last) for net in (1, 2) for last, host in enumerate(OTHERS * 20, 10)]
-    found = paths(state(*mine, *theirs), NETS, "n1", "192.0.2.1", OTHERS, Vxlan())
+    found = paths(state(*mine, *theirs), NETS, "n1", "192.0.2.1", OTHERS, Transports(Vxlan()))
     assert len(found) == 80
     for seed in range(20):
         chosen = sample(found, 4, random.Random(seed))
@@ -56,7 +57,7 @@ def test_each_network_and_host_is_asked_once_before_any_is_asked_twice() -> None
 
 def test_containers_that_ended_meanwhile_are_not_reported() -> None:
     here, gone, moved, silent = (endpoint(1, "n1" if n == 2 else "n2", n) for n in (2, 3, 4, 5))
-    asked = paths(state(here, gone, moved, silent), NETS, "n1", "192.0.2.1", OTHERS, Vxlan())
+    asked = paths(state(here, gone, moved, silent), NETS, "n1", "192.0.2.1", OTHERS, Transports(Vxlan()))
     now = state(here, replace(gone, ready=False), replace(moved, node_id="n3"), silent)
     (missed,) = unanswered(asked, (), now)
     assert missed == UnreachableContainer(

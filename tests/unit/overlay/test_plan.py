@@ -21,6 +21,7 @@ from pyswarm.overlay.forwarding.plan import (
     repairs_among,
     stray_devices,
 )
+from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.transport.vxlan import Vxlan
 from pyswarm.overlay.types.network import (
     NF_TABLES,
@@ -81,7 +82,7 @@ def state(
 def desired(
     what: OverlayState | None, network: LocalNetwork = NET, underlay: Underlay = UNDERLAY
 ) -> DesiredNetwork:
-    return desired_networks(what, [network], "n1", underlay, Vxlan())[0]
+    return desired_networks(what, [network], "n1", underlay, Transports(Vxlan()))[0]
 
 
 # --- a model of the kernel ---
@@ -448,7 +449,7 @@ def test_a_swarm_with_more_tasks_than_are_cached_does_not_pay_much_for_it() -> N
         ]
         now = state(*tasks, networks=(large,))
         began_s = time.thread_time()
-        (network,) = desired_networks(now, [large], "n1", UNDERLAY, Vxlan())
+        (network,) = desired_networks(now, [large], "n1", UNDERLAY, Transports(Vxlan()))
         assert network.entries is not None
         assert len(network.entries.neighbours) == len(tasks)
         return time.thread_time() - began_s

@@ -1,0 +1,28 @@
+"""Chooses the transport of each network. Pure."""
+
+import msgspec
+
+from pyswarm.common.types import NetworkTransport
+from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.transport.base import Transport
+from pyswarm.overlay.types.network import LocalNetwork
+
+
+class Transports(msgspec.Struct, frozen=True):
+    """The transports of this host. When probes find another path to a host, the whole is replaced, so a pass that
+    reads it once works with one consistent view.
+
+    ``clear`` carries the routing mesh and the networks that ask for nothing else. ``encrypted`` is None on a host
+    that cannot encrypt.
+    """
+
+    clear: Transport
+    encrypted: Transport | None = None
+
+    def of(self, network: LocalNetwork) -> Transport:
+        """Returns the transport of a network. Raises OverlayError rather than send an encrypted one in clear."""
+        if network.transport is not NetworkTransport.ENCRYPTED:
+            return self.clear
+        if self.encrypted is None:
+            raise OverlayError(f"network {network.name} is encrypted, and this host has no WireGuard tunnel")
+        return self.encrypted
