@@ -30,6 +30,9 @@ usage: lab [--name PREFIX] VERB
   engine HOST             its engine's socket
   cut HOST                cut it off, as if its cable were pulled
   heal HOST               connect it again
+  nat HOST KIND           put it behind a masquerading router, which takes over its address; it gets 192.168.1.2.
+                          KIND is filtering (drops unsolicited packets), open (accepts them itself) or random
+                          (chooses random ports)
   kill HOST daemon|manager|engine|etcd [-SIGNAL]   -KILL by default; waits for the end after KILL and TERM
   start HOST daemon|engine                         and wait until it answers
   off HOST...             cut their power at one moment; 'up' starts them again, with what was on their disks
@@ -174,6 +177,15 @@ def _heal(lab: Lab, arguments: list[str]) -> int:
     return 0
 
 
+def _nat(lab: Lab, arguments: list[str]) -> int:
+    if len(arguments) != 2:
+        raise LabError("nat HOST filtering|open|random")
+    host = state.find_host(lab, arguments[0])
+    with state.locked(lab):
+        network.put_behind_router(host, arguments[1])
+    return 0
+
+
 def _kill(lab: Lab, arguments: list[str]) -> int:
     what = arguments[1] if len(arguments) > 1 else ""
     if len(arguments) not in (2, 3) or what not in ("daemon", "manager", "engine", "etcd"):
@@ -265,6 +277,7 @@ _VERBS: dict[str, tuple[Callable[[Lab, list[str]], int], bool]] = {
     "engine": (_show(lambda host: host.engine_socket), False),
     "cut": (_cut, True),
     "heal": (_heal, True),
+    "nat": (_nat, True),
     "kill": (_kill, True),
     "start": (_start, True),
     "off": (_off, True),

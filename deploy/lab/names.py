@@ -38,7 +38,17 @@ class LabHost:
 
     @property
     def address(self) -> str:
+        """The host's address on the switch, or that of its router."""
         return f"{self.lab.network}.{self.number}"
+
+    @property
+    def router_netns(self) -> Path:
+        return NETNS_DIR / f"{self.lab.prefix}-r{self.number}"
+
+    @property
+    def router_file(self) -> Path:
+        """Exists if the host is behind a router, and holds the router's kind."""
+        return self.folder / "router"
 
     @property
     def netns(self) -> Path:
@@ -151,7 +161,7 @@ class Lab:
     @property
     def owned(self) -> re.Pattern[str]:
         """Matches the kernel names of this lab, and of no other."""
-        return re.compile(rf"{self.prefix}-(h[0-9]{{1,3}}|sw)")
+        return re.compile(rf"{self.prefix}-([hr][0-9]{{1,3}}|sw)")
 
     def host(self, number: int) -> LabHost:
         return LabHost(self, number)

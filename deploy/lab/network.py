@@ -4,6 +4,7 @@ import json
 import os
 from pathlib import Path
 
+from . import router
 from .names import NETNS_DIR, Lab, LabHost
 from .processes import run
 
@@ -69,24 +70,57 @@ def ensure_host(host: LabHost) -> None:
 
     There is no default route, so nothing outside is reachable, and a pull from a registry fails at once.
     """
-    lab = host.lab
     _ensure_netns(host.netns)
     if not is_mounted(host.uts):
         host.uts.touch()
         run("unshare", f"--uts={host.uts}", "--", "hostname", host.name)
-    # Both ends of a veth are removed together, so it is enough to check the host's end.
-    if "eth0" not in _links(host.kernel_name):
-        run(
-            *f"ip link add eth0 netns {host.kernel_name} mtu 1500 type veth".split(),
-            *f"peer name {host.kernel_name} netns {lab.switch_name} mtu 1500".split(),
-        )
+    if host.router_file.exists():
+        _ensure_router(host)
+    else:
+        _plug_into_switch(host, host.kernel_name, "eth0")
+
+
+def put_behind_router(host: LabHost, kind: str) -> None:
+    """Puts a masquerading router between a host and the switch, or changes the kind of the one that is there."""
+    router.ruleset(kind)  # refuses an unknown kind before anything changes
+    if not host.router_file.exists():
+        remove_link(host)
+    host.router_file.write_text(kind)
+    ensure_host(host)
+
+
+def _ensure_router(host: LabHost) -> None:
+    """The router has the host's port on the switch, and its address."""
+    name = host.router_netns.name
+    _ensure_netns(host.router_netns)
+    enter = ("nsenter", f"--net={host.router_netns}", "--")
+    run(*enter, "nft", "-f", "-", stdin=router.ruleset(host.router_file.read_text()))
+    run(*enter, "sh", "-c", "echo 1 > /proc/sys/net/ipv4/ip_forward")
+    _plug_into_switch(host, name, "wan")
+    _ensure_cable(host.kernel_name, "eth0", name, "lan")
+    _set_up(name, "lan", router.GATEWAY_ADDRESS)
+    _set_up(host.kernel_name, "eth0", router.PRIVATE_ADDRESS)
+    _batch(host.kernel_name, f"route replace {host.lab.network}.0/24 via {router.GATEWAY_ADDRESS}")
+
+
+def _plug_into_switch(host: LabHost, netns: str, device: str) -> None:
+    lab = host.lab
+    _ensure_cable(netns, device, lab.switch_name, host.kernel_name)
     _batch(lab.switch_name, f"link set {host.kernel_name} master {lab.bridge} up")
-    _batch(
-        host.kernel_name,
-        "link set lo up",
-        f"addr replace {host.address}/24 broadcast + dev eth0",
-        "link set eth0 up",
-    )
+    _set_up(netns, device, host.address)
+
+
+def _ensure_cable(netns: str, device: str, other_netns: str, other_device: str) -> None:
+    # Both ends of a veth are removed together, so it is enough to check one.
+    if device not in _links(netns):
+        run(
+            *f"ip link add {device} netns {netns} mtu 1500 type veth".split(),
+            *f"peer name {other_device} netns {other_netns} mtu 1500".split(),
+        )
+
+
+def _set_up(netns: str, device: str, address: str) -> None:
+    _batch(netns, "link set lo up", f"addr replace {address}/24 broadcast + dev {device}", f"link set {device} up")
 
 
 def set_link(host: LabHost, up: bool) -> None:

@@ -67,6 +67,7 @@ def _remove_volatile_state(host: LabHost) -> None:
     for folder in (host.folder, host.run_dir):
         _unmount(folder)
     network.remove_namespace(host.netns)
+    network.remove_namespace(host.router_netns)
     _remove_cgroups(owned)
     for socket in shims:
         socket.unlink(missing_ok=True)
@@ -96,7 +97,7 @@ def _stop(hosts: Sequence[LabHost], program: str, number: signal.Signals, limit_
 
 def _possible_hosts(lab: Lab) -> list[LabHost]:
     """Returns the hosts that have a namespace, whatever is recorded."""
-    numbers = {int(path.name.rpartition("-h")[2]) for path in network.namespaces(lab) if path != lab.switch_netns}
+    numbers = {int(number) for path in network.namespaces(lab) if (number := path.name.partition("-h")[2])}
     return [lab.host(number) for number in sorted(numbers)]
 
 

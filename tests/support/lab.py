@@ -114,6 +114,10 @@ class Lab:
         self.verb("heal", host)
         self._cut.discard(host)
 
+    def nat(self, host: str, kind: str = "filtering") -> None:
+        """Puts a host behind a masquerading router. ``ip`` is the router's address from then on."""
+        self.verb("nat", host, kind)
+
     def off(self, *hosts: str) -> None:
         """Cuts the power of hosts at one moment. ``up`` starts them again with what was on their disks."""
         self.verb("off", *hosts)
