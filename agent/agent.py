@@ -329,6 +329,11 @@ class Agent:
         """Gives up this node's tasks, as it was removed from the cluster."""
         self._session.removed(reason)
 
+    @property
+    def nat_warning(self) -> str:
+        """Why other nodes cannot reach this node's containers; otherwise empty."""
+        return self._session.nat_warning
+
     def move(self, underlay_addr: str, data_path_addr: str = "") -> None:
         """Takes another address for this host, and tells the leader at once."""
         self._host.move(data_path_addr or underlay_addr)

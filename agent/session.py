@@ -35,6 +35,7 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import Config, Network, NodeDescription, Secret, Task
+from pyswarm.overlay.api import OverlayError, own_addrs
 from pyswarm.proto.errors import SessionInvalid, error_from_rpc
 from pyswarm.proto.v1 import dispatcher_pb2 as pb
 from pyswarm.proto.v1 import dispatcher_pb2_grpc
@@ -120,6 +121,8 @@ class LeaderSession:
         #: The leader's stub and the session's id, while there is a session.
         self._open: tuple[Any, str] | None = None
         self._error = self._removal = self._leader = ""
+        #: Why other nodes cannot reach this node's containers, according to the leader.
+        self.nat_warning = ""
         self._new_description = asyncio.Event()
         #: Set to reopen the session, as something that it began with is out of date.
         self._outdated = asyncio.Event()
@@ -274,6 +277,7 @@ class LeaderSession:
                         underlay_addr=self._underlay_addr,
                         data_path_addr=self._data_path_addr,
                         etcd_version=etcd_version,
+                        local_addrs=_local_addrs(),
                     )
                 )
                 messages = aiter(call)
@@ -310,6 +314,9 @@ class LeaderSession:
         addrs = tuple(peer.addr for peer in message.managers)
         if addrs:
             self._managers = addrs
+        if message.nat_warning not in ("", self.nat_warning):
+            log.warning("other nodes cannot reach this one", reason=message.nat_warning)
+        self.nat_warning = message.nat_warning
         self._on_session(message)
 
     # --- the parts of a session; none of them returns ---
@@ -437,3 +444,12 @@ def decoded(change: pb.AssignmentChange) -> Assignment | None:
         return None
     log.warning("unknown kind of assignment", kind=change.kind, id=change.id)
     return None
+
+
+def _local_addrs() -> list[str]:
+    """Without them the session works all the same, and the leader assumes that there is no NAT."""
+    try:
+        return sorted(own_addrs())
+    except OverlayError as exc:
+        log.warning("cannot list this host's addresses", reason=str(exc))
+        return []

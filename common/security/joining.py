@@ -45,6 +45,8 @@ class CertificateRequest(msgspec.Struct, frozen=True, kw_only=True):
     reads: int = 1
     #: Empty if the packets of containers use ``addr``.
     data_path_addr: str = ""
+    #: All addresses of the host. A request from another one has passed NAT.
+    local_addrs: tuple[str, ...] = ()
 
     def __repr__(self) -> str:
         return f"CertificateRequest(hostname={self.hostname!r}, addr={self.addr!r})"

@@ -156,6 +156,7 @@ class NodeService:
             current.role_error,
             current.lost_managers,
             current.etcd_trouble,
+            current.nat_warning,
         )
         state = "pending" if self._pending else "inactive"
         if membership is None and self._lock.is_closed:

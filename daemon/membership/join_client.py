@@ -17,6 +17,7 @@ from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.daemon.addresses import DEFAULT_PORT
 from pyswarm.daemon.membership.join_port import JoinPort, cluster_in, join_endpoint, trusted_roots
 from pyswarm.manager.state.entry import SCHEMA
+from pyswarm.overlay.api import own_addrs
 
 
 @dataclass(frozen=True)
@@ -65,6 +66,7 @@ async def join_cluster(
         availability=availability,
         reads=SCHEMA,
         data_path_addr=data_path_addr,
+        local_addrs=tuple(sorted(own_addrs())),
     )
     path, feature = (DATA_PATH_CERTIFICATE_PATH, "--data-path-addr") if data_path_addr else (CERTIFICATE_PATH, "")
     failure: PyswarmError | None = None

@@ -128,6 +128,11 @@ class RunningMembership:
         """Why this node cannot record its tasks; otherwise empty."""
         return self._member.agent.disk_error if self._member is not None else ""
 
+    @property
+    def nat_warning(self) -> str:
+        """Why other nodes cannot reach this node's containers; otherwise empty."""
+        return self._member.agent.nat_warning if self._member is not None else ""
+
     def set_role_error(self, reason: str) -> None:
         """Reports the reason to those who ask this node, and to the managers."""
         self._role_error = reason

@@ -16,6 +16,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from pyswarm.common.errors import NodeRemoved, PermissionDenied, PyswarmError
 from pyswarm.common.ids import new_id
+from pyswarm.common.nat import translated_addr, unencrypted_warning, with_public_addr
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.origin import Origin
@@ -43,7 +44,12 @@ from pyswarm.manager.dispatcher.session import AgentSession, Feed
 from pyswarm.manager.dispatcher.silence import SilenceWatch
 from pyswarm.manager.dispatcher.statuses import StatusReport, StatusWriter
 from pyswarm.manager.dispatcher.takeover import HostProbe, TakeoverWatch, host_answers
-from pyswarm.manager.dispatcher.underlay import check_data_path_free, check_free, check_underlay_addr
+from pyswarm.manager.dispatcher.underlay import (
+    check_data_path_free,
+    check_free,
+    check_underlay_addr,
+    in_same_address_space,
+)
 from pyswarm.manager.dispatcher.wire import decode_description, in_parts, observed
 from pyswarm.manager.dispatcher.withdrawals import Withdrawals
 from pyswarm.manager.leading.leadership import RaftLeadership, not_leader
@@ -155,10 +161,10 @@ class Dispatcher:
     # What agents call
 
     async def session(
-        self, caller: PeerIdentity, description: bytes, underlay_addr: str, data_path_addr: str, peer_host: str
+        self, caller: PeerIdentity, request: pb.SessionRequest, peer_host: str
     ) -> AsyncGenerator[pb.SessionMessage, None]:
         """Registers the node and tells it, now and after every change, where the managers and etcd are."""
-        session = await self._register(caller, description, underlay_addr, data_path_addr, peer_host)
+        session = await self._register(caller, request, peer_host)
         sent: pb.SessionMessage | None = None
         try:
             while not session.ended:
@@ -175,12 +181,11 @@ class Dispatcher:
         if session.error is not None:
             raise session.error
 
-    async def _register(
-        self, caller: PeerIdentity, description: bytes, underlay_addr: str, data_path_addr: str, peer_host: str
-    ) -> AgentSession:
+    async def _register(self, caller: PeerIdentity, request: pb.SessionRequest, peer_host: str) -> AgentSession:
         self._require_active()
-        node_id = caller.node_id
-        whole = decode_description(description)
+        node_id, underlay_addr, data_path_addr = caller.node_id, request.underlay_addr, request.data_path_addr
+        public = translated_addr(peer_host, request.local_addrs)
+        whole = with_public_addr(decode_description(request.description), public)
         given = self._storable(whole)
         if underlay_addr:
             check_underlay_addr(underlay_addr)
@@ -194,10 +199,11 @@ class Dispatcher:
             node = tx.view.nodes.get(node_id)
             if node is None:
                 raise PermissionDenied(f"node {node_id} is not a member of this swarm")
+            others = in_same_address_space(tx.view, public)
             if underlay_addr:
-                check_free(tx.view.nodes.values(), node, underlay_addr, peer_host)
+                check_free(others, node, underlay_addr, peer_host)
             if data_path_addr not in ("", node.data_path_addr):
-                check_data_path_free(tx.view.nodes.values(), node_id, data_path_addr)
+                check_data_path_free(others, node_id, data_path_addr)
             addr = underlay_addr or node.status.addr or peer_host
             heard = described(node, given, tx.now, is_locked=caller.is_locked)
             changed = replace(
@@ -214,7 +220,7 @@ class Dispatcher:
         old = self._sessions.get(node_id)
         if old is not None:
             old.end(None)
-        session = self._sessions[node_id] = AgentSession(node_id, is_locked=caller.is_locked)
+        session = self._sessions[node_id] = AgentSession(node_id, is_locked=caller.is_locked, public_addr=public)
         session.withheld = whole if whole != given else None
         self._withdrawals.opened(node_id)
         self._heard(node_id)
@@ -227,7 +233,7 @@ class Dispatcher:
         self._heard(node_id)
         self._heartbeats.inc()
         if description:
-            await self._describe(session, decode_description(description))
+            await self._describe(session, with_public_addr(decode_description(description), session.public_addr))
         elif session.withheld is not None and self._store.format >= MANAGED_FORMAT:
             await self._describe(session, session.withheld)
         return self._period_s()
@@ -419,6 +425,7 @@ class Dispatcher:
         managers = sorted(
             (n.id, n.manager_status.addr) for n in view.nodes.managers() if n.manager_status is not None
         )
+        is_cut_off = session.public_addr and not cluster.spec.encrypted
         return pb.SessionMessage(
             session_id=session.id,
             node=msgspec.msgpack.encode(node),
@@ -428,6 +435,7 @@ class Dispatcher:
             etcd_assignment=assignment,
             etcd_refusal=refusal,
             root_ca=roots_for(cluster, node),
+            nat_warning=unencrypted_warning(node.underlay_addr, session.public_addr) if is_cut_off else "",
         )
 
     def _count(self) -> None:

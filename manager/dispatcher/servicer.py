@@ -32,9 +32,7 @@ class DispatcherServicer(dispatcher_pb2_grpc.DispatcherServicer):
             caller = peer_identity(context)
             if request.etcd_version:
                 self._on_etcd(caller.node_id, request.etcd_version)
-            messages = self._dispatcher.session(
-                caller, request.description, request.underlay_addr, request.data_path_addr, _host(context.peer())
-            )
+            messages = self._dispatcher.session(caller, request, _host(context.peer()))
             async with aclosing(messages):
                 async for message in messages:
                     yield message

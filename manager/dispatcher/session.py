@@ -33,11 +33,13 @@ class Feed:
 class AgentSession:
     """Lasts from an agent's registration until it registers again, falls silent, or the manager stops leading."""
 
-    def __init__(self, node_id: str, *, is_locked: bool = False) -> None:
+    def __init__(self, node_id: str, *, is_locked: bool = False, public_addr: str = "") -> None:
         self.id = new_id()
         self.node_id = node_id
         #: Whether the manager on the node is locked.
         self.is_locked = is_locked
+        #: The address of the node's router, if it is behind NAT.
+        self.public_addr = public_addr
         #: The node's description, while the store cannot take all of it.
         self.withheld: NodeDescription | None = None
         #: Set when the session message may differ from the last one sent, and at the end.

@@ -4,9 +4,11 @@ from collections.abc import Iterable
 from ipaddress import AddressValueError, IPv4Address
 
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
+from pyswarm.common.nat import public_addr
 from pyswarm.common.node_formats import read_by
 from pyswarm.common.text import one_line
 from pyswarm.common.types import Node, NodeState
+from pyswarm.manager.state import View
 
 #: Hosts that read an older format know one address of each node. They would not answer a host that connects to a
 #: published port from its other one.
@@ -27,6 +29,16 @@ def check_underlay_addr(addr: str, kind: str = "underlay") -> None:
         raise InvalidArgument(f"invalid {kind} address {addr}: it is not the address of one host")
 
 
+def in_same_address_space(view: View, public: str) -> list[Node]:
+    """Returns the nodes whose addresses a host must not have. ``public`` is its router's, if it is behind NAT.
+
+    An encrypted swarm tells hosts apart by their keys, so those behind NAT may have any address.
+    """
+    if view.cluster is None or not view.cluster.spec.encrypted:
+        return list(view.nodes.values())
+    return [] if public else [node for node in view.nodes.values() if not public_addr(node.description)]
+
+
 def check_free(nodes: Iterable[Node], node: Node, addr: str, peer_host: str) -> None:
     """Raises FailedPrecondition when ``addr`` is another node's, whose traffic would go astray.
 
@@ -41,7 +53,7 @@ def check_free(nodes: Iterable[Node], node: Node, addr: str, peer_host: str) -> 
             continue
         raise FailedPrecondition(
             f"the underlay address {addr} is that of node {other.id} ({other.description.hostname}); "
-            "every node needs one of its own"
+            "every node needs one of its own, except behind NAT in an encrypted swarm"
         )
 
 

@@ -17,6 +17,7 @@ from pyswarm.common.errors import (
     Unavailable,
 )
 from pyswarm.common.ids import id_of
+from pyswarm.common.nat import require_reachable, translated_addr
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.join_token import same_token
@@ -56,6 +57,7 @@ from pyswarm.manager.ca.signing import certify, recertify
 from pyswarm.manager.dispatcher.underlay import (
     check_data_path_free,
     check_underlay_addr,
+    in_same_address_space,
     refuse_older_release,
     require_data_path_support,
 )
@@ -231,7 +233,11 @@ class JoinServer:
     async def _admit(
         self, cluster: Cluster, role: NodeRole, wanted: CertificateRequest, client: str
     ) -> CertificateReply:
-        node = new_member(wanted, role)
+        node, public = new_member(wanted, role), translated_addr(client, wanted.local_addrs)
+        if role is NodeRole.MANAGER:
+            await require_reachable(
+                wanted.hostname, wanted.addr, wanted.port, public, encrypted=cluster.spec.encrypted
+            )
         # The request is signed before anything is stored, so that an invalid one leaves no node behind.
         certificate = await certify(
             cluster,
@@ -251,7 +257,8 @@ class JoinServer:
                 refuse_older_release(tx.view.nodes.values(), wanted.reads)
                 if node.data_path_addr:
                     require_data_path_support(tx.view.nodes.values())
-                    check_data_path_free(tx.view.nodes.values(), node.id, node.data_path_addr)
+                    others = in_same_address_space(tx.view, public)
+                    check_data_path_free(others, node.id, node.data_path_addr)
                 tx.create(msgspec.structs.replace(node, mesh_index=free_mesh_index(tx.view)))
 
         caller = Origin(f"whoever has the {role.value} token", client)

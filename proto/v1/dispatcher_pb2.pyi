@@ -8,16 +8,18 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class SessionRequest(_message.Message):
-    __slots__ = ("description", "underlay_addr", "etcd_version", "data_path_addr")
+    __slots__ = ("description", "underlay_addr", "etcd_version", "data_path_addr", "local_addrs")
     DESCRIPTION_FIELD_NUMBER: _ClassVar[int]
     UNDERLAY_ADDR_FIELD_NUMBER: _ClassVar[int]
     ETCD_VERSION_FIELD_NUMBER: _ClassVar[int]
     DATA_PATH_ADDR_FIELD_NUMBER: _ClassVar[int]
+    LOCAL_ADDRS_FIELD_NUMBER: _ClassVar[int]
     description: bytes
     underlay_addr: str
     etcd_version: str
     data_path_addr: str
-    def __init__(self, description: _Optional[bytes] = ..., underlay_addr: _Optional[str] = ..., etcd_version: _Optional[str] = ..., data_path_addr: _Optional[str] = ...) -> None: ...
+    local_addrs: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, description: _Optional[bytes] = ..., underlay_addr: _Optional[str] = ..., etcd_version: _Optional[str] = ..., data_path_addr: _Optional[str] = ..., local_addrs: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Peer(_message.Message):
     __slots__ = ("node_id", "addr")
@@ -28,7 +30,7 @@ class Peer(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., addr: _Optional[str] = ...) -> None: ...
 
 class SessionMessage(_message.Message):
-    __slots__ = ("session_id", "node", "managers", "heartbeat_period_ms", "etcd_endpoints", "etcd_assignment", "root_ca", "etcd_refusal")
+    __slots__ = ("session_id", "node", "managers", "heartbeat_period_ms", "etcd_endpoints", "etcd_assignment", "root_ca", "etcd_refusal", "nat_warning")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     MANAGERS_FIELD_NUMBER: _ClassVar[int]
@@ -37,6 +39,7 @@ class SessionMessage(_message.Message):
     ETCD_ASSIGNMENT_FIELD_NUMBER: _ClassVar[int]
     ROOT_CA_FIELD_NUMBER: _ClassVar[int]
     ETCD_REFUSAL_FIELD_NUMBER: _ClassVar[int]
+    NAT_WARNING_FIELD_NUMBER: _ClassVar[int]
     session_id: str
     node: bytes
     managers: _containers.RepeatedCompositeFieldContainer[Peer]
@@ -45,7 +48,8 @@ class SessionMessage(_message.Message):
     etcd_assignment: bytes
     root_ca: bytes
     etcd_refusal: str
-    def __init__(self, session_id: _Optional[str] = ..., node: _Optional[bytes] = ..., managers: _Optional[_Iterable[_Union[Peer, _Mapping]]] = ..., heartbeat_period_ms: _Optional[int] = ..., etcd_endpoints: _Optional[_Iterable[str]] = ..., etcd_assignment: _Optional[bytes] = ..., root_ca: _Optional[bytes] = ..., etcd_refusal: _Optional[str] = ...) -> None: ...
+    nat_warning: str
+    def __init__(self, session_id: _Optional[str] = ..., node: _Optional[bytes] = ..., managers: _Optional[_Iterable[_Union[Peer, _Mapping]]] = ..., heartbeat_period_ms: _Optional[int] = ..., etcd_endpoints: _Optional[_Iterable[str]] = ..., etcd_assignment: _Optional[bytes] = ..., root_ca: _Optional[bytes] = ..., etcd_refusal: _Optional[str] = ..., nat_warning: _Optional[str] = ...) -> None: ...
 
 class HeartbeatRequest(_message.Message):
     __slots__ = ("session_id", "description")

@@ -17,6 +17,7 @@ import of_isolation
 import of_limits
 import of_log
 import of_managers
+import of_nat
 import of_operations
 import of_orchestrator
 import of_remote
@@ -38,6 +39,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_managers.MUTANTS,
     *of_daemon.MUTANTS,
     *of_data_path.MUTANTS,
+    *of_nat.MUTANTS,
     *of_certificates.MUTANTS,
     *of_orchestrator.MUTANTS,
     *of_updates.MUTANTS,

@@ -25,7 +25,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "data-path-address-shared",
         "no two nodes have one data-path address",
         "manager/membership/joining.py",
-        "                    check_data_path_free(tx.view.nodes.values(), node.id, node.data_path_addr)\n",
+        "                    check_data_path_free(others, node.id, node.data_path_addr)\n",
         "",
         f"{_TESTS}::test_an_address_of_another_node_or_of_no_host_is_refused",
     ),

@@ -42,6 +42,8 @@ class BareAgent:
     def __init__(self, cluster: TestCluster, identity: TLSIdentity, manager: int = 0) -> None:
         self.node_id = identity.node_id
         self.addr = f"192.0.2.{next(_HOSTS)}"
+        #: Empty, as from an earlier release. With others than loopback's, the agent seems to be behind NAT.
+        self.local_addrs: list[str] = []
         self.channel = identity.channel(cluster.managers[manager].addr)
         self.stub: Any = dispatcher_pb2_grpc.DispatcherStub(self.channel)
         self.session_id = ""
@@ -58,7 +60,7 @@ class BareAgent:
 
     async def open(self, hostname: str = "w1") -> pb.SessionMessage:
         description = msgspec.msgpack.encode(NodeDescription(hostname=hostname))
-        request = pb.SessionRequest(description=description, underlay_addr=self.addr)
+        request = pb.SessionRequest(description=description, underlay_addr=self.addr, local_addrs=self.local_addrs)
         self.session = self.stub.Session(request)
         message = await self.message()
         self.session_id = message.session_id

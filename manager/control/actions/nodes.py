@@ -7,6 +7,7 @@ from typing import Protocol
 from msgspec.structs import replace
 
 from pyswarm.common.errors import FailedPrecondition, NotFound, UpdateOutOfSequence
+from pyswarm.common.nat import public_addr, require_reachable
 from pyswarm.common.node_formats import read_by
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import (
@@ -33,6 +34,8 @@ MAX_SLOTS_SHOWN = 5
 REMOVALS_KEPT = 1000
 #: The format in which volumes outlast their node.
 _KEPT_VOLUMES_FORMAT = 3
+#: The default. The probe of a host that will use another port is refused, which also shows that it is reachable.
+_MANAGER_PORT = 2377
 
 
 class Managers(Protocol):
@@ -89,6 +92,7 @@ class NodeActions:
         """
         specs.check_node(spec)
         demoted = await self._prepare_demotion(ref, version, spec)
+        await self._check_promotion(ref, spec)
 
         def build(tx: Transaction) -> Node:
             node = tx.view.nodes.find(ref)
@@ -107,6 +111,16 @@ class NodeActions:
         if demoted and self._managers is not None:
             await self._managers.remove(demoted)
         return self.shown(self._store.view.nodes.get(built.id) or built)
+
+    async def _check_promotion(self, ref: str, spec: NodeSpec) -> None:
+        """Raises FailedPrecondition if ``spec`` promotes a node that the others cannot connect to."""
+        view = self._store.view
+        node = view.nodes.find(ref)
+        if spec.role is NodeRole.MANAGER and node.spec.role is not NodeRole.MANAGER:
+            about, encrypted = node.description, view.cluster is not None and view.cluster.spec.encrypted
+            await require_reachable(
+                about.hostname, node.underlay_addr, _MANAGER_PORT, public_addr(about), encrypted=encrypted
+            )
 
     def _require_reader(self, node: Node) -> None:
         """Raises FailedPrecondition for a node whose release cannot read what managers store. If its agent has not

@@ -1,0 +1,66 @@
+"""Nodes behind NAT: how the leader recognizes them, and what they cannot do.
+
+A node is behind NAT if its connection comes from an address that it does not have. The leader records that public
+address among the node's plugins, which managers of every release store.
+"""
+
+from collections.abc import Collection
+
+from msgspec.structs import replace
+
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.node_formats import PLUGIN_TYPE
+from pyswarm.common.runtime.tcp_probe import TcpProbeResult, tcp_probe
+from pyswarm.common.types import NodeDescription, PluginDescription
+
+_PREFIX = "nat-"
+_PROBE_TIMEOUT_S = 3.0
+
+
+def translated_addr(source: str, local_addrs: Collection[str]) -> str:
+    """Returns the ``source`` of a host's connection if a router has translated it, otherwise an empty string.
+    That can be told only from ``local_addrs`` of the same IP version; earlier releases report none."""
+    comparable = [addr for addr in local_addrs if (":" in addr) == (":" in source)]
+    return source if comparable and source not in comparable else ""
+
+
+def with_public_addr(description: NodeDescription, addr: str) -> NodeDescription:
+    """Returns the description with this public address or with none, whatever the node itself claimed."""
+    plugins = [plugin for plugin in description.engine.plugins if not _is_record(plugin)]
+    if addr:
+        plugins.append(PluginDescription(type=PLUGIN_TYPE, name=_PREFIX + addr))
+    return replace(description, engine=replace(description.engine, plugins=tuple(plugins)))
+
+
+def public_addr(description: NodeDescription) -> str:
+    """Returns the address of the node's router; empty unless the node is behind NAT."""
+    return next((p.name.removeprefix(_PREFIX) for p in description.engine.plugins if _is_record(p)), "")
+
+
+def _is_record(plugin: PluginDescription) -> bool:
+    return plugin.type == PLUGIN_TYPE and plugin.name.startswith(_PREFIX)
+
+
+def unencrypted_warning(addr: str, public: str) -> str:
+    """Returns what a node behind NAT is told in a swarm that is not encrypted."""
+    return (
+        f"this node is behind NAT (it advertises {addr}, and managers see {public}), so containers on other nodes "
+        "cannot reach its containers: run 'pyswarm swarm update --encrypted' on a manager, and use encrypted "
+        "networks"
+    )
+
+
+async def require_reachable(hostname: str, addr: str, port: int, public: str, *, encrypted: bool) -> None:
+    """Raises FailedPrecondition for a host behind NAT that is to become a manager.
+
+    A router that translates only outgoing connections is no obstacle without encryption, so there the host is
+    probed. In an encrypted swarm the private address may be that of several nodes, and an answer proves nothing.
+    """
+    if not public:
+        return
+    if encrypted or await tcp_probe(f"{addr}:{port}", _PROBE_TIMEOUT_S) is TcpProbeResult.UNREACHABLE:
+        raise FailedPrecondition(
+            f"{hostname} cannot be a manager: it is behind NAT (it advertises {addr}, and managers see {public}), "
+            "and every node must be able to connect to a manager. Use it as a worker, or join it from an address "
+            "that the other nodes can reach"
+        )
