@@ -15,12 +15,14 @@ class HostSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Settings that hold in whatever swarm the host is.
 
     ``mtu`` limits the packets of containers on cluster networks; 0: only the interface between hosts does. ``dns``
-    are the name servers for names outside the cluster; empty: the host's own.
+    are the name servers for names outside the cluster; empty: the host's own. ``transport`` is ``auto``, ``vxlan``
+    or ``udp``.
     """
 
     engine_timeout_s: float = ENGINE_TIMEOUT_S
     log_level: str = "info"
     mtu: int = 0
+    transport: str = "auto"
     dns: tuple[str, ...] = ()
     volume_dir: str = ""
     volume_floor_bytes: int | None = None

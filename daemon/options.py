@@ -31,6 +31,7 @@ from pyswarm.manager.allocator.subnets import MAX_MTU, MIN_MTU
 
 CONFIG_FILE = Path("/etc/pyswarm/pyswarmd.toml")
 _LOG_LEVELS = ("debug", "info", "warning", "error")
+_TRANSPORTS = ("auto", "vxlan", "udp")
 _INTERFACE = re.compile(r"[^\s/:\"']{1,15}")
 _MAX_DNS = 3
 
@@ -64,6 +65,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     tlskey: str = ""
     #: For containers on cluster networks; 0: what the interface between hosts allows.
     mtu: int = 0
+    transport: str = "auto"
     #: Empty: the name servers of this host.
     dns: tuple[str, ...] = ()
     advertise_addr: str = ""
@@ -81,6 +83,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
             engine_timeout_s=self.engine_timeout,
             log_level=self.log_level,
             mtu=self.mtu,
+            transport=self.transport,
             dns=self.dns,
             volume_dir=self.volume_dir,
             volume_floor_bytes=self.volume_min_free,
@@ -136,10 +139,13 @@ def _address_or_interface(text: str) -> str:
     return text
 
 
-def _level(text: str) -> str:
-    if text.lower() not in _LOG_LEVELS:
-        raise ValueError(f"must be one of {', '.join(_LOG_LEVELS)}")
-    return text.lower()
+def _one_of(choices: Sequence[str]) -> Callable[[str], str]:
+    def read(text: str) -> str:
+        if text.lower() not in choices:
+            raise ValueError(f"must be one of {', '.join(choices)}")
+        return text.lower()
+
+    return read
 
 
 def _number(low: int, high: int, what: str) -> Callable[[str], int]:
@@ -235,7 +241,7 @@ _OPTIONS = (
     _Option("engine", "URL", _text, "address of the Docker Engine"),
     _Option("engine-timeout", "SECONDS", _seconds,
             "how long the engine may be down before this host's tasks are rescheduled", number=True),
-    _Option("log-level", "LEVEL", _level,
+    _Option("log-level", "LEVEL", _one_of(_LOG_LEVELS),
             f"{', '.join(_LOG_LEVELS[:-1])} or {_LOG_LEVELS[-1]}; on a terminal, the default is warning"),
     _Option("metrics-addr", "HOST:PORT", _endpoint, "address that serves /metrics; empty to disable"),
     _Option("metrics-token-file", "FILE", _text, "file with the bearer token that /metrics requires"),
@@ -249,6 +255,9 @@ _OPTIONS = (
     _Option("mtu", "BYTES", _number(MIN_MTU, MAX_MTU, "a number"),
             "MTU of containers on the swarm's networks; set it if the path between hosts has a smaller MTU than "
             "this host's interface", number=True),
+    _Option("transport", "NAME", _one_of(_TRANSPORTS),
+            "vxlan for the kernel's VXLAN, udp for a slower forwarder in userspace, or auto for udp only if the "
+            "kernel has no VXLAN"),
     _Option("dns", "ADDR", _name_server,
             "DNS server for names outside the swarm, instead of the host's; can be repeated",
             many=True),

@@ -4,6 +4,7 @@ Each part has a loop and a thread for the kernel of its own: forwarding, virtual
 engine's rules.
 """
 
+import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
@@ -16,7 +17,7 @@ from pyswarm.overlay.applied import AppliedState
 from pyswarm.overlay.bridge import bridge_network_options, engine_range
 from pyswarm.overlay.checks.pathcheck import PathCheck
 from pyswarm.overlay.checks.selfcheck import SelfCheck
-from pyswarm.overlay.datapath import overhead_bytes, overlay_mtu, peer_addrs
+from pyswarm.overlay.datapath import overhead_bytes, overlay_mtu, peer_addrs, uses_forwarder
 from pyswarm.overlay.desired import DesiredState
 from pyswarm.overlay.dns.nameservers import name_servers, others_servers
 from pyswarm.overlay.dns.probe import RunningContainer, failed_lookups
@@ -29,7 +30,12 @@ from pyswarm.overlay.forwarding.reconcile import Reconciler
 from pyswarm.overlay.forwarding.service import Forwarding
 from pyswarm.overlay.hostroutes import host_routes
 from pyswarm.overlay.kernelthread import KernelThread
-from pyswarm.overlay.leftovers import give_back_host, remove_leftover_bridges, remove_leftover_devices
+from pyswarm.overlay.leftovers import (
+    give_back_host,
+    remove_devices_of_other_transport,
+    remove_leftover_bridges,
+    remove_leftover_devices,
+)
 from pyswarm.overlay.linux.address import own_addrs, put_local_addr, remove_local_addr
 from pyswarm.overlay.linux.listeners import tcp_listeners
 from pyswarm.overlay.mesh.reconcile import MeshReconciler
@@ -43,6 +49,7 @@ from pyswarm.overlay.repairs import Repairs
 from pyswarm.overlay.shaping.plan import BandwidthLimits
 from pyswarm.overlay.shaping.service import ShapingService
 from pyswarm.overlay.transport.choice import Transports
+from pyswarm.overlay.transport.udp import Udp
 from pyswarm.overlay.transport.vxlan import Vxlan
 from pyswarm.overlay.types.network import (
     EGRESS_DEVICE,
@@ -97,6 +104,7 @@ class Overlay:
         collectors: CollectorRegistry | None = None,
         data_path_port: int = 4789,
         mtu: int = 0,
+        transport: str = "auto",
         resync_s: float = RESYNC_S,
         dns_addr: str = RESOLVER_ADDR,
         dns_port: int = RESOLVER_PORT,
@@ -107,7 +115,8 @@ class Overlay:
         on_failure: Callable[[str, BaseException], None] | None = None,
     ) -> None:
         self._node_id = node_id
-        self._transports = Transports(Vxlan(data_path_port, mtu))
+        self._userspace = uses_forwarder(transport)
+        self._transports = Transports((Udp if self._userspace else Vxlan)(data_path_port, mtu))
         self._dns_addr = dns_addr
         self._clock = clock
         self._resync_s = resync_s
@@ -189,6 +198,7 @@ class Overlay:
 
     async def start(self) -> None:
         """Starts watching, repairing and answering names. A network is touched only once it is attached."""
+        await asyncio.to_thread(remove_devices_of_other_transport, userspace=self._userspace)
         self.forwarding.start()
         self._nft_monitor.start()
         self._engine_rules.start()

@@ -2,8 +2,14 @@
 
 from pyswarm.overlay.linux.linkchanges import netlink
 from pyswarm.overlay.linux.networks import Kernel
+from pyswarm.overlay.linux.vxlan_support import kernel_has
 from pyswarm.overlay.mesh.netlink import MeshNetlink
 from pyswarm.overlay.transport.vxlan import Vxlan
+
+
+def uses_forwarder(transport: str) -> bool:
+    """Whether this host uses the UDP forwarder, given its setting: ``auto``, ``vxlan`` or ``udp``."""
+    return transport == "udp" or (transport == "auto" and not kernel_has("vxlan"))
 
 
 def overlay_mtu(data_path_addr: str, at_most: int = 0) -> int:

@@ -1,7 +1,9 @@
 """Removes what an earlier membership in a swarm left on this host."""
 
 import asyncio
+import contextlib
 
+from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.forwarding.reconcile import Reconciler
 from pyswarm.overlay.linux.address import remove_local_addr
 from pyswarm.overlay.linux.linkchanges import netlink
@@ -11,7 +13,8 @@ from pyswarm.overlay.mesh.reconcile import MeshReconciler
 from pyswarm.overlay.shaping.service import bring_all
 from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.transport.vxlan import Vxlan
-from pyswarm.overlay.types.network import EGRESS_DEVICE, RESOLVER_ADDR, DeleteLink, is_overlay_bridge
+from pyswarm.overlay.types.network import ALIAS_PREFIX, EGRESS_DEVICE, RESOLVER_ADDR, DeleteLink, is_overlay_bridge
+from pyswarm.overlay.types.tap import TapParams
 
 
 def _any_transports() -> Transports:
@@ -25,6 +28,15 @@ async def remove_leftover_devices() -> list[str]:
     await asyncio.to_thread(remove_local_addr, RESOLVER_ADDR)
     await asyncio.to_thread(MeshReconciler("", "", _any_transports).remove)
     return await asyncio.to_thread(lambda: Reconciler("", "", _any_transports).prune((), ()))
+
+
+def remove_devices_of_other_transport(*, userspace: bool) -> None:
+    """Removes our devices in the kernel's VXLAN if this host uses the forwarder, and the reverse. Both kinds need
+    the same UDP port, so a pass that replaces them one by one would fail until the last is gone. Blocking."""
+    # After an error, the passes report its cause and replace the devices on retries.
+    with contextlib.suppress(OverlayError), netlink(Kernel) as kernel:
+        ours = [link for link in kernel.devices().vxlans.values() if link.alias.startswith(ALIAS_PREFIX)]
+        kernel.apply([DeleteLink(link.name) for link in ours if isinstance(link.params, TapParams) != userspace])
 
 
 async def remove_leftover_bridges() -> None:

@@ -17,7 +17,8 @@ _PROCESS = re.compile(r'\("([^"]*)",pid=(\d+)')
 #: Each command is tried in a network namespace of its own, which is gone afterwards. A list of modules would not
 #: tell as much.
 _FEATURES = {
-    "VXLAN": ("ip", "link", "add", "name", "probe", "type", "vxlan", "id", "1", "dstport", "4789"),
+    "VXLAN and no TAP devices": ("sh", "-c", "ip link add name probe type vxlan id 1 dstport 4789 || "
+                                 "ip tuntap add name probe mode tap"),
     "bridges": ("ip", "link", "add", "name", "probe", "type", "bridge"),
     "veth devices": ("ip", "link", "add", "name", "probe", "type", "veth", "peer", "name", "peer"),
     "nftables with NAT": ("nft", "add table ip t; add chain ip t c { type nat hook prerouting priority 0; }"),

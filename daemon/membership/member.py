@@ -63,6 +63,7 @@ class MemberServices:
             collectors=collectors,
             data_path_port=membership.data_path_port,
             mtu=settings.mtu,
+            transport=settings.transport,
             dns_holder_socket=folders.names_socket,
             upstream_dns=settings.dns,
             on_applied=lambda fence, asked: self.agent.applied(fence, asked=asked),

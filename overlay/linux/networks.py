@@ -10,10 +10,12 @@ from collections.abc import Sequence
 import msgspec
 
 from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.forwarder import client as forwarder
 from pyswarm.overlay.linux import rtnetlink
 from pyswarm.overlay.linux.bridge_nf import give_back, spare_overlay_bridges
 from pyswarm.overlay.linux.linkchanges import LinkChanges
-from pyswarm.overlay.linux.links import bridge_links, find_underlay, index_of, loose_ports, vxlan_links
+from pyswarm.overlay.linux.links import bridge_links, find_underlay, index_of, loose_ports
+from pyswarm.overlay.linux.taps import change_link, change_tap_entries, tunnel_links
 from pyswarm.overlay.types.network import (
     BridgeLink,
     ClearBridgeNf,
@@ -36,6 +38,7 @@ from pyswarm.overlay.types.network import (
     bridge_name,
     vxlan_name,
 )
+from pyswarm.overlay.types.tap import TapParams
 
 _LINK_OPS = (DeleteLink, CreateBridge, CreateVxlan, SetLink, SetPortFlags, ClearBridgeNf)
 _SELF_STATE = rtnetlink.NUD_PERMANENT | rtnetlink.NUD_NOARP
@@ -63,7 +66,7 @@ class Kernel:
 
     def devices(self) -> Devices:
         """Returns all bridges and VXLAN devices, and containers' interfaces that should be on a bridge."""
-        return Devices(bridge_links(self._route), vxlan_links(self._route), loose_ports(self._route))
+        return Devices(bridge_links(self._route), tunnel_links(self._route), loose_ports(self._route))
 
     def spare_overlay_bridges(self, devices: Devices) -> bool:
         """See `bridge_nf`."""
@@ -88,12 +91,16 @@ class Kernel:
                 # duplicates that the kernel adds, and does not use without VLAN filtering.
                 elif not state & rtnetlink.NUD_PERMANENT and rtnetlink.NDA_VLAN not in attrs:
                     fdb_master[mac] = bool(state & rtnetlink.NUD_NOARP)
+            if isinstance(vxlan.params, TapParams):
+                fdb_self = forwarder.fdb(vxlan.index)
         neighbours = self.neighbours(bridge.index) if bridge is not None else {}
         return KernelNetwork(bridge, vxlan, fdb_self, fdb_master, neighbours, devices.loose)
 
     def destinations(self, index: int) -> dict[str, str]:
         """Returns the destination for each MAC on a VXLAN device that is no bridge port, as in
         ``KernelNetwork``."""
+        if index in forwarder.devices():
+            return forwarder.fdb(index)
         found: dict[str, str] = {}
         for state, _, attrs in self._route.fdb(index):
             mac = rtnetlink.mac_text(attrs.get(rtnetlink.NDA_LLADDR, b""))
@@ -119,7 +126,7 @@ class Kernel:
         entries: list[EntryOp] = []
         for op in ops:
             if isinstance(op, _LINK_OPS):
-                self._changes.apply(op)
+                change_link(self._changes, op)
             else:
                 entries.append(op)
         if entries:
@@ -127,7 +134,7 @@ class Kernel:
 
     def _apply_entries(self, ops: Sequence[EntryOp]) -> None:
         indexes = {name: index_of(name) for name in {op.device for op in ops}}
-        present = [(op, index) for op in ops if (index := indexes[op.device]) is not None]
+        present = change_tap_entries([(op, index) for op in ops if (index := indexes[op.device]) is not None])
         missing = next((op for op in ops if indexes[op.device] is None and not _removes(op)), None)
         refused = self._route.send([_message(op, index) for op, index in present])
         failures = [(op, code) for at, code in refused if not _tolerable(op := present[at][0], code)]

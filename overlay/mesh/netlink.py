@@ -6,9 +6,10 @@ from collections.abc import Iterable, Sequence
 
 from pyswarm.overlay.linux import rtnetlink
 from pyswarm.overlay.linux.linkchanges import LinkChanges
-from pyswarm.overlay.linux.links import find_underlay, index_of, vxlan_links
+from pyswarm.overlay.linux.links import find_underlay, index_of
 from pyswarm.overlay.linux.networks import Kernel
 from pyswarm.overlay.linux.settings import read_setting, write_setting
+from pyswarm.overlay.linux.taps import change_link, tunnel_links
 from pyswarm.overlay.mesh.names import DEVICE, EGRESS_BRIDGES, FORWARDING
 from pyswarm.overlay.mesh.routing import change_routing, our_routes, our_rules
 from pyswarm.overlay.types.mesh import (
@@ -66,12 +67,12 @@ class MeshNetlink:
 
     def attached(self) -> frozenset[int]:
         """Returns the VNIs of the cluster's networks that have a device here."""
-        links = vxlan_links(self._route).values()
+        links = tunnel_links(self._route).values()
         return frozenset(link.params.vni for link in links if is_vxlan_device(link.name))
 
     def read_state(self) -> KernelMesh:
         """Returns everything of the mesh, and the settings of the devices that it uses."""
-        link = vxlan_links(self._route).get(DEVICE)
+        link = tunnel_links(self._route).get(DEVICE)
         fdb: dict[str, str] = {}
         neighbours: dict[str, str] = {}
         addrs: frozenset[str] = frozenset()
@@ -118,7 +119,7 @@ class MeshNetlink:
     def _apply(self, op: MeshOp) -> None:
         match op:
             case CreateVxlan() | DeleteLink() | SetLink():
-                self._changes.apply(op)
+                change_link(self._changes, op)
             case PutAddr(device=device, addr=addr):
                 self._changes.change_addr("add", device, addr, _EEXIST)
             case DelAddr(device=device, addr=addr):

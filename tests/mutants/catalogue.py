@@ -12,6 +12,7 @@ import of_client
 import of_daemon
 import of_data_path
 import of_elections
+import of_forwarder
 import of_images
 import of_isolation
 import of_limits
@@ -40,6 +41,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_daemon.MUTANTS,
     *of_data_path.MUTANTS,
     *of_nat.MUTANTS,
+    *of_forwarder.MUTANTS,
     *of_certificates.MUTANTS,
     *of_orchestrator.MUTANTS,
     *of_updates.MUTANTS,

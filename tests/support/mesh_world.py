@@ -65,15 +65,15 @@ def reached(space: Space, addr: str, port: int, kind: str = "tcp") -> set[str]:
 
 
 @contextmanager
-def mesh_world() -> Iterator[World]:
+def mesh_world(transports: tuple[str, str, str] = ("auto", "auto", "auto")) -> Iterator[World]:
     """The world, with the overlay of each host running."""
     require_root()
     require_binary("ip", "bridge", "nsenter", "nft", "iptables", "tcpdump")
     with three_hosts() as net:
         made = World(net)
         try:
-            for host in net.hosts:
-                host.start()
+            for host, transport in zip(net.hosts, transports, strict=True):
+                host.start(transport)
             made.introduce()
             yield made
         finally:

@@ -85,7 +85,7 @@ async def no_engine() -> EngineView:
     raise OverlayError("there is no engine")
 
 
-async def main(node_id: str, underlay_addr: str) -> None:
+async def main(node_id: str, underlay_addr: str, transport: str) -> None:
     """Answers until standard input ends."""
     collectors = CollectorRegistry()
     # The resync comes later than any test waits, so that repairs can only be due to the kernel's reports.
@@ -96,6 +96,7 @@ async def main(node_id: str, underlay_addr: str) -> None:
         ask_engine=no_engine,
         collectors=collectors,
         resync_s=3600,
+        transport=transport,
     )
     await overlay.start()
     reader = asyncio.StreamReader(limit=1 << 24)
@@ -113,4 +114,4 @@ async def main(node_id: str, underlay_addr: str) -> None:
 if __name__ == "__main__":
     faulthandler.register(signal.SIGUSR1, all_threads=True)
     configure_logging("overlay-test")
-    uvloop.run(main(sys.argv[1], sys.argv[2]))
+    uvloop.run(main(*sys.argv[1:]))

@@ -2,6 +2,8 @@
 
 import contextlib
 import json
+import os
+import re
 import secrets
 import signal
 import subprocess
@@ -88,10 +90,10 @@ class OverlayHost(Space):
         self.ip("addr", "add", "10.50.0.1/16", "dev", BRIDGE)
         self.ip("link", "set", BRIDGE, "up")
 
-    def start(self) -> None:
+    def start(self, transport: str = "auto") -> None:
         """Starts the overlay."""
         self._process = subprocess.Popen(
-            self.inside(sys.executable, _CHILD, self.node_id, self.addr),
+            self.inside(sys.executable, _CHILD, self.node_id, self.addr, transport),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
@@ -131,6 +133,11 @@ class OverlayHost(Space):
         assert self._process.stdout is not None
         self._process.stdout.close()
         self._process = None
+
+    def forwarder_pid(self) -> int | None:
+        """Returns the process of this host's UDP forwarder, if one runs."""
+        found = re.search(r"pid=(\d+)", self.sh("ss", "-Hxlp", "src", "@pyswarm-forwarder"))
+        return int(found[1]) if found else None
 
     def fdb(self) -> dict[str, str]:
         """Returns MAC -> host, from the VXLAN device."""
@@ -208,6 +215,8 @@ class Net:
         for host in self.hosts:
             with contextlib.suppress(Exception):
                 host.stop(signal.SIGKILL)
+            if pid := host.forwarder_pid():
+                os.kill(pid, signal.SIGKILL)
         listed = run("ip", "netns", "list").split()
         for name in [n for n in listed if n.startswith(self.prefix)]:
             run("ip", "netns", "del", name, ok=False)

@@ -1,0 +1,77 @@
+"""The forwarder: a process that does VXLAN for a kernel that cannot.
+
+It goes into the background once its control socket listens, so it outlives the daemon. It ends when it has no
+device left. It imports little, as it must start quickly after a crash.
+"""
+
+import contextlib
+import os
+import socket
+import sys
+from typing import Any
+
+from pyswarm.overlay.forwarder import control
+from pyswarm.overlay.forwarder.switch import Switch
+
+#: Longer than it takes to replace a device.
+_IDLE_TIMEOUT_S = 2.0
+#: No frame is forwarded while a request is read.
+_REQUEST_TIMEOUT_S = 2.0
+
+
+def _mac_bytes(text: str) -> bytes:
+    return bytes.fromhex(text.replace(":", ""))
+
+
+def _execute(switch: Switch, request: object) -> Any:
+    switch.forget_deleted()
+    match request:
+        case ["devices"]:
+            return [[index, tap.vni, *tap.local] for index, tap in switch.taps.items()]
+        case ["create", str(name), int(vni), str(addr), int(port), str(mac)]:
+            switch.create(name, vni, (addr, port), _mac_bytes(mac))
+        case ["fdb", int(index)]:
+            fdb = switch.taps[index].fdb if index in switch.taps else {}
+            return {mac.hex(":"): host for mac, (host, _) in fdb.items()}
+        case ["change fdb", int(index), dict(entries)]:
+            if index not in switch.taps:
+                raise ValueError("the device was deleted")
+            by_mac = {_mac_bytes(mac): host for mac, host in entries.items()}
+            switch.change_fdb(switch.taps[index], by_mac)
+        case _:
+            raise ValueError("unknown request")
+    return None
+
+
+def _serve(switch: Switch, listener: socket.socket) -> None:
+    with contextlib.suppress(OSError), listener.accept()[0] as connection:
+        if control.trusted_pid(connection) is None:
+            return
+        connection.settimeout(_REQUEST_TIMEOUT_S)
+        try:
+            reply = {"result": _execute(switch, control.receive(connection))}
+        except (OSError, ValueError) as exc:
+            reply = {"error": str(exc)}
+        control.send(connection, reply)
+
+
+def main() -> None:
+    """Forwards until no device is left. Whoever started it reads standard error until it is closed."""
+    if os.fork():
+        return
+    listener = socket.socket(socket.AF_UNIX)
+    try:
+        listener.bind(control.ADDRESS)
+    except OSError as exc:
+        sys.exit(f"cannot listen on @{control.ADDRESS[1:]}: {exc.strerror}; 'ss -xlp' shows who does")
+    listener.listen()
+    listener.setblocking(False)
+    os.dup2(sys.stdout.fileno(), sys.stderr.fileno())
+    switch = Switch()
+    switch.watch(listener.fileno(), lambda: _serve(switch, listener))
+    while switch.poll(None if switch.taps else _IDLE_TIMEOUT_S):
+        pass
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,95 @@
+"""Asks the forwarder of the calling thread's network namespace, as netlink asks the kernel. Blocking.
+
+The forwarder needs no supervisor of its own. Its devices vanish when it ends, the kernel reports that, and the
+pass that recreates them starts another. One that does not answer is killed, with the same result.
+"""
+
+import contextlib
+import os
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Mapping
+from typing import Any
+
+from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.forwarder import control
+from pyswarm.overlay.types.tap import TapParams
+
+TIMEOUT_S = 10.0
+_START_TIMEOUT_S = 30.0
+
+
+class _NotRunning(OverlayError):
+    def __init__(self) -> None:
+        super().__init__("the UDP forwarder has ended")
+
+
+def devices() -> dict[int, TapParams]:
+    """Returns the settings of each device by its index; none if no forwarder runs. By then, the UDP port of
+    deleted devices is free."""
+    try:
+        found = _ask("devices")
+    except _NotRunning:
+        return {}
+    return {index: TapParams(vni, addr, port, link_index=0) for index, vni, addr, port in found}
+
+
+def create(name: str, params: TapParams, mac: str) -> None:
+    """Creates a TAP device, with any MAC if ``mac`` is empty. Starts the forwarder if necessary. Raises
+    OverlayError."""
+    request = ("create", name, params.vni, params.local, params.port, mac)
+    try:
+        _ask(*request)
+    except _NotRunning:
+        _start()
+        _ask(*request)
+
+
+def fdb(index: int) -> dict[str, str]:
+    """Returns the host of each MAC on a device. Raises OverlayError."""
+    return dict(_ask("fdb", index))
+
+
+def change_fdb(index: int, entries: Mapping[str, str | None]) -> None:
+    """Sets the host of each MAC on a device; None removes its entry. Raises OverlayError."""
+    _ask("change fdb", index, entries)
+
+
+def _ask(*request: object) -> Any:
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.settimeout(TIMEOUT_S)
+        if connection.connect_ex(control.ADDRESS) or (pid := control.trusted_pid(connection)) is None:
+            raise _NotRunning
+        try:
+            control.send(connection, request)
+            reply = control.receive(connection)
+        except TimeoutError:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+            raise OverlayError(f"the UDP forwarder did not answer for {TIMEOUT_S:g} s, and was killed") from None
+        except (OSError, ValueError) as exc:
+            raise _NotRunning from exc
+    if "error" in reply:
+        raise OverlayError(f"the UDP forwarder failed: {reply['error']}")
+    return reply["result"]
+
+
+def _start() -> None:
+    try:
+        started = subprocess.run(
+            [sys.executable, "-m", "pyswarm.overlay.forwarder"],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+            text=True,
+            cwd="/",
+            start_new_session=True,
+            timeout=_START_TIMEOUT_S,
+            check=True,
+        )
+    except (OSError, subprocess.SubprocessError) as exc:
+        raise OverlayError(f"cannot start the UDP forwarder: {exc}") from exc
+    if lines := started.stderr.strip().splitlines():
+        raise OverlayError(f"cannot start the UDP forwarder: {lines[-1]}")

@@ -1,0 +1,81 @@
+"""Makes the forwarder's TAP devices read and change like the kernel's VXLAN devices."""
+
+import errno
+import sys
+from collections.abc import Iterator, Sequence
+
+from pyswarm.overlay.forwarder import client as forwarder
+from pyswarm.overlay.linux import rtnetlink
+from pyswarm.overlay.linux.linkchanges import LinkChanges
+from pyswarm.overlay.linux.links import vxlan_links
+from pyswarm.overlay.types.network import (
+    CreateVxlan,
+    DeleteLink,
+    DelFdbSelf,
+    EntryOp,
+    LinkOp,
+    PortFlags,
+    PutFdbSelf,
+    SetLink,
+    VxlanLink,
+)
+from pyswarm.overlay.types.tap import TapParams
+
+_IFF_UP, _MTU, _MASTER, _ALIAS, _PORT_DATA = 0x1, 4, 10, 20, 5
+_PORT_FLAGS = {"learning": 8, "flood": 9, "mcast_flood": 27, "bcast_flood": 30, "neigh_suppress": 32}
+
+
+def tunnel_links(route: rtnetlink.RouteSocket) -> dict[str, VxlanLink]:
+    """Returns every VXLAN device of this host and every TAP device of its forwarder, by name."""
+    return vxlan_links(route) | {link.name: link for link in _taps(route)}
+
+
+def change_link(changes: LinkChanges, op: LinkOp) -> None:
+    """Carries out one operation on a device of any kind. Raises OverlayError."""
+    if isinstance(op, CreateVxlan) and isinstance(op.params, TapParams):
+        forwarder.create(op.device, op.params, op.mac)
+        changes.apply(SetLink(op.device, mtu=op.mtu, alias=op.alias))
+        return
+    changes.apply(op)
+    if isinstance(op, DeleteLink):
+        forwarder.devices()  # returns once the port of its last device is free
+
+
+def change_tap_entries(ops: Sequence[tuple[EntryOp, int]]) -> list[tuple[EntryOp, int]]:
+    """Changes the entries that the forwarder keeps, and returns the other operations. Each comes with the index of
+    its device."""
+    taps = forwarder.devices()
+    changes: dict[int, dict[str, str | None]] = {}
+    for_kernel: list[tuple[EntryOp, int]] = []
+    for op, index in ops:
+        if index in taps and isinstance(op, PutFdbSelf | DelFdbSelf):
+            changes.setdefault(index, {})[op.mac] = op.dst if isinstance(op, PutFdbSelf) else None
+        else:
+            for_kernel.append((op, index))
+    for index, entries in changes.items():
+        forwarder.change_fdb(index, entries)
+    return for_kernel
+
+
+def _taps(route: rtnetlink.RouteSocket) -> Iterator[VxlanLink]:
+    for index, params in forwarder.devices().items():
+        try:
+            flags, attrs = route.link(index)
+        except OSError as exc:
+            if exc.errno == errno.ENODEV:
+                continue
+            raise
+        info = attrs.get(rtnetlink.IFLA_LINKINFO, b"")
+        data = rtnetlink.parse_attrs(info, 0, len(info)).get(_PORT_DATA, b"")
+        port = rtnetlink.parse_attrs(data, 0, len(data))
+        yield VxlanLink(
+            name=rtnetlink.text(attrs[rtnetlink.IFLA_IFNAME]),
+            index=index,
+            params=params,
+            mtu=int.from_bytes(attrs[_MTU], sys.byteorder),
+            up=bool(flags & _IFF_UP),
+            alias=rtnetlink.text(attrs.get(_ALIAS, b"")),
+            master_index=int.from_bytes(attrs.get(_MASTER, b""), sys.byteorder),
+            flags=PortFlags(**{name: any(port.get(n, b"")) for name, n in _PORT_FLAGS.items()}) if port else None,
+            mac=rtnetlink.mac_text(attrs[rtnetlink.IFLA_ADDRESS]),
+        )

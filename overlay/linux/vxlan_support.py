@@ -1,0 +1,21 @@
+"""Finds out whether this kernel has VXLAN."""
+
+import errno
+import struct
+
+from pyswarm.overlay.linux import rtnetlink
+
+_IFINFO_BYTES = 16
+_IFLA_MTU = 4
+
+
+def kernel_has(kind: str) -> bool:
+    """Whether the kernel can create devices of this kind, loading a module if necessary. True if it does not say.
+
+    The request has no settings and an impossible MTU, so it is refused either way, but with different errors.
+    """
+    info = rtnetlink.attr(rtnetlink.IFLA_LINKINFO, rtnetlink.attr(rtnetlink.IFLA_INFO_KIND, f"{kind}\0".encode()))
+    body = bytes(_IFINFO_BYTES) + rtnetlink.attr(_IFLA_MTU, struct.pack("=I", 1)) + info
+    with rtnetlink.RouteSocket() as route:
+        refused = route.send([rtnetlink.request(rtnetlink.RTM_NEWLINK, body, put=True, exclusive=True)])
+    return refused != [(0, errno.EOPNOTSUPP)]
