@@ -119,6 +119,8 @@ def _print_swarm(swarm: dict[str, Any]) -> None:
         emit(f"  Number of Old Snapshots to Retain: {raft['KeepOldSnapshots']}")
         emit(f" Heartbeat Period: {go_duration(spec['Dispatcher']['HeartbeatPeriod'])}")
         emit(f" Certificate Expiry: {go_duration(spec['CAConfig']['NodeCertExpiry'])}")
+        if (spec.get("Pyswarm") or {}).get("Encrypted"):
+            emit(" Encrypted: true")
         for line in policy_lines(spec):
             emit(line)
     emit(f" Node Address: {swarm['NodeAddr']}")

@@ -34,8 +34,8 @@ def _equal(*allowed: Any) -> Accepts:
     return lambda value: value in allowed
 
 
-def _only_mtu(value: Any) -> bool:
-    return isinstance(value, dict) and set(value) <= {"com.docker.network.driver.mtu"}
+def _known_options(value: Any) -> bool:
+    return isinstance(value, dict) and set(value) <= {"com.docker.network.driver.mtu", "encrypted", "transport"}
 
 
 #: What this version's services cannot do. ``*`` stands for any name or list item. Empty values, and those that the
@@ -44,7 +44,7 @@ _NOT_YET: tuple[tuple[str, Accepts], ...] = (
     ("services.*.credential_spec", _never),
     ("services.*.isolation", _equal("default")),
     ("networks.*.driver", _equal("overlay")),
-    ("networks.*.driver_opts", _only_mtu),
+    ("networks.*.driver_opts", _known_options),
     ("networks.*.ipam.driver", _equal("default")),
     ("secrets.*.driver", _never),
     ("secrets.*.template_driver", _equal("golang")),

@@ -14,6 +14,7 @@ from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.output import emit
 from pyswarm.cli.shared.units import parse_duration, parse_int, parse_uint
 from pyswarm.cli.swarm.ca import EXTERNAL_CA, external_ca_option
+from pyswarm.cli.swarm.encryption import remaining_in_clear
 from pyswarm.cli.swarm.lock import print_unlock_command
 from pyswarm.cli.swarm.policy import apply_policy, policy_options
 from pyswarm.common.text import escaped
@@ -115,6 +116,7 @@ def print_join_command(client: Client, role: str, only: bool = False) -> None:
 @click.option("--default-addr-pool", multiple=True, metavar="CIDR", help="Pool of subnets [10.0.0.0/8]")
 @click.option("--default-addr-pool-mask-length", type=_UINT, help="Mask length of subnets from the pool [24]")
 @click.option("--dispatcher-heartbeat", type=_DURATION, help="Heartbeat period of nodes [1s]")
+@click.option("--encrypted", is_flag=True, help="Encrypt all networks and the routing mesh")
 @click.option("--etcd-endpoints", metavar="URL,...", default="", help="Use this etcd instead of running one")
 @click.option(
     "--external-ca",
@@ -135,6 +137,8 @@ def init(client: Client, **given: Any) -> None:
     _apply_external_cas(spec, given["external_ca"])
     apply_policy(spec, given)
     _apply_log_driver(spec, given["log_driver"], given["log_opt"])
+    if given["encrypted"]:
+        spec["Pyswarm"] = {**spec.get("Pyswarm", {}), "Encrypted": True}
     endpoints = [part.strip() for part in given["etcd_endpoints"].split(",") if part.strip()]
     pools = [part.strip() for text in given["default_addr_pool"] for part in text.split(",")]
     body = {
@@ -256,6 +260,9 @@ def leave(client: Client, force: bool) -> None:
 )
 @click.option("--cert-expiry", type=_DURATION, help="Validity period of node certificates")
 @click.option("--dispatcher-heartbeat", type=_DURATION, help="Heartbeat period of nodes")
+@click.option(
+    "--encrypted", is_flag=True, default=None, help="Encrypt new networks and the routing mesh (true|false)"
+)
 @external_ca_option
 @_log_driver_options
 @_raft_options
@@ -272,7 +279,14 @@ def update(client: Client, **given: Any) -> None:
     locks = autolock and not spec["EncryptionConfig"]["AutoLockManagers"]
     if autolock is not None:
         spec["EncryptionConfig"] = {"AutoLockManagers": autolock}
+    if given["encrypted"] is not None:
+        spec["Pyswarm"] = {**spec.get("Pyswarm", {}), "Encrypted": given["encrypted"]}
     client.post("/swarm/update", spec, version=str(swarm["Version"]["Index"]))
     emit("Swarm updated.")
+    if given["encrypted"]:
+        for line in remaining_in_clear(client.listed("networks", {}, whole="1")):
+            emit(line)
+    elif given["encrypted"] is not None:
+        emit("Encrypted networks stay encrypted. Other networks and their published ports are in clear.")
     if locks:
         print_unlock_command(client)

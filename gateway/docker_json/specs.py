@@ -21,7 +21,7 @@ from pyswarm.common.types import (
     ServiceSpec,
 )
 from pyswarm.common.types.base import Object
-from pyswarm.common.types.cluster import ALLOWED_AT_INIT
+from pyswarm.common.types.cluster import ALLOWED_AT_INIT, Policy
 from pyswarm.common.types.network import IPAMConfig
 from pyswarm.gateway.docker_json.fields import Harmless, convert, is_empty, not_supported
 
@@ -236,6 +236,11 @@ class _Raft(Object, frozen=True):
     heartbeat_tick: int = 0
 
 
+class _SwarmExtras(Object, frozen=True):
+    policy: Policy = Policy()
+    encrypted: bool | None = None
+
+
 class SwarmSpec(Object, frozen=True):
     """A cluster's settings in Docker's shape."""
 
@@ -247,13 +252,16 @@ class SwarmSpec(Object, frozen=True):
     task_defaults: _TaskDefaults = _TaskDefaults()
     raft: _Raft = _Raft()
     encryption_config: _EncryptionConfig = _EncryptionConfig()
-    pyswarm: ClusterExtras = ClusterExtras()
+    pyswarm: _SwarmExtras = _SwarmExtras()
 
 
 def cluster_spec(raw: Any, present: ClusterSpec | None = None) -> ClusterSpec:
     """Reads a cluster's settings. Zero or absent ones get the defaults; absent ones of pyswarm's own are kept."""
-    spec = to_cluster_spec(convert(raw, SwarmSpec, "swarm spec"))
-    if present is not None and not has_key(raw, EXTRAS):
+    given = convert(raw, SwarmSpec, "swarm spec")
+    spec = to_cluster_spec(given)
+    if present is not None and given.pyswarm.encrypted is None:
+        spec = replace(spec, encrypted=present.encrypted)
+    if present is not None and not has_key(member(raw, EXTRAS), "Policy"):
         spec = replace(spec, pyswarm=present.pyswarm)
     return spec
 
@@ -285,7 +293,8 @@ def to_cluster_spec(given: SwarmSpec) -> ClusterSpec:
         task_history_limit=default.task_history_limit if limit is None else limit,
         heartbeat_period_ns=given.dispatcher.heartbeat_period_ns or default.heartbeat_period_ns,
         node_cert_expiry_ns=given.ca_config.node_cert_expiry_ns or default.node_cert_expiry_ns,
-        pyswarm=given.pyswarm,
+        pyswarm=ClusterExtras(policy=given.pyswarm.policy),
+        encrypted=bool(given.pyswarm.encrypted),
         log_driver=_chosen(given.task_defaults.log_driver),
         auto_lock_managers=given.encryption_config.auto_lock_managers,
         raft=RaftSettings(**{name: value for name, value in asdict(given.raft).items() if value}),
@@ -318,7 +327,8 @@ def given_settings(given: SwarmSpec) -> tuple[str, ...]:
         "--max-snapshots": given.raft.keep_old_snapshots is not None,
         "--snapshot-interval": bool(given.raft.snapshot_interval),
         "--autolock": given.encryption_config.auto_lock_managers,
-        "--allow": given.pyswarm != ClusterExtras(),
+        "--allow": given.pyswarm.policy != Policy(),
+        "--encrypted": bool(given.pyswarm.encrypted),
     }
     return tuple(name for name, is_given in settings.items() if is_given)
 

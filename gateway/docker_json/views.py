@@ -21,6 +21,7 @@ from pyswarm.common.types import (
     GenericResource,
     Network,
     NetworkSpec,
+    NetworkTransport,
     Node,
     NodeState,
     Object,
@@ -84,7 +85,9 @@ def _attached_ipam_config(config: IPAMConfig) -> Json:
 
 
 def _network_options(obj: Network) -> dict[str, str]:
-    return {**({VXLAN_OPTION: str(obj.vni)} if obj.vni else {}), **obj.spec.options}
+    """The options that were given. ``encrypted`` is ``true`` if the network is, however that was asked for."""
+    encrypted = {"encrypted": "true"} if obj.transport is NetworkTransport.ENCRYPTED else {}
+    return {**({VXLAN_OPTION: str(obj.vni)} if obj.vni else {}), **obj.spec.options, **encrypted}
 
 
 def _swarm_network_spec(spec: NetworkSpec) -> Json:
@@ -248,6 +251,8 @@ def swarm_spec(spec: ClusterSpec) -> Json:
     """A cluster's settings in Docker's form."""
     policy, driver = spec.pyswarm.policy, spec.log_driver
     defaults = {"LogDriver": {"Name": driver.name, "Options": driver.options}} if driver is not None else {}
+    # Left out if false: a spec that is sent back later, or to an earlier release, then changes nothing.
+    encrypted = {"Encrypted": True} if spec.encrypted else {}
     return {
         "Name": spec.name,
         "Labels": spec.labels,
@@ -258,7 +263,7 @@ def swarm_spec(spec: ClusterSpec) -> Json:
         "TaskDefaults": defaults,
         "EncryptionConfig": {"AutoLockManagers": spec.auto_lock_managers},
         # Complete, so that clients need not know the defaults.
-        "Pyswarm": {"Policy": {"Allowed": list(policy.allowed), "Nodes": policy.nodes}},
+        "Pyswarm": {"Policy": {"Allowed": list(policy.allowed), "Nodes": policy.nodes}, **encrypted},
     }
 
 

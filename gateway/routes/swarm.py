@@ -13,14 +13,12 @@ from pyswarm.gateway.docker_json import views
 from pyswarm.gateway.docker_json.certificates import ShownCertificates
 from pyswarm.gateway.docker_json.fields import convert, decode_json
 from pyswarm.gateway.docker_json.specs import (
-    EXTRAS,
     SwarmInitRequest,
     SwarmJoinRequest,
     SwarmUnlockRequest,
     cluster_spec,
     first_cluster_spec,
     given_settings,
-    has_key,
     member,
     new_root,
 )
@@ -120,8 +118,7 @@ async def update(request: web.Request) -> web.Response:
     """Changes the cluster's settings, makes new join tokens or a new unlock key, or begins to replace the root."""
     control = await request.app[BACKEND].control()
     raw = decode_json(await request.read())
-    present = None if has_key(raw, EXTRAS) else (await control.get_cluster()).spec
-    spec = cluster_spec(raw, present)
+    spec = cluster_spec(raw, (await control.get_cluster()).spec)
     ca_cert, ca_key = new_root(raw)
     await control.update_cluster(
         version=version_of(request),

@@ -24,6 +24,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.manager.allocator.names import require_no_service
 from pyswarm.manager.allocator.pool import mac_of, reserved_numbers
+from pyswarm.manager.allocator.transports import require_capable
 from pyswarm.manager.state.view import View
 
 #: The last addresses of a subnet, which the engines keep for what they would allocate themselves, come last.
@@ -42,13 +43,16 @@ class AttachmentRequest(msgspec.Struct, frozen=True, kw_only=True):
 def attachment(view: View, node_id: str, task_id: str, request: AttachmentRequest, now: datetime) -> Task:
     """The task that represents the container, with its node and address. Raises NotFound, PermissionDenied for a
     network that is not attachable, AlreadyExists for a name or address that is taken, InvalidArgument for an
-    address that cannot be used, and FailedPrecondition when there is none left."""
+    address that cannot be used, and FailedPrecondition when there is none left or the node cannot run the
+    network."""
     network = view.networks.find(request.network)
     if not network.spec.attachable:
         raise PermissionDenied(
             f"could not attach to network {network.spec.name}: rpc error: code = PermissionDenied desc = "
             f"network {network.spec.name} not manually attachable"
         )
+    if (node := view.nodes.get(node_id)) is not None:
+        require_capable(node, network)
     for name in request.spec.names:
         require_no_service(view, network, name)
     addr = _asked(view, network, request.addr) if request.addr else _free(view, network, task_id)

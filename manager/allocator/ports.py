@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.types import Node, PortConfig, Service, Task
 from pyswarm.manager.allocator.ingress import ingress_network, ingress_ports
+from pyswarm.manager.allocator.transports import uses_wireguard, wireguard_port
 from pyswarm.manager.state.view import View
 
 #: The range from which ports are chosen, as in Docker.
@@ -148,6 +149,8 @@ def own_ports(view: View) -> dict[PortKey, str]:
     ports."""
     cluster = view.cluster
     found = {**_OWN, ("udp", cluster.data_path_port if cluster is not None else 4789): "overlay networks"}
+    if uses_wireguard(view):
+        found["udp", wireguard_port(view)] = "encrypted networks"
     for node in view.nodes.managers():
         port = node.manager_status.addr.rpartition(":")[2] if node.manager_status is not None else ""
         if port:

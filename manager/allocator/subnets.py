@@ -8,7 +8,8 @@ import msgspec
 
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.text import excerpt, is_number
-from pyswarm.common.types import Cluster, IPAMConfig, Network, NetworkSpec, Node
+from pyswarm.common.types import Cluster, IPAMConfig, Network, NetworkSpec, NetworkTransport, Node
+from pyswarm.manager.allocator.transports import choose_transport, is_encrypted
 from pyswarm.manager.state.invariants import network_of
 from pyswarm.manager.state.view import View
 
@@ -24,6 +25,9 @@ MTU_OPTIONS: Final = (MTU_OPTION, "mtu")
 #: The packet size that IPv4 requires every host to take, and the largest one it allows.
 MIN_MTU: Final = 576
 MAX_MTU: Final = 65_535
+#: Nodes report the MTU that VXLAN leaves. WireGuard takes more, and routed networks may ask for VXLAN's part.
+_WIREGUARD_BYTES: Final = 80
+_VXLAN_BYTES: Final = 50
 #: A /30 has one address for a task, beside the gateway's.
 LONGEST_PREFIX: Final = 30
 SHORTEST_PREFIX: Final = 8
@@ -49,35 +53,41 @@ class NetworkAllocation(NamedTuple):
 
 
 def allocate_network(view: View, network: Network, visible: View | None = None) -> Network:
-    """The network with its subnet, gateway, VNI and MTU; what it already has is kept. Raises InvalidArgument for a
-    subnet that cannot be used, FailedPrecondition when there is none left. Errors name only networks in
-    ``visible``, if that is given."""
+    """The network with its subnet, gateway, VNI, transport and MTU; addresses that it already has are kept. Raises
+    InvalidArgument for a subnet or option that cannot be used, FailedPrecondition when there is no subnet left.
+    Errors name only networks in ``visible``, if that is given."""
+    transport = choose_transport(network.spec, swarm_encrypted=is_encrypted(view))
     allocation = choose_allocation(view, network.spec, visible)
     return msgspec.structs.replace(
         network,
         subnet=network.subnet or allocation.subnet,
         gateway=network.gateway or allocation.gateway,
         vni=network.vni or allocation.vni,
-        mtu=_choose_mtu(view, network),
+        mtu=_choose_mtu(view, network, transport),
+        transport=transport,
     )
 
 
-def _choose_mtu(view: View, network: Network) -> int:
+def _choose_mtu(view: View, network: Network, transport: NetworkTransport) -> int:
     """The MTU that the user asked for, or else the usual one, lowered to what all hosts can carry. Raises
     InvalidArgument for one that some host cannot carry."""
     known = [node for node in view.nodes.values() if node.description.mtu]
     narrow = min(known, key=lambda node: node.description.mtu, default=None)
     options = network.spec.options
     wanted = next((options[name] for name in MTU_OPTIONS if name in options), "")
+    tunnel_bytes = _WIREGUARD_BYTES if transport is NetworkTransport.ENCRYPTED else 0
     if narrow is None:
-        return int(wanted) if is_number(wanted) else network.mtu
+        return int(wanted) if is_number(wanted) else network.mtu - tunnel_bytes
+    room_bytes = narrow.description.mtu - tunnel_bytes
+    between = f"{'encrypted ' if tunnel_bytes else ''}packets between host {_name_of(narrow)} and others"
     if not is_number(wanted):
-        return min(network.mtu, narrow.description.mtu)
-    if int(wanted) > narrow.description.mtu:
-        raise InvalidArgument(
-            f"invalid {MTU_OPTION} {wanted}: packets between host {_name_of(narrow)} and others have room for "
-            f"{narrow.description.mtu} bytes"
-        )
+        if room_bytes < MIN_MTU:
+            raise InvalidArgument(f"{between} have room for {room_bytes} bytes, and a network needs {MIN_MTU}")
+        return min(network.mtu - tunnel_bytes, room_bytes)
+    if transport is NetworkTransport.ROUTED:
+        room_bytes += _VXLAN_BYTES
+    if int(wanted) > room_bytes:
+        raise InvalidArgument(f"invalid {MTU_OPTION} {wanted}: {between} have room for {room_bytes} bytes")
     return int(wanted)
 
 

@@ -35,6 +35,7 @@ from pyswarm.manager.allocator.attachments import AttachmentRequest
 from pyswarm.manager.allocator.subnets import MAX_MTU, MIN_MTU, SHORTEST_PREFIX
 from pyswarm.manager.dispatcher.assignments import AssignmentChange
 from pyswarm.manager.dispatcher.statuses import StatusReport
+from pyswarm.manager.dispatcher.wireguard_keys import checked_key
 from pyswarm.proto.v1 import dispatcher_pb2 as pb
 
 MAX_DESCRIPTION_BYTES = 64 * 1024
@@ -126,6 +127,8 @@ def decode_description(data: bytes) -> NodeDescription:
         role_error=one_line(given.role_error, MAX_TEXT_CHARS),
         routes=_routes(given.routes),
         mtu=given.mtu if MIN_MTU <= given.mtu <= MAX_MTU else 0,
+        wireguard_key=checked_key(given.wireguard_key),
+        wireguard_error=one_line(given.wireguard_error, MAX_TEXT_CHARS),
         volume_space=_volume_space(given.volume_space) if given.volume_space is not None else None,
     )
 

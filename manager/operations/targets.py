@@ -5,11 +5,12 @@ from collections.abc import Container, Sequence
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition
 from pyswarm.common.types import Node, NodeAvailability, Volume
 from pyswarm.common.types.cluster import Policy
+from pyswarm.manager.allocator.transports import transports_of
 from pyswarm.manager.operations.steps import require_upgraded, running_on
 from pyswarm.manager.orchestrator.fitness import Fitness
 from pyswarm.manager.scheduler.filters import NodeFilters
 from pyswarm.manager.scheduler.nodes import ClusterLoad
-from pyswarm.manager.scheduler.requirements import requirements_of
+from pyswarm.manager.scheduler.requirements import on_networks, requirements_of
 from pyswarm.manager.state import View
 from pyswarm.manager.volumes import volume_id
 from pyswarm.manager.volumes.claims import binds
@@ -82,7 +83,10 @@ def why_unplaceable(view: View, volumes: Sequence[Volume], node: Node) -> str:
     policy = view.cluster.spec.pyswarm.policy if view.cluster is not None else Policy()
     for slot in sorted({slot for volume in volumes for slot in slots_of(volume)}):
         for task in [task for task in view.tasks.by_slot(*slot) if task.is_wanted][:1]:
-            if failed := NodeFilters(requirements_of(task, None, ()), policy).failed(cluster.loads[node.id]):
+            requirements = on_networks(
+                requirements_of(task, None, ()), task, transports_of(view.networks.values())
+            )
+            if failed := NodeFilters(requirements, policy).failed(cluster.loads[node.id]):
                 return (
                     f"{task.service_name}.{task.slot_name} could not run on {name_of_node(view, node.id)}: "
                     f"{failed.explain(1)}"

@@ -29,8 +29,8 @@ from pyswarm.overlay.etcd.model import (
 )
 
 
-def node_entry(node: Node) -> NodeEntry:
-    """How other hosts reach a node."""
+def node_entry(node: Node, *, encrypted: bool = False) -> NodeEntry:
+    """How other hosts reach a node; ``encrypted``: the swarm is."""
     return NodeEntry(
         node_id=node.id,
         hostname=node.description.hostname,
@@ -38,6 +38,7 @@ def node_entry(node: Node) -> NodeEntry:
         mesh_index=node.mesh_index,
         advertise_addr=node.underlay_addr if node.data_path_addr else "",
         wireguard_key=node.description.wireguard_key,
+        encrypted=encrypted,
     )
 
 

@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import Cluster, Network, Node, Service, Task
 from pyswarm.manager.access.isolation import isolated_stacks
+from pyswarm.manager.allocator.transports import is_encrypted
 from pyswarm.manager.overlaymap.entries import endpoints_of, network_entry, node_entry, service_entry
 from pyswarm.manager.state import Event, Store
 from pyswarm.manager.state.tables import Table
@@ -32,6 +33,7 @@ class OverlayMap:
         self.state = OverlayState()
         self._network_ids: dict[str, set[str]] = {}  # task -> the networks on which it has an endpoint
         self._isolated: frozenset[str] = frozenset()
+        self._encrypted = False
 
     def scan_all(self) -> Iterator[dict[EntryKey, object]]:
         """Compares all entries with the store. Yields after each object what changed, as ``follow`` returns it.
@@ -39,7 +41,7 @@ class OverlayMap:
         The store may change between two objects, if ``follow`` gets these changes afterwards.
         """
         view, state = self._store.view, self.state
-        self._isolated = isolated_stacks(view)
+        self._isolated, self._encrypted = isolated_stacks(view), is_encrypted(view)
         kinds: tuple[tuple[type, Table[Any], Iterable[str]], ...] = (
             (Node, view.nodes, state.nodes),
             (Network, view.networks, state.networks),
@@ -72,6 +74,9 @@ class OverlayMap:
                 affected, self._isolated = isolated ^ self._isolated, isolated
                 others |= {(Service, s.id): None for s in view.services.values() if _is_in(s, affected)}
                 tasks |= {task.id: None for task in view.tasks.values() if _is_in(task, affected)}
+        if is_encrypted(view) != self._encrypted:
+            self._encrypted = not self._encrypted
+            others |= {(Node, node.id): None for node in view.nodes.values()}
         for kind, object_id in others:
             tasks.update(dict.fromkeys(task.id for task in self._take(kind, object_id, changed)))
         for task_id in tasks:
@@ -92,7 +97,8 @@ class OverlayMap:
             before_there = _put(state.networks, "networks", object_id, entry_there, changed)
             return view.tasks.by_network(object_id) if (entry_there is None) != (before_there is None) else []
         node = view.nodes.get(object_id)
-        _put(state.nodes, "nodes", object_id, node_entry(node) if node and node.underlay_addr else None, changed)
+        reached = node_entry(node, encrypted=self._encrypted) if node and node.underlay_addr else None
+        _put(state.nodes, "nodes", object_id, reached, changed)
         # Endpoints also depend on whether the node is away, which its entry does not have.
         return view.tasks.by_node(object_id)
 

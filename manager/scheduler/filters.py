@@ -126,6 +126,22 @@ class AgentFilter(Filter):
         return f"pyswarm too old on {count(nodes)}"
 
 
+class EncryptionFilter(Filter):
+    """The node can run the task's encrypted networks."""
+
+    name = "encryption"
+
+    @property
+    def applies(self) -> bool:
+        return self.requirements.encrypted
+
+    def check(self, load: NodeLoad) -> bool:
+        return bool(load.node.description.wireguard_key)
+
+    def explain(self, nodes: int) -> str:
+        return f"encrypted networks not available on {count(nodes)}"
+
+
 class ConstraintFilter(Filter):
     """The node meets the constraints of the task's spec."""
 
@@ -292,6 +308,7 @@ class NodeFilters:
                 PluginFilter(requirements),
             ),
             AgentFilter(requirements),
+            EncryptionFilter(requirements),
             *(
                 ConstraintFilter(requirements),
                 PlatformFilter(requirements),

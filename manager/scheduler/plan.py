@@ -14,14 +14,15 @@ from collections.abc import Container, Iterable, Iterator
 import msgspec
 
 from pyswarm.common.docker.secrets_configs import FileKey
-from pyswarm.common.types import Node, Task, TaskSpec, TaskState
+from pyswarm.common.types import Network, Node, Task, TaskSpec, TaskState
 from pyswarm.common.types.cluster import Policy
 from pyswarm.common.types.node import GenericResource
+from pyswarm.manager.allocator.transports import transports_of
 from pyswarm.manager.scheduler.choose import Chooser, IndexChooser, SpreadChooser
 from pyswarm.manager.scheduler.filters import NodeFilters, ReadyFilter, count, explain, explain_all
 from pyswarm.manager.scheduler.index import NodeIndex
 from pyswarm.manager.scheduler.nodes import ClusterLoad, NodeLoad
-from pyswarm.manager.scheduler.requirements import TaskRequirements, requirements_of
+from pyswarm.manager.scheduler.requirements import TaskRequirements, on_networks, requirements_of
 from pyswarm.manager.scheduler.spread import levels_of
 from pyswarm.manager.volumes.index import VolumeIndex
 from pyswarm.manager.volumes.managed import MANAGED_FORMAT
@@ -38,6 +39,7 @@ class Snapshot:
         volumes: VolumeIndex | None = None,
         templated: Iterable[FileKey] = (),
         visible: Container[str] | None = None,
+        networks: Iterable[Network] = (),
     ) -> None:
         self.cluster = cluster
         self.volumes = volumes if volumes is not None else VolumeIndex()
@@ -47,11 +49,12 @@ class Snapshot:
         self.templated = set(templated)
         #: The ids of the tasks that an explanation may name; None for all.
         self.visible = visible
+        self.transports = transports_of(networks)
 
     def requirements_of(self, task: Task, data_nodes: frozenset[str] | None = None) -> TaskRequirements:
-        """What a task asks for, which depends on whether its secrets and configs are templates, and on
-        whether its volumes exist."""
-        found = requirements_of(task, data_nodes, self.templated)
+        """What a task asks for, which depends on whether its secrets and configs are templates, on its
+        networks, and on whether its volumes exist."""
+        found = on_networks(requirements_of(task, data_nodes, self.templated), task, self.transports)
         if not self.volumes.has_settings(task):
             return found
         newest = max(found.format, MANAGED_FORMAT)
@@ -116,7 +119,8 @@ def plan_placements(waiting: Iterable[Task], snapshot: Snapshot, now_s: float) -
         # The swarm's log driver may have changed between two tasks of one spec.
         logs = task.log_driver.name if task.log_driver is not None else ""
         groups = kinds.setdefault(
-            (owner, task.spec_version, task.ports, logs, snapshot.volumes.to_create(task)), []
+            (owner, task.spec_version, task.ports, task.mesh_network_id, logs, snapshot.volumes.to_create(task)),
+            [],
         )
         group = next((tasks for tasks in groups if _is_alike(tasks[0].spec, task.spec)), None)
         if group is None:

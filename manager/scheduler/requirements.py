@@ -4,17 +4,18 @@ Tasks that ask for the same have equal ``TaskRequirements``, so what was found o
 them holds for all.
 """
 
-from collections.abc import Container
+from collections.abc import Container, Mapping
 
 import msgspec
 
 from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.node_formats import format_for
 from pyswarm.common.policy import permissions_of
-from pyswarm.common.types import Platform, Task
+from pyswarm.common.types import NetworkTransport, Platform, Task
 from pyswarm.common.types.container import Driver, HostOptions, Privileges
 from pyswarm.common.types.service import TaskSpec
 from pyswarm.common.types.volume import TaskVolume
+from pyswarm.manager.allocator.transports import TRANSPORT_FORMAT
 
 _NO_OPTIONS, _NO_PRIVILEGES = HostOptions(), Privileges()
 #: Drivers every engine has without a plugin.
@@ -44,6 +45,8 @@ class TaskRequirements(msgspec.Struct, frozen=True):
     data_nodes: frozenset[str] | None = None
     #: The volumes with a size that the node has to create unless it has them.
     new_volumes: tuple[TaskVolume, ...] = ()
+    #: Whether it is on an encrypted network.
+    encrypted: bool = False
 
     def of_no_service(self) -> "TaskRequirements":
         """The same for a service that has no task yet."""
@@ -80,6 +83,17 @@ def requirements_of(
         format_for(spec, templated),
         data_nodes,
     )
+
+
+def on_networks(
+    found: TaskRequirements, task: Task, transports: Mapping[str, NetworkTransport]
+) -> TaskRequirements:
+    """Adds what the task's networks ask for; ``transports`` has those that are not plain VXLAN."""
+    used = {transports[n] for n in task.network_ids if n in transports} if transports else None
+    if not used:
+        return found
+    newest = max(found.format, TRANSPORT_FORMAT)
+    return msgspec.structs.replace(found, format=newest, encrypted=NetworkTransport.ENCRYPTED in used)
 
 
 def generic_of(spec: TaskSpec) -> tuple[tuple[str, int], ...]:

@@ -7,10 +7,11 @@ from msgspec.structs import replace
 from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.node_formats import templated
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.types import Cluster, Config, Node, Secret, Service, Task, TaskState, Volume
+from pyswarm.common.types import Cluster, Config, Network, Node, Secret, Service, Task, TaskState, Volume
 from pyswarm.common.types.cluster import Policy
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.task import TaskEvent
+from pyswarm.manager.allocator.transports import transports_of
 from pyswarm.manager.scheduler.filters import facts_of
 from pyswarm.manager.scheduler.nodes import ClusterLoad
 from pyswarm.manager.scheduler.plan import Snapshot, TaskPlacement, is_waiting, plan_placements
@@ -47,7 +48,13 @@ class Scheduler(StoreLoop):
         nodes, tasks = list(view.nodes.values()), list(view.tasks.values())
         cluster = ClusterLoad(nodes)
         self._volumes = VolumeIndex(view.volumes.values(), view.services.values())
-        self._snapshot = Snapshot(cluster, policy_of(view.cluster), self._volumes, templated=templated_in(view))
+        self._snapshot = Snapshot(
+            cluster,
+            policy_of(view.cluster),
+            self._volumes,
+            templated=templated_in(view),
+            networks=view.networks.values(),
+        )
         self._waiting = {}
         for task in tasks:
             cluster.observe_task(None, task)
@@ -72,6 +79,8 @@ class Scheduler(StoreLoop):
         elif isinstance(event.obj, Service):
             self._volumes.observe_service(event.obj.id, new if isinstance(new, Service) else None)
             self._plan_waiting()
+        elif isinstance(event.obj, Network):
+            self._snapshot.transports = transports_of(self.store.view.networks.values())
         elif isinstance(event.obj, Operation):
             self._plan_waiting()
         elif isinstance(event.obj, Secret | Config):

@@ -5,9 +5,11 @@ from collections.abc import Callable, Iterable, Sequence
 from pyswarm.common.sizes import human_bytes
 from pyswarm.common.stop_reasons import HELD
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Rejection, Task, TaskDiagnosis, TaskState
+from pyswarm.manager.allocator.transports import why_no_wireguard
 from pyswarm.manager.scheduler.filters import (
     AgentFilter,
     ConstraintFilter,
+    EncryptionFilter,
     EngineFilter,
     FileSystemFilter,
     Filter,
@@ -242,6 +244,10 @@ def _agent_hint(_: Filter, nodes: Sequence[NodeLoad], __: Snapshot) -> str:
     return f"upgrade pyswarm on {_list([_name(load.node) for load in nodes])}"
 
 
+def _encryption_hint(_: Filter, nodes: Sequence[NodeLoad], __: Snapshot) -> str:
+    return f"{_name(nodes[0].node)}: {why_no_wireguard(nodes[0].node)}"
+
+
 def _max_hint(condition: Filter, nodes: Sequence[NodeLoad], _: Snapshot) -> str:
     most = condition.requirements.max_replicas
     return f"{count(len(nodes))} with at most {most} each are full: raise --replicas-max-per-node or add nodes"
@@ -289,6 +295,7 @@ _HINTS: dict[type[Filter], Callable[[Filter, Sequence[NodeLoad], Snapshot], str]
     ResourceFilter: _resource_hint,
     PluginFilter: _plugin_hint,
     AgentFilter: _agent_hint,
+    EncryptionFilter: _encryption_hint,
     ConstraintFilter: _constraint_hint,
     PlatformFilter: _platform_hint,
     HostPortFilter: _host_port_hint,

@@ -10,6 +10,10 @@
 
 Hosts take no state from an etcd without ``complete``. After a wipe that key is absent until all entries are
 written again, so that no host mistakes an empty or half-filled etcd for an empty cluster and removes its mappings.
+
+Release 0.2 ignores unknown fields, and would send in clear what has to be encrypted. But it takes a value that it
+cannot read as absent. So ``encrypted:`` precedes the values of encrypted networks, of their endpoints, and of the
+nodes of an encrypted swarm.
 """
 
 from collections.abc import Iterable, Mapping
@@ -19,6 +23,7 @@ import msgspec
 
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.fence import Fence
+from pyswarm.common.types import NetworkTransport
 from pyswarm.overlay.etcd.model import (
     EndpointEntry,
     EntryKey,
@@ -31,6 +36,7 @@ from pyswarm.overlay.etcd.model import (
 
 PREFIX = "/pyswarm/v1"
 _KINDS = ("nodes", "networks", "services", "endpoints")
+_ENCRYPTED = b"encrypted:"
 K = TypeVar("K")
 V = TypeVar("V")
 
@@ -48,7 +54,7 @@ class Keys:
     def flatten(self, state: OverlayState) -> dict[bytes, bytes]:
         """Returns every entry of ``state`` as key and value."""
         return {
-            self.of((kind, key)): msgspec.json.encode(entry)
+            self.of((kind, key)): _encode(entry, state)
             for kind in _KINDS
             for key, entry in getattr(state, kind).items()
         }
@@ -58,7 +64,7 @@ class Keys:
         found = {}
         for kind, key in entries:
             entry = getattr(state, kind).get(key)
-            found[self.of((kind, key))] = None if entry is None else msgspec.json.encode(entry)
+            found[self.of((kind, key))] = None if entry is None else _encode(entry, state)
         return found
 
     def of(self, entry: EntryKey) -> bytes:
@@ -73,6 +79,15 @@ class Keys:
     def is_endpoint(self, key: bytes) -> bool:
         """Whether the key holds an endpoint."""
         return key.startswith(self.root + b"endpoints/")
+
+
+def _encode(entry: object, state: OverlayState) -> bytes:
+    if isinstance(entry, NetworkEntry | EndpointEntry):
+        network = state.networks.get(entry.network_id)
+        encrypted = network is not None and network.transport is NetworkTransport.ENCRYPTED
+    else:
+        encrypted = isinstance(entry, NodeEntry) and entry.encrypted
+    return (_ENCRYPTED if encrypted else b"") + msgspec.json.encode(entry)
 
 
 def encode_fence(fence: Fence) -> bytes:
@@ -153,7 +168,7 @@ class Mirror:
         entry: V | None = None
         if value is not None:
             try:
-                entry = msgspec.json.decode(value, type=kind)
+                entry = msgspec.json.decode(value.removeprefix(_ENCRYPTED), type=kind)
             except UNREADABLE_DATA:
                 self.invalid_total += 1
         if entry is None:

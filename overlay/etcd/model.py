@@ -25,6 +25,8 @@ class NodeEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     advertise_addr: str = ""
     #: Its public WireGuard key in base64, if it has one.
     wireguard_key: str = ""
+    #: The swarm is encrypted, and so is the whole routing mesh. The same on all nodes.
+    encrypted: bool = False
 
 
 class NetworkEntry(msgspec.Struct, frozen=True):

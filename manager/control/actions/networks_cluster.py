@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from pyswarm.common.errors import AlreadyExists, InUse
+from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InUse
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.join_token import new_join_token
@@ -16,6 +16,7 @@ from pyswarm.common.types import (
     JoinTokens,
     Network,
     NetworkSpec,
+    NetworkTransport,
     NodeState,
     Task,
     TaskState,
@@ -23,6 +24,7 @@ from pyswarm.common.types import (
 from pyswarm.manager.access import callers_view, require_caller, require_owner
 from pyswarm.manager.allocator.ingress import ingress_network
 from pyswarm.manager.allocator.subnets import allocate_network
+from pyswarm.manager.allocator.transports import require_support
 from pyswarm.manager.ca.changes import CAChanges
 from pyswarm.manager.control.actions.nodes import cluster_of, require_version
 from pyswarm.manager.control.actions.services import REMOVED_TIMEOUT_S
@@ -48,8 +50,31 @@ def add_network(tx: Transaction, spec: NetworkSpec, network_id: str) -> Network:
     if spec.ingress and (present := ingress_network(tx.view)) is not None:
         raise AlreadyExists(f"ingress network ({present.id}) is already present")
     network = allocate_network(tx.view, Network(id=network_id, spec=spec), callers_view(tx.view))
+    require_support(tx.view, network.transport)
     tx.create(network)
     return network
+
+
+def encrypt_swarm(tx: Transaction, ingress_id: str) -> None:
+    """Completes a transaction that has turned on the swarm's encryption: an unused ingress network is replaced by
+    an encrypted one. Raises FailedPrecondition if a node is too old, or would lose its published ports."""
+    view = tx.view
+    require_support(view, NetworkTransport.ENCRYPTED, "--encrypted")
+    for node in view.nodes.values():
+        if node.description.wireguard_error and not node.status.is_away:
+            raise FailedPrecondition(
+                f"--encrypted needs WireGuard on every node; {node.description.hostname}: "
+                f"{node.description.wireguard_error}"
+            )
+    ingress = ingress_network(view)
+    if ingress is None or ingress.transport is NetworkTransport.ENCRYPTED or _task_in(view, ingress) is not None:
+        return
+    if all(service.endpoint.mesh_network_id != ingress.id for service in view.services.values()):
+        # Its MTU may not fit any more, and it may have declined encryption.
+        spec = replace(ingress.spec, options={})
+        tx.delete(ingress)
+        same = Network(id=ingress_id, spec=spec, subnet=ingress.subnet, gateway=ingress.gateway)
+        tx.create(allocate_network(tx.view, same))
 
 
 class Actions:
@@ -125,6 +150,7 @@ class Actions:
         if spec is not None and spec.pyswarm.policy.nodes != present.spec.pyswarm.policy.nodes:
             check_policy_size(spec.pyswarm.policy)
         change = await self._ca.prepare(present, spec or present.spec, ca_cert, ca_key)
+        ingress_id = new_id()
 
         def build(tx: Transaction) -> None:
             cluster = cluster_of(tx.view)
@@ -144,6 +170,8 @@ class Actions:
                 longest_cert_expiry_ns=longest,
             )
             tx.update(change(tx.view, changed))
+            if changed.spec.encrypted and not cluster.spec.encrypted:
+                encrypt_swarm(tx, ingress_id)
 
         await self._store.update(build, reason="swarm update")
         return cluster_of(self._store.view)

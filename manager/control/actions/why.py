@@ -80,7 +80,14 @@ class WhyActions:
             await slices.pause()
         view = self._store.view
         volumes = VolumeIndex(view.volumes.values(), view.services.values())
-        return Snapshot(cluster, policy, volumes, templated=templated_in(view), visible=callers_view(view).tasks)
+        return Snapshot(
+            cluster,
+            policy,
+            volumes,
+            templated=templated_in(view),
+            visible=callers_view(view).tasks,
+            networks=view.networks.values(),
+        )
 
 
 def _waiting(placing: TaskDiagnosis, own: TaskDiagnosis | None, failures: str) -> TaskDiagnosis:

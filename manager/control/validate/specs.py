@@ -24,6 +24,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.base import docker_name
 from pyswarm.manager.allocator.subnets import MAX_MTU, MIN_MTU, MTU_OPTION, MTU_OPTIONS
+from pyswarm.manager.allocator.transports import ENCRYPTED_OPTION, TRANSPORT_OPTION, choose_transport
 from pyswarm.manager.control.validate.container import check_container
 from pyswarm.manager.control.validate.host import check_host_options, check_networks
 from pyswarm.manager.control.validate.labels import check_labels, check_prefer_local
@@ -157,9 +158,14 @@ def check_network(spec: NetworkSpec) -> None:
     check_labels(spec.labels)
     if spec.driver != "overlay":
         raise unsupported(f'the network driver "{spec.driver}" is')
+    choose_transport(spec)
     for key, value in spec.options.items():
+        if key in (ENCRYPTED_OPTION, TRANSPORT_OPTION):
+            continue
         if key not in MTU_OPTIONS:
-            raise unsupported(f"the network option {excerpt(key)} is", f": {MTU_OPTION} is")
+            raise unsupported(
+                f"the network option {excerpt(key)} is", f": encrypted, transport and {MTU_OPTION} are"
+            )
         if not is_number(value) or len(value) > 5 or not MIN_MTU <= int(value) <= MAX_MTU:
             raise InvalidArgument(
                 f"invalid {key} {excerpt(value)}: it must be a number from {MIN_MTU} to {MAX_MTU}"

@@ -410,8 +410,8 @@ def test_unsupported_networks_secrets_and_configs_are_refused(folder: Path) -> N
     for text, message in (
         ("networks:\n  n: {driver: bridge}\n", "s.yml:2: networks.n.driver: driver bridge is not supported"),
         (
-            "networks:\n  n: {driver_opts: {encrypted: ''}}\n",
-            "s.yml:2: networks.n.driver_opts: driver_opts encrypted is not",
+            "networks:\n  n: {driver_opts: {encrypted: '', parent: ''}}\n",
+            "s.yml:2: networks.n.driver_opts: driver_opts parent is not",
         ),
         ("secrets:\n  s: {file: x, driver_opts: {a: b}}\n", "s.yml:2: secrets.s.driver_opts: "),
         (

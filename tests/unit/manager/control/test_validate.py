@@ -219,9 +219,9 @@ NETWORKS: list[tuple[NetworkSpec, str]] = [
     ),
     (network(driver="macvlan"), 'the network driver "macvlan" is not supported by this version of pyswarm'),
     (
-        network(options={"encrypted": ""}),
-        "the network option encrypted is not supported by this version of pyswarm: "
-        "com.docker.network.driver.mtu is",
+        network(options={"parent": ""}),
+        "the network option parent is not supported by this version of pyswarm: "
+        "encrypted, transport and com.docker.network.driver.mtu are",
     ),
     (
         network(options={"com.docker.network.driver.mtu": "\u0661\u0664\u0660\u0660"}),

@@ -1,0 +1,41 @@
+"""Checks the public WireGuard keys that nodes report, before other hosts trust them. Pure."""
+
+import re
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.text import one_line
+from pyswarm.common.types import Node, NodeDescription
+
+#: 32 bytes in base64. The last character has two unused bits, which must be zero: a key has one spelling.
+_KEY = re.compile(r"[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=")
+
+
+def checked_key(key: str) -> str:
+    """Returns the key, which may be empty. Raises InvalidArgument for any other text."""
+    if key and not _KEY.fullmatch(key):
+        raise InvalidArgument(f'invalid WireGuard key "{one_line(key, 64)}": it must be 32 bytes in base64')
+    return key
+
+
+def without_copied_key(nodes: Iterable[Node], node: Node, given: NodeDescription) -> NodeDescription:
+    """Returns the description that ``node`` sent, with an error in place of a key that another node has.
+
+    WireGuard tells peers apart by their keys, so both hosts would lose packets. The key stays refused after the
+    other node is removed, as that host still has the private key.
+    """
+    key, known = given.wireguard_key, node.description
+    if not key or key == known.wireguard_key:
+        return given
+    if key in known.wireguard_error:
+        return replace(given, wireguard_key="", wireguard_error=known.wireguard_error)
+    holder = next((other for other in nodes if other.description.wireguard_key == key), None)
+    if holder is None:
+        return given
+    error = (
+        f"its WireGuard key {key} is a copy of that of node {holder.description.hostname or holder.id}; "
+        "have this node leave the swarm and join again"
+    )
+    return replace(given, wireguard_key="", wireguard_error=error)
