@@ -8,6 +8,7 @@ from pyswarm.common.docker.hostname import MAX_BYTES
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.name_templates import expand_names
 from pyswarm.common.docker.templates import has_template, template_values
+from pyswarm.common.nat import public_addr
 from pyswarm.common.types import (
     PREFER_LOCAL_LABEL,
     Network,
@@ -39,6 +40,8 @@ def node_entry(node: Node, *, encrypted: bool = False) -> NodeEntry:
         advertise_addr=node.underlay_addr if node.data_path_addr else "",
         wireguard_key=node.description.wireguard_key,
         encrypted=encrypted,
+        public_addr=public_addr(node.description),
+        relay=node.manager_status is not None and bool(node.description.wireguard_key),
     )
 
 

@@ -27,6 +27,10 @@ class NodeEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     wireguard_key: str = ""
     #: The swarm is encrypted, and so is the whole routing mesh. The same on all nodes.
     encrypted: bool = False
+    #: The address of its router, if it is behind NAT. Other nodes may then have the same ``underlay_addr``.
+    public_addr: str = ""
+    #: It is a manager with WireGuard, which relays for hosts that cannot reach each other.
+    relay: bool = False
 
 
 class NetworkEntry(msgspec.Struct, frozen=True):

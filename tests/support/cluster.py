@@ -59,10 +59,10 @@ class Cluster:
             cluster.form()
             yield cluster
 
-    def form(self) -> None:
+    def form(self, *init_options: str) -> None:
         """Runs ``swarm init`` on h1 and ``swarm join`` on the others."""
         lab = self.lab
-        lab.sh("h1", "pyswarm", "swarm", "init", "--advertise-addr", lab.ip("h1"))
+        lab.sh("h1", "pyswarm", "swarm", "init", "--advertise-addr", lab.ip("h1"), *init_options)
         for host in self.hosts[1:]:
             role = "manager" if host in self.managers else "worker"
             token = lab.sh("h1", "pyswarm", "swarm", "join-token", "-q", role).stdout.strip()

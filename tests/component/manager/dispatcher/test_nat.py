@@ -12,6 +12,7 @@ from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.formats import format_of
 from pyswarm.common.runtime.tcp_probe import TcpProbeResult
 from pyswarm.common.types import NodeDescription, NodeRole
+from pyswarm.manager.overlaymap.entries import node_entry
 from pyswarm.proto.v1 import dispatcher_pb2 as pb
 
 cluster, agent = bare_agent.long_timeout, bare_agent.agent
@@ -61,8 +62,8 @@ async def test_a_node_cannot_choose_its_public_address(cluster: TestCluster, age
     await behind_nat(agent).open()
     claimed = msgspec.msgpack.encode(nat.with_public_addr(NodeDescription(hostname="w9"), "203.0.113.7"))
     await agent.call(agent.stub.Heartbeat(pb.HeartbeatRequest(session_id=agent.session_id, description=claimed)))
-    stored = node(cluster, agent).description
-    assert (stored.hostname, nat.public_addr(stored)) == ("w9", "127.0.0.1")
+    stored = node(cluster, agent)
+    assert (stored.description.hostname, node_entry(stored).public_addr) == ("w9", "127.0.0.1")
 
 
 async def test_only_an_encrypted_swarm_allows_a_repeated_address(cluster: TestCluster, agent: BareAgent) -> None:
