@@ -15,6 +15,7 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Finding, NetworkMap, NodeReport
 from pyswarm.overlay.applied import AppliedState
 from pyswarm.overlay.bridge import bridge_network_options, engine_range
+from pyswarm.overlay.checks.hostcheck import HostCheck
 from pyswarm.overlay.checks.pathcheck import PathCheck
 from pyswarm.overlay.checks.selfcheck import SelfCheck
 from pyswarm.overlay.datapath import overhead_bytes, overlay_mtu, peer_addrs, uses_forwarder
@@ -181,6 +182,7 @@ class Overlay:
             state=lambda: self._desired.state,
             attached=lambda: self.forwarding.attached,
         )
+        self._hosts = HostCheck(node_id, underlay_addr, self._current_transports, lambda: self.forwarding.attached)
         self._selfcheck = SelfCheck(
             node_id=node_id,
             clock=clock,
@@ -188,6 +190,7 @@ class Overlay:
             repairs=self._repairs,
             state=lambda: self._desired.state,
             resolver=(dns_addr, dns_port),
+            hosts=self._hosts,
             paths=self._paths,
             idle=self._vips.idle_addrs,
             pids=self._vips.pids,
@@ -229,6 +232,7 @@ class Overlay:
 
     async def move(self, underlay_addr: str) -> None:
         """Takes this host's new address: frames between hosts are sent from and accepted at it from now on."""
+        self._hosts.move(underlay_addr)
         self._paths.move(underlay_addr)
         await self.forwarding.move(underlay_addr)
 

@@ -3,10 +3,11 @@
 from collections.abc import Container
 
 from pyswarm.common.errors import InvalidArgument, NotFound
-from pyswarm.common.types import MapEntry, NetworkMap
+from pyswarm.common.types import MapEntry, NetworkMap, NetworkTransport
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import NetworkEntry, OverlayState, endpoint_name
 from pyswarm.overlay.types.addresses import normal_mac
+from pyswarm.overlay.types.network import vxlan_name
 
 _MIN_PREFIX = 3
 
@@ -32,6 +33,7 @@ def network_map(state: OverlayState | None, ref: str, device: str, port: int, he
     if state is None:
         raise OverlayError("this host has not received the cluster's networks yet")
     network = find_network(state, ref)
+    transport = network.transport or NetworkTransport.VXLAN
 
     def host_of(node_id: str) -> str:
         return state.nodes[node_id].hostname if node_id in state.nodes else node_id
@@ -51,9 +53,11 @@ def network_map(state: OverlayState | None, ref: str, device: str, port: int, he
     return NetworkMap(
         name=network.name,
         vni=network.vni,
-        device=device,
+        device=vxlan_name(network.vni) if transport is NetworkTransport.ENCRYPTED else device,
         port=port,
         hosts={node.underlay_addr: node.hostname for node in state.nodes.values()},
         here=network.network_id in here,
         entries=tuple(entries),
+        transport=transport,
+        subnet=network.subnet,
     )

@@ -1,8 +1,9 @@
 """``pyswarm network capture``: shows the frames of one network between this host and others, with names in place
 of addresses.
 
-The kernel passes on only frames with the network's VNI; scapy decodes them. It is imported only here, as it is an
-optional dependency and takes half a second.
+On the data path, the kernel passes on only frames with the network's VNI, and a routed network's own packets. An
+encrypted network is read on its tunnel device instead. scapy decodes the frames. It is imported only here, as it
+is an optional dependency and takes half a second.
 """
 
 import contextlib
@@ -15,12 +16,14 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from ctypes import addressof, create_string_buffer
 from datetime import datetime
+from ipaddress import ip_network
 from typing import Any
 from urllib.parse import quote
 
 import click
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.network.packetfilter import ETHERNET_BYTES, EVERYTHING, MAX_FRAME_BYTES, bpf
 from pyswarm.cli.shared.base import ParsedType, command, pass_client
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import emit
@@ -31,7 +34,7 @@ _SO_ATTACH_FILTER = 26
 _SO_TIMESTAMPNS = 35
 _TIMESPEC = struct.Struct("ll")
 _SOL_PACKET, _PACKET_STATISTICS = 263, 6
-_MAX_FRAME_BYTES = 1 << 18
+_ARPHRD_NONE = 0xFFFE
 _BUFFER_BYTES = 8 << 20
 #: A socket's timeout cannot be longer than some weeks.
 _LONGEST_WAIT_S = 3600.0
@@ -77,18 +80,23 @@ def capture(client: Client, network: str, count: int | None, timeout_s: float | 
         raise CliError("capturing frames needs root: run the command as root")
     _require_scapy()
     names = NetworkNames(client, network)
+    if names.encrypted and not names.here:
+        raise CliError(
+            f"no container of this host is on the encrypted network {names.name}: capture on a host that has one"
+        )
     started = time.monotonic()
     taking = contextlib.nullcontext(names.show) if path is None else _pcap(path)
-    with _listening(names.device, names.port, names.vni) as sock, taking as take:
+    with _listening(names) as sock, taking as take:
         where = names.device or "any device"
         _say(f"listening on {where} for VNI {names.vni} ({names.name}), end with Ctrl-C")
         if not names.here:
             _say(f"no container of this host is on {names.name}, so there are no frames yet")
         seen = total = 0
+        is_ethernet = _has_ethernet_headers(sock)
         signal.signal(signal.SIGTERM, signal.default_int_handler)
         with contextlib.suppress(KeyboardInterrupt):
             for at_ns, frame in frames(sock, None if timeout_s is None else started + timeout_s):
-                if take(frame, at_ns):
+                if take(frame if is_ethernet else _in_ethernet(frame), at_ns):
                     seen += 1
                     total += len(frame)
                 if seen == count:
@@ -126,46 +134,31 @@ def _pcap(path: str) -> Iterator[Callable[[bytes, int], bool]]:
         raise CliError(f"cannot write {path}: {exc.strerror}") from exc
 
 
-def bpf(port: int, vni: int) -> list[tuple[int, int, int, int]]:
-    """A program for the kernel's packet filter (code, jump if true, jump if false, operand) that accepts VXLAN
-    frames with this VNI in UDP packets to ``port``, over IPv4 or IPv6."""
-    return [
-        (0x28, 0, 0, 12),  # ldh [12]: protocol of the payload
-        (0x15, 0, 5, 0x0800),  # IPv4, else to IPv6
-        (0x30, 0, 0, 23),  # ldb [23]
-        (0x15, 0, 13, 17),  # UDP
-        (0xB1, 0, 0, 14),  # ldxb 4*([14]&0xf): length of the IP header
-        (0x48, 0, 0, 16),  # ldh [x + 16]: destination port
-        (0x05, 0, 0, 5),  # to the comparison
-        (0x15, 0, 9, 0x86DD),  # IPv6
-        (0x30, 0, 0, 20),  # ldb [20]
-        (0x15, 0, 7, 17),  # UDP
-        (0x01, 0, 0, 40),  # ldx #40: length of the IP header
-        (0x48, 0, 0, 16),  # ldh [x + 16]
-        (0x15, 0, 4, port),
-        (0x40, 0, 0, 26),  # ld [x + 26]: VNI and a reserved byte
-        (0x74, 0, 0, 8),  # rsh #8
-        (0x15, 0, 1, vni),
-        (0x06, 0, 0, _MAX_FRAME_BYTES),  # ret: pass all of it
-        (0x06, 0, 0, 0),  # ret: drop
-    ]
-
-
-def _listening(device: str, port: int, vni: int) -> socket.socket:
+def _listening(names: "NetworkNames") -> socket.socket:
     """A socket that receives the frames. It receives nothing before its filter is in place."""
-    program = b"".join(struct.pack("HBBI", *instruction) for instruction in bpf(port, vni))
-    buffer = create_string_buffer(program)
     try:
         sock = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)
-        sock.setsockopt(
-            socket.SOL_SOCKET, _SO_ATTACH_FILTER, struct.pack("HL", len(program) // 8, addressof(buffer))
-        )
+        sock.bind((names.device, 0))
+        link_bytes = ETHERNET_BYTES if _has_ethernet_headers(sock) else 0
+        code = EVERYTHING if names.encrypted else bpf(names.port, names.vni, names.routed_subnet, link_bytes)
+        buffer = create_string_buffer(b"".join(struct.pack("HBBI", *instruction) for instruction in code))
+        sock.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, struct.pack("HL", len(code), addressof(buffer)))
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _BUFFER_BYTES)
         sock.setsockopt(socket.SOL_SOCKET, _SO_TIMESTAMPNS, 1)
-        sock.bind((device, _ETH_P_ALL))
+        sock.bind((names.device, _ETH_P_ALL))
     except OSError as exc:
-        raise CliError(f"cannot listen on {device or 'the devices of this host'}: {exc.strerror}") from exc
+        raise CliError(f"cannot listen on {names.device or 'the devices of this host'}: {exc.strerror}") from exc
     return sock
+
+
+def _has_ethernet_headers(sock: socket.socket) -> bool:
+    """A data path through a VPN often has none."""
+    return bool(sock.getsockname()[3] != _ARPHRD_NONE)
+
+
+def _in_ethernet(packet: bytes) -> bytes:
+    """Puts an IP packet into a frame without addresses, so that all captures have one format."""
+    return bytes(12) + (b"\x86\xdd" if packet[0] >> 4 == 6 else b"\x08\x00") + packet
 
 
 def frames(sock: socket.socket, until: float | None) -> Iterator[tuple[int, bytes]]:
@@ -174,7 +167,7 @@ def frames(sock: socket.socket, until: float | None) -> Iterator[tuple[int, byte
     while until is None or time.monotonic() < until:
         sock.settimeout(None if until is None else min(max(0.001, until - time.monotonic()), _LONGEST_WAIT_S))
         try:
-            frame, beside, _, _ = sock.recvmsg(_MAX_FRAME_BYTES, socket.CMSG_SPACE(_TIMESPEC.size))
+            frame, beside, _, _ = sock.recvmsg(MAX_FRAME_BYTES, socket.CMSG_SPACE(_TIMESPEC.size))
         except TimeoutError:
             continue
         except OSError as exc:
@@ -208,16 +201,27 @@ class NetworkNames:
         self.name, self.vni = str(found["Name"]), int(found["VNI"])
         self.device, self.port = str(found.get("Device", "")), int(found["Port"])
         self.here = bool(found.get("Here"))
+        # Daemons of earlier releases know only VXLAN.
+        self.encrypted = found.get("Transport") == "encrypted"
+        self.routed_subnet = ip_network(found["Subnet"]) if found.get("Transport") == "routed" else None
         self._hosts: dict[str, str] = found.get("Hosts", {})
         entries = found.get("Entries", ())
         self._by_addr = {entry["Addr"]: entry["Name"] for entry in entries if "Addr" in entry}
         self._by_mac = {entry["MAC"]: entry["Name"] for entry in entries if "MAC" in entry}
+        self._host_of = {
+            entry[key]: entry["Node"]
+            for entry in entries
+            for key in ("Addr", "MAC")
+            if {key, "Node"} <= set(entry)
+        }
 
     def show(self, frame: bytes, at_ns: int) -> bool:
         """Prints a line about a frame between hosts; returns False, and prints nothing, if it is not of this
         network."""
-        decoded = decode(frame, self.port)
-        if decoded is None or decoded["vni"] != self.vni:
+        decoded = decode(frame, None if self.encrypted else self.port)
+        if decoded is not None and decoded.get("from") in self._by_addr:
+            decoded = decode(frame, None)  # a routed container's own packet to that port
+        if decoded is None or decoded.get("vni", self.vni) != self.vni:
             return False
         unknown = not all(
             decoded[side] in self._by_addr or decoded[f"{side}_mac"] in self._by_mac for side in ("src", "dst")
@@ -225,39 +229,41 @@ class NetworkNames:
         if unknown and time.monotonic() - self._read_at > _NAMES_AGAIN_S:
             with contextlib.suppress(CliError):  # without the daemon, the known names are still used
                 self._read()
+        for end, side in (("from", "src"), ("to", "dst")):
+            decoded.setdefault(
+                end, self._host_of.get(decoded[side]) or self._host_of.get(decoded[f"{side}_mac"], "?")
+            )
         emit(describe(decoded, self._hosts, self._by_addr, self._by_mac, at_ns))
         sys.stdout.flush()
         return True
 
 
-def decode(frame: bytes, port: int) -> dict[str, Any] | None:
-    """The content of a frame between hosts: VNI, hosts, and the inner sender and receiver. None if it is not VXLAN
-    or cut short, as a container may send anything."""
+def decode(frame: bytes, port: int | None) -> dict[str, Any] | None:
+    """The content of a frame: its sender and receiver and, if it is VXLAN to ``port``, the VNI and the hosts.
+    None if it is cut short, as a container may send anything."""
     try:
         return _decoded(frame, port)
     except (struct.error, ValueError, LookupError, TypeError, AttributeError):
         return None
 
 
-def _decoded(frame: bytes, port: int) -> dict[str, Any] | None:
+def _decoded(frame: bytes, port: int | None) -> dict[str, Any] | None:
     from scapy.layers.inet import ICMP, IP, TCP, UDP
     from scapy.layers.inet6 import IPv6
     from scapy.layers.l2 import ARP, Ether
     from scapy.layers.vxlan import VXLAN
 
-    outer = Ether(frame)
-    around = outer.payload  # the outer packet, as scapy also finds those inside
-    if not isinstance(around, IP | IPv6) or UDP not in around or around[UDP].dport != port:
-        return None
-    # Decoded explicitly, as scapy knows VXLAN by its usual ports, and ours may be another.
-    vxlan = VXLAN(bytes(around[UDP].payload))
-    inner = vxlan.getlayer(Ether)
-    if inner is None:
-        return None
+    inner = Ether(frame)
+    tunnel: dict[str, Any] = {}
+    around = inner.payload  # the outer packet, as scapy also finds those inside
+    if isinstance(around, IP | IPv6) and UDP in around and around[UDP].dport == port:
+        # Decoded explicitly, as scapy knows VXLAN by its usual ports, and ours may be another.
+        vxlan = VXLAN(bytes(around[UDP].payload))
+        tunnel = {"vni": int(vxlan.vni), "from": str(around.src), "to": str(around.dst)}
+        if (inner := vxlan.getlayer(Ether)) is None:
+            return None
     found = {
-        "vni": int(vxlan.vni),
-        "from": str(around.src),
-        "to": str(around.dst),
+        **tunnel,
         "src_mac": str(inner.src),
         "dst_mac": str(inner.dst),
         "src": "",

@@ -1,5 +1,7 @@
 """``pyswarm network check``: whether all hosts reach each other through the tunnel and have all their settings."""
 
+from collections import Counter
+from collections.abc import Collection
 from typing import Any
 
 import click
@@ -17,8 +19,8 @@ _MAX_NAMED = 10
 @command(
     "check",
     "pyswarm network check\npyswarm network check app back\npyswarm network check --format json",
-    help="Check and repair the networks on all hosts. Each host also probes the other hosts and their "
-    "containers. Fails if something is still broken.",
+    help="Check and repair the networks on all hosts. Each host also probes the other hosts, with "
+    "full-size packets on each transport, and their containers. Fails if something is still broken.",
 )
 @click.argument("networks", metavar="[NETWORK...]", nargs=-1)
 @click.option("-f", "--format", "form", help="'json' or a Go template")
@@ -43,6 +45,16 @@ def _probes(node: Any) -> dict[str, Any]:
     return {probe["NodeID"]: probe for probe in node["Reached"]}
 
 
+def _transports(probe: Any) -> list[str]:
+    """The working transports to a host, with the size that passes where that is too small. Managers before
+    release 0.3 name none."""
+    return [
+        each["Name"] + (f" (MTU {each['PathMtu']})" if each["PathMtu"] < each["Mtu"] else "")
+        for each in probe.get("Transports", ())
+        if each["Ok"]
+    ]
+
+
 def matrix(found: Any) -> list[list[str]]:
     """The table of hosts by hosts: each cell is the way from the host on the left to the one above."""
     nodes = _nodes(found)
@@ -59,7 +71,8 @@ def matrix(found: Any) -> list[list[str]]:
             elif probe is None:
                 cells.append("unknown")
             else:
-                cells.append(f"{probe['RttMs']:.2f} ms" if probe["Ok"] else probe["Error"])
+                working = f"{probe['RttMs']:.2f} ms {'+'.join(_transports(probe))}".rstrip()
+                cells.append(working if probe["Ok"] else probe["Error"])
         rows.append([node["Hostname"], *cells])
     return rows
 
@@ -84,6 +97,31 @@ def _summaries(found: Any) -> list[list[str]]:
     return rows
 
 
+def transport_rows(found: Any) -> list[list[str]]:
+    """Which hosts use which transport to which others. Hosts with the same destinations share a line."""
+    names = {node["NodeID"]: node["Hostname"] for node in _nodes(found)}
+    targets: dict[tuple[str, str], set[str]] = {}
+    for node in _nodes(found):
+        for probe in node["Reached"]:
+            for transport in _transports(probe):
+                targets.setdefault((transport, node["NodeID"]), set()).add(probe["NodeID"])
+    # Hosts that all use a transport to each other have the same destinations if each counts itself.
+    alike = Counter((transport, frozenset({source, *to})) for (transport, source), to in targets.items())
+    groups: dict[tuple[str, frozenset[str]], set[str]] = {}
+    for (transport, source), to in targets.items():
+        mutual = (transport, frozenset({source, *to}))
+        groups.setdefault(mutual if alike[mutual] > 1 else (transport, frozenset(to)), set()).add(source)
+    rows = [[transport, _hosts(sources, names), _hosts(to, names)] for (transport, to), sources in groups.items()]
+    return [["TRANSPORT", "FROM", "TO"], *sorted(rows, key=lambda row: row[0])] if rows else []
+
+
+def _hosts(node_ids: Collection[str], names: dict[str, str]) -> str:
+    others = [name for node_id, name in names.items() if node_id not in node_ids]
+    if len(others) < len(names) / 2:
+        return f"all but {_some(others)}" if others else "all"
+    return _some(sorted((names.get(node_id, node_id) for node_id in node_ids), key=natural))
+
+
 def _some(names: list[str]) -> str:
     more = len(names) - _MAX_NAMED
     return ", ".join(names[:_MAX_NAMED]) + (f" and {more} more" if more > 0 else "")
@@ -92,12 +130,17 @@ def _some(names: list[str]) -> str:
 def report_lines(found: Any) -> list[str]:
     """The matrix, followed by the findings of each host."""
     nodes = _nodes(found)
-    rows = matrix(found) if len(nodes) <= MAX_COLUMNS else _summaries(found)
-    lines = table(rows).splitlines()
+    is_small = len(nodes) <= MAX_COLUMNS
+    lines = table(matrix(found) if is_small else _summaries(found)).splitlines()
+    if not is_small and (rows := transport_rows(found)):
+        lines += ["", *table(rows).splitlines()]
+    # In a large swarm, one narrow path gives all other hosts the same finding.
+    groups: dict[tuple[str, tuple[str, ...]], list[str]] = {}
     for node in nodes:
-        said = _findings_of(node)
-        if said:
-            lines += ["", f"{node['Hostname']}:", *(f"  {text}" for text in said)]
+        if said := tuple(_findings_of(node)):
+            groups.setdefault((node["NodeID"] if is_small else "", said), []).append(node["Hostname"])
+    for (_, said), hostnames in groups.items():
+        lines += ["", f"{_some(hostnames)}:", *(f"  {text}" for text in said)]
     return lines
 
 
@@ -135,7 +178,8 @@ def troubles(found: Any) -> list[str]:
         (node["Hostname"], finding) for node in nodes for finding in node["Findings"] if not finding["Repaired"]
     ]
     unanswered = [f"{finding['Network']}: {finding['Text']}" for _, finding in unrepaired if _is_path(finding)]
-    broken = [host for host, finding in unrepaired if not _is_path(finding)]
+    narrow = [host for host, finding in unrepaired if finding["Kind"] == "mtu"]
+    broken = [host for host, finding in unrepaired if not _is_path(finding) and finding["Kind"] != "mtu"]
     wrong = []
     if silent:
         wrong.append(f"no answer from {_some(silent)}")
@@ -143,6 +187,8 @@ def troubles(found: Any) -> list[str]:
         wrong.append(f"nothing comes through from {_some(lost)}")
     if unanswered:
         wrong.append(f"containers are not reached ({_some(list(dict.fromkeys(unanswered)))})")
+    if narrow:
+        wrong.append(f"large packets from {_some(list(dict.fromkeys(narrow)))} are lost, as an MTU is too small")
     if broken:
         wrong.append(f"broken and not repaired on {_some(list(dict.fromkeys(broken)))}")
     return wrong

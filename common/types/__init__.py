@@ -78,6 +78,7 @@ from pyswarm.common.types.netcheck import (
     NodeCheck,
     NodeReport,
     ProbeResult,
+    TransportProbe,
     UnreachableContainer,
 )
 from pyswarm.common.types.network import (
@@ -286,6 +287,7 @@ __all__ = [
     "TaskState",
     "TaskStatus",
     "TmpfsOptions",
+    "TransportProbe",
     "Ulimit",
     "UnreachableContainer",
     "UpdateConfig",

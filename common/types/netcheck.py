@@ -1,13 +1,15 @@
 """The results of a check of the cluster's data plane. Made on request, never stored."""
 
 from pyswarm.common.types.base import Object
+from pyswarm.common.types.network import NetworkTransport
 
 
 class Finding(Object, frozen=True, omit_defaults=False):
     """Something on a host that is, or was, not as it should be. ``kind``: ``fdb``, ``neighbour``, ``device``,
-    ``address``, ``rule``, ``route``, ``setting``, ``table`` (of nftables), ``vip``, ``names``, ``network`` or
-    ``path`` (to a container of another host); ``what``: ``missing``, ``wrong``, ``surplus`` or ``failed``.
-    ``network`` is empty for what serves all networks. ``age_seconds``: how many seconds ago it was repaired."""
+    ``address``, ``rule``, ``route``, ``setting``, ``table`` (of nftables), ``vip``, ``names``, ``network``,
+    ``mtu`` or ``path`` (to a container of another host); ``what``: ``missing``, ``wrong``, ``surplus`` or
+    ``failed``. ``network`` is empty for what serves all networks. ``age_seconds``: how many seconds ago it was
+    repaired."""
 
     kind: str = ""
     what: str = ""
@@ -17,14 +19,26 @@ class Finding(Object, frozen=True, omit_defaults=False):
     age_seconds: float = 0.0
 
 
+class TransportProbe(Object, frozen=True, omit_defaults=False):
+    """One transport to another host: ``vxlan``, ``routed``, ``udp``, ``wireguard`` or ``relayed``. ``mtu`` is the
+    largest packet of a container that it has to carry, and ``path_mtu`` the largest up to that size that came
+    back; both are 0 if that was not measured."""
+
+    name: str = ""
+    ok: bool = False
+    mtu: int = 0
+    path_mtu: int = 0
+
+
 class ProbeResult(Object, frozen=True, omit_defaults=False):
-    """Whether a packet came back through the tunnel from another host, and after how many milliseconds; if not,
-    ``error`` says why."""
+    """Whether a packet came back from another host through every tunnel, and after how many milliseconds; if not,
+    ``error`` says why. Releases before 0.3 report no ``transports``."""
 
     node_id: str = ""
     ok: bool = False
     rtt_ms: float = 0.0
     error: str = ""
+    transports: tuple[TransportProbe, ...] = ()
 
 
 class NodeCheck(Object, frozen=True, omit_defaults=False):
@@ -87,7 +101,7 @@ class MapEntry(Object, frozen=True):
 class NetworkMap(Object, frozen=True):
     """How a host identifies the frames of one network: its VNI, the ``device`` and ``port`` that they pass, and
     the owners of addresses. ``hosts``: underlay address -> host name. ``here``: this host has joined the
-    network."""
+    network. The ``device`` of an encrypted network carries its frames without VXLAN headers."""
 
     name: str = ""
     vni: int = 0
@@ -96,3 +110,5 @@ class NetworkMap(Object, frozen=True):
     hosts: dict[str, str] = {}
     here: bool = False
     entries: tuple[MapEntry, ...] = ()
+    transport: NetworkTransport = NetworkTransport.VXLAN
+    subnet: str = ""

@@ -1,8 +1,6 @@
 """Checks the other managers from this host: reachability, clock skew and path MTU."""
 
 import asyncio
-import os
-import select
 import socket
 import ssl
 import time
@@ -13,14 +11,9 @@ import aiohttp
 from pyswarm.common.security.joining import ROOT_PATH
 from pyswarm.daemon.doctor.facts import ManagerFacts
 from pyswarm.daemon.membership.join_port import join_endpoint
-from pyswarm.overlay.linux.ping import echo_request, read_reply
+from pyswarm.overlay.checks.pathmtu import path_mtus
 
 LIMIT_S = 5.0
-ECHO_LIMIT_S = 0.5
-_HEADERS_BYTES = 28  # the headers of IPv4 and ICMP
-_SMALL_BYTES = 128
-#: Linux' numbers, which Python does not name: fragment nothing, and ignore reports that a packet is too large.
-_IP_MTU_DISCOVER, _IP_PMTUDISC_PROBE = 10, 3
 
 
 async def check_manager(addr: str, packet_bytes: int) -> ManagerFacts:
@@ -60,30 +53,6 @@ def narrow_path_bytes(addr: str, packet_bytes: int) -> int:
 
     Otherwise returns 0, also when the host answers no echo at all. Blocks.
     """
-    if not _echoes(addr, _SMALL_BYTES) or _echoes(addr, packet_bytes):
-        return 0
-    passes, lost = _SMALL_BYTES, packet_bytes
-    while lost - passes > 1:
-        middle = (passes + lost) // 2
-        if _echoes(addr, middle):
-            passes = middle
-        else:
-            lost = middle
-    return passes
-
-
-def _echoes(addr: str, packet_bytes: int) -> bool:
-    """Whether a packet of that size comes back, in two attempts."""
-    ident = int.from_bytes(os.urandom(2), "big")
-    with socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_ICMP) as sock:
-        sock.setsockopt(socket.IPPROTO_IP, _IP_MTU_DISCOVER, _IP_PMTUDISC_PROBE)
-        for number in range(2):
-            try:
-                sock.sendto(echo_request(ident, number, bytes(packet_bytes - _HEADERS_BYTES)), (addr, 0))
-            except OSError:
-                return False  # the packet is larger than this host's own interface takes
-            until_s = time.monotonic() + ECHO_LIMIT_S
-            while (left_s := until_s - time.monotonic()) > 0 and select.select([sock], [], [], left_s)[0]:
-                if read_reply(sock.recv(packet_bytes + 64), ident) is not None:
-                    return True
-    return False
+    host = socket.gethostbyname(addr)
+    path_mtu = path_mtus([host], "", packet_bytes).get(host, packet_bytes)
+    return path_mtu if path_mtu < packet_bytes else 0

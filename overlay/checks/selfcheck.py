@@ -2,9 +2,9 @@
 check``.
 
 The comparing is done by the passes that keep everything in order. This module runs a second pass to see whether
-the repairs lasted, and sends probes: a packet to each other host through the tunnel, which the kernel there
-answers, ARP requests to containers there (`overlay/checks/pathcheck.py`), and name lookups from inside this host's
-tasks (`overlay/dns/probe.py`).
+the repairs lasted, and sends probes: packets to each other host (`overlay/checks/hostcheck.py`), ARP requests to
+containers there (`overlay/checks/pathcheck.py`), and name lookups from inside this host's tasks
+(`overlay/dns/probe.py`).
 """
 
 import asyncio
@@ -16,14 +16,12 @@ import msgspec
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Finding, NodeReport, ProbeResult, UnreachableContainer
+from pyswarm.overlay.checks.hostcheck import HostCheck
 from pyswarm.overlay.checks.pathcheck import PathCheck
 from pyswarm.overlay.dns.probe import RunningContainer, ask_resolver, failed_lookups
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState, endpoint_name
 from pyswarm.overlay.forwarding.service import PassFindings
-from pyswarm.overlay.linux.ping import Echo, ping
-from pyswarm.overlay.mesh.names import DEVICE
-from pyswarm.overlay.mesh.plan import probe_addrs
 from pyswarm.overlay.metrics import OverlayMetrics
 from pyswarm.overlay.repairs import Repairs
 from pyswarm.overlay.types.findings import FAILED
@@ -34,7 +32,6 @@ log = get_logger("overlay")
 PROBE_S = 30.0
 #: Random part of the interval, so that hosts do not all probe at the same moment.
 JITTER = 0.2
-PROBE_TIMEOUT_S = 1.5
 MAX_FINDINGS = 100
 
 PartCheck = Callable[[], Awaitable[tuple[int, list[Finding]]]]
@@ -55,6 +52,7 @@ class SelfCheck:
         repairs: Repairs,
         resolver: tuple[str, int],
         state: Callable[[], OverlayState | None],
+        hosts: HostCheck,
         paths: PathCheck,
         idle: Callable[[], tuple[str, ...]],
         pids: Callable[[], Mapping[str, int]],
@@ -67,6 +65,7 @@ class SelfCheck:
         self._repairs = repairs
         self._resolver = resolver
         self._state = state
+        self._hosts = hosts
         self._paths = paths
         self._idle = idle
         self._pids = pids
@@ -85,19 +84,10 @@ class SelfCheck:
         state = self._state()
         if state is None:
             return ()
-        addrs = probe_addrs(state, self._node_id)
-        known = {node_id: addr for node_id, addr in addrs.items() if addr}
-        try:
-            echoes = await asyncio.to_thread(ping, known, DEVICE, PROBE_TIMEOUT_S)
-        except OverlayError as exc:
-            echoes = {node_id: Echo(error=str(exc)) for node_id in known}
-        for node_id in addrs.keys() - known.keys():
-            echoes[node_id] = Echo(error="no number in the mesh yet")
-        self._tell(state, {node_id for node_id in known if echoes[node_id].error}, len(known))
-        return tuple(
-            ProbeResult(node_id, not echo.error, round(echo.rtt_s * 1000, 3), echo.error)
-            for node_id, echo in echoes.items()
-        )
+        reached = await self._hosts.probe(state)
+        probed = [result for result in reached if result.transports]
+        self._tell(state, {result.node_id for result in probed if not result.ok}, len(probed))
+        return reached
 
     def _tell(self, state: OverlayState, unreachable: set[str], asked: int) -> None:
         def name(node_id: str) -> str:
@@ -128,15 +118,18 @@ class SelfCheck:
             reached = await probing
         finally:
             probing.cancel()
-        (asked, silent, unable), unresolved = await asyncio.gather(
-            self._ask_containers(reached, networks), self._names(networks)
+        (asked, silent, unable), unresolved, (reached, narrow) = await asyncio.gather(
+            self._ask_containers(reached, networks),
+            self._names(networks),
+            self._hosts.measure(self._state() or OverlayState(), reached),
         )
         failed += [*unresolved, *unable]
         failed += [msgspec.structs.replace(f, repaired=False) for f in second.repaired]
         if not failed:
             self._repairs.all_in_order()
         wanted = self._network_names(networks)
-        findings = [f for f in (*failed, *self._repairs.recent(failed)) if wanted is None or f.network in wanted]
+        found = (*failed, *narrow, *self._repairs.recent(failed))
+        findings = [f for f in found if wanted is None or f.network in wanted]
         return NodeReport(
             node_id=self._node_id,
             reached=reached,

@@ -8,25 +8,26 @@ import select
 import socket
 import struct
 import time
-from collections.abc import Mapping
-
-import msgspec
+from collections.abc import Collection, Mapping
 
 from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.types.echo import Echo
 
 _ECHO_REQUEST, _ECHO_REPLY = 8, 0
 _HEADER = struct.Struct("!BBHHH")
-_SO_TIMESTAMPNS = 35
+_SO_SNDBUFFORCE, _SO_RCVBUFFORCE, _SO_TIMESTAMPNS = 32, 33, 35
+#: Linux' numbers, which Python does not name: fragment nothing, and ignore reports that a packet is too large.
+_IP_MTU_DISCOVER, _IP_PMTUDISC_PROBE = 10, 3
+#: Full-size answers of a hundred hosts overflow the default buffer.
+_BUFFER_BYTES = 8 << 20
+_HEADERS_BYTES = 28  # of IPv4 and ICMP
 _TRIES = 3
-_MAX_TARGETS = 65535
+_MAX_REQUESTS = 65535
 _PAYLOAD = b"pyswarm network check".ljust(56, b".")
+SMALL_BYTES = _HEADERS_BYTES + len(_PAYLOAD)
 
-
-class Echo(msgspec.Struct, frozen=True):
-    """How one address answered: after ``rtt_s`` seconds, or not at all and why."""
-
-    rtt_s: float = 0.0
-    error: str = ""
+#: An address, and the size of the IP packet that is sent there.
+Request = tuple[str, int]
 
 
 def checksum(data: bytes) -> int:
@@ -58,22 +59,31 @@ def read_reply(packet: bytes, ident: int) -> int | None:
 
 
 def ping(addrs: Mapping[str, str], device: str, timeout_s: float) -> dict[str, Echo]:
-    """Sends requests to all ``addrs`` (name -> address) at once, and up to three times within ``timeout_s``;
-    returns how each answered.
+    """Sends small requests to all ``addrs`` (name -> address) at once, and up to three times within ``timeout_s``;
+    returns how each answered. An empty ``device`` leaves the choice to the routes.
 
     Raises OverlayError when nothing can be sent through ``device`` at all.
     """
-    if not addrs:
+    echoes = ping_sizes({(addr, SMALL_BYTES) for addr in addrs.values()}, device, timeout_s)
+    return {name: echoes[addr, SMALL_BYTES] for name, addr in addrs.items()}
+
+
+def ping_sizes(requests: Collection[Request], device: str, timeout_s: float) -> dict[Request, Echo]:
+    """Does the same as `ping` with packets of given sizes, which are not fragmented."""
+    if not requests:
         return {}
     ident = int.from_bytes(os.urandom(2), "big")
     try:
         with socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_ICMP) as sock:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, device.encode())
             sock.setsockopt(socket.SOL_SOCKET, _SO_TIMESTAMPNS, 1)
+            sock.setsockopt(socket.IPPROTO_IP, _IP_MTU_DISCOVER, _IP_PMTUDISC_PROBE)
+            for option in (_SO_SNDBUFFORCE, _SO_RCVBUFFORCE):
+                sock.setsockopt(socket.SOL_SOCKET, option, _BUFFER_BYTES)
             sock.setblocking(False)
-            return _ask(sock, ident, list(addrs.items())[:_MAX_TARGETS], timeout_s)
+            return _ask(sock, ident, list(requests), timeout_s)
     except OSError as exc:
-        raise OverlayError(f"cannot send by {device}: {exc.strerror or exc}") from exc
+        raise OverlayError(f"cannot send by {device or 'any device'}: {exc.strerror or exc}") from exc
 
 
 def _arrived(beside: list[tuple[int, int, bytes]]) -> float:
@@ -86,29 +96,30 @@ def _arrived(beside: list[tuple[int, int, bytes]]) -> float:
     return time.time()
 
 
-def _ask(sock: socket.socket, ident: int, targets: list[tuple[str, str]], timeout_s: float) -> dict[str, Echo]:
-    echoes: dict[str, Echo] = {}
-    refused: dict[str, str] = {}
+def _ask(sock: socket.socket, ident: int, requests: list[Request], timeout_s: float) -> dict[Request, Echo]:
+    echoes: dict[Request, Echo] = {}
+    refused: dict[Request, str] = {}
     for _ in range(_TRIES):
         sent: dict[int, float] = {}
-        for number, (name, addr) in enumerate(targets):
-            if name in echoes:
+        for number, request in enumerate(requests[:_MAX_REQUESTS]):
+            if request in echoes:
                 continue
+            addr, packet_bytes = request
+            packet = echo_request(ident, number, _PAYLOAD.ljust(packet_bytes - _HEADERS_BYTES, b"."))
             sent[number] = time.time()
             try:
-                sock.sendto(echo_request(ident, number), (addr, 0))
-                refused.pop(name, None)
+                sock.sendto(packet, (addr, 0))
+                refused.pop(request, None)
             except OSError as exc:
-                refused[name] = exc.strerror or str(exc)
+                refused[request] = exc.strerror or str(exc)
         until = time.monotonic() + timeout_s / _TRIES
-        while len(echoes) < len(targets) and (left := until - time.monotonic()) > 0:
+        while len(echoes) < len(requests) and (left := until - time.monotonic()) > 0:
             if not select.select([sock], [], [], left)[0]:
                 break
             packet, beside, _, (source, _) = sock.recvmsg(2048, 256)
             answered = read_reply(packet, ident)
-            if answered in sent and targets[answered][1] == source and targets[answered][0] not in echoes:
-                echoes[targets[answered][0]] = Echo(max(0.0, _arrived(beside) - sent[answered]))
-        if len(echoes) == len(targets):
+            if answered in sent and requests[answered][0] == source:
+                echoes.setdefault(requests[answered], Echo(max(0.0, _arrived(beside) - sent[answered])))
+        if len(echoes) == len(requests):
             break
-    silent = {name: Echo(error=refused.get(name, "no answer")) for name, _ in targets if name not in echoes}
-    return echoes | silent
+    return {each: echoes.get(each) or Echo(error=refused.get(each, "no answer")) for each in requests}

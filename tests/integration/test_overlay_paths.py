@@ -1,5 +1,7 @@
 """Whether a host detects that a container on another host cannot be reached, although that host can."""
 
+from typing import Any
+
 import pytest
 from support.mesh_world import B, World
 from support.overlay_net import mac_of
@@ -43,3 +45,23 @@ def test_a_container_whose_host_drops_the_networks_frames_is_reported(world: Wor
         assert unanswered(world) == (1, [("app", B, "n2")])
     finally:
         world.two.sh("nft", "delete table ip other")
+
+
+def test_a_path_that_silently_drops_large_packets_is_named_with_the_size_that_passes(world: World) -> None:
+    def sizes(checked: Any) -> dict[str, list[tuple[str, int, int]]]:
+        return {
+            host["NodeID"]: [(each["Name"], each["Mtu"], each["PathMtu"]) for each in host["Transports"]]
+            for host in checked["Reached"]
+        }
+
+    assert sizes(world.one.tell("check"))["n2"] == [("vxlan", 1450, 1450)]
+    world.two.sh("nft", "add table ip other; add chain ip other in { type filter hook input priority -50 ; }")
+    world.two.sh("nft", "add rule ip other in ip length > 1400 drop")
+    try:
+        checked = world.one.tell("check")
+    finally:
+        world.two.sh("nft", "delete table ip other")
+    assert sizes(checked) == {"n2": [("vxlan", 1450, 1350)], "n3": [("vxlan", 1450, 1450)]}
+    (text,) = [each["Text"] for each in checked["Findings"] if each["Kind"] == "mtu"]
+    assert text.startswith("the vxlan path to n2 passes packets of 1350 bytes, but not of 1450")
+    assert "mtu = 1350" in text

@@ -1,6 +1,6 @@
 """Checks the data plane: every host checks its own part, and probes all other hosts and their containers."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 
 import msgspec
 
@@ -13,6 +13,7 @@ from pyswarm.common.types import (
     Node,
     NodeCheck,
     NodeReport,
+    TransportProbe,
     UnreachableContainer,
 )
 from pyswarm.manager.leading.leadership import RaftLeadership
@@ -44,8 +45,15 @@ class NetworkCheckActions:
         query = msgspec.msgpack.encode(NetworkCheckQuery(networks=ids))
         answers = await self._queries.ask_all("network.check", dict.fromkeys(nodes, query), EXTRA_S)
         reports = {node.id: _of(node, answers) for node in nodes.values()}
-        checks = [with_paths(report, reports) for report in reports.values()]
+        ingress = {network.spec.name for network in view.networks.values() if network.spec.ingress}
+        checks = [with_paths(_without_ingress_mtu(report, ingress), reports) for report in reports.values()]
         return NetworkCheck(nodes=tuple(sorted(checks, key=lambda c: (c.hostname, c.node_id))))
+
+
+def _without_ingress_mtu(report: NodeReport, ingress: Container[str]) -> NodeReport:
+    """The ingress network may have too large an MTU, as the mesh limits the segments of its connections."""
+    findings = tuple(each for each in report.findings if each.kind != "mtu" or each.network not in ingress)
+    return msgspec.structs.replace(report, findings=findings)
 
 
 def with_paths(report: NodeReport, reports: Mapping[str, NodeReport]) -> NodeCheck:
@@ -82,5 +90,12 @@ def _of(node: Node, answers: Answers) -> NodeReport:
         check = msgspec.msgpack.decode(answers.bodies[node.id], type=NodeReport)
     except UNREADABLE_DATA:
         return NodeReport(node_id=node.id, hostname=hostname, error="its response is invalid")
+    # Earlier releases name no transport, as they have only one.
+    reached = tuple(
+        msgspec.structs.replace(each, transports=(TransportProbe("vxlan", True),))
+        if each.ok and not each.transports
+        else each
+        for each in check.reached
+    )
     # A host cannot report in another one's name.
-    return msgspec.structs.replace(check, node_id=node.id, hostname=hostname)
+    return msgspec.structs.replace(check, node_id=node.id, hostname=hostname, reached=reached)

@@ -28,6 +28,7 @@ from pyswarm.common.types import (
     NodeState,
     NodeStatus,
     ProbeResult,
+    TransportProbe,
 )
 
 
@@ -36,8 +37,11 @@ async def test_every_host_is_asked_and_silent_ones_are_named() -> None:
         identities = [await cluster.add_worker(name) for name in ("h1", "h2")]
         overlay = RememberingOverlay()
         found = Finding("fdb", "missing", "M behind A", "app")
+        # As from an earlier release, which names no transport.
+        named = ProbeResult("x", True, 1.5, transports=(TransportProbe("vxlan", True),))
+        ingress = Finding("mtu", "failed", "too large", "front", repaired=False)
         overlay.finds = NodeReport(
-            node_id="somebody else", reached=(ProbeResult("x", True, 1.5),), findings=(found,)
+            node_id="somebody else", reached=(ProbeResult("x", True, 1.5),), findings=(found, ingress)
         )
         feed = QueryFeed(FakeEngine(), SystemClock(), overlay)  # type: ignore[arg-type]
 
@@ -46,6 +50,7 @@ async def test_every_host_is_asked_and_silent_ones_are_named() -> None:
                 up = node.id == identities[0].node_id
                 tx.update(replace(node, status=NodeStatus(state=NodeState.READY if up else NodeState.DOWN)))
             tx.create(Network(id="n" * 25, spec=NetworkSpec(name="app")))
+            tx.create(Network(id="i" * 25, spec=NetworkSpec(name="front", ingress=True)))
 
         await cluster.store.update(ready)
         serving = asyncio.ensure_future(feed.serve(identities[0], cluster.managers[0].addr))
@@ -54,9 +59,7 @@ async def test_every_host_is_asked_and_silent_ones_are_named() -> None:
             for manager in (0, 1):
                 checked = await cluster.client(manager).check_networks(["app"])
                 by_name = {node.hostname: node for node in checked.nodes}
-                assert by_name["h1"] == NodeCheck(
-                    identities[0].node_id, "h1", reached=overlay.finds.reached, findings=(found,)
-                )
+                assert by_name["h1"] == NodeCheck(identities[0].node_id, "h1", reached=(named,), findings=(found,))
                 assert by_name["h2"].error == "the node is down"
             assert overlay.checked == [("n" * 25,)] * 2
             with pytest.raises(NotFound, match="network nonet not found"):

@@ -6,6 +6,8 @@ import struct
 import sys
 import time
 from ctypes import addressof, create_string_buffer
+from ipaddress import ip_network
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -17,8 +19,9 @@ from scapy.layers.vxlan import VXLAN
 
 from pyswarm.cli.main import root
 from pyswarm.cli.network import capture
-from pyswarm.cli.network.capture import bpf, decode, describe, frames
-from pyswarm.cli.network.check import matrix, report_lines, troubles, verdict
+from pyswarm.cli.network.capture import decode, describe, frames
+from pyswarm.cli.network.check import matrix, report_lines, transport_rows, troubles, verdict
+from pyswarm.cli.network.packetfilter import bpf
 from pyswarm.cli.shared.errors import UsageError
 
 # Captured between two hosts: a ping from 10.0.1.7 to 10.0.1.8 and its answer, VNI 4097.
@@ -73,10 +76,9 @@ def test_captured_frames_are_printed_with_ports_sizes_and_unknown_addresses() ->
     assert line(over6, 4790).startswith("00.250000 2001:db8::1 > 2001:db8::2  client.1:1234")
 
 
-def test_packets_that_are_no_vxlan_are_left_out() -> None:
-    assert decode(PING, 4790) is None
-    assert decode(bytes(Ether(src=MAC, dst=MAC) / IP() / TCP(dport=4789)), 4789) is None
-    assert decode(bytes(Ether(src=MAC, dst=MAC) / ARP()), 4789) is None
+def test_packets_that_are_no_vxlan_have_no_vni() -> None:
+    others = [Ether(src=MAC, dst=MAC) / IP() / TCP(dport=4790), Ether(src=MAC, dst=MAC) / ARP()]
+    assert not [packet for packet in (PING, *map(bytes, others)) if "vni" in (decode(packet, 4790) or {})]
     for cut in range(0, len(PING), 7):
         decode(PING[:cut], 4789)
 
@@ -111,6 +113,45 @@ def test_the_kernel_passes_on_frames_of_one_network_only() -> None:
         for packet in (*bad, *good):
             theirs.send(packet)
         assert [ours.recv(4096) for _ in good] == good
+
+
+@pytest.mark.parametrize("link_bytes", [14, 0])
+@pytest.mark.parametrize(
+    ("subnet", "version", "one", "other", "foreign"),
+    [
+        ("10.0.1.0/24", IP, "10.0.1.7", "10.0.1.8", "10.0.2.8"),
+        ("fd00:1::/64", IPv6, "fd00:1::7", "fd00:1::8", "fd00:2::8"),
+    ],
+)
+def test_the_kernel_passes_on_a_routed_networks_packets_and_its_fallback(
+    link_bytes: int, subnet: str, version: Any, one: str, other: str, foreign: str
+) -> None:
+    code = bpf(4789, 4097, ip_network(subnet), link_bytes)
+    buffer = create_string_buffer(b"".join(struct.pack("HBBI", *instruction) for instruction in code))
+    good = [bytes(inside(version(src=one, dst=other) / TCP())), PING]
+    bad = [bytes(inside(version(src=a, dst=b) / TCP())) for a, b in ((one, foreign), (foreign, one))]
+    ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
+    with ours, theirs:
+        ours.setsockopt(socket.SOL_SOCKET, 26, struct.pack("HL", len(code), addressof(buffer)))
+        ours.settimeout(1)
+        for packet in (*bad, frame(inside(ARP()), vni=4098), *good):
+            theirs.send(packet[14 - link_bytes :])
+        assert [ours.recv(4096) for _ in good] == [packet[14 - link_bytes :] for packet in good]
+
+
+@pytest.mark.parametrize("transport", ["routed", "encrypted"])
+def test_packets_without_vxlan_are_printed_with_their_hosts(
+    transport: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    entries = [
+        {"Addr": "10.0.1.7", "Name": "web.3", "Node": "h2"},
+        {"Addr": "10.0.1.8", "Name": "db.1", "Node": "h1"},
+    ]
+    found = {"Name": "app", "VNI": 4097, "Port": 4789, "Transport": transport, "Subnet": "10.0.1.0/24"}
+    client: Any = SimpleNamespace(get=lambda _path: {**found, "Entries": entries})
+    names = capture.NetworkNames(client, "app")
+    assert names.show(bytes(inside(IP(src="10.0.1.8", dst="10.0.1.7") / UDP(sport=9, dport=99) / b"abc")), 0)
+    assert capsys.readouterr().out.endswith(" h1 > h2  db.1:9 > web.3:99  UDP, 3 bytes\n")
 
 
 def test_captured_frames_have_the_time_of_their_arrival() -> None:
@@ -268,3 +309,33 @@ def test_a_network_check_of_many_hosts_prints_one_line_for_each() -> None:
     assert len(lines) == 31
     assert lines[1].split() == ["h1", "28", "of", "29", "0.50", "ms", "(h2)", "h7", "(no", "answer)"]
     assert "and 19 more" in troubles(found)[0]
+
+
+def swarm(size: int, transports: Any) -> Any:
+    """``transports`` returns (name, size that passes) for each transport from one host to another."""
+    names = [f"h{n}" for n in range(1, size + 1)]
+    nodes = [node(name, **{o: 0.5 for o in names if o != name}) for name in names]  # type: ignore[arg-type]
+    for each in nodes:
+        for probe in each["Reached"]:
+            used = transports({each["Hostname"], probe["NodeID"].removeprefix("id-")})
+            probe["Transports"] = [{"Name": name, "Ok": True, "Mtu": 1370, "PathMtu": mtu} for name, mtu in used]
+    return {"Nodes": nodes}
+
+
+def test_a_network_check_names_the_transports_of_each_pair() -> None:
+    found = swarm(3, lambda pair: [("vxlan", 1370), ("relayed", 1300) if "h3" in pair else ("wireguard", 1370)])
+    assert matrix(found)[1] == ["h1", "-", "0.50 ms vxlan+wireguard", "0.50 ms vxlan+relayed (MTU 1300)"]
+
+
+def test_a_network_check_of_a_hundred_hosts_groups_transports_and_findings() -> None:
+    found = swarm(100, lambda pair: [("vxlan", 1370), ("relayed" if "h7" in pair else "wireguard", 1370)])
+    assert transport_rows(found)[1:] == [
+        ["relayed", "all but h7", "h7"],
+        ["relayed", "h7", "all but h7"],
+        ["vxlan", "all", "all"],
+        ["wireguard", "all but h7", "all but h7"],
+    ]
+    for each in found["Nodes"]:
+        each["Findings"] = [{**finding(False), "Kind": "mtu"}]
+    assert report_lines(found)[-2].endswith("h10 and 90 more:")
+    assert troubles(found)[0].endswith("and 90 more are lost, as an MTU is too small")

@@ -1,0 +1,87 @@
+"""Probes the other hosts on each transport, with ICMP echoes that their kernels answer."""
+
+import asyncio
+from collections.abc import Callable, Iterable, Sequence
+
+from pyswarm.common.types import Finding, ProbeResult
+from pyswarm.overlay.checks.hosts import HostPaths, host_paths, mtu_findings, oversized, probe_result, with_sizes
+from pyswarm.overlay.checks.pathmtu import path_mtus
+from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.etcd.model import OverlayState
+from pyswarm.overlay.linux.linkchanges import netlink
+from pyswarm.overlay.linux.networks import Kernel
+from pyswarm.overlay.linux.ping import ping
+from pyswarm.overlay.transport.choice import Transports
+from pyswarm.overlay.types.echo import Echo
+from pyswarm.overlay.types.network import LocalNetwork, Underlay
+
+TIMEOUT_S = 1.5
+
+
+class HostCheck:
+    """``attached`` returns the networks that this host is attached to."""
+
+    def __init__(
+        self,
+        node_id: str,
+        underlay_addr: str,
+        transports: Callable[[], Transports],
+        attached: Callable[[], Iterable[LocalNetwork]],
+    ) -> None:
+        self._node_id = node_id
+        self._underlay_addr = underlay_addr
+        self._transports = transports
+        self._attached = attached
+
+    def move(self, underlay_addr: str) -> None:
+        """Takes this host's new address."""
+        self._underlay_addr = underlay_addr
+
+    async def probe(self, state: OverlayState) -> tuple[ProbeResult, ...]:
+        """Sends a small packet to each other host through each tunnel."""
+        others = [node_id for node_id in state.nodes if node_id != self._node_id]
+        try:
+            underlay = await asyncio.to_thread(self._underlay)
+        except OverlayError as exc:
+            return tuple(ProbeResult(node_id, error=str(exc)) for node_id in others)
+        paths = host_paths(state, self._node_id, underlay, self._transports())
+        echoes = await asyncio.gather(*(asyncio.to_thread(_echoes, each) for each in paths))
+        return tuple(probe_result(node_id, zip(paths, echoes, strict=True)) for node_id in others)
+
+    async def measure(
+        self, state: OverlayState, reached: Sequence[ProbeResult]
+    ) -> tuple[tuple[ProbeResult, ...], list[Finding]]:
+        """Sends full-size packets to the hosts that answered. Returns their results with the sizes that pass, and
+        a finding for each MTU that is too small."""
+        try:
+            underlay = await asyncio.to_thread(self._underlay)
+        except OverlayError:
+            return tuple(reached), []  # the probes have reported it
+        transports = self._transports()
+        paths = host_paths(state, self._node_id, underlay, transports)
+        working = {(result.node_id, probe.name) for result in reached for probe in result.transports if probe.ok}
+        sizes = await asyncio.gather(*(asyncio.to_thread(_sizes, each, working) for each in paths))
+        measured = list(zip(paths, sizes, strict=True))
+        findings = [*mtu_findings(measured, state), *oversized(self._attached(), underlay, transports)]
+        return tuple(with_sizes(result, measured) for result in reached), findings
+
+    def _underlay(self) -> Underlay:
+        with netlink(Kernel) as kernel:
+            return kernel.underlay(self._underlay_addr)
+
+
+def _echoes(paths: HostPaths) -> dict[str, Echo]:
+    if not paths.device:
+        return {}  # a host is routed to only while it answers the transport's own probes
+    try:
+        return ping(paths.addrs, paths.device, TIMEOUT_S)
+    except OverlayError as exc:
+        return dict.fromkeys(paths.addrs, Echo(error=str(exc)))
+
+
+def _sizes(paths: HostPaths, working: set[tuple[str, str]]) -> dict[str, int]:
+    addrs = [addr for node_id, addr in paths.addrs.items() if (node_id, paths.names[node_id]) in working]
+    try:
+        return path_mtus(addrs, paths.device, paths.mtu)
+    except OverlayError:
+        return {}  # the device has just been removed, so the size stays unknown

@@ -1,0 +1,132 @@
+"""Chooses the paths to other hosts that are probed, and turns the answers into results and findings. Pure."""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+import msgspec
+
+from pyswarm.common.types import Finding, NetworkTransport, ProbeResult, TransportProbe
+from pyswarm.overlay.etcd.model import NetworkEntry, OverlayState
+from pyswarm.overlay.mesh import names
+from pyswarm.overlay.mesh.plan import probe_addrs
+from pyswarm.overlay.transport.choice import Transports
+from pyswarm.overlay.types.echo import Echo
+from pyswarm.overlay.types.findings import FAILED
+from pyswarm.overlay.types.network import LocalNetwork, Underlay
+
+_MAX_NAMED = 10
+
+
+class HostPaths(msgspec.Struct, frozen=True):
+    """The paths of one transport to other hosts. ``addrs`` and ``names`` have, by node id, the address that
+    answers and the name of the transport. ``mtu`` is the largest packet of a container that they have to carry.
+
+    An empty ``device`` means the data path itself, where a firewall may drop ICMP without harm.
+    ``extra_bytes`` is the transport's overhead beyond that of VXLAN, to which the setting ``mtu`` refers.
+    """
+
+    addrs: Mapping[str, str]
+    names: Mapping[str, str]
+    device: str
+    mtu: int
+    extra_bytes: int = 0
+
+
+def host_paths(state: OverlayState, node_id: str, underlay: Underlay, transports: Transports) -> list[HostPaths]:
+    """Returns the paths of each transport that the cluster uses."""
+    clear = transports.clear
+    by_transport: dict[NetworkTransport, list[NetworkEntry]] = {}
+    for network in state.networks.values():
+        by_transport.setdefault(network.transport or NetworkTransport.VXLAN, []).append(network)
+    routed = by_transport.get(NetworkTransport.ROUTED, [])
+    addrs = {peer: addr for peer, addr in probe_addrs(state, node_id).items() if addr}
+    mtu = _needed_mtu([*by_transport.get(NetworkTransport.VXLAN, []), *routed], clear.mtu(underlay))
+    found = [HostPaths(addrs, {peer: clear.describe(peer) for peer in addrs}, names.DEVICE, mtu)]
+    if routed:
+        transport = transports.of(_local(routed[0]))
+        peers = clear.peers(state.nodes.values(), node_id, underlay.addr)
+        addrs = {peer: addr for peer, addr in peers.items() if transport.describe(peer) == "routed"}
+        mtu = _needed_mtu(routed, transport.mtu(underlay))
+        found.append(
+            HostPaths(addrs, dict.fromkeys(addrs, "routed"), "", mtu, -clear.overhead_bytes(underlay.addr))
+        )
+    return found
+
+
+def _needed_mtu(networks: Iterable[NetworkEntry], room_bytes: int) -> int:
+    return min(max((network.mtu for network in networks), default=room_bytes), room_bytes)
+
+
+def _local(network: NetworkEntry) -> LocalNetwork:
+    return msgspec.convert(network, LocalNetwork, from_attributes=True)
+
+
+def probe_result(node_id: str, echoes: Iterable[tuple[HostPaths, Mapping[str, Echo]]]) -> ProbeResult:
+    """Combines the answers of one host on all transports."""
+    probes, rtts_s, errors = [], [], {}
+    for paths, answers in echoes:
+        if node_id not in paths.addrs:
+            continue
+        echo = answers.get(node_id)
+        if echo is not None and echo.error:
+            errors[paths.names[node_id]] = echo.error
+        elif echo is not None:
+            rtts_s.append(echo.rtt_s)
+        probes.append(TransportProbe(paths.names[node_id], ok=echo is None or not echo.error))
+    if errors and rtts_s:
+        error = ", ".join(f"{error} over {name}" for name, error in errors.items())
+    else:
+        error = "" if rtts_s else next(iter(errors.values()), "no number in the mesh yet")
+    return ProbeResult(node_id, not error, round(max(rtts_s, default=0.0) * 1000, 3), error, tuple(probes))
+
+
+def with_sizes(result: ProbeResult, measured: Iterable[tuple[HostPaths, Mapping[str, int]]]) -> ProbeResult:
+    """Adds the largest packets that came back, which are given by address."""
+    node_id = result.node_id
+    sizes = {
+        paths.names[node_id]: TransportProbe(paths.names[node_id], True, paths.mtu, passing[addr])
+        for paths, passing in measured
+        if (addr := paths.addrs.get(node_id, "")) in passing
+    }
+    probes = tuple(sizes.get(probe.name, probe) if probe.ok else probe for probe in result.transports)
+    return msgspec.structs.replace(result, transports=probes)
+
+
+def mtu_findings(measured: Sequence[tuple[HostPaths, Mapping[str, int]]], state: OverlayState) -> list[Finding]:
+    """Names the hosts that full-size packets do not reach, and the setting that suits all of them."""
+    narrow: dict[tuple[str, int, int], list[str]] = {}
+    settings = []
+    for paths, passing in measured:
+        for node_id, addr in paths.addrs.items():
+            if (path_mtu := passing.get(addr, paths.mtu)) < paths.mtu:
+                narrow.setdefault((paths.names[node_id], path_mtu, paths.mtu), []).append(node_id)
+                settings.append(path_mtu + paths.extra_bytes)
+    return [
+        Finding(
+            "mtu",
+            FAILED,
+            f"the {name} path to {_hostnames(node_ids, state)} passes packets of {path_mtu} bytes, but not of "
+            f"{mtu}: raise the MTU of that path, or set mtu = {min(settings)} in the configuration of all hosts, "
+            "restart pyswarmd and recreate the networks",
+            repaired=False,
+        )
+        for (name, path_mtu, mtu), node_ids in narrow.items()
+    ]
+
+
+def _hostnames(node_ids: Iterable[str], state: OverlayState) -> str:
+    hostnames = sorted(state.nodes[node_id].hostname for node_id in node_ids)
+    more = len(hostnames) - _MAX_NAMED
+    return ", ".join(hostnames[:_MAX_NAMED]) + (f" and {more} more" if more > 0 else "")
+
+
+def oversized(networks: Iterable[LocalNetwork], underlay: Underlay, transports: Transports) -> Iterator[Finding]:
+    """Names the networks whose containers send larger packets than can leave this host."""
+    for network in networks:
+        if network.transport is NetworkTransport.ENCRYPTED and transports.encrypted is None:
+            continue  # the pass over the networks reports that
+        if network.mtu > (room_bytes := transports.of(network).mtu(underlay)):
+            text = (
+                f"its MTU is {network.mtu}, but only {room_bytes} bytes fit between this host and others: "
+                "recreate the network"
+            )
+            yield Finding("mtu", FAILED, text, network.name, repaired=False)
