@@ -22,6 +22,7 @@ from netbench.queries import bench_queries  # noqa: E402
 from netbench.rates import bench_rates  # noqa: E402
 from netbench.report import Comparison, Spread, table  # noqa: E402
 from netbench.rig import TwoHosts, rig  # noqa: E402
+from netbench.transports import bench_transports  # noqa: E402
 from netbench.work import bench_work  # noqa: E402
 from servicebench.systems import Systems, both_systems  # noqa: E402
 from storebench.figures import log, some_of  # noqa: E402
@@ -41,7 +42,7 @@ ON_LABS: dict[str, Callable[[Systems, int], Figures]] = {
     "names": bench_found,
     "queries": bench_queries,
 }
-PARTS = (*ON_RIG, *ON_LABS)
+PARTS = (*ON_RIG, "transports", *ON_LABS)
 HOSTS = 3
 
 
@@ -68,6 +69,9 @@ def measure(parts: Container[str], repeat: int, figures: list[Comparison | Sprea
             log(f"measuring: {name}")
             with rig() as hosts:
                 figures += on_rig(hosts, repeat)
+    if "transports" in parts:
+        log("measuring: transports")
+        figures.extend(bench_transports(repeat))
     if not any(name in parts for name in ON_LABS):
         return
     with both_systems(HOSTS, outside=1, prefixes=("bnet", "bnsw")) as systems:

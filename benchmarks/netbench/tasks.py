@@ -3,22 +3,23 @@
 from typing import Any
 
 import names
-from servicebench.operations import spec_of
+from servicebench.operations import NETWORK, spec_of
 from support.cluster import Cluster, RunningTask
 
 
-def run_on(cluster: Cluster, host: str, name: str, **endpoint: Any) -> RunningTask:
+def run_on(cluster: Cluster, host: str, name: str, network: str = NETWORK, **endpoint: Any) -> RunningTask:
     """Creates a service and waits until its task runs. The task is not started again when it ends."""
-    begin_on(cluster, host, name, **endpoint)
+    begin_on(cluster, host, name, network, **endpoint)
     return cluster.wait_running(name, 1)[0]
 
 
-def begin_on(cluster: Cluster, host: str, name: str, **endpoint: Any) -> None:
+def begin_on(cluster: Cluster, host: str, name: str, network: str = NETWORK, **endpoint: Any) -> None:
     """Creates a service. ``endpoint`` are fields of its EndpointSpec."""
     spec = spec_of(name, 1)
     if endpoint:
         spec["EndpointSpec"] = endpoint
     spec["TaskTemplate"] |= {
+        "Networks": [{"Target": network}],
         "Placement": {"Constraints": [f"node.hostname=={host}"]},
         "RestartPolicy": {"Condition": "none"},
     }

@@ -26,9 +26,9 @@ Samples = defaultdict[str, list[float]]
 def open_ways(systems: Systems) -> Iterator[dict[str, Way]]:
     """Makes a service with its task on h2, and yields the ways there: from a container on h1 and, by published
     ports, from outside."""
-    swarms = {"swarm's host": _between_hosts(systems.swarm), "swarm": _between_tasks(systems.swarm)}
+    swarms = {"swarm's host": between_hosts(systems.swarm), "swarm": _between_tasks(systems.swarm)}
     found = {**_ours(systems.pyswarm), **swarms}
-    yield _opened({name: found[name] for name in ORDER})
+    yield opened({name: found[name] for name in ORDER})
     _remove_services(systems)
 
 
@@ -36,7 +36,7 @@ def open_ways(systems: Systems) -> Iterator[dict[str, Way]]:
 def open_plain_ways(systems: Systems) -> Iterator[dict[str, Way]]:
     """Yields the way between two containers in each system, while neither publishes a port. That is all that Swarm
     can do on a kernel without IPVS."""
-    yield _opened({"swarm": _between_tasks(systems.swarm), "overlay": _between_tasks(systems.pyswarm)})
+    yield opened({"swarm": _between_tasks(systems.swarm), "overlay": _between_tasks(systems.pyswarm)})
     _remove_services(systems)
 
 
@@ -60,7 +60,7 @@ def _ours(cluster: Cluster) -> dict[str, Way]:
     at, frm = tasks.netns(cluster, server), tasks.netns(cluster, client)
     outside = host_namespace(cluster, f"h{len(cluster.hosts) + 1}")
     return {
-        "host": _between_hosts(cluster),
+        "host": between_hosts(cluster),
         "overlay": Way(at, frm, server.addr),
         "vip": Way(at, frm, vip),
         "mesh local": Way(at, outside, lab.ip("h2")),
@@ -73,7 +73,8 @@ def _vip(service: dict[str, dict[str, list[dict[str, str]]]], network_id: str) -
     return vips[network_id].partition("/")[0]
 
 
-def _between_hosts(cluster: Cluster) -> Way:
+def between_hosts(cluster: Cluster) -> Way:
+    """Returns the way from h1 itself to h2."""
     return Way(host_namespace(cluster, "h2"), host_namespace(cluster, "h1"), cluster.lab.ip("h2"), HOSTS_PORT)
 
 
@@ -88,7 +89,8 @@ def _remove_services(systems: Systems) -> None:
         tasks.remove(cluster, "client", "server")
 
 
-def _opened(ways: dict[str, Way]) -> dict[str, Way]:
+def opened(ways: dict[str, Way]) -> dict[str, Way]:
+    """Returns the ways once each carries a connection."""
     for name, way in ways.items():
         _wait_open(name, way)
     return ways
