@@ -18,7 +18,9 @@ from pyswarm.cli.shared.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit, fail_with, warn
 from pyswarm.cli.stack.objects import failed, listed, remove_services
+from pyswarm.common.docker.encrypted_option import asks_encryption
 from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:
@@ -117,6 +119,19 @@ def _differs(file: _StackFile, stored: dict[str, Any]) -> str:
     )
 
 
+def _require_encryption(spec: dict[str, Any], stored: dict[str, Any]) -> None:
+    """Docker ignores new options of an existing network, which here would leave its traffic in clear unnoticed."""
+    try:
+        is_lacking = asks_encryption(spec["Options"]) and not asks_encryption(stored.get("Options") or {})
+    except InvalidArgument as exc:
+        raise CliError(f"network {spec['Name']}: {exc}") from exc
+    if is_lacking:
+        raise CliError(
+            f"network {spec['Name']} exists without encryption, and its options cannot be changed: "
+            "rename it in the stack file, or remove the stack first"
+        )
+
+
 def _check_policy(client: Client, config: dict[str, Any], files: list["Value"]) -> None:
     """Raises ComposeError for a service that the swarm's policy would refuse, before anything is created."""
     from pyswarm.cli.compose.host import check_policy, needs
@@ -180,8 +195,11 @@ class _Deployment:
         return [file for file in files if (file.kind, file.spec["Name"]) not in self._files]
 
     def missing_networks(self, networks: list[dict[str, Any]]) -> list[dict[str, Any]]:
-        """The networks that do not exist yet."""
-        present = {network["Name"] for network in listed(self._client, "networks", self._stack)}
+        """The networks that do not exist yet. Raises CliError for one that exists without its encryption."""
+        present = {network["Name"]: network for network in listed(self._client, "networks", self._stack)}
+        for spec in networks:
+            if spec["Name"] in present:
+                _require_encryption(spec, present[spec["Name"]])
         return [spec for spec in networks if spec["Name"] not in present]
 
     def unwanted(self, wanted: set[str]) -> list[Any]:

@@ -3,26 +3,23 @@
 from collections.abc import Iterable, Mapping
 from typing import Final
 
+from pyswarm.common.docker.encrypted_option import asks_encryption
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.node_formats import read_by
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Network, NetworkSpec, NetworkTransport, Node, NodeState
 from pyswarm.manager.state.view import View
 
-ENCRYPTED_OPTION: Final = "encrypted"
 TRANSPORT_OPTION: Final = "transport"
 #: Hosts that read an older format would carry every network in clear VXLAN.
 TRANSPORT_FORMAT: Final = 3
-#: The empty value is that of ``--opt encrypted``.
-_YES: Final = ("", "true", "t", "1", "yes", "on")
-_NO: Final = ("false", "f", "0", "no", "off")
 _MAX_NAMED: Final = 10
 
 
 def choose_transport(spec: NetworkSpec, *, swarm_encrypted: bool = False) -> NetworkTransport:
     """The transport of a new network. Raises InvalidArgument for unknown values and options that exclude each
     other."""
-    encrypted, routed = _asks_encryption(spec.options), _asks_routing(spec.options)
+    encrypted, routed = asks_encryption(spec.options), _asks_routing(spec.options)
     if routed and encrypted:
         raise InvalidArgument("the network options encrypted and transport=routed cannot be combined: remove one")
     if routed and spec.ingress:
@@ -36,15 +33,6 @@ def choose_transport(spec: NetworkSpec, *, swarm_encrypted: bool = False) -> Net
     if encrypted or swarm_encrypted:
         return NetworkTransport.ENCRYPTED
     return NetworkTransport.ROUTED if routed else NetworkTransport.VXLAN
-
-
-def _asks_encryption(options: Mapping[str, str]) -> bool | None:
-    value = options.get(ENCRYPTED_OPTION)
-    if value is None:
-        return None
-    if value.lower() not in (*_YES, *_NO):
-        raise InvalidArgument(f'invalid network option encrypted "{excerpt(value)}": it must be true or false')
-    return value.lower() in _YES
 
 
 def _asks_routing(options: Mapping[str, str]) -> bool:

@@ -51,6 +51,7 @@ from pyswarm.manager.dispatcher.underlay import (
     in_same_address_space,
 )
 from pyswarm.manager.dispatcher.wire import decode_description, in_parts, observed
+from pyswarm.manager.dispatcher.wireguard_keys import without_copied_key
 from pyswarm.manager.dispatcher.withdrawals import Withdrawals
 from pyswarm.manager.leading.leadership import RaftLeadership, not_leader
 from pyswarm.manager.state import Store, Transaction
@@ -205,7 +206,8 @@ class Dispatcher:
             if data_path_addr not in ("", node.data_path_addr):
                 check_data_path_free(others, node_id, data_path_addr)
             addr = underlay_addr or node.status.addr or peer_host
-            heard = described(node, given, tx.now, is_locked=caller.is_locked)
+            own = without_copied_key(tx.view.nodes.values(), node, given)
+            heard = described(node, own, tx.now, is_locked=caller.is_locked)
             changed = replace(
                 heard,
                 status=replace(heard.status, addr=addr),
@@ -240,7 +242,9 @@ class Dispatcher:
 
     def _storable(self, given: NodeDescription) -> NodeDescription:
         """The description without what would raise the store's format, and so keep earlier managers out."""
-        return given if self._store.format >= MANAGED_FORMAT else replace(given, volume_space=None)
+        if self._store.format >= MANAGED_FORMAT:
+            return given
+        return replace(given, volume_space=None, wireguard_key="", wireguard_error="")
 
     async def _describe(self, session: AgentSession, whole: NodeDescription) -> None:
         given = self._storable(whole)
@@ -248,7 +252,8 @@ class Dispatcher:
         def build(tx: Transaction) -> None:
             node = tx.view.nodes.get(session.node_id)
             if node is not None:
-                tx.update(described(node, given, tx.now, is_locked=session.is_locked))
+                own = without_copied_key(tx.view.nodes.values(), node, given)
+                tx.update(described(node, own, tx.now, is_locked=session.is_locked))
 
         await self._store.update(build, reason="node description")
         session.withheld = whole if whole != given else None
@@ -357,7 +362,7 @@ class Dispatcher:
             node = tx.view.nodes.get(node_id)
             if node is not None:
                 status = node.status.turned(NodeState.DOWN, LEFT_MESSAGE, tx.now)
-                tx.update(replace(node, status=status))
+                tx.update(replace(node, status=status, description=replace(node.description, wireguard_key="")))
 
         itself = Origin(f"node {hostname_of(self._store.view, node_id)}")
         try:

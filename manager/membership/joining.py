@@ -50,6 +50,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.manager.allocator.meshindex import free_mesh_index
 from pyswarm.manager.allocator.ports import require_unpublished
+from pyswarm.manager.allocator.transports import refuse_older_host
 from pyswarm.manager.audit import AuditedRequest, hostname_of
 from pyswarm.manager.ca.returning import proven, returning_node
 from pyswarm.manager.ca.rotation import all_roots
@@ -255,6 +256,7 @@ class JoinServer:
             if tx.view.nodes.get(node.id) is None:
                 require_unpublished(tx.view, wanted.port)
                 refuse_older_release(tx.view.nodes.values(), wanted.reads)
+                refuse_older_host(tx.view, wanted.reads)
                 if node.data_path_addr:
                     require_data_path_support(tx.view.nodes.values())
                     others = in_same_address_space(tx.view, public)

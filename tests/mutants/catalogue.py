@@ -28,6 +28,7 @@ import of_scheduler
 import of_sizes
 import of_standbys
 import of_store
+import of_transport_options
 import of_updates
 import of_users
 from safeguard import Mutant
@@ -40,6 +41,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_managers.MUTANTS,
     *of_daemon.MUTANTS,
     *of_data_path.MUTANTS,
+    *of_transport_options.MUTANTS,
     *of_nat.MUTANTS,
     *of_forwarder.MUTANTS,
     *of_certificates.MUTANTS,

@@ -9,6 +9,7 @@ import msgspec
 
 from pyswarm.common import policy
 from pyswarm.common.docker import templates
+from pyswarm.common.docker.encrypted_option import ENCRYPTED_OPTION
 from pyswarm.common.errors import InvalidArgument, PermissionDenied
 from pyswarm.common.text import excerpt, is_number
 from pyswarm.common.types import (
@@ -24,7 +25,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.base import docker_name
 from pyswarm.manager.allocator.subnets import MAX_MTU, MIN_MTU, MTU_OPTION, MTU_OPTIONS
-from pyswarm.manager.allocator.transports import ENCRYPTED_OPTION, TRANSPORT_OPTION, choose_transport
+from pyswarm.manager.allocator.transports import TRANSPORT_OPTION, choose_transport
 from pyswarm.manager.control.validate.container import check_container
 from pyswarm.manager.control.validate.host import check_host_options, check_networks
 from pyswarm.manager.control.validate.labels import check_labels, check_prefer_local
