@@ -8,6 +8,7 @@ import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
+import msgspec
 from prometheus_client import CollectorRegistry
 
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
@@ -46,6 +47,7 @@ from pyswarm.overlay.nameupdates import NameUpdates
 from pyswarm.overlay.netmap import network_map
 from pyswarm.overlay.nftmonitor import NftMonitor
 from pyswarm.overlay.order import UpdateOrder
+from pyswarm.overlay.reachability.service import Reachability
 from pyswarm.overlay.repairs import Repairs
 from pyswarm.overlay.shaping.plan import BandwidthLimits
 from pyswarm.overlay.shaping.service import ShapingService
@@ -128,11 +130,12 @@ class Overlay:
         self._metrics = OverlayMetrics(collectors)
         self._repairs = Repairs(clock, self._metrics)
         order = UpdateOrder()
+        reconciler = Reconciler(node_id, underlay_addr, self._current_transports)
         #: Networks and published ports in the kernel.
         self.forwarding = Forwarding(
             clock=clock,
             thread=self._thread,
-            reconciler=Reconciler(node_id, underlay_addr, self._current_transports),
+            reconciler=reconciler,
             mesh=MeshService(MeshReconciler(node_id, underlay_addr, self._current_transports), self._thread.run),
             desired=self._desired,
             order=order,
@@ -174,6 +177,15 @@ class Overlay:
             names=self._name_service,
             on_failure=on_failure,
         )
+        self._reachability = Reachability(
+            node_id=node_id,
+            clock=clock,
+            vxlan_mtu=lambda addr: overlay_mtu(addr, mtu),
+            state=lambda: self._desired.state,
+            attached=lambda: self.forwarding.attached,
+            routes=reconciler.routed.of,
+            on_change=self._route_to,
+        )
         self._paths = PathCheck(
             node_id=node_id,
             underlay_addr=underlay_addr,
@@ -195,7 +207,12 @@ class Overlay:
             idle=self._vips.idle_addrs,
             pids=self._vips.pids,
             check_networks=self.forwarding.check,
-            check_other_parts=(self._vips.check, self._shaping.check, self._engine_rules.check),
+            check_other_parts=(
+                self._vips.check,
+                self._shaping.check,
+                self._engine_rules.check,
+                self._reachability.check,
+            ),
         )
         self._nft_monitor = NftMonitor(self.forwarding.resync, self._vips.damaged, self._engine_rules.resync)
 
@@ -210,6 +227,7 @@ class Overlay:
         self._name_updates.start()
         await self._name_service.start()
         self._tasks.spawn(self._resync(), "resync")
+        self._tasks.spawn(self._reachability.run(), "reachability")
         self._tasks.spawn(self._selfcheck.run(), "probe")
 
     async def stop(self) -> None:
@@ -239,6 +257,11 @@ class Overlay:
     async def attach(self, network: LocalNetwork) -> None:
         """Joins a network whose bridge the engine has made. Returns once it is set up in the kernel."""
         await self.forwarding.attach(network)
+        try:
+            await self._reachability.admit(network)
+        except OverlayError:
+            await self.forwarding.detach(network.network_id)
+            raise
 
     async def detach(self, network_id: str) -> None:
         """Leaves a network. The engine removes the bridge, before or after this."""
@@ -318,6 +341,10 @@ class Overlay:
         device = await self.forwarding.underlay_device()
         here = {network.network_id for network in self.forwarding.attached}
         return network_map(self._desired.state, ref, device, self._transports.clear.port, here)
+
+    def _route_to(self, node_ids: frozenset[str]) -> None:
+        self._transports = msgspec.structs.replace(self._transports, direct=node_ids)
+        self.forwarding.resync()
 
     def _current_transports(self) -> Transports:
         return self._transports

@@ -19,6 +19,7 @@ from pyswarm.overlay.linux.notifications import KernelNotifications
 from pyswarm.overlay.mesh import enginetable
 from pyswarm.overlay.mesh.iptables import CHAIN, ENTRANCE
 from pyswarm.overlay.mesh.names import GUARD_TABLE, MASQUERADE_TABLE, NFT_TABLE
+from pyswarm.overlay.reachability.plan import TABLE_PREFIX
 from pyswarm.overlay.vips.plan import TABLE
 
 _SOL_NETLINK, _ADD_MEMBERSHIP, _GROUP_NFTABLES = 270, 1, 7
@@ -138,7 +139,7 @@ def _touches_engine(kind: int, attrs: rtnetlink.Attrs) -> bool:
 
 def _touches_mesh(kind: int, attrs: rtnetlink.Attrs) -> bool:
     table = rtnetlink.text(attrs.get(_TABLE, b""))
-    if table in (NFT_TABLE, GUARD_TABLE, MASQUERADE_TABLE):
+    if table in (NFT_TABLE, GUARD_TABLE, MASQUERADE_TABLE) or table.startswith(TABLE_PREFIX):
         return True
     if table == enginetable.TABLE:
         # Its chains for networks and ports change all the time.

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
-from pyswarm.common.types import Finding
+from pyswarm.common.types import Finding, NetworkTransport
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState
 from pyswarm.overlay.forwarding.monitor import WatchedDevices
@@ -23,6 +23,7 @@ from pyswarm.overlay.forwarding.plan import (
 )
 from pyswarm.overlay.linux.linkchanges import netlink
 from pyswarm.overlay.linux.networks import Devices, Kernel
+from pyswarm.overlay.reachability.tables import RoutedTables
 from pyswarm.overlay.transport.base import Transport
 from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.types.findings import network_findings
@@ -49,6 +50,7 @@ class Reconciler:
         self._node_id = node_id
         self._underlay_addr = underlay_addr
         self._transports = transports
+        self.routed = RoutedTables(node_id)
         self._applied: dict[str, DesiredNetwork] = {}
         self._indexes: dict[str, tuple[int, int]] = {}  # network id -> (port, bridge)
         self._bridges: frozenset[int] = frozenset()
@@ -75,7 +77,15 @@ class Reconciler:
                 return self.run(state, networks)  # something was changed from outside
         self._applied |= {want.network.network_id: want for want, _ in changes}
         clamped = [want.network.name for want, _ in changes if want.mtu < want.network.mtu]
+        for want, _ in changes:
+            self._route(want, state, compare=False)
         return NetworkOutcome(operations=len(ops), clamped=clamped)
+
+    def _route(self, want: DesiredNetwork, state: OverlayState | None, *, compare: bool) -> list[Finding]:
+        """Brings the routes of a routed network in line with its entries. Returns what was repaired."""
+        if want.network.transport is not NetworkTransport.ROUTED or self._underlay is None:
+            return []
+        return self.routed.keep(want, state, self._underlay, compare=compare)
 
     def _changes(
         self, state: OverlayState | None, networks: list[LocalNetwork]
@@ -116,6 +126,9 @@ class Reconciler:
                     except OverlayError as exc:
                         self._applied.pop(network_id, None)
                         outcome.failures[network_id] = exc
+                    repaired = self._route(want, state, compare=True)
+                    outcome.repairs += bool(repaired)
+                    outcome.repaired += repaired
                 try:
                     kernel.spare_overlay_bridges(devices)
                 except OverlayError as exc:
@@ -154,13 +167,20 @@ class Reconciler:
             vnis = {link.params.vni for link in devices.vxlans.values() if link.alias == alias}
             for each in vnis | ({vni} if vni is not None else set()):
                 kernel.apply(plan_removal(each, kernel.network(each, devices)))
+            self._prune_routes(kernel)
 
     def prune(self, attached: Iterable[LocalNetwork], keep_network_ids: Iterable[str]) -> list[str]:
         """Removes our VXLAN devices of networks that this host is not attached to, and returns their names."""
         with netlink(Kernel) as kernel:
             ops = stray_devices(kernel.devices().vxlans.values(), attached, keep_network_ids)
             kernel.apply(ops)
+            self._prune_routes(kernel)
             return [op.device for op in ops]
+
+    def _prune_routes(self, kernel: Kernel) -> None:
+        """Removes the routes of networks that have no device here any more."""
+        links = kernel.devices().vxlans.values()
+        self.routed.prune({link.params.vni for link in links if link.alias.startswith(ALIAS_PREFIX)})
 
     def underlay_device(self) -> str:
         """Returns the device that carries frames between hosts; empty when it may be any of several."""

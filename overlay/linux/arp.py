@@ -12,12 +12,12 @@ import select
 import socket
 import struct
 import time
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.types.network import ArpRequest
 
-_ETH_P_ALL, _ETH_P_ARP = 0x0003, 0x0806
+ETH_P_ALL, _ETH_P_ARP = 0x0003, 0x0806
 _SO_ATTACH_FILTER, _SO_RCVBUFFORCE, _SOL_PACKET, _PACKET_IGNORE_OUTGOING = 26, 33, 263, 23
 _REQUEST, _REPLY = 1, 2
 #: Ethernet's header, ARP's header for Ethernet and IPv4, then MAC and address of the sender and of the target.
@@ -67,8 +67,8 @@ def ask(questions: Collection[ArpRequest], timeout_s: float) -> set[ArpRequest]:
         return set()
     answered: set[ArpRequest] = set()
     try:
-        with socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(_ETH_P_ALL)) as sock:
-            _narrow(sock)
+        with socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(ETH_P_ALL)) as sock:
+            narrow(sock, _FILTER)
             for _ in range(_TRIES):
                 until = time.monotonic() + timeout_s / _TRIES
                 left = list(waiting.values())
@@ -85,11 +85,11 @@ def ask(questions: Collection[ArpRequest], timeout_s: float) -> set[ArpRequest]:
     return answered
 
 
-def _narrow(sock: socket.socket) -> None:
-    """Restricts the socket to answers. Packets from before that are checked in `read_reply`."""
-    code = b"".join(struct.pack("=HBBI", *each) for each in _FILTER)
+def narrow(sock: socket.socket, instructions: Sequence[tuple[int, int, int, int]]) -> None:
+    """Restricts a packet socket to arriving packets that this filter accepts. It may hold others from before."""
+    code = b"".join(struct.pack("=HBBI", *each) for each in instructions)
     buffer = ctypes.create_string_buffer(code, len(code))
-    program = struct.pack("@HP", len(_FILTER), ctypes.addressof(buffer))
+    program = struct.pack("@HP", len(instructions), ctypes.addressof(buffer))
     sock.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, program)
     sock.setsockopt(_SOL_PACKET, _PACKET_IGNORE_OUTGOING, 1)
     sock.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _BUFFER_BYTES)

@@ -15,8 +15,9 @@ from pyswarm.overlay.types.nftables import NftTable
 class TableReconciler:
     """Not thread-safe: one thread at a time."""
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, family: str = "ip") -> None:
         self._name = name
+        self._ref = f"{family} {name}"
         self._loaded: NftTable | None = None
         #: What was loaded when the table was listed last, and the parts of that listing.
         self._seen: tuple[NftTable, Mapping[str, str]] | None = None
@@ -47,7 +48,7 @@ class TableReconciler:
             self.damage = []
             if want is None:
                 if listing is not None:
-                    nft.run(f"delete table ip {self._name}")
+                    nft.run(f"delete table {self._ref}")
                 return int(listing is not None)
             if loaded is not None:
                 want = tables.renumbered(want, loaded)
@@ -103,7 +104,7 @@ class TableReconciler:
         """Overwrites a table of an earlier process, or one that was changed from outside."""
         present = [
             (kind, str(entry[kind]["name"]))
-            for entry in nft.listing(f"list table ip {self._name}")
+            for entry in nft.listing(f"list table {self._ref}")
             for kind in ("chain", "set", "map")
             if kind in entry
         ]
@@ -115,5 +116,5 @@ class TableReconciler:
 
     def _listed(self, nft: Nft) -> str | None:
         with contextlib.suppress(OverlayError):
-            return nft.run(f"list table ip {self._name}")
+            return nft.run(f"list table {self._ref}")
         return None

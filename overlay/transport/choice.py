@@ -5,6 +5,7 @@ import msgspec
 from pyswarm.common.types import NetworkTransport
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.transport.base import Transport
+from pyswarm.overlay.transport.routed import Routed
 from pyswarm.overlay.types.network import LocalNetwork
 
 
@@ -18,9 +19,13 @@ class Transports(msgspec.Struct, frozen=True):
 
     clear: Transport
     encrypted: Transport | None = None
+    #: The nodes to which a routed network sends without encapsulation.
+    direct: frozenset[str] = frozenset()
 
     def of(self, network: LocalNetwork) -> Transport:
         """Returns the transport of a network. Raises OverlayError rather than send an encrypted one in clear."""
+        if network.transport is NetworkTransport.ROUTED:
+            return Routed(self.clear.port, fallback=self.clear, direct=self.direct)
         if network.transport is not NetworkTransport.ENCRYPTED:
             return self.clear
         if self.encrypted is None:

@@ -35,11 +35,17 @@ class NftSet(msgspec.Struct, frozen=True):
 
 
 class NftTable(msgspec.Struct, frozen=True):
-    """A table of family ip."""
+    """A table with its chains, sets and maps."""
 
     name: str
     chains: Mapping[str, NftChain]
     sets: Mapping[str, NftSet]
+    family: str = "ip"
+
+    @property
+    def ref(self) -> str:
+        """How commands refer to the table."""
+        return f"{self.family} {self.name}"
 
 
 def renumbered(want: NftTable, have: NftTable) -> NftTable:
@@ -85,14 +91,14 @@ def lists_as_given(content: NftChain | NftSet, lines: str) -> bool:
 def rewrite(want: NftTable, present: Iterable[tuple[str, str]] = ()) -> str:
     """Returns the commands that bring the table to its desired state, whatever is in it. ``present`` lists what
     there is: (kind, name) of chains, sets and maps."""
-    lines = [f"add table ip {want.name}"]
+    lines = [f"add table {want.ref}"]
     lines += [_declare_set(want, name) for name in want.sets]
     lines += [_declare_chain(want, name) for name in want.chains]
     stale = [(kind, name) for kind, name in present if name not in (want.chains if kind == "chain" else want.sets)]
     # Rules first, as they refer to sets.
-    lines += [f"flush {kind} ip {want.name} {name}" for kind, name in sorted(stale)]
+    lines += [f"flush {kind} {want.ref} {name}" for kind, name in sorted(stale)]
     lines.append(refill(want, objects(want)))
-    lines += [f"delete {kind} ip {want.name} {name}" for kind, name in stale]
+    lines += [f"delete {kind} {want.ref} {name}" for kind, name in stale]
     return "\n".join(lines)
 
 
@@ -100,24 +106,24 @@ def refill(table: NftTable, which: Collection[str]) -> str:
     """Returns the commands that empty some of the table's `objects`, and fill them again."""
     chains = {name: chain for name, chain in table.chains.items() if f"chain {name}" in which}
     sets = {name: named for name, named in table.sets.items() if f"{named.kind} {name}" in which}
-    lines = [f"flush chain ip {table.name} {name}" for name in chains]
-    lines += [f"flush {named.kind} ip {table.name} {name}" for name, named in sets.items()]
+    lines = [f"flush chain {table.ref} {name}" for name in chains]
+    lines += [f"flush {named.kind} {table.ref} {name}" for name, named in sets.items()]
     for name, named in sets.items():
-        lines += _elements(table.name, name, "add", _pairs(named, named.elements))
+        lines += _elements(table.ref, name, "add", _pairs(named, named.elements))
     for name, chain in chains.items():
-        lines += _rules(table.name, name, chain)
+        lines += _rules(table.ref, name, chain)
     return "\n".join(lines)
 
 
 def replace(want: NftTable) -> str:
     """Returns the commands that make the table anew. Packets in transit may pass without it."""
-    return f"add table ip {want.name}\ndelete table ip {want.name}\n{rewrite(want)}"
+    return f"add table {want.ref}\ndelete table {want.ref}\n{rewrite(want)}"
 
 
 def changes(have: NftTable, want: NftTable) -> str:
     """Returns the commands that turn one table into another of the same name; empty when they are equal. Chains of
     the same name must have the same hook."""
-    table = want.name
+    table = want.ref
     lines = [_declare_set(want, name) for name in want.sets if name not in have.sets]
     lines += [_declare_chain(want, name) for name in want.chains if name not in have.chains]
     for name, named in want.sets.items():
@@ -130,23 +136,23 @@ def changes(have: NftTable, want: NftTable) -> str:
         former = have.chains.get(name)
         if former is None or former.rules != chain.rules:
             if former is not None:
-                lines.append(f"flush chain ip {table} {name}")
+                lines.append(f"flush chain {table} {name}")
             lines += _rules(table, name, chain)
     gone = [name for name in have.chains if name not in want.chains]
-    lines += [f"flush chain ip {table} {name}" for name in gone]
-    lines += [f"delete chain ip {table} {name}" for name in gone]
-    lines += [f"delete {s.kind} ip {table} {name}" for name, s in have.sets.items() if name not in want.sets]
+    lines += [f"flush chain {table} {name}" for name in gone]
+    lines += [f"delete chain {table} {name}" for name in gone]
+    lines += [f"delete {s.kind} {table} {name}" for name, s in have.sets.items() if name not in want.sets]
     return "\n".join(lines)
 
 
 def _declare_set(table: NftTable, name: str) -> str:
     named = table.sets[name]
-    return f"add {named.kind} ip {table.name} {name} {{ {named.type} ; }}"
+    return f"add {named.kind} {table.ref} {name} {{ {named.type} ; }}"
 
 
 def _declare_chain(table: NftTable, name: str) -> str:
     hook = table.chains[name].hook
-    return f"add chain ip {table.name} {name}" + (f" {{ type {hook} ; policy accept ; }}" if hook else "")
+    return f"add chain {table.ref} {name}" + (f" {{ type {hook} ; policy accept ; }}" if hook else "")
 
 
 def _pairs(named: NftSet, elements: Mapping[str, str]) -> list[str]:
@@ -154,8 +160,8 @@ def _pairs(named: NftSet, elements: Mapping[str, str]) -> list[str]:
 
 
 def _elements(table: str, name: str, verb: str, elements: list[str]) -> list[str]:
-    return [f"{verb} element ip {table} {name} {{ {', '.join(elements)} }}"] if elements else []
+    return [f"{verb} element {table} {name} {{ {', '.join(elements)} }}"] if elements else []
 
 
 def _rules(table: str, name: str, chain: NftChain) -> list[str]:
-    return [f"add rule ip {table} {name} {rule}" for rule in chain.rules]
+    return [f"add rule {table} {name} {rule}" for rule in chain.rules]

@@ -24,6 +24,7 @@ import of_orchestrator
 import of_remote
 import of_replication
 import of_revocation
+import of_routed
 import of_scheduler
 import of_sizes
 import of_standbys
@@ -44,6 +45,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_transport_options.MUTANTS,
     *of_nat.MUTANTS,
     *of_forwarder.MUTANTS,
+    *of_routed.MUTANTS,
     *of_certificates.MUTANTS,
     *of_orchestrator.MUTANTS,
     *of_updates.MUTANTS,

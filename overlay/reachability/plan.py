@@ -1,0 +1,114 @@
+"""The table of nftables that routes one network's packets between hosts, and the probe that it answers. Pure.
+
+The table forwards from device to device: from the bridge's VXLAN port to the data-path interface, and from there
+to the bridge. So the host's routing, connection tracking and firewall never see these packets, and the guard
+needs no exception. Containers keep the same neighbours whichever way a packet takes. A packet that the table does
+not take, as when it was flushed, is sent by VXLAN.
+"""
+
+import ipaddress
+import struct
+from collections.abc import Collection, Iterable
+from typing import Final
+
+import msgspec
+
+from pyswarm.overlay.etcd.model import MAX_MESH_INDEX, NodeEntry
+from pyswarm.overlay.types.addresses import is_ipv4
+from pyswarm.overlay.types.network import DesiredNetwork, Entries
+from pyswarm.overlay.types.nftables import NftChain, NftSet, NftTable
+
+FAMILY: Final = "netdev"
+TABLE_PREFIX: Final = "pyswarm_routed_"
+#: The map from the address of a container to that of its host.
+ROUTES: Final = "routes"
+#: Forwarding lowers the TTL, which tells an answer from a probe.
+_PROBE_TTL = 64
+#: A probe's source port is this plus the sender's number in the mesh.
+_FIRST_PROBE_PORT = 49152
+_HEADERS = struct.Struct("!BBHHHBBH4s4sHHHH")
+HEADERS_BYTES: Final = _HEADERS.size
+_IP_HEADER_BYTES, _V4_WITHOUT_OPTIONS, _DONT_FRAGMENT, _UDP = 20, 0x45, 0x4000, 17
+
+
+class Uplink(msgspec.Struct, frozen=True):
+    """The data-path interface."""
+
+    name: str
+    index: int
+
+
+class Probe(msgspec.Struct, frozen=True):
+    """How to find out which of ``hosts`` (data-path addresses) exchange a network's packets with this host.
+
+    Both addresses are of the network, since switches and clouds filter by source and by destination. The other
+    kernel sends the packet back as it is, so an answer proves both directions, and the MTU.
+    """
+
+    device: str
+    source: str
+    destination: str
+    source_port: int
+    port: int
+    size_bytes: int
+    hosts: frozenset[str]
+
+    def packet(self, token: bytes) -> bytes:
+        """Returns the IP packet, whose payload begins with ``token``. The kernel fills in the checksum."""
+        addrs = (ipaddress.ip_address(addr).packed for addr in (self.source, self.destination))
+        ip = (_V4_WITHOUT_OPTIONS, 0, self.size_bytes, 0, _DONT_FRAGMENT, _PROBE_TTL, _UDP, 0, *addrs)
+        udp = (self.source_port, self.port, self.size_bytes - _IP_HEADER_BYTES, 0)
+        return (_HEADERS.pack(*ip, *udp) + token).ljust(self.size_bytes, b"\0")
+
+
+def table_name(vni: int) -> str:
+    """Returns the name of the table of the network with this VNI."""
+    return f"{TABLE_PREFIX}{vni}"
+
+
+def plan_probe(want: DesiredNetwork, entries: Entries, uplink: Uplink, mesh_index: int) -> Probe:
+    """Returns the probe of the hosts that have containers on the network."""
+    subnet, gateway = ipaddress.ip_network(want.network.subnet, strict=False), want.network.gateway
+    source = next(str(addr) for addr in (subnet[-2], subnet[1]) if str(addr) != gateway)
+    hosts = frozenset(host for host in entries.fdb.values() if is_ipv4(host))
+    return Probe(uplink.name, source, gateway, _FIRST_PROBE_PORT + mesh_index, want.vxlan.port, want.mtu, hosts)
+
+
+def routed_table(
+    want: DesiredNetwork, entries: Entries, uplink: Uplink, nodes: Iterable[NodeEntry], direct: Collection[str]
+) -> NftTable:
+    """Returns a network's table, with routes to the containers on the hosts ``direct``."""
+    subnet, gateway = ipaddress.ip_network(want.network.subnet, strict=False), want.network.gateway
+    hosts = {addr: entries.fdb.get(mac, "") for addr, mac in entries.neighbours.items()}
+    askers = {
+        str(_FIRST_PROBE_PORT + node.mesh_index): node.underlay_addr
+        for node in nodes
+        if 1 <= node.mesh_index <= MAX_MESH_INDEX and is_ipv4(node.underlay_addr)
+    }
+    out = f'device "{uplink.name}"'
+    # Each of the two hosts lowers the TTL, so a packet with a small one stays with VXLAN.
+    leave = f"ip saddr {subnet} ip saddr != {gateway} ip ttl > 2 fwd ip to ip daddr map @{ROUTES} {out}"
+    # The type leaves out frames with a VLAN tag, which belong to another interface.
+    arrive = f"ether type ip ip daddr {subnet} ip saddr {subnet} meta pkttype host goto deliver"
+    probe = f"ip daddr {gateway} ip ttl {_PROBE_TTL} udp dport {want.vxlan.port}"
+    deliver = (
+        f"{probe} fwd ip to udp sport map @askers {out}",
+        # The gateway's address is this host's own.
+        f"ip daddr {gateway} drop",
+        f"ip saddr {gateway} drop",
+        f'fwd ip to ip daddr device "{want.bridge}"',
+    )
+    return NftTable(
+        table_name(want.network.vni),
+        {
+            "leave": NftChain((leave,), f'filter hook egress device "{want.device}" priority 0'),
+            # A chain cannot move to another device, so another interface gets another chain.
+            f"arrive_{uplink.index}": NftChain((arrive,), f"filter hook ingress {out} priority 0"),
+            "deliver": NftChain(deliver),
+        },
+        {
+            ROUTES: NftSet("map", "type ipv4_addr : ipv4_addr", {a: h for a, h in hosts.items() if h in direct}),
+            "askers": NftSet("map", "type inet_service : ipv4_addr", askers),
+        },
+        FAMILY,
+    )

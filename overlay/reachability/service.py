@@ -1,0 +1,132 @@
+"""Probes the hosts of each routed network regularly, so that packets are routed only where they arrive."""
+
+import asyncio
+from collections.abc import Callable, Iterable
+
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.types import Finding, NetworkTransport
+from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.etcd.model import NodeEntry, OverlayState
+from pyswarm.overlay.reachability.probe import answering
+from pyswarm.overlay.reachability.tables import NetworkRoutes
+from pyswarm.overlay.types.findings import FAILED
+from pyswarm.overlay.types.network import LocalNetwork
+
+log = get_logger("overlay")
+
+_INTERVAL_S = 2.0
+_TIMEOUT_S = 1.5
+
+
+class Reachability:
+    """``routes`` returns those of the network with a VNI. ``on_change`` is called with all nodes to which packets
+    are routed, whenever that changes for a network. ``vxlan_mtu`` returns the largest packet that VXLAN carries
+    from a data-path address, and may block."""
+
+    def __init__(
+        self,
+        *,
+        node_id: str,
+        clock: Clock,
+        vxlan_mtu: Callable[[str], int],
+        state: Callable[[], OverlayState | None],
+        attached: Callable[[], Iterable[LocalNetwork]],
+        routes: Callable[[int], NetworkRoutes | None],
+        on_change: Callable[[frozenset[str]], None],
+    ) -> None:
+        self._node_id = node_id
+        self._clock = clock
+        self._vxlan_mtu = vxlan_mtu
+        self._state = state
+        self._attached = attached
+        self._routes = routes
+        self._on_change = on_change
+        self._direct_nodes: frozenset[str] = frozenset()
+        self._errors: dict[str, str] = {}
+
+    async def run(self) -> None:
+        """Probes until cancelled."""
+        while True:
+            await self._clock.sleep(_INTERVAL_S)
+            await self._probe_all()
+
+    async def admit(self, network: LocalNetwork) -> None:
+        """Raises OverlayError if a network that was just attached has an MTU that only routed packets can have,
+        and this host would need VXLAN. A network that containers may already use is always admitted."""
+        routes = self._routes(network.vni)
+        if routes is None or routes.is_adopted or not await self._needs_routes(network):
+            return
+        await self._probe_all()
+        if obstacle := self._obstacle(network, routes):
+            raise OverlayError(obstacle)
+
+    async def check(self) -> tuple[int, list[Finding]]:
+        """Returns how many networks were probed, and those whose MTU is too large for a host that needs VXLAN."""
+        await self._probe_all()
+        networks = self._networks()
+        found = [
+            Finding("network", FAILED, obstacle, network.name, repaired=False)
+            for network, routes in networks
+            if (obstacle := self._obstacle(network, routes)) and await self._needs_routes(network)
+        ]
+        return len(networks), found
+
+    def _networks(self) -> list[tuple[LocalNetwork, NetworkRoutes]]:
+        routed = (network for network in self._attached() if network.transport is NetworkTransport.ROUTED)
+        return [(network, routes) for network in routed if (routes := self._routes(network.vni)) is not None]
+
+    def _nodes(self) -> dict[str, NodeEntry]:
+        return state.nodes if (state := self._state()) is not None else {}
+
+    async def _probe_all(self) -> None:
+        networks = self._networks()
+        changed = await asyncio.gather(*(self._probe(network, routes) for network, routes in networks))
+        errors = {network.name: routes.error for network, routes in networks if routes.error}
+        for name, error in errors.items() - self._errors.items():
+            log.warning("a routed network uses VXLAN for all hosts", network=name, reason=error)
+        self._errors = errors
+        hosts = {host for _, routes in networks for host in routes.direct}
+        nodes = frozenset(node.node_id for node in self._nodes().values() if node.underlay_addr in hosts)
+        if any(changed) or nodes != self._direct_nodes:
+            self._direct_nodes = nodes
+            self._on_change(nodes)
+
+    async def _probe(self, network: LocalNetwork, routes: NetworkRoutes) -> bool:
+        """Returns whether other hosts answer than before."""
+        if (probe := routes.probe) is None:
+            return False
+        try:
+            direct = await asyncio.to_thread(answering, probe, _TIMEOUT_S)
+        except OverlayError as exc:
+            direct, routes.error = frozenset(), str(exc)
+        before, routes.direct = routes.direct, direct
+        for host in (before - direct) & probe.hosts:
+            log.warning("a host no longer answers routed packets; using VXLAN", network=network.name, host=host)
+        return direct != before
+
+    async def _needs_routes(self, network: LocalNetwork) -> bool:
+        """Whether the network's largest packets do not fit into VXLAN."""
+        own = self._nodes().get(self._node_id)
+        if own is None:
+            return False
+        return network.mtu > await asyncio.to_thread(self._vxlan_mtu, own.underlay_addr)
+
+    def _obstacle(self, network: LocalNetwork, routes: NetworkRoutes) -> str:
+        """Returns why some of the network's packets go by VXLAN; empty if none do. Only hosts with a ready
+        container count, as the others may not have the network's table yet."""
+        state = self._state()
+        endpoints = state.endpoints.values() if state is not None else ()
+        ready = {e.node_id for e in endpoints if e.network_id == network.network_id and e.ready} - {self._node_id}
+        silent = sorted(
+            node.hostname
+            for node in self._nodes().values()
+            if node.node_id in ready and node.underlay_addr not in routes.direct
+        )
+        if not silent and not routes.error:
+            return ""
+        reason = routes.error or f"packets with containers' addresses do not pass to and from {', '.join(silent)}"
+        return (
+            f"network {network.name} has an MTU of {network.mtu}, too large for VXLAN, and this host cannot route "
+            f"it: {reason}; allow such packets, or create the network with the default MTU"
+        )

@@ -1,0 +1,103 @@
+"""Keeps the tables of routed networks equal to their entries and to what probes have found."""
+
+import socket
+from collections.abc import Collection
+from contextlib import suppress
+
+import msgspec
+
+from pyswarm.common.types import Finding
+from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.etcd.model import OverlayState
+from pyswarm.overlay.linux.nft import Nft
+from pyswarm.overlay.mesh.table_reconciler import TableReconciler
+from pyswarm.overlay.reachability.plan import (
+    FAMILY,
+    ROUTES,
+    TABLE_PREFIX,
+    Probe,
+    Uplink,
+    plan_probe,
+    routed_table,
+    table_name,
+)
+from pyswarm.overlay.types.network import DesiredNetwork, Underlay
+
+
+class NetworkRoutes:
+    """One routed network on this host. The prober reads ``probe`` and replaces ``direct`` from another thread."""
+
+    def __init__(self, vni: int) -> None:
+        self.table = TableReconciler(table_name(vni), FAMILY)
+        adopted = _routed_hosts(vni)
+        #: Whether an earlier process left the table, so that containers may be using it.
+        self.is_adopted = adopted is not None
+        #: The data-path addresses of the hosts to which packets are routed.
+        self.direct = adopted or frozenset()
+        #: None while the table is not in place; then ``error`` may say why.
+        self.probe: Probe | None = None
+        self.error = ""
+
+
+class RoutedTables:
+    """Blocking, for one thread at a time."""
+
+    def __init__(self, node_id: str) -> None:
+        self._node_id = node_id
+        self._networks: dict[int, NetworkRoutes] = {}
+
+    def of(self, vni: int) -> NetworkRoutes | None:
+        """Returns the routes of the network with this VNI, if there are any. For any thread."""
+        return self._networks.get(vni)
+
+    def keep(
+        self, want: DesiredNetwork, state: OverlayState | None, underlay: Underlay, *, compare: bool
+    ) -> list[Finding]:
+        """Brings a network's table to its desired state, and returns what was repaired. While the entries are not
+        known, it stays as it is. If it cannot be loaded, VXLAN carries the whole network."""
+        if state is None or want.entries is None:
+            return []
+        if (routes := self._networks.get(want.network.vni)) is None:
+            routes = self._networks[want.network.vni] = NetworkRoutes(want.network.vni)
+        try:
+            uplink = _uplink(underlay)
+            table = routed_table(want, want.entries, uplink, state.nodes.values(), routes.direct)
+            if compare or routes.probe is None:
+                routes.table.keep(table)
+            else:
+                routes.table.change(table)
+        except OverlayError as exc:
+            routes.probe, routes.direct, routes.error = None, frozenset(), str(exc)
+            with suppress(OverlayError):  # old routes would lead to the wrong hosts
+                routes.table.keep(None)
+            return []
+        own = state.nodes.get(self._node_id)
+        routes.probe, routes.error = plan_probe(want, want.entries, uplink, own.mesh_index if own else 0), ""
+        return [msgspec.structs.replace(found, network=want.network.name) for found in routes.table.damage]
+
+    def prune(self, keep_vnis: Collection[int]) -> None:
+        """Removes the tables of all other networks, also those of an earlier process. Raises OverlayError."""
+        self._networks = {vni: routes for vni, routes in self._networks.items() if vni in keep_vnis}
+        kept = {table_name(vni) for vni in keep_vnis}
+        with Nft() as nft:
+            names = [entry["table"]["name"] for entry in nft.listing(f"list tables {FAMILY}") if "table" in entry]
+            for name in names:
+                if name.startswith(TABLE_PREFIX) and name not in kept:
+                    nft.run(f"delete table {FAMILY} {name}")
+
+
+def _uplink(underlay: Underlay) -> Uplink:
+    if not underlay.index:
+        raise OverlayError(f"the data-path address {underlay.addr} is on the loopback interface")
+    try:
+        return Uplink(socket.if_indextoname(underlay.index), underlay.index)
+    except OSError as exc:
+        raise OverlayError(f"the interface with the data-path address {underlay.addr} is gone") from exc
+
+
+def _routed_hosts(vni: int) -> frozenset[str] | None:
+    """Returns the hosts to which the kernel routes a network's packets; None if it has no table for it."""
+    with suppress(OverlayError), Nft() as nft:
+        listed = nft.listing(f"list map {FAMILY} {table_name(vni)} {ROUTES}")
+        return frozenset(host for entry in listed if "map" in entry for _, host in entry["map"].get("elem", ()))
+    return None
