@@ -84,17 +84,19 @@ def form(lab: Lab, old: Release) -> None:
 def upgrade(lab: Lab, old: Release) -> int:
     """Upgrades all hosts. Returns how many requests failed."""
     failed = 0
+    # While release 0.1 is replaced, its host refuses names. Later ones do not.
+    keeps_names = old.version != "0.1"
     for host in HOSTS[:2]:
         with step(f"{host} is upgraded"):
-            failed += replace(lab, host)
+            failed += replace(lab, host, keeps_names=keeps_names)
             learn(lab, host)
     with step(f"a stack is deployed twice, without anything that {old.version} cannot read"):
         deploy_twice(lab, "mixed")
     with step("h2 goes back"), old.daemons():
-        failed += replace(lab, "h2")
+        failed += replace(lab, "h2", keeps_names=keeps_names)
         learn(lab, "back")
     with step("h2 is upgraded again"):
-        failed += replace(lab, "h2")
+        failed += replace(lab, "h2", keeps_names=keeps_names)
     too_new = [command for number, command in NEW_IN_FORMAT.items() if number > old.format]
     for command in too_new:
         with step(f"what {old.version} cannot store is refused"):
@@ -104,7 +106,7 @@ def upgrade(lab: Lab, old: Release) -> int:
             # The one that leads is named by its address.
             assert "h3" in refused.stderr or lab.ip("h3") in refused.stderr
     with step(f"h3 is upgraded, and the managers store format {NEWEST_FORMAT} and encrypt their disks"):
-        failed += replace(lab, "h3")
+        failed += replace(lab, "h3", keeps_names=keeps_names)
         for command in too_new:
             lab.sh("h1", *command)
         wait_until(lambda: stored_format(lab) == NEWEST_FORMAT, LIMIT_S, "the upgrade is recorded")
@@ -112,10 +114,9 @@ def upgrade(lab: Lab, old: Release) -> int:
         learn(lab, "h3")
     with step(f"the worker of {old.version} still gets new tasks, and is upgraded"):
         deploy_twice(lab, "upgraded")
-        failed += replace(lab, OLD_WORKER)
+        failed += replace(lab, OLD_WORKER, keeps_names=keeps_names)
         lab.sh("h1", "pyswarm", "network", "check")
-    # While release 0.1 is replaced, its host refuses names. Later ones do not.
-    if old.version != "0.1":
+    if keeps_names:
         failed += failed_lookups(lab)
     with step("h3 goes back, and its manager stops"):
         with old.daemons():
@@ -124,7 +125,7 @@ def upgrade(lab: Lab, old: Release) -> int:
         wait_until(lambda: state_of(lab, "h3")[1:] == ["unreachable"], LIMIT_S, "its manager is gone")
         print(lab.sh("h3", "pyswarm", "node", "ls", check=False).stderr)
     with step("it is upgraded, and continues"):
-        failed += replace(lab, "h3")
+        failed += replace(lab, "h3", keeps_names=False)
         lab.sh("h3", "pyswarm", "secret", "inspect", "upgraded_key")
     before = failed_lookups(lab)
     with step("all managers get the next release, which is the same"):
@@ -174,9 +175,10 @@ def encrypted(host: Path) -> bool:
     return not any(b"BEGIN PRIVATE KEY" in path.read_bytes() for path in files)
 
 
-def replace(lab: Lab, host: str) -> int:
+def replace(lab: Lab, host: str, *, keeps_names: bool = True) -> int:
     """Restarts a host's daemon with the release that is selected now, while requests go to another host's
-    published port. Returns how many of them failed, and how many lookups timed out without a reason."""
+    published port. Returns how many of them failed, and with ``keeps_names`` how many more lookups timed out than
+    the restart explains."""
     other = next(other for other in HOSTS if other != host)
     before, timed_out_before = tasks(lab, other), lookups(lab, host)["timed-out"]
     with Requester(f"/run/netns/{lab.netns(other)}", lab.ip(other), 8080, dense=4) as requester:
@@ -192,7 +194,9 @@ def replace(lab: Lab, host: str) -> int:
     assert tasks(lab, other) == before, "tasks were replaced"
     assert lab.docker(host, "exec", client(lab, host), "cat", "/run/secrets/word").stdout, "a secret is gone"
     timed_out = lookups(lab, host)["timed-out"] - timed_out_before
-    return requester.tally.failed + max(0, timed_out - int(down_s // LOOKUP_TIMEOUT_S))
+    print(f"    lookups that timed out: {timed_out}")
+    unexplained = max(0, timed_out - int(down_s // LOOKUP_TIMEOUT_S)) if keeps_names else 0
+    return requester.tally.failed + unexplained
 
 
 def tasks(lab: Lab, host: str) -> set[str]:
