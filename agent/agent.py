@@ -199,6 +199,7 @@ class Agent:
         )
         self._started = False
         self._role_error = ""
+        self._wireguard_key = self._wireguard_error = ""
 
     async def start(self) -> None:
         """Takes up what an earlier agent left, then looks for engine and leader."""
@@ -380,7 +381,14 @@ class Agent:
             engine_error=engine_error,
             role_error=self._role_error,
             volume_space=self._volume_monitor.space,
+            wireguard_key=self._wireguard_key,
+            wireguard_error=self._wireguard_error,
         )
+
+    def set_wireguard(self, key: str, error: str) -> None:
+        """Reports this host's public WireGuard key, or why it has none."""
+        self._wireguard_key, self._wireguard_error = key, error
+        self._description_changed()
 
     @property
     def disk_error(self) -> str:

@@ -10,7 +10,7 @@ from pyswarm.agent.engine import ContainerInfo, EngineUnavailable
 from pyswarm.agent.secrets_configs import remove_leftover_files
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.overlay.api import remove_leftover_devices
+from pyswarm.overlay.api import remove_leftover_devices, remove_leftover_tunnel
 
 log = get_logger("agent")
 
@@ -56,6 +56,7 @@ async def remove_leftovers(engine: LeftoverEngine, run_dir: Path) -> None:
     """
     if devices := await remove_leftover_devices():
         log.info("removed network devices of an earlier membership", devices=devices)
+    await remove_leftover_tunnel(run_dir)
     containers = await engine.all_of_ours()
     if containers:
         log.info("removing containers of an earlier membership", containers=len(containers))

@@ -13,7 +13,7 @@ from prometheus_client import CollectorRegistry
 
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.types import Finding, NetworkMap, NodeReport
+from pyswarm.common.types import Finding, NetworkMap, NetworkTransport, NodeReport
 from pyswarm.overlay.applied import AppliedState
 from pyswarm.overlay.bridge import bridge_network_options, engine_range
 from pyswarm.overlay.checks.hostcheck import HostCheck
@@ -37,6 +37,7 @@ from pyswarm.overlay.leftovers import (
     remove_devices_of_other_transport,
     remove_leftover_bridges,
     remove_leftover_devices,
+    remove_leftover_tunnel,
 )
 from pyswarm.overlay.linux.address import own_addrs, put_local_addr, remove_local_addr
 from pyswarm.overlay.linux.listeners import tcp_listeners
@@ -52,6 +53,7 @@ from pyswarm.overlay.repairs import Repairs
 from pyswarm.overlay.shaping.plan import BandwidthLimits
 from pyswarm.overlay.shaping.service import ShapingService
 from pyswarm.overlay.transport.choice import Transports
+from pyswarm.overlay.transport.encrypted import Encrypted
 from pyswarm.overlay.transport.udp import Udp
 from pyswarm.overlay.transport.vxlan import Vxlan
 from pyswarm.overlay.types.network import (
@@ -62,6 +64,7 @@ from pyswarm.overlay.types.network import (
     bridge_name,
 )
 from pyswarm.overlay.vips.service import VipService
+from pyswarm.overlay.wireguard.service import TunnelPaths, WireGuard
 
 __all__ = [
     "EGRESS_DEVICE",
@@ -74,6 +77,7 @@ __all__ = [
     "Overlay",
     "OverlayError",
     "RunningContainer",
+    "TunnelPaths",
     "bridge_name",
     "bridge_network_options",
     "engine_range",
@@ -88,6 +92,7 @@ __all__ = [
     "peer_addrs",
     "remove_leftover_bridges",
     "remove_leftover_devices",
+    "remove_leftover_tunnel",
     "tcp_listeners",
 ]  # fmt: skip
 
@@ -114,12 +119,31 @@ class Overlay:
         dns_holder_socket: Path | None = None,
         resolv_conf: str = RESOLV_CONF,
         upstream_dns: Sequence[str] = (),
+        tunnel_paths: TunnelPaths | None = None,
+        on_wireguard: Callable[[str, str], None] = lambda _key, _error: None,
         on_applied: Callable[[tuple[int, int], bool], None] = lambda _fence, _asked: None,
         on_failure: Callable[[str, BaseException], None] | None = None,
     ) -> None:
         self._node_id = node_id
         self._userspace = uses_forwarder(transport)
         self._transports = Transports((Udp if self._userspace else Vxlan)(data_path_port, mtu))
+        self._on_wireguard = on_wireguard
+        #: The tunnel of encrypted networks; None on a host that cannot have one.
+        self.wireguard: WireGuard | None = None
+        if tunnel_paths is not None and not self._userspace:
+            encrypted = Encrypted(data_path_port, mtu)
+            self._transports = msgspec.structs.replace(self._transports, encrypted=encrypted)
+            self.wireguard = WireGuard(
+                node_id=node_id,
+                underlay_addr=underlay_addr,
+                transport=encrypted,
+                paths=tunnel_paths,
+                clock=clock,
+                collectors=collectors,
+                on_change=on_wireguard,
+                on_namespace=lambda: self.forwarding.resync(),
+                on_failure=on_failure,
+            )
         self._dns_addr = dns_addr
         self._clock = clock
         self._resync_s = resync_s
@@ -219,6 +243,10 @@ class Overlay:
     async def start(self) -> None:
         """Starts watching, repairing and answering names. A network is touched only once it is attached."""
         await asyncio.to_thread(remove_devices_of_other_transport, userspace=self._userspace)
+        if self.wireguard is not None:
+            await self.wireguard.start()
+        elif self._userspace:
+            self._on_wireguard("", "it uses the UDP forwarder, which cannot carry encrypted networks")
         self.forwarding.start()
         self._nft_monitor.start()
         self._engine_rules.start()
@@ -240,10 +268,14 @@ class Overlay:
         await self._shaping.stop()
         await self._engine_rules.stop()
         await self.forwarding.stop()
+        if self.wireguard is not None:
+            await self.wireguard.stop()
 
     def update(self, state: OverlayState) -> None:
         """Takes the newest desired state. The kernel follows soon after, then the answers to names."""
         self._desired.take(state)
+        if self.wireguard is not None:
+            self.wireguard.update(state)
         asked = self._applied_state.received(state.synced)
         self._name_updates.wake()
         self.forwarding.follow(at_once=asked)
@@ -252,10 +284,21 @@ class Overlay:
         """Takes this host's new address: frames between hosts are sent from and accepted at it from now on."""
         self._hosts.move(underlay_addr)
         self._paths.move(underlay_addr)
+        if self.wireguard is not None:
+            self.wireguard.move(underlay_addr)
         await self.forwarding.move(underlay_addr)
+
+    def rotate_key(self) -> None:
+        """Replaces this host's WireGuard key."""
+        if self.wireguard is not None:
+            self.wireguard.rotate()
 
     async def attach(self, network: LocalNetwork) -> None:
         """Joins a network whose bridge the engine has made. Returns once it is set up in the kernel."""
+        if network.transport is NetworkTransport.ENCRYPTED:
+            if self.wireguard is None:
+                raise OverlayError(f"network {network.name} is encrypted, and this host has no WireGuard tunnel")
+            await self.wireguard.attach(network.network_id)
         await self.forwarding.attach(network)
         try:
             await self._reachability.admit(network)
@@ -266,6 +309,8 @@ class Overlay:
     async def detach(self, network_id: str) -> None:
         """Leaves a network. The engine removes the bridge, before or after this."""
         await self.forwarding.detach(network_id)
+        if self.wireguard is not None:
+            self.wireguard.detach(network_id)
 
     async def prune(self, keep_network_ids: Iterable[str] = ()) -> None:
         """Removes the devices that an earlier process left behind, except those of attached networks and of
@@ -273,10 +318,12 @@ class Overlay:
         await self.forwarding.prune(keep_network_ids)
 
     async def leave_mesh(self) -> None:
-        """Removes the published ports and the resolver for good, as this host leaves the swarm."""
+        """Removes the published ports, the tunnel and the resolver for good, as this host leaves the swarm."""
         await self.forwarding.leave_mesh()
         await self._name_service.stop(for_good=True)
         await self._thread.run(lambda: remove_local_addr(self._dns_addr))
+        if self.wireguard is not None:
+            await self.wireguard.leave()
 
     async def until_withdrawn(self) -> None:
         """Waits until the desired state has no container of this host any more, as after the node was removed."""

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+from pathlib import Path
 
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.forwarding.reconcile import Reconciler
@@ -15,6 +16,7 @@ from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.transport.vxlan import Vxlan
 from pyswarm.overlay.types.network import ALIAS_PREFIX, EGRESS_DEVICE, RESOLVER_ADDR, DeleteLink, is_overlay_bridge
 from pyswarm.overlay.types.tap import TapParams
+from pyswarm.overlay.wireguard.device import Device
 
 
 def _any_transports() -> Transports:
@@ -37,6 +39,14 @@ def remove_devices_of_other_transport(*, userspace: bool) -> None:
     with contextlib.suppress(OverlayError), netlink(Kernel) as kernel:
         ours = [link for link in kernel.devices().vxlans.values() if link.alias.startswith(ALIAS_PREFIX)]
         kernel.apply([DeleteLink(link.name) for link in ours if isinstance(link.params, TapParams) != userspace])
+
+
+async def remove_leftover_tunnel(run_dir: Path) -> None:
+    """Removes the WireGuard tunnel of the daemon with this run directory. Raises OverlayError."""
+    try:
+        await asyncio.to_thread(Device(run_dir).remove)
+    except OSError as exc:
+        raise OverlayError(f"cannot remove the WireGuard tunnel: {exc}") from exc
 
 
 async def remove_leftover_bridges() -> None:

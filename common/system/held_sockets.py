@@ -29,14 +29,17 @@ def start_holder(script: Path, held: Sequence[socket.socket], control_path: Path
     ``arguments``. Returns its process id."""
     with bind_socket(control_path, group="") as listener:
         fds = tuple(each.fileno() for each in (*held, listener))
-        # In a session of its own and no child of the daemon, so that it stays when the daemon ends.
-        holder = subprocess.Popen(
-            [sys.executable, "-I", "-S", str(script), *map(str, fds), *arguments],
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
-            cwd="/",
-            pass_fds=fds,
-            start_new_session=True,
-        )
-    return holder.pid
+        return start_detached([sys.executable, "-I", "-S", str(script), *map(str, fds), *arguments], fds).pid
+
+
+def start_detached(command: Sequence[str], fds: Sequence[int]) -> subprocess.Popen[bytes]:
+    """Starts a program with these descriptors in a session of its own, so that it stays when the daemon ends."""
+    return subprocess.Popen(
+        command,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+        cwd="/",
+        pass_fds=fds,
+        start_new_session=True,
+    )

@@ -16,7 +16,7 @@ from pyswarm.daemon.addresses import port_of
 from pyswarm.daemon.hostsettings import HostSettings
 from pyswarm.daemon.membership.former_nodes import proofs_for
 from pyswarm.daemon.membership.state import Folders, Membership
-from pyswarm.overlay.api import Overlay
+from pyswarm.overlay.api import Overlay, TunnelPaths
 from pyswarm.overlay.etcd.channel import EtcdTLS
 from pyswarm.overlay.etcd.client import EtcdClient
 from pyswarm.overlay.etcd.controller import EtcdAssignment
@@ -66,6 +66,8 @@ class MemberServices:
             transport=settings.transport,
             dns_holder_socket=folders.names_socket,
             upstream_dns=settings.dns,
+            tunnel_paths=TunnelPaths(folders.agent / "wireguard.key", folders.run),
+            on_wireguard=lambda key, error: self.agent.set_wireguard(key, error),
             on_applied=lambda fence, asked: self.agent.applied(fence, asked=asked),
             on_failure=on_failure,
         )
@@ -139,7 +141,8 @@ class MemberServices:
         self._etcd.restart()
 
     def set_identity(self, identity: TLSIdentity) -> None:
-        """Uses a renewed certificate from now on."""
+        """Uses a renewed certificate from now on, and a new WireGuard key with it."""
+        self.overlay.rotate_key()
         self._identity = identity
         self.agent.set_identity(identity)
         self._watcher.set_identity(identity)

@@ -20,8 +20,9 @@ from pyswarm.overlay.types.network import (
     SetLink,
     SetPortFlags,
 )
+from pyswarm.overlay.types.wireguard import TUNNEL_NSID
 
-_ENODEV = 19
+_ENODEV, _EINVAL = 19, 22
 #: The source ports of packets between hosts; the last is not used. Each connection of a container is given one by
 #: chance. Its first packet from a port is a new flow to the host's connection tracking, which takes time, and room
 #: in its table for half a minute. So there are enough ports to spread connections over the queues of network
@@ -81,6 +82,8 @@ def _explain(op: LinkOp, exc: NetlinkError) -> str:
             f"the name is taken, or another VXLAN device of this host uses VNI {op.params.vni} "
             f"on UDP port {op.params.port}"
         )
+    if isinstance(op, CreateVxlan) and op.params.encrypted and exc.code == _EINVAL:
+        return "the WireGuard tunnel does not run on this host"
     return str(exc.args[1] if len(exc.args) > 1 else exc)
 
 
@@ -109,12 +112,15 @@ def _apply(ipr: IPRoute, op: LinkOp) -> None:
         case CreateVxlan(device=device, params=params, mtu=mtu, alias=alias, mac=mac):
             attrs: dict[str, Any] = {
                 "vxlan_id": params.vni,
-                "vxlan_local6" if ":" in params.local else "vxlan_local": params.local,
                 "vxlan_port": params.port,
                 "vxlan_learning": params.learning,
                 "vxlan_udp_csum": params.udp_csum,
                 "vxlan_port_range": _SOURCE_PORTS,
             }
+            if params.encrypted:
+                attrs["link_netnsid"] = TUNNEL_NSID
+            else:
+                attrs["vxlan_local6" if ":" in params.local else "vxlan_local"] = params.local
             if params.link_index:
                 attrs["vxlan_link"] = params.link_index
             if mac:

@@ -12,9 +12,10 @@ from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux import rtnetlink
 from pyswarm.overlay.linux.rtnetlink import Attrs, RouteSocket
 from pyswarm.overlay.types.network import BridgeLink, PortFlags, Underlay, VxlanLink, VxlanParams
+from pyswarm.overlay.types.wireguard import TUNNEL_NSID
 
 _IFF_UP, _IFF_LOOPBACK = 0x1, 0x8
-_MTU, _MASTER, _ALIAS = 4, 10, 20  # IFLA_*
+_MTU, _MASTER, _ALIAS, _LINK_NETNSID = 4, 10, 20, 37  # IFLA_*
 _DATA, _PORT_KIND, _PORT_DATA = 2, 4, 5  # IFLA_INFO_*
 _NF_CALL = {"iptables": 36, "ip6tables": 37, "arptables": 38}  # IFLA_BR_NF_CALL_*
 _VNI, _LINK, _LOCAL, _LEARNING, _PORT, _LOCAL6, _UDP_CSUM = 1, 3, 4, 7, 15, 17, 18  # IFLA_VXLAN_*
@@ -88,6 +89,7 @@ def _vxlans(route: RouteSocket) -> Iterator[VxlanLink]:
             link_index=_number(data, _LINK),
             learning=any(data.get(_LEARNING, b"")),
             udp_csum=any(data.get(_UDP_CSUM, b"")),
+            encrypted=_number(attrs, _LINK_NETNSID) == TUNNEL_NSID,
         )
         port_flags = None
         if info.get(_PORT_KIND) == b"bridge\0":

@@ -82,6 +82,8 @@ class VxlanParams(msgspec.Struct, frozen=True):
     #: can segment large packets inside a tunnel, but cannot checksum the outer ones as well, would leave the
     #: segmenting to the processor.
     udp_csum: bool = False
+    #: Whether the device's socket is in the network namespace of the WireGuard tunnel.
+    encrypted: bool = False
 
 
 class TunnelDevice(msgspec.Struct, frozen=True):

@@ -1,0 +1,112 @@
+"""Makes and removes the tunnel's network namespace and the device in it. Blocking; raises OSError or OverlayError.
+
+A bind mount keeps the namespace while no process is in it. The kernel removes it with that mount, and with it the
+VXLAN devices whose socket it has.
+"""
+
+import ctypes
+import errno
+import os
+import socket
+import struct
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from pyroute2 import IPRoute, NetlinkError
+
+from pyswarm.overlay.linux.links import index_of
+from pyswarm.overlay.linux.netns import entered
+from pyswarm.overlay.linux.rtnetlink import RouteSocket, attr, request
+from pyswarm.overlay.types.wireguard import TUNNEL_NSID, TUNNEL_SUBNET
+
+TUN_CLONE_DEVICE = "/dev/net/tun"
+
+_OWN = "/proc/thread-self/ns/net"
+_CLONE_NEWNET, _MS_BIND, _MNT_DETACH = 0x40000000, 0x1000, 0x2
+_RTM_NEWNSID, _NETNSA_NSID, _NETNSA_FD = 88, 1, 3
+_IFF_UP, _IFLA_MTU = 0x1, 4
+_INT = struct.Struct("=i")
+_LIBC = ctypes.CDLL(None, use_errno=True)
+
+
+def ensure_namespace(path: Path) -> bool:
+    """Makes the namespace unless it exists, and gives it its number on this host. Returns whether either was
+    missing."""
+    if not os.path.ismount(path):
+        path.touch()
+        with entered(_OWN):  # returns the thread to the host's namespace
+            _check(_LIBC.unshare(_CLONE_NEWNET))
+            _check(_LIBC.mount(_OWN.encode(), os.fsencode(path), None, ctypes.c_ulong(_MS_BIND), None))
+    with path.open("rb") as namespace, RouteSocket() as route:
+        body = bytes(4) + attr(_NETNSA_NSID, _INT.pack(TUNNEL_NSID))
+        body += attr(_NETNSA_FD, _INT.pack(namespace.fileno()))
+        refused = route.send([request(_RTM_NEWNSID, body, put=False)])
+    if refused and refused[0][1] != errno.EEXIST:
+        raise OSError(refused[0][1], os.strerror(refused[0][1]))
+    return not refused
+
+
+def remove_namespace(path: Path, device: str) -> None:
+    """Removes the namespace, if it exists. The device goes first, so that its port is free on return."""
+    if os.path.ismount(path):
+        with entered(str(path)):
+            if (index := index_of(device)) is not None:
+                with _iproute() as ipr:
+                    ipr.link("del", index=index)
+        _check(_LIBC.umount2(os.fsencode(path), _MNT_DETACH))
+    path.unlink(missing_ok=True)
+
+
+def device_kind(path: Path, device: str) -> str | None:
+    """Returns ``wireguard`` or ``tun``; None if the namespace has no such device."""
+    with entered(str(path)), RouteSocket() as route:
+        index = index_of(device)
+        return next((kind for kind in ("wireguard", "tun") for at, _, _ in route.links(kind) if at == index), None)
+
+
+def create_kernel_device(path: Path, device: str) -> None:
+    """Makes a WireGuard device in the namespace. Its UDP socket is in the host's, from where it is asked for."""
+    with path.open("rb") as namespace, _iproute() as ipr:
+        ipr.link("add", ifname=device, kind="wireguard", net_ns_fd=namespace.fileno())
+
+
+def move_device(path: Path, device: str) -> None:
+    """Moves a device of the host into the namespace."""
+    with path.open("rb") as namespace, _iproute() as ipr:
+        ipr.link("set", index=socket.if_nametoindex(device), net_ns_fd=namespace.fileno())
+
+
+def set_link(device: str, mtu: int, addrs: Collection[str] | None) -> None:
+    """Sets a device of the calling thread's namespace up, with this MTU, and with exactly these addresses of the
+    tunnel's IP version unless they are None."""
+    index = socket.if_nametoindex(device)
+    with RouteSocket() as route:
+        flags, attrs = route.link(index)
+        have = {
+            f"{addr}/{length}"
+            for at, addr, length in route.held_addresses()
+            if at == index and (":" in addr) == (TUNNEL_SUBNET.version == 6)
+        }
+    want = have if addrs is None else set(addrs)
+    if flags & _IFF_UP and attrs[_IFLA_MTU] == _INT.pack(mtu) and have == want:
+        return
+    with _iproute() as ipr:
+        ipr.link("set", index=index, mtu=mtu, state="up")
+        for verb, changed in (("del", have - want), ("add", want - have)):
+            for addr, _, length in (each.partition("/") for each in changed):
+                ipr.addr(verb, index=index, address=addr, prefixlen=int(length))
+
+
+@contextmanager
+def _iproute() -> Iterator[IPRoute]:
+    try:
+        with IPRoute() as ipr:
+            yield ipr
+    except NetlinkError as exc:
+        raise OSError(exc.code, os.strerror(exc.code)) from exc
+
+
+def _check(result: int) -> None:
+    if result:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))

@@ -1,0 +1,59 @@
+"""VXLAN inside WireGuard as a transport. Pure.
+
+The devices are VXLAN's, but their socket is in the tunnel's network namespace, whose only way out is WireGuard. So
+no frame can leave or arrive in clear, whatever the state of the tunnel or of the firewall.
+"""
+
+from collections.abc import Iterable
+
+from pyswarm.overlay.etcd.model import NodeEntry
+from pyswarm.overlay.transport.base import GuardRules
+from pyswarm.overlay.transport.vxlan import Vxlan
+from pyswarm.overlay.types.network import Underlay, VxlanParams
+from pyswarm.overlay.types.wireguard import TUNNEL_SUBNET, WIREGUARD_OVERHEAD_BYTES, tunnel_addr
+
+
+class Encrypted(Vxlan, frozen=True):
+    """Implements `Transport`. ``port`` is VXLAN's inside the tunnel, and ``max_mtu`` the limit for clear
+    networks."""
+
+    @property
+    def wireguard_port(self) -> int:
+        """The UDP port on the wire. Not 51820, which a host's own WireGuard may have."""
+        return self.port + 1
+
+    def overhead_bytes(self, addr: str) -> int:
+        """Returns the size of VXLAN's and WireGuard's headers."""
+        return self._inner_overhead_bytes() + WIREGUARD_OVERHEAD_BYTES
+
+    def mtu(self, underlay: Underlay) -> int:
+        """Returns what VXLAN leaves of the tunnel's MTU."""
+        return self.tunnel_mtu(underlay) - self._inner_overhead_bytes()
+
+    def tunnel_mtu(self, underlay: Underlay) -> int:
+        """Returns the MTU of the WireGuard device."""
+        clear = Vxlan(self.port, self.max_mtu)
+        return clear.mtu(underlay) + clear.overhead_bytes(underlay.addr) - WIREGUARD_OVERHEAD_BYTES
+
+    def peers(self, nodes: Iterable[NodeEntry], node_id: str, addr: str) -> dict[str, str]:
+        """Returns the tunnel address of each other host that has a key."""
+        return {
+            node.node_id: tunnel_addr(node.mesh_index)
+            for node in nodes
+            if node.node_id != node_id and node.wireguard_key and node.mesh_index
+        }
+
+    def describe(self, node_id: str) -> str:
+        """Returns the same for every host."""
+        return "wireguard"
+
+    def params(self, vni: int, underlay: Underlay) -> VxlanParams:
+        """Returns settings that bind the device to the tunnel, so it stays when the host's address changes."""
+        return VxlanParams(vni, "", self.port, 0, encrypted=True)
+
+    def guard_rules(self, underlay: Underlay, local_vnis: Iterable[int], all_vnis: Iterable[int]) -> GuardRules:
+        """Returns no rules: only peers can reach the devices' socket."""
+        return GuardRules((), (), {})
+
+    def _inner_overhead_bytes(self) -> int:
+        return super().overhead_bytes(str(TUNNEL_SUBNET.network_address))

@@ -1,0 +1,62 @@
+"""This host's WireGuard keys. The private ones are only in one file that root can read, and in the device."""
+
+import base64
+import os
+from pathlib import Path
+
+from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
+
+from pyswarm.common.system.durable import write_durably
+
+_KEY_BYTES = 32
+#: A handshake is repeated after five seconds, so a clock that is set back by less does no harm.
+_HARMLESS_STEP_S = 5.0
+
+
+def public_key(private_key: bytes) -> str:
+    """Returns the public key in base64."""
+    public = X25519PrivateKey.from_private_bytes(private_key).public_key()
+    return base64.b64encode(public.public_bytes_raw()).decode()
+
+
+class Keys:
+    """The newest key, and the earlier ones until the swarm knows the newest. Blocking; raises OSError."""
+
+    def __init__(self, path: Path) -> None:
+        """Reads the keys, or makes one if the file is missing or damaged."""
+        self._path = path
+        data = path.read_bytes() if path.exists() else b""
+        starts = range(0, len(data) - _KEY_BYTES + 1, _KEY_BYTES)
+        self._private = [data[start : start + _KEY_BYTES] for start in starts]
+        if not self._private:
+            self.rotate()
+
+    @property
+    def newest(self) -> str:
+        """The public key that this host reports."""
+        return public_key(self._private[-1])
+
+    def rotate(self) -> None:
+        """Adds a key."""
+        self._store([*self._private, X25519PrivateKey.generate().private_bytes_raw()])
+
+    def use(self, public: str) -> bytes:
+        """Returns the private key for ``public``, or else the newest. Forgets those before a key that is found."""
+        for position, private in enumerate(self._private):
+            if public_key(private) == public:
+                if position:
+                    self._store(self._private[position:])
+                return private
+        return self._private[-1]
+
+    def follow_clock(self, now_s: float) -> None:
+        """Rotates if the clock was set back, also across a reboot: peers ignore a key's handshakes until their
+        timestamps pass the latest that they have seen. The file's mtime is the time of the last call."""
+        if now_s < self._path.stat().st_mtime - _HARMLESS_STEP_S:
+            self.rotate()
+        os.utime(self._path, (now_s, now_s))
+
+    def _store(self, private: list[bytes]) -> None:
+        self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        write_durably(self._path, b"".join(private))
+        self._private = private

@@ -1,0 +1,89 @@
+"""Decides whether this host needs the tunnel, which peers it has, and how a device gets there. Pure."""
+
+import re
+from collections.abc import Mapping
+
+import msgspec
+
+from pyswarm.common.types import NetworkTransport
+from pyswarm.overlay.etcd.model import NodeEntry, OverlayState
+from pyswarm.overlay.types.addresses import normal_host
+from pyswarm.overlay.types.wireguard import TUNNEL_SUBNET, DeviceStatus, Peer, PeerStatus, tunnel_addr
+
+#: Keeps a session open to every peer, and a router's mapping for it.
+KEEPALIVE_S = 25
+#: WireGuard discards a session that was not renewed for this long.
+SESSION_S = 180
+
+_KEY = re.compile(r"[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=")
+
+
+class Tunnel(msgspec.Struct, frozen=True):
+    """The desired state of the tunnel: the key that the others know this host by, its addresses with their prefix
+    lengths, and its peers by public key."""
+
+    public_key: str
+    addrs: frozenset[str]
+    peers: dict[str, Peer]
+
+
+def is_needed(state: OverlayState) -> bool:
+    """Whether anything in the swarm is encrypted. Every host then takes part, for the published ports."""
+    return any(node.encrypted for node in state.nodes.values()) or any(
+        network.transport is NetworkTransport.ENCRYPTED for network in state.networks.values()
+    )
+
+
+def desired_tunnel(nodes: Mapping[str, NodeEntry], node_id: str, underlay_addr: str, port: int) -> Tunnel | None:
+    """Returns the tunnel of the host ``node_id``; None while it is not listed, as in an etcd that is refilled."""
+    own = nodes.get(node_id)
+    if own is None or not own.mesh_index:
+        return None
+    peers = {}
+    for node in sorted(nodes.values(), key=lambda each: each.mesh_index):
+        key = node.wireguard_key
+        # A device would refuse a malformed key, which must not affect the other peers.
+        if node.mesh_index and key != own.wireguard_key and key not in peers and _KEY.fullmatch(key):
+            host = normal_host(node.underlay_addr, underlay_addr)
+            endpoint = None if host is None else (host, port)
+            peers[key] = Peer(endpoint, (f"{tunnel_addr(node.mesh_index)}/32",), KEEPALIVE_S)
+    addr = f"{tunnel_addr(own.mesh_index)}/{TUNNEL_SUBNET.prefixlen}"
+    return Tunnel(own.wireguard_key, frozenset({addr}), peers)
+
+
+def is_connected(status: PeerStatus, now_s: float) -> bool:
+    """Whether the device has a session with this peer."""
+    return status.handshake_at_s > 0 and now_s - status.handshake_at_s <= SESSION_S
+
+
+def plan_peers(
+    want: Mapping[str, Peer], before: Mapping[str, Peer], have: DeviceStatus, now_s: float
+) -> tuple[tuple[str, ...], dict[str, Peer]]:
+    """Returns the peers to remove and those to put. ``before`` is what the last pass wanted.
+
+    WireGuard follows a peer to the address that its packets come from. That is undone only if the desired endpoint
+    changes, or if the peer has no session.
+    """
+    remove = tuple(sorted(have.peers.keys() - want.keys()))
+    # A host's new key is expected at the endpoint of its old one.
+    endpoints = {ip: have.peers[key].peer.endpoint for key in remove for ip in have.peers[key].peer.allowed_ips}
+    put = {}
+    for key, peer in want.items():
+        status = have.peers.get(key)
+        if status is None:
+            known = next((endpoints[ip] for ip in peer.allowed_ips if ip in endpoints), None)
+            moved = all(each.endpoint != peer.endpoint for each in before.values())
+            put[key] = peer if moved or known is None else msgspec.structs.replace(peer, endpoint=known)
+        elif peer.endpoint not in (None, status.peer.endpoint) and (
+            before.get(key, peer).endpoint != peer.endpoint or not is_connected(status, now_s)
+        ):
+            put[key] = peer
+        elif (set(peer.allowed_ips), peer.keepalive_s) != (set(status.peer.allowed_ips), status.peer.keepalive_s):
+            put[key] = msgspec.structs.replace(peer, endpoint=None)
+    return remove, put
+
+
+def has_rotated(want: Mapping[str, Peer], before: Mapping[str, Peer]) -> bool:
+    """Whether a peer has another key than before."""
+    gone = {ip for key in before.keys() - want.keys() for ip in before[key].allowed_ips}
+    return any(ip in gone for key in want.keys() - before.keys() for ip in want[key].allowed_ips)

@@ -1,0 +1,246 @@
+"""Runs the WireGuard tunnel while anything in the swarm is encrypted, and restarts wireguard-go when it ends."""
+
+import asyncio
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import NamedTuple
+
+from prometheus_client import CollectorRegistry
+
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.etcd.model import OverlayState
+from pyswarm.overlay.kernelthread import KernelThread
+from pyswarm.overlay.linux.links import find_underlay
+from pyswarm.overlay.linux.rtnetlink import RouteSocket
+from pyswarm.overlay.passloop import PassLoop
+from pyswarm.overlay.transport.encrypted import Encrypted
+from pyswarm.overlay.types.wireguard import DeviceStatus
+from pyswarm.overlay.wireguard.device import Device, why_unavailable
+from pyswarm.overlay.wireguard.keys import Keys
+from pyswarm.overlay.wireguard.metrics import TunnelMetrics
+from pyswarm.overlay.wireguard.plan import Tunnel, desired_tunnel, has_rotated, is_needed
+from pyswarm.overlay.wireguard.reconcile import TunnelReconciler
+
+log = get_logger("overlay")
+
+RESYNC_S = 5.0
+#: A host changes to its new key when etcd has it, and its peers this much later. In that order WireGuard queues
+#: the host's packets meanwhile; in the other, the peers would drop them.
+ROTATION_DELAY_S = 0.1
+
+
+class TunnelPaths(NamedTuple):
+    """Where the tunnel keeps its keys, and the daemon's run directory."""
+
+    key_file: Path
+    run_dir: Path
+
+
+class WireGuard:
+    """This host's end of the tunnel. ``key`` is its public key; if that is empty, ``error`` says why.
+
+    ``on_change`` gets both when either changes. ``on_namespace`` is called once VXLAN devices can be made in it.
+    """
+
+    def __init__(
+        self,
+        *,
+        node_id: str,
+        underlay_addr: str,
+        transport: Encrypted,
+        paths: TunnelPaths,
+        clock: Clock,
+        collectors: CollectorRegistry | None = None,
+        on_change: Callable[[str, str], None],
+        on_namespace: Callable[[], None],
+        on_failure: Callable[[str, BaseException], None] | None = None,
+    ) -> None:
+        self.key = ""
+        self.error = ""
+        self.device = Device(paths.run_dir)
+        self._node_id = node_id
+        self._underlay_addr = underlay_addr
+        self._transport = transport
+        self._key_file = paths.key_file
+        self._clock = clock
+        self._on_change = on_change
+        self._on_namespace = on_namespace
+        self._metrics = TunnelMetrics(collectors)
+        self._reconciler = TunnelReconciler(self.device, transport.wireguard_port)
+        self._thread = KernelThread("overlay-wireguard")
+        self._loop = PassLoop("wireguard", self._pass, on_failure)
+        self._tasks = TaskGroupOwner("wireguard", on_failure)
+        self._keys: Keys | None = None
+        self._state: OverlayState | None = None
+        self._attached: set[str] = set()
+        self._mtu = 0
+        self._failure = ""
+        self._left = self._rotation_due = False
+        self._watched: tuple[int, int] | None = None  # pid, pidfd
+
+    async def start(self) -> None:
+        """Reads or makes the key, and takes over the tunnel of an earlier daemon."""
+        self._thread.start()
+        await self._find_key()
+        self._loop.start()
+        self._tasks.spawn(self._resync(), "resync")
+
+    async def stop(self) -> None:
+        """Stops supervising. The tunnel stays, so containers go on talking."""
+        await self._tasks.stop()
+        await self._loop.stop()
+        self._watch(None)
+        self._thread.stop()
+
+    def update(self, state: OverlayState) -> None:
+        """Takes the newest desired state."""
+        before, self._state = self._state, state
+        if before is None or before.nodes != state.nodes or is_needed(before) != is_needed(state):
+            self._loop.wake()
+
+    def move(self, underlay_addr: str) -> None:
+        """Takes this host's new address."""
+        self._underlay_addr = underlay_addr
+        self._loop.wake()
+
+    async def attach(self, network_id: str) -> None:
+        """Returns once the tunnel runs, and keeps it until `detach`. Raises OverlayError."""
+        self._attached.add(network_id)
+        await self._pass()
+        if reason := self.error or self._failure:
+            self._attached.discard(network_id)
+            raise OverlayError(f"this host cannot run encrypted networks: {reason}")
+
+    def detach(self, network_id: str) -> None:
+        """Reverses `attach`; an unknown network is ignored."""
+        self._attached.discard(network_id)
+
+    def rotate(self) -> None:
+        """Has a new key made. The old one is used until the swarm has the new one."""
+        self._rotation_due = True
+        self._loop.wake()
+
+    async def leave(self) -> None:
+        """Removes the tunnel and the keys for good. Raises OverlayError."""
+        async with self._loop.turn:
+            self._left, self._keys = True, None
+            self._watch(None)
+            try:
+                await self._thread.run(self._reconciler.remove)
+                self._key_file.unlink(missing_ok=True)
+            except OSError as exc:
+                raise OverlayError(f"cannot remove the WireGuard tunnel: {exc}") from exc
+
+    async def _resync(self) -> None:
+        while True:
+            self._loop.wake()
+            await self._clock.sleep(RESYNC_S)
+
+    async def _find_key(self) -> None:
+        if reason := await self._thread.run(why_unavailable):
+            self._report("", reason)
+            return
+        try:
+            self._keys = await self._thread.run(lambda: Keys(self._key_file))
+        except OSError as exc:
+            self._report("", f"cannot store a key in {self._key_file}: {exc.strerror}")
+        else:
+            self._report(self._keys.newest, "")
+
+    def _report(self, key: str, error: str) -> None:
+        if (key, error) != (self.key, self.error):
+            self.key, self.error = key, error
+            self._on_change(key, error)
+
+    def _is_needed(self) -> bool:
+        """Without a complete state, a tunnel that exists stays."""
+        state = self._state
+        if self._attached or (state is not None and is_needed(state)):
+            return True
+        return (state is None or state.synced is None) and self.device.exists
+
+    async def _pass(self) -> None:
+        async with self._loop.turn:
+            if self._left:
+                return
+            try:
+                await self._renew_key()
+                if self._is_needed():
+                    await self._reconcile()
+                elif self.device.exists:
+                    self._watch(None)
+                    await self._thread.run(self._reconciler.remove)
+                    self._metrics.report(DeviceStatus(), self._clock.now())
+            except (OSError, OverlayError) as exc:
+                self._metrics.failures.inc()
+                if str(exc) != self._failure:
+                    log.warning("the WireGuard tunnel is not as it should be", reason=str(exc))
+                self._failure = str(exc)
+            else:
+                self._failure = ""
+
+    async def _renew_key(self) -> None:
+        if self._keys is None:
+            await self._find_key()  # wireguard-go may have been installed since
+        elif self._rotation_due:
+            await self._thread.run(self._keys.rotate)
+            self._rotation_due = False
+            self._report(self._keys.newest, "")
+
+    async def _reconcile(self) -> None:
+        if (keys := self._keys) is None:
+            return
+        want = self._desired()
+        if want is not None and has_rotated(want.peers, self._reconciler.peers):
+            await self._clock.sleep(ROTATION_DELAY_S)
+        if await self._thread.run(self._reconciler.ensure_namespace):
+            self._on_namespace()
+        now_s = self._clock.now()
+        outcome = await self._thread.run(lambda: self._reconciler.run(want, keys, self._tunnel_mtu(), now_s))
+        self._watch(self.device.pid)
+        self._metrics.report(outcome.status, now_s)
+        if outcome.device_made:
+            self._metrics.starts.inc()
+            log.info("started WireGuard", implementation="kernel" if self.device.pid is None else "wireguard-go")
+        await self._thread.run(lambda: keys.follow_clock(self._clock.now()))
+        self._report(keys.newest, "")
+
+    def _desired(self) -> Tunnel | None:
+        nodes = {} if self._state is None else self._state.nodes
+        return desired_tunnel(nodes, self._node_id, self._underlay_addr, self._transport.wireguard_port)
+
+    def _tunnel_mtu(self) -> int:
+        """Keeps the last MTU while this host lacks its address, which the tunnel does not depend on."""
+        try:
+            with RouteSocket() as route:
+                self._mtu = self._transport.tunnel_mtu(find_underlay(route, self._underlay_addr))
+        except OverlayError:
+            if not self._mtu:
+                raise
+        return self._mtu
+
+    def _watch(self, pid: int | None) -> None:
+        """Has a pass begin when this process ends, whether or not it is a child of this one."""
+        loop = asyncio.get_running_loop()
+        if self._watched is not None:
+            if self._watched[0] == pid:
+                return
+            loop.remove_reader(self._watched[1])
+            os.close(self._watched[1])
+            self._watched = None
+        if pid is not None:
+            try:
+                self._watched = (pid, os.pidfd_open(pid))
+            except ProcessLookupError:
+                self._loop.wake()
+            else:
+                loop.add_reader(self._watched[1], self._ended)
+
+    def _ended(self) -> None:
+        log.warning("wireguard-go has ended: starting it again")
+        self._watch(None)
+        self._loop.wake()

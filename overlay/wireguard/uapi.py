@@ -1,0 +1,104 @@
+"""Configures wireguard-go through its Unix socket, in WireGuard's text protocol. Blocking; raises OSError."""
+
+import base64
+import os
+import socket
+import struct
+from pathlib import Path
+
+from pyswarm.overlay.types.wireguard import DeviceChange, DeviceStatus, Endpoint, Peer, PeerStatus
+from pyswarm.overlay.wireguard.keys import public_key
+
+_SOCKETS = Path("/var/run/wireguard")
+_TIMEOUT_S = 5.0
+_CREDENTIALS = struct.Struct("=iII")
+
+
+class UapiDevice:
+    """The device of the wireguard-go that was started with this name."""
+
+    def __init__(self, name: str) -> None:
+        self.path = _SOCKETS / f"{name}.sock"
+
+    def pid(self) -> int | None:
+        """Returns the id of the process; None if none listens."""
+        try:
+            with self._connect() as connection:
+                credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+        except (FileNotFoundError, ConnectionRefusedError):
+            return None
+        return int(_CREDENTIALS.unpack(credentials)[0])
+
+    def read(self) -> DeviceStatus:
+        """Returns the configuration and the counters."""
+        own: dict[str, str] = {}
+        fields, peers = own, []
+        for name, value in self._request(["get=1"]):
+            if name == "public_key":
+                fields = {"allowed_ips": ""}
+                peers.append(fields)
+            if name == "allowed_ip":
+                fields["allowed_ips"] += f" {value}"
+            else:
+                fields[name] = value
+        return DeviceStatus(
+            public_key(bytes.fromhex(own["private_key"])) if "private_key" in own else "",
+            int(own.get("listen_port", 0)),
+            {base64.b64encode(bytes.fromhex(each["public_key"])).decode(): _status(each) for each in peers},
+        )
+
+    def change(self, change: DeviceChange) -> None:
+        """Applies the change in one request."""
+        lines = ["set=1"]
+        if change.private_key:
+            lines.append(f"private_key={change.private_key.hex()}")
+        if change.port:
+            lines.append(f"listen_port={change.port}")
+        for key in change.remove:
+            lines += (f"public_key={base64.b64decode(key).hex()}", "remove=true")
+        for key, peer in change.put.items():
+            lines.append(f"public_key={base64.b64decode(key).hex()}")
+            if peer.endpoint is not None:
+                host, port = peer.endpoint
+                lines.append(f"endpoint=[{host}]:{port}" if ":" in host else f"endpoint={host}:{port}")
+            lines += (f"persistent_keepalive_interval={peer.keepalive_s}", "replace_allowed_ips=true")
+            lines += (f"allowed_ip={ip}" for ip in peer.allowed_ips)
+        self._request(lines)
+
+    def _connect(self) -> socket.socket:
+        connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        try:
+            connection.settimeout(_TIMEOUT_S)
+            connection.connect(str(self.path))
+        except OSError:
+            connection.close()
+            raise
+        return connection
+
+    def _request(self, lines: list[str]) -> list[tuple[str, str]]:
+        fields = []
+        with self._connect() as connection, connection.makefile() as response:
+            connection.sendall("\n".join([*lines, "", ""]).encode())
+            for line in response:
+                name, _, value = line.strip().partition("=")
+                if name != "errno":
+                    fields.append((name, value))
+                elif code := abs(int(value)):
+                    raise OSError(code, os.strerror(code))
+                else:
+                    return fields
+        raise ConnectionError("wireguard-go has ended")
+
+
+def _status(fields: dict[str, str]) -> PeerStatus:
+    peer = Peer(
+        _endpoint(fields["endpoint"]) if "endpoint" in fields else None,
+        tuple(fields["allowed_ips"].split()),
+        int(fields["persistent_keepalive_interval"]),
+    )
+    return PeerStatus(peer, *(int(fields[name]) for name in ("last_handshake_time_sec", "rx_bytes", "tx_bytes")))
+
+
+def _endpoint(text: str) -> Endpoint:
+    host, _, port = text.rpartition(":")
+    return host.strip("[]"), int(port)
