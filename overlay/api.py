@@ -5,7 +5,7 @@ engine's rules.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 
 import msgspec
@@ -64,6 +64,7 @@ from pyswarm.overlay.types.network import (
     bridge_name,
 )
 from pyswarm.overlay.vips.service import VipService
+from pyswarm.overlay.wireguard.relaying import Relaying, tunnel_probe
 from pyswarm.overlay.wireguard.service import TunnelPaths, WireGuard
 
 __all__ = [
@@ -130,9 +131,9 @@ class Overlay:
         self._on_wireguard = on_wireguard
         #: The tunnel of encrypted networks; None on a host that cannot have one.
         self.wireguard: WireGuard | None = None
+        self._relaying: Relaying | None = None
         if tunnel_paths is not None and not self._userspace:
             encrypted = Encrypted(data_path_port, mtu)
-            self._transports = msgspec.structs.replace(self._transports, encrypted=encrypted)
             self.wireguard = WireGuard(
                 node_id=node_id,
                 underlay_addr=underlay_addr,
@@ -144,6 +145,10 @@ class Overlay:
                 on_namespace=lambda: self.forwarding.resync(),
                 on_failure=on_failure,
             )
+            probe = tunnel_probe(str(self.wireguard.device.namespace), self.wireguard.device.name)
+            self._relaying = Relaying(node_id, clock, probe, tunnel_paths.run_dir / "relays.json", self._relay)
+            encrypted = msgspec.structs.replace(encrypted, relayed=self._relaying.relayed)
+            self._transports = msgspec.structs.replace(self._transports, encrypted=encrypted)
         self._dns_addr = dns_addr
         self._clock = clock
         self._resync_s = resync_s
@@ -256,6 +261,8 @@ class Overlay:
         await self._name_service.start()
         self._tasks.spawn(self._resync(), "resync")
         self._tasks.spawn(self._reachability.run(), "reachability")
+        if self._relaying is not None:
+            self._tasks.spawn(self._relaying.run(), "relaying")
         self._tasks.spawn(self._selfcheck.run(), "probe")
 
     async def stop(self) -> None:
@@ -276,6 +283,8 @@ class Overlay:
         self._desired.take(state)
         if self.wireguard is not None:
             self.wireguard.update(state)
+        if self._relaying is not None:
+            self._relaying.update(state.nodes)
         asked = self._applied_state.received(state.synced)
         self._name_updates.wake()
         self.forwarding.follow(at_once=asked)
@@ -392,6 +401,12 @@ class Overlay:
     def _route_to(self, node_ids: frozenset[str]) -> None:
         self._transports = msgspec.structs.replace(self._transports, direct=node_ids)
         self.forwarding.resync()
+
+    def _relay(self, relayed: Mapping[str, int]) -> None:
+        if isinstance(encrypted := self._transports.encrypted, Encrypted):
+            encrypted = msgspec.structs.replace(encrypted, relayed=relayed)
+            self._transports = msgspec.structs.replace(self._transports, encrypted=encrypted)
+            self.forwarding.resync()
 
     def _current_transports(self) -> Transports:
         return self._transports

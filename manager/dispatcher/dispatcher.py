@@ -430,7 +430,8 @@ class Dispatcher:
         managers = sorted(
             (n.id, n.manager_status.addr) for n in view.nodes.managers() if n.manager_status is not None
         )
-        is_cut_off = session.public_addr and not cluster.spec.encrypted
+        # A separate data path need not lead through the router.
+        is_cut_off = session.public_addr and not node.data_path_addr and not cluster.spec.encrypted
         return pb.SessionMessage(
             session_id=session.id,
             node=msgspec.msgpack.encode(node),

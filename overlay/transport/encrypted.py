@@ -4,18 +4,20 @@ The devices are VXLAN's, but their socket is in the tunnel's network namespace, 
 no frame can leave or arrive in clear, whatever the state of the tunnel or of the firewall.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from pyswarm.overlay.etcd.model import NodeEntry
 from pyswarm.overlay.transport.base import GuardRules
 from pyswarm.overlay.transport.vxlan import Vxlan
 from pyswarm.overlay.types.network import Underlay, VxlanParams
-from pyswarm.overlay.types.wireguard import TUNNEL_SUBNET, WIREGUARD_OVERHEAD_BYTES, tunnel_addr
+from pyswarm.overlay.types.wireguard import TUNNEL_SUBNET, WIREGUARD_OVERHEAD_BYTES, relayed_addr, tunnel_addr
 
 
 class Encrypted(Vxlan, frozen=True):
     """Implements `Transport`. ``port`` is VXLAN's inside the tunnel, and ``max_mtu`` the limit for clear
-    networks."""
+    networks. ``relayed`` has the mesh index of the relay for each host that is not reached directly."""
+
+    relayed: Mapping[str, int] = {}
 
     @property
     def wireguard_port(self) -> int:
@@ -38,14 +40,14 @@ class Encrypted(Vxlan, frozen=True):
     def peers(self, nodes: Iterable[NodeEntry], node_id: str, addr: str) -> dict[str, str]:
         """Returns the tunnel address of each other host that has a key."""
         return {
-            node.node_id: tunnel_addr(node.mesh_index)
+            node.node_id: self._destination(node)
             for node in nodes
             if node.node_id != node_id and node.wireguard_key and node.mesh_index
         }
 
     def describe(self, node_id: str) -> str:
-        """Returns the same for every host."""
-        return "wireguard"
+        """Returns whether the host is reached through a relay."""
+        return "relayed" if node_id in self.relayed else "wireguard"
 
     def params(self, vni: int, underlay: Underlay) -> VxlanParams:
         """Returns settings that bind the device to the tunnel, so it stays when the host's address changes."""
@@ -54,6 +56,10 @@ class Encrypted(Vxlan, frozen=True):
     def guard_rules(self, underlay: Underlay, local_vnis: Iterable[int], all_vnis: Iterable[int]) -> GuardRules:
         """Returns no rules: only peers can reach the devices' socket."""
         return GuardRules((), (), {})
+
+    def _destination(self, node: NodeEntry) -> str:
+        relay = self.relayed.get(node.node_id)
+        return tunnel_addr(node.mesh_index) if relay is None else relayed_addr(relay, node.mesh_index)
 
     def _inner_overhead_bytes(self) -> int:
         return super().overhead_bytes(str(TUNNEL_SUBNET.network_address))

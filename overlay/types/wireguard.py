@@ -7,6 +7,8 @@ import msgspec
 #: The number by which a host knows the tunnel's network namespace. The kernel gives others the lowest free one.
 TUNNEL_NSID = 0x707377
 TUNNEL_SUBNET = ipaddress.ip_network("169.254.208.0/20")
+#: Room for one subnet of that size for each relay. The tunnel's namespace has no other network to collide with.
+_RELAYED_SUBNETS = ipaddress.ip_network("10.0.0.0/8")
 #: The outer IPv6, UDP and WireGuard headers. Also reserved over IPv4, so that all hosts have the same MTU.
 WIREGUARD_OVERHEAD_BYTES = 80
 
@@ -16,6 +18,11 @@ Endpoint = tuple[str, int]
 def tunnel_addr(mesh_index: int) -> str:
     """Returns a host's address inside the tunnel."""
     return str(TUNNEL_SUBNET[mesh_index])
+
+
+def relayed_addr(relay_index: int, mesh_index: int) -> str:
+    """Returns a host's address inside the tunnel for packets through the relay with this mesh index."""
+    return str(_RELAYED_SUBNETS[relay_index * TUNNEL_SUBNET.num_addresses + mesh_index])
 
 
 class Peer(msgspec.Struct, frozen=True):

@@ -14,6 +14,7 @@ from pyswarm.common.system.programs import find_program
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux import tunnel
 from pyswarm.overlay.linux.netns import entered
+from pyswarm.overlay.linux.settings import read_setting, write_setting
 from pyswarm.overlay.linux.wireguard import KernelDevice, kernel_has_wireguard
 from pyswarm.overlay.types.wireguard import DeviceChange, DeviceStatus
 from pyswarm.overlay.wireguard.uapi import UapiDevice
@@ -66,6 +67,17 @@ class Device:
         """See `tunnel.set_link`."""
         with entered(str(self.namespace)):
             tunnel.set_link(self.name, mtu, addrs)
+
+    def set_forwarding(self, forwards: bool) -> None:
+        """Lets packets from one peer pass to another, or not. Redirects are off, as there is no shorter way."""
+        with entered(str(self.namespace)):
+            for device, name, value in (
+                ("all", "send_redirects", "0"),
+                (self.name, "send_redirects", "0"),
+                (self.name, "forwarding", str(int(forwards))),
+            ):
+                if read_setting(device, name) != value:
+                    write_setting(device, name, value)
 
     def read(self) -> DeviceStatus:
         """Returns the configuration and the counters."""

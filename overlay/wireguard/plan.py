@@ -9,6 +9,7 @@ from pyswarm.common.types import NetworkTransport
 from pyswarm.overlay.etcd.model import NodeEntry, OverlayState
 from pyswarm.overlay.types.addresses import normal_host
 from pyswarm.overlay.types.wireguard import TUNNEL_SUBNET, DeviceStatus, Peer, PeerStatus, tunnel_addr
+from pyswarm.overlay.wireguard import relay
 
 #: Keeps a session open to every peer, and a router's mapping for it.
 KEEPALIVE_S = 25
@@ -25,6 +26,8 @@ class Tunnel(msgspec.Struct, frozen=True):
     public_key: str
     addrs: frozenset[str]
     peers: dict[str, Peer]
+    #: Whether this host forwards packets between its peers.
+    is_relay: bool = False
 
 
 def is_needed(state: OverlayState) -> bool:
@@ -39,16 +42,18 @@ def desired_tunnel(nodes: Mapping[str, NodeEntry], node_id: str, underlay_addr: 
     own = nodes.get(node_id)
     if own is None or not own.mesh_index:
         return None
-    peers = {}
+    peers, relays = {}, relay.relays_among(nodes.values())
     for node in sorted(nodes.values(), key=lambda each: each.mesh_index):
         key = node.wireguard_key
         # A device would refuse a malformed key, which must not affect the other peers.
         if node.mesh_index and key != own.wireguard_key and key not in peers and _KEY.fullmatch(key):
-            host = normal_host(node.underlay_addr, underlay_addr)
+            host = normal_host(relay.endpoint_addr(own, node), underlay_addr)
             endpoint = None if host is None else (host, port)
-            peers[key] = Peer(endpoint, (f"{tunnel_addr(node.mesh_index)}/32",), KEEPALIVE_S)
+            allowed_ips = (f"{tunnel_addr(node.mesh_index)}/32", *relay.allowed_ips(own, node, relays))
+            peers[key] = Peer(endpoint, allowed_ips, KEEPALIVE_S)
     addr = f"{tunnel_addr(own.mesh_index)}/{TUNNEL_SUBNET.prefixlen}"
-    return Tunnel(own.wireguard_key, frozenset({addr}), peers)
+    addrs = frozenset({addr, *relay.interface_addrs(own, relays)})
+    return Tunnel(own.wireguard_key, addrs, peers, own.mesh_index in relays)
 
 
 def is_connected(status: PeerStatus, now_s: float) -> bool:

@@ -39,6 +39,7 @@ class TunnelReconciler:
         self._device.set_link(mtu, None if want is None else want.addrs)
         have = self._device.read()
         if want is not None:
+            self._device.set_forwarding(want.is_relay)
             peers, self._public_key = want.peers, want.public_key
         elif have.public_key:
             peers, self._public_key = {key: each.peer for key, each in have.peers.items()}, have.public_key
