@@ -12,6 +12,12 @@ from pyswarm.daemon.doctor.facts import Facts
 from pyswarm.daemon.doctor.gather import facts_of_host
 from pyswarm.daemon.membership.preflight import check_root
 
+_WIREGUARD = {
+    "kernel": "the kernel's",
+    "wireguard-go": "wireguard-go, a slow fallback, as the kernel has none",
+    "": "missing; use a kernel that has it, or run 'apt-get install wireguard-go'",
+}
+
 
 def main() -> int:
     """Prints one line for each problem. Returns 1 if something is broken, otherwise 0."""
@@ -40,12 +46,12 @@ def main() -> int:
 
 
 def _summary(facts: Facts) -> list[str]:
-    """Returns what the host is, and settings of its engine, which pyswarm does not choose."""
+    """Returns what the host is, its engine's settings and its WireGuard, which pyswarm does not choose."""
     lines = [f"{facts.hostname}: {facts.role or 'in no swarm'}"]
     if not facts.engine.error:
         settings = (f"{title}: {', '.join(values)}" for title, values in facts.engine.settings.items())
         lines.append(f"engine {facts.engine.version}; {'; '.join(settings)}")
-    return lines
+    return [*lines, f"WireGuard for encrypted networks: {_WIREGUARD[facts.wireguard]}"]
 
 
 def run() -> int:

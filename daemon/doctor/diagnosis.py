@@ -6,7 +6,7 @@ import msgspec
 
 from pyswarm.daemon.addresses import endpoint_of
 from pyswarm.daemon.doctor.facts import Facts, Listener
-from pyswarm.manager.allocator.subnets import MIN_MTU
+from pyswarm.manager.allocator.subnets import MIN_MTU, WIREGUARD_BYTES
 from pyswarm.overlay.api import RESOLVER_ADDR, overhead_bytes
 
 MIN_FREE_BYTES = 200 * 1024 * 1024
@@ -121,6 +121,35 @@ def _ports(facts: Facts) -> Iterator[Problem]:
             )
 
 
+def _wireguard_port(facts: Facts) -> str:
+    return f"{facts.data_path_port + 1}/udp"
+
+
+def _runs_wireguard(facts: Facts) -> bool:
+    """Whether the swarm encrypts something, as only then its hosts open WireGuard's port."""
+    holder = _holder(facts, _wireguard_port(facts))
+    return bool(facts.role) and holder is not None and (holder.program or "kernel") == facts.wireguard
+
+
+def _wireguard(facts: Facts) -> Iterator[Problem]:
+    port = _wireguard_port(facts)
+    if not _runs_wireguard(facts):
+        if (holder := _holder(facts, port)) is not None:
+            by = f"{holder.program} (pid {holder.pid})" if holder.program else "a device of the kernel"
+            yield _warning(f"port {port}, which encrypted networks need, is held by {by}: give that another port")
+        return
+    if facts.wireguard == "wireguard-go":
+        yield _warning(
+            "encrypted networks are slow here, as they use wireguard-go: use a kernel with WireGuard, such as "
+            "Debian's"
+        )
+    if facts.overlay_mtu >= MIN_MTU > (mtu := facts.overlay_mtu - WIREGUARD_BYTES):
+        yield _broken(
+            f"the interface between hosts leaves encrypted networks an MTU of only {mtu}: raise its own, "
+            "best to 1500"
+        )
+
+
 def _metrics(facts: Facts) -> Iterator[Problem]:
     if not facts.metrics_addr:
         return
@@ -221,6 +250,8 @@ def _firewall(facts: Facts) -> Iterator[Problem]:
         [f"{facts.manager_port}/tcp", f"{facts.manager_port + 1}/tcp", "2379/tcp", "2380/tcp"] if manager else []
     )
     needed.append(f"{facts.data_path_port}/udp")
+    if _runs_wireguard(facts):
+        needed.append(_wireguard_port(facts))
     for firewall in facts.firewalls:
         shut = [port for port in needed if not any(_covers(rule, port) for rule in firewall.lets_in)]
         if not shut:
@@ -283,5 +314,5 @@ def _disks(facts: Facts) -> Iterator[Problem]:
 
 _CHECKS = (
     _configuration, _programs, _engine, _daemon, _ports, _metrics, _addresses, _mtu, _clock, _managers, _data_path,
-    _firewall, _names, _disks,
+    _wireguard, _firewall, _names, _disks,
 )  # fmt: skip

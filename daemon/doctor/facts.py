@@ -71,6 +71,8 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     #: The Debian packages that only volumes with a size, backups and moves need.
     missing_volume_packages: tuple[str, ...] = ()
     missing_features: tuple[str, ...] = ()
+    #: What would carry encrypted networks: ``kernel`` or ``wireguard-go``; empty if there is neither.
+    wireguard: str = "kernel"
     engine: EngineFacts = EngineFacts()
     daemon_runs: bool = True
     daemon_answers: bool = True

@@ -24,7 +24,7 @@ from pyswarm.common.types import ENGINE_NETWORKS
 from pyswarm.daemon.addresses import choose_advertise_addr, host_addresses, port_of
 from pyswarm.daemon.doctor.facts import DiskSpace, EngineFacts, Facts
 from pyswarm.daemon.doctor.managers import check_manager, narrow_path_bytes
-from pyswarm.daemon.doctor.programs import firewalls, listeners_in, missing_features, output_of
+from pyswarm.daemon.doctor.programs import firewalls, listeners_in, missing_features, output_of, wireguard
 from pyswarm.daemon.membership import preflight
 from pyswarm.daemon.membership.init_options import check_pools
 from pyswarm.daemon.membership.state import Folders, Membership, load_membership
@@ -81,6 +81,7 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> F
         missing_programs=tuple(preflight.missing_programs(manager=membership is None or _manages(membership))),
         missing_volume_packages=tuple(dict.fromkeys(p for name, p in PACKAGES.items() if not find_program(name))),
         missing_features=tuple(await asyncio.to_thread(lambda: list(missing_features()))),
+        wireguard=await asyncio.to_thread(wireguard),
         engine=engine,
         daemon_runs=bool(daemon_pid),
         daemon_answers=bool(info) or not daemon_pid,

@@ -9,6 +9,7 @@ import shutil
 import subprocess
 from collections.abc import Iterator, Sequence
 
+from pyswarm.common.system.programs import find_program
 from pyswarm.daemon.doctor.facts import Firewall, Listener
 from pyswarm.overlay.api import RESOLVER_ADDR
 
@@ -51,11 +52,22 @@ def missing_features() -> Iterator[str]:
     for feature, argv in _FEATURES.items():
         if shutil.which(argv[0]) is None:
             continue  # a missing program is reported by itself
-        tried = subprocess.run(
-            ["unshare", "--net", "--", *argv], capture_output=True, stdin=subprocess.DEVNULL, check=False
-        )
-        if tried.returncode:
+        if not _kernel_accepts(argv):
             yield feature
+
+
+def wireguard() -> str:
+    """Returns which WireGuard this host has: ``kernel``, ``wireguard-go``, or an empty text."""
+    if _kernel_accepts(("ip", "link", "add", "name", "probe", "type", "wireguard")):
+        return "kernel"
+    return "wireguard-go" if find_program("wireguard-go") else ""
+
+
+def _kernel_accepts(argv: Sequence[str]) -> bool:
+    tried = subprocess.run(
+        ["unshare", "--net", "--", *argv], capture_output=True, stdin=subprocess.DEVNULL, check=False
+    )
+    return tried.returncode == 0
 
 
 def listeners_in(text: str) -> tuple[Listener, ...]:

@@ -208,3 +208,26 @@ def test_an_end_by_the_user_is_no_traceback(
     monkeypatch.setattr(sys, "stdout", sys.stdout)  # put back at the end
     monkeypatch.setattr(program, "main", main)
     assert program.run() == code
+
+
+@pytest.mark.parametrize(
+    ("wireguard", "holder", "says"),
+    [
+        ("wireguard-go", None, []),
+        ("kernel", "", ["run 'ufw allow 5001/udp'"]),
+        ("wireguard-go", "wireguard-go", ["are slow here", "run 'ufw allow 5001/udp'"]),
+        ("kernel", "openvpn", ["5001/udp, which encrypted networks need, is held by openvpn (pid 7)"]),
+        ("wireguard-go", "", ["is held by a device of the kernel"]),
+    ],
+)
+def test_wireguards_port_follows_the_data_path_port(wireguard: str, holder: str | None, says: list[str]) -> None:
+    facts = Facts(
+        role="worker",
+        wireguard=wireguard,
+        data_path_port=5000,
+        listeners=() if holder is None else (Listener("udp", "0.0.0.0", 5001, holder, 7),),
+        firewalls=(Firewall("ufw", ("5000/udp",), ("+",)),),
+    )
+    problems = diagnose(facts)
+    assert len(problems) == len(says)
+    assert all(text in problem.text for text, problem in zip(says, problems, strict=True))
