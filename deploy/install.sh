@@ -74,6 +74,11 @@ missing_volume_packages() {
   has rsync || echo rsync
 }
 
+# The same for encrypted networks, which need a program only if the kernel has no WireGuard.
+missing_wireguard_packages() {
+  [[ -d /sys/module/wireguard ]] || modprobe -qn wireguard 2>/dev/null || has wireguard-go || echo wireguard-go
+}
+
 # While it is there, Debian's packages start no service.
 remove_own_policy() {
   [[ -z $own_policy ]] || rm -f "$own_policy"
@@ -117,6 +122,7 @@ need_packages() {
   mapfile -t missing < <(
     missing_packages "$1"
     ! ((with_packages)) || missing_volume_packages
+    ! ((with_packages)) || missing_wireguard_packages
   )
   ((${#missing[@]})) || return 0
   ((with_packages)) || fail "these Debian packages are missing: ${missing[*]}

@@ -1,17 +1,16 @@
 #!/usr/bin/env bash
 # Installs what the demo, the tests and the checks need, unless it is there: system tools through apt, and Python
-# packages into .venv. `setup.sh python` leaves out the system tools, `setup.sh systemd` adds what makes hosts with
-# systemd, and `setup.sh vm` also what runs them as virtual machines.
+# packages into .venv. `setup.sh python` leaves out the system tools, and `setup.sh systemd` or `vm` adds what
+# makes hosts with systemd.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 packages=(docker.io etcd-server etcd-client iproute2 nftables iptables busybox-static iperf3 tcpdump procps
   util-linux e2fsprogs python3-venv docker-registry vagrant mmdebstrap openssl openssh-client openssh-server
-  btrfs-progs xfsprogs restic rsync)
+  btrfs-progs xfsprogs restic rsync wireguard-go qemu-system-x86)
 case ${1:-} in
   python) packages=() ;;
-  systemd) packages+=(dpkg-dev) ;;
-  vm) packages+=(dpkg-dev qemu-system-x86) ;;
+  systemd | vm) packages+=(dpkg-dev) ;;
 esac
 missing=()
 for package in "${packages[@]}"; do

@@ -9,7 +9,7 @@ clone=$(cd "$(dirname "$0")/../.." && pwd)
 root=$folder/root
 
 base=(systemd-sysv dbus iproute2 procps ca-certificates apparmor docker.io "$@")
-later=(etcd-server nftables python3-venv btrfs-progs xfsprogs restic rsync)
+later=(etcd-server nftables python3-venv btrfs-progs xfsprogs restic rsync wireguard-go)
 mmdebstrap --variant=minbase --include="$(IFS=,; echo "${base[*]}")" \
   --aptopt='Apt::Install-Recommends "false"' \
   --customize-hook='mkdir -p "$1/srv/packages/partial"' \
