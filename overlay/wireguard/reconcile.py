@@ -12,7 +12,7 @@ from pyswarm.overlay.wireguard.plan import Tunnel, plan_peers
 
 
 class TunnelOutcome(NamedTuple):
-    """The result of a pass. ``status`` is from before its changes."""
+    """The result of a pass."""
 
     status: DeviceStatus
     device_made: bool
@@ -55,6 +55,7 @@ class TunnelReconciler:
             self._check_port()
         if change != DeviceChange():
             self._device.change(change)
+            have = self._device.read()
         self.peers = peers
         return TunnelOutcome(have, made)
 

@@ -31,6 +31,11 @@ RESYNC_S = 5.0
 #: A host changes to its new key when etcd has it, and its peers this much later. In that order WireGuard queues
 #: the host's packets meanwhile; in the other, the peers would drop them.
 ROTATION_DELAY_S = 0.1
+#: Keys are rotated with certificates, for which managers restart. Hosts hear of a new key at the same time only
+#: once that is over.
+ROTATION_START_S = 60.0
+#: Two hosts that rotate at once would lose what they have queued for each other.
+_ROTATION_SPACING_S = 1.0
 
 
 class TunnelPaths(NamedTuple):
@@ -79,6 +84,7 @@ class WireGuard:
         self._attached: set[str] = set()
         self._mtu = 0
         self._failure = ""
+        self._rotation: asyncio.Task[None] | None = None
         self._left = self._rotation_due = False
         self._watched: tuple[int, int] | None = None  # pid, pidfd
 
@@ -119,8 +125,16 @@ class WireGuard:
         """Reverses `attach`; an unknown network is ignored."""
         self._attached.discard(network_id)
 
-    def rotate(self) -> None:
-        """Has a new key made. The old one is used until the swarm has the new one."""
+    def rotate(self, delay_s: float = ROTATION_START_S) -> None:
+        """Has a new key made after ``delay_s``, which begins again with each call."""
+        if self._rotation is not None:
+            self._rotation.cancel()
+        self._rotation = self._tasks.spawn(self._rotate_after(delay_s), "rotation")
+
+    async def _rotate_after(self, delay_s: float) -> None:
+        await self._clock.sleep(delay_s)
+        own = None if self._state is None else self._state.nodes.get(self._node_id)
+        await self._clock.sleep(0 if own is None else own.mesh_index * _ROTATION_SPACING_S)
         self._rotation_due = True
         self._loop.wake()
 

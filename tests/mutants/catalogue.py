@@ -32,6 +32,7 @@ import of_store
 import of_transport_options
 import of_updates
 import of_users
+import of_wireguard
 from safeguard import Mutant
 
 MUTANTS: tuple[Mutant, ...] = (
@@ -46,6 +47,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_nat.MUTANTS,
     *of_forwarder.MUTANTS,
     *of_routed.MUTANTS,
+    *of_wireguard.MUTANTS,
     *of_certificates.MUTANTS,
     *of_orchestrator.MUTANTS,
     *of_updates.MUTANTS,

@@ -8,6 +8,7 @@ import faulthandler
 import json
 import signal
 import sys
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -22,6 +23,7 @@ from pyswarm.overlay.api import (
     LocalNetwork,
     Overlay,
     OverlayError,
+    TunnelPaths,
     host_routes,
     overlay_mtu,
     remove_leftover_devices,
@@ -61,6 +63,12 @@ async def _obey(overlay: Overlay, collectors: CollectorRegistry, command: str, v
             await overlay.forget_ended(value)
         case "leave mesh":
             await overlay.leave_mesh()
+        case "key":
+            assert overlay.wireguard is not None
+            return overlay.wireguard.key
+        case "rotate":
+            assert overlay.wireguard is not None
+            overlay.wireguard.rotate(delay_s=0)
         case "prune":
             await overlay.prune(value)
         case "leftovers":
@@ -85,8 +93,8 @@ async def no_engine() -> EngineView:
     raise OverlayError("there is no engine")
 
 
-async def main(node_id: str, underlay_addr: str, transport: str) -> None:
-    """Answers until standard input ends."""
+async def main(node_id: str, underlay_addr: str, transport: str, directory: str = "") -> None:
+    """Answers until standard input ends. With a ``directory`` for its files, the host can run WireGuard."""
     collectors = CollectorRegistry()
     # The resync comes later than any test waits, so that repairs can only be due to the kernel's reports.
     overlay = Overlay(
@@ -97,6 +105,7 @@ async def main(node_id: str, underlay_addr: str, transport: str) -> None:
         collectors=collectors,
         resync_s=3600,
         transport=transport,
+        tunnel_paths=TunnelPaths(Path(directory, "key"), Path(directory)) if directory else None,
     )
     await overlay.start()
     reader = asyncio.StreamReader(limit=1 << 24)

@@ -90,10 +90,10 @@ class OverlayHost(Space):
         self.ip("addr", "add", "10.50.0.1/16", "dev", BRIDGE)
         self.ip("link", "set", BRIDGE, "up")
 
-    def start(self, transport: str = "auto") -> None:
-        """Starts the overlay."""
+    def start(self, transport: str = "auto", directory: Path | str = "") -> None:
+        """Starts the overlay; with a ``directory`` it can run WireGuard."""
         self._process = subprocess.Popen(
-            self.inside(sys.executable, _CHILD, self.node_id, self.addr, transport),
+            self.inside(sys.executable, _CHILD, self.node_id, self.addr, transport, str(directory)),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,

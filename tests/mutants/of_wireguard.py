@@ -1,0 +1,40 @@
+"""Safeguards of the WireGuard tunnel."""
+
+from safeguard import Mutant, safeguard
+
+_TESTS = "unit/overlay/test_wireguard.py"
+
+MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "encrypted-device-outside-the-tunnel",
+        "the socket of an encrypted network's device is in the tunnel's namespace",
+        "overlay/transport/encrypted.py",
+        ", encrypted=True)",
+        ")",
+        f"{_TESTS}::test_encrypted_devices_are_in_the_tunnel_and_reach_only_hosts_with_a_key",
+    ),
+    safeguard(
+        "removed-peer-stays",
+        "a removed node's key leaves the device",
+        "overlay/wireguard/plan.py",
+        "tuple(sorted(have.peers.keys() - want.keys()))",
+        "()",
+        f"{_TESTS}::test_a_removed_peer_is_removed_from_the_device",
+    ),
+    safeguard(
+        "malformed-key-reaches-the-device",
+        "only a well-formed key becomes a peer",
+        "overlay/wireguard/plan.py",
+        "_KEY.fullmatch(key)",
+        "key",
+        f"{_TESTS}::test_a_missing_copied_or_malformed_key_makes_no_peer",
+    ),
+    safeguard(
+        "key-kept-after-the-clock-went-back",
+        "a host whose clock was set back takes a new key",
+        "overlay/wireguard/keys.py",
+        "now_s < self._path.stat().st_mtime - _HARMLESS_STEP_S",
+        "False",
+        f"{_TESTS}::test_a_clock_that_is_set_back_causes_one_rotation",
+    ),
+)
