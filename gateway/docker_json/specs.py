@@ -261,7 +261,8 @@ def cluster_spec(raw: Any, present: ClusterSpec | None = None) -> ClusterSpec:
     spec = to_cluster_spec(given)
     if present is not None and given.pyswarm.encrypted is None:
         spec = replace(spec, encrypted=present.encrypted)
-    if present is not None and not has_key(member(raw, EXTRAS), "Policy"):
+    only_encryption = given.pyswarm.encrypted is not None and not has_key(member(raw, EXTRAS), "Policy")
+    if present is not None and (only_encryption or not has_key(raw, EXTRAS)):
         spec = replace(spec, pyswarm=present.pyswarm)
     return spec
 

@@ -25,6 +25,7 @@ from pyswarm.common.types import (
     TaskState,
     TaskStatus,
 )
+from pyswarm.common.types.cluster import ClusterExtras, Policy
 from pyswarm.gateway.docker_json.specs import cluster_spec
 from pyswarm.manager.allocator.attachments import AttachmentRequest, attachment
 from pyswarm.manager.allocator.subnets import allocate_network
@@ -99,6 +100,11 @@ def test_no_network_of_an_encrypted_swarm_opts_out(key: str, value: str) -> None
 @pytest.mark.parametrize("sent", [{}, {"Pyswarm": None}, {"Pyswarm": {"Policy": {"Allowed": []}}}])
 def test_a_spec_without_the_setting_keeps_it(sent: dict[str, object]) -> None:
     assert cluster_spec(sent, ClusterSpec(encrypted=True)).encrypted
+
+
+def test_the_setting_alone_keeps_the_policy() -> None:
+    present = ClusterSpec(pyswarm=ClusterExtras(policy=Policy(allowed=())))
+    assert cluster_spec({"Pyswarm": {"Encrypted": True}}, present) == replace(present, encrypted=True)
 
 
 async def test_an_earlier_release_joins_only_a_swarm_of_plain_vxlan() -> None:
