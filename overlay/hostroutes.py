@@ -9,7 +9,7 @@ from ipaddress import IPv4Network
 from pyswarm.common.types import HostRoute
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux import rtnetlink
-from pyswarm.overlay.mesh.names import DEVICE
+from pyswarm.overlay.mesh.names import DEVICES
 from pyswarm.overlay.mesh.routing import PlainRoute, unicast_routes
 from pyswarm.overlay.types.network import is_overlay_bridge
 
@@ -49,5 +49,5 @@ def to_somebody(routes: Iterable[PlainRoute], names: Mapping[int, str]) -> Itera
         and not (route.has_gateway and any(private.subnet_of(route.dst) for private in _PRIVATE))
     }
     for dst, device in sorted(found, key=lambda each: (each[0].prefixlen, each)):
-        if not is_overlay_bridge(device) and device != DEVICE:
+        if not is_overlay_bridge(device) and device not in DEVICES:
             yield HostRoute(str(dst), device)

@@ -7,7 +7,7 @@ import msgspec
 from pyswarm.common.types import Finding, NetworkTransport, ProbeResult, TransportProbe
 from pyswarm.overlay.etcd.model import NetworkEntry, OverlayState
 from pyswarm.overlay.mesh import names
-from pyswarm.overlay.mesh.plan import probe_addrs
+from pyswarm.overlay.mesh.plan import probe_addrs, probe_device
 from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.types.echo import Echo
 from pyswarm.overlay.types.findings import FAILED
@@ -41,6 +41,23 @@ def host_paths(state: OverlayState, node_id: str, underlay: Underlay, transports
     addrs = {peer: addr for peer, addr in probe_addrs(state, node_id).items() if addr}
     mtu = _needed_mtu([*by_transport.get(NetworkTransport.VXLAN, []), *routed], clear.mtu(underlay))
     found = [HostPaths(addrs, {peer: clear.describe(peer) for peer in addrs}, names.DEVICE, mtu)]
+    if (encrypted := transports.encrypted) is not None:
+        # An encrypted swarm has no clear device, and its hosts may have no clear path.
+        is_only = probe_device(state, node_id) == names.ENCRYPTED_DEVICE
+        networks = by_transport.get(NetworkTransport.ENCRYPTED, [])
+        keyed = {node.node_id for node in state.nodes.values() if node.wireguard_key}
+        peers = {
+            peer: names.mesh_addr(state.nodes[peer].mesh_index, names.ENCRYPTED_DEVICE)
+            for peer in addrs
+            if is_only or (networks and {node_id, peer} <= keyed)
+        }
+        mtu, extra_bytes = (
+            _needed_mtu(networks, encrypted.mtu(underlay)),
+            clear.mtu(underlay) - encrypted.mtu(underlay),
+        )
+        described = {peer: encrypted.describe(peer) for peer in peers}
+        tunnel = [HostPaths(peers, described, names.ENCRYPTED_DEVICE, mtu, extra_bytes)] if peers else []
+        found = tunnel if is_only else [*found, *tunnel]
     if routed:
         transport = transports.of(_local(routed[0]))
         peers = clear.peers(state.nodes.values(), node_id, underlay.addr)

@@ -12,7 +12,7 @@ from pyswarm.overlay.forwarding.plan import contradicts
 from pyswarm.overlay.linux import rtnetlink
 from pyswarm.overlay.linux.notifications import KernelNotifications
 from pyswarm.overlay.linux.settings import RTM_NEWNETCONF, RTMGRP_NETCONF, is_forwarding_off
-from pyswarm.overlay.mesh.names import DEVICE
+from pyswarm.overlay.mesh.names import DEVICES
 from pyswarm.overlay.mesh.routing import (
     RTM_DELROUTE,
     RTM_DELRULE,
@@ -78,7 +78,7 @@ class Monitor(KernelNotifications):
         if kind not in (rtnetlink.RTM_NEWLINK, rtnetlink.RTM_DELLINK):
             return False
         family, index, name = rtnetlink.link(data, start, end)
-        if is_vxlan_device(name) or is_overlay_bridge(name) or name == DEVICE:
+        if is_vxlan_device(name) or is_overlay_bridge(name) or name in DEVICES:
             # Recent kernels report a bridge's features for each container that joins or leaves it.
             return not rtnetlink.is_about_features(data, start, end)
         if kind == rtnetlink.RTM_DELLINK and family == rtnetlink.AF_BRIDGE:

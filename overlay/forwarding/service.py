@@ -366,8 +366,7 @@ class Forwarding:
     def _publish(self) -> None:
         """Tells the monitor and the metrics what is in place now."""
         watched = self._reconciler.watched()
-        if (device := self._mesh.watched()) is not None:
-            index, entries_there = device
+        for index, entries_there in self._mesh.watched().items():
             watched.ports[index] = watched.bridges[index] = entries_there
         self._monitor.watch(watched)
         self._metrics.in_place(len(self._attached), self._reconciler.applied_entries())

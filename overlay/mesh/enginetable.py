@@ -14,7 +14,7 @@ from typing import Any
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux.nft import Nft
 from pyswarm.overlay.mesh.iptables import keep_user_chain
-from pyswarm.overlay.mesh.names import DEVICE, ENTRY_MARK, ORIGIN_MARK
+from pyswarm.overlay.mesh.names import DEVICE, ENCRYPTED_DEVICE, ENTRY_MARK, ORIGIN_MARK
 
 TABLE = "docker-bridges"
 FORWARD = "filter-FORWARD"
@@ -29,19 +29,21 @@ RULES = (
     f'oifname "{DEVICE}" accept',
     f"ct mark & {ENTRY_MARK | ORIGIN_MARK:#x} == {ENTRY_MARK:#x} accept",
 )
+#: On a host with the encrypted device.
+_ALL_RULES = (*RULES, f'iifname "{ENCRYPTED_DEVICE}" accept', f'oifname "{ENCRYPTED_DEVICE}" accept')
 
 
-def let_pass(wanted: bool) -> tuple[int, bool]:
+def let_pass(wanted: bool, *, encrypted: bool = False) -> tuple[int, bool]:
     """Adds our rules to the engine's, or removes them. Returns how many changes that took, and whether ours had
     been removed from outside. Blocking. Raises OverlayError."""
     with Nft() as nft:
         chain = _listed(nft, f"list chain ip {TABLE} {FORWARD}")
         if chain is not None:
-            commands = plan(chain, RULES if wanted else ())
+            commands = plan(chain, (_ALL_RULES if encrypted else RULES) if wanted else ())
             if commands:
                 nft.run("\n".join(commands))
             return len(commands), False
-    return keep_user_chain(wanted)
+    return keep_user_chain(wanted, encrypted=encrypted)
 
 
 def plan(chain: Sequence[Mapping[str, Any]], wanted: Sequence[str]) -> list[str]:

@@ -7,7 +7,7 @@ the address with which containers leave, but makes them only when it starts. A r
 with them what keeps the cluster's networks apart.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from pyswarm.overlay.mesh import names
@@ -15,16 +15,10 @@ from pyswarm.overlay.transport.base import Transport
 from pyswarm.overlay.types.network import EGRESS_DEVICE, RESOLVER_ADDR, RESOLVER_PORT, Underlay, bridge_name
 from pyswarm.overlay.types.nftables import NftChain, NftSet, NftTable
 
-_IN = f'iifname "{names.DEVICE}"'
 #: What a host itself accepts through the mesh: replies to its own connections to published ports, and the packets
 #: with which hosts check the tunnel to each other.
-_FROM_MESH: Final = NftChain(
-    (
-        f"ct direction reply ct mark & {names.ENTRY_MARK:#x} == {names.ENTRY_MARK:#x} accept",
-        f"ip saddr {names.ADDRS} icmp type {{ echo-request, echo-reply }} accept",
-        "drop",
-    )
-)
+_REPLIES: Final = f"ct direction reply ct mark & {names.ENTRY_MARK:#x} == {names.ENTRY_MARK:#x} accept"
+_PROBES: Final = "icmp type { echo-request, echo-reply } accept"
 _NOT_LED: Final = f"ct mark & {names.ENTRY_MARK:#010x} != {names.ENTRY_MARK:#010x}"
 #: A host forwards into a network of the cluster only what comes for a published port. The engine's own rules
 #: accept any packet whose source address is in that network, which a container on the egress bridge can forge.
@@ -56,13 +50,21 @@ def guard_table(
     networks: Mapping[int, bool],
     transport: Transport,
     closed: bool,
+    devices: Sequence[str] = (names.DEVICE,),
 ) -> NftTable:
     """Returns the guard's table. ``members`` are the data-path addresses of all hosts, ``here`` is this one's.
     ``networks`` has the VNI of each network, and whether it is internal; ``attached`` has those with a device on
-    this host. ``closed``: nothing is published, so nothing is forwarded that comes through the mesh."""
+    this host. ``closed``: nothing is published, so nothing is forwarded that comes through the mesh's
+    ``devices``."""
+    arrives = f"iifname {names.matching(devices)}"
+    probes = (f"ip saddr {names.ADDRS[device]} {_PROBES}" for device in devices)
     frames = transport.guard_rules(here, (names.VNI, *sorted(attached)), (names.VNI, *networks))
-    through = [*frames.forward, *([f"{_IN} drop"] if closed else [])]
-    through += [INTO_NETWORKS, OUT_OF_NETWORKS, THROUGH_EGRESS_BRIDGE]
+    through = [*frames.forward, *([f"{arrives} drop"] if closed else [])]
+    through += [
+        INTO_NETWORKS.replace(f'"{names.DEVICE}"', names.matching(devices)),
+        OUT_OF_NETWORKS,
+        THROUGH_EGRESS_BRIDGE,
+    ]
     bridges = {f'"{bridge_name(vni)}"': internal for vni, internal in networks.items()}
     return NftTable(
         names.GUARD_TABLE,
@@ -70,9 +72,9 @@ def guard_table(
             # Before published ports are forwarded, as one of them may be port 53.
             "ask": NftChain((_NAMES_TO_RESOLVER,), "nat hook prerouting priority -106"),
             "arrive": NftChain(
-                (*frames.input, f"{_IN} jump from_mesh", TO_THE_HOST), "filter hook input priority -11"
+                (*frames.input, f"{arrives} jump from_mesh", TO_THE_HOST), "filter hook input priority -11"
             ),
-            "from_mesh": _FROM_MESH,
+            "from_mesh": NftChain((_REPLIES, *probes, "drop")),
             "pass": NftChain(tuple(through), "filter hook forward priority -11"),
             **frames.chains,
             "leave": _LEAVE,

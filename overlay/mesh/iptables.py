@@ -22,7 +22,7 @@ import subprocess
 from collections.abc import Sequence
 
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.mesh.names import DEVICE, ENTRY_MARK, ORIGIN_MARK
+from pyswarm.overlay.mesh.names import DEVICE, ENCRYPTED_DEVICE, ENTRY_MARK, ORIGIN_MARK
 
 CHAIN = "DOCKER-USER"
 #: The chain that jumps to it.
@@ -33,6 +33,8 @@ RULES = (
     f"-o {DEVICE} -j ACCEPT",
     f"-m connmark --mark {ENTRY_MARK:#x}/{ENTRY_MARK | ORIGIN_MARK:#x} -j ACCEPT",
 )
+#: On a host with the encrypted device.
+_ALL_RULES = (*RULES, f"-i {ENCRYPTED_DEVICE} -j ACCEPT", f"-o {ENCRYPTED_DEVICE} -j ACCEPT")
 _END = f"-A {CHAIN} -j RETURN"
 #: The engine's rule by which containers behind a bridge leave under the host's address.
 _LEAVING = re.compile(r"-A POSTROUTING .*! -o (\S+) -j MASQUERADE")
@@ -51,7 +53,7 @@ def plan_user_chain(listing: Sequence[str], wanted: Sequence[str]) -> list[str]:
         return []
     rules = [line for line in listing if line.startswith(f"-A {CHAIN} ")]
     end = rules.index(_END) if _END in rules else len(rules)
-    ours = {f"-A {CHAIN} {rule}": rule for rule in RULES}
+    ours = {f"-A {CHAIN} {rule}": rule for rule in _ALL_RULES}
     present = [ours[line] for line in rules[:end] if line in ours]
     behind = [line for line in rules[end:] if line in ours]
     if sorted(present) == sorted(wanted) and not behind:
@@ -68,7 +70,7 @@ def plan_entrance(listing: Sequence[str], wanted: Sequence[str]) -> list[str]:
     rules = [line.removeprefix(f"-A {ENTRANCE} ") for line in listing if line.startswith(f"-A {ENTRANCE} ")]
     # The engine removes its jump and adds it again. If we have added one in between, there are two.
     first = [_JUMP, *wanted] if wanted or rules.count(_JUMP) > 1 else []
-    placed = {*first, *RULES}
+    placed = {*first, *_ALL_RULES}
     if rules[: len(first)] == first and not placed & set(rules[len(first) :]):
         return []
     gone = [f"-D {ENTRANCE} {rule}" for rule in rules if rule in placed]
@@ -81,7 +83,7 @@ def is_damaged(listing: Sequence[str]) -> bool:
     return rules != [_END] and not {f"-A {CHAIN} {rule}" for rule in RULES} <= set(rules)
 
 
-def keep_user_chain(wanted: bool) -> tuple[int, bool]:
+def keep_user_chain(wanted: bool, *, encrypted: bool = False) -> tuple[int, bool]:
     """Adds the mesh's rules to the chains, or removes them. Returns how many commands that took, and whether ours
     had been removed from outside. Blocking. Raises OverlayError."""
     if not wanted and shutil.which(_PROGRAM) is None:
@@ -94,7 +96,7 @@ def keep_user_chain(wanted: bool) -> tuple[int, bool]:
         if wanted and not listing:
             # The chain was removed from outside, and the engine makes it only when it starts or makes a network.
             commands = listing = [f"-N {CHAIN}", _END]
-        ours = RULES if wanted else ()
+        ours = (_ALL_RULES if encrypted else RULES) if wanted else ()
         commands = [*commands, *plan_user_chain(listing, ours), *plan_entrance(entrance, ours)]
         if not commands:
             return 0, damaged

@@ -2,17 +2,22 @@
 
 A packet is routed by its mark, which is copied from its connection's mark. That is ``ENTRY_MARK`` on the host
 where the client's connection arrived, and ``ORIGIN_MARK`` with that host's number on the task's host, so that
-replies return there.
+replies return there. If it came through the encrypted device, it has ``ENCRYPTED_MARK`` too.
 """
 
+from collections.abc import Sequence
 from ipaddress import IPv4Address
 from typing import Final
 
+from pyswarm.overlay.types.mesh import MESH_DEVICE
 from pyswarm.overlay.types.network import EGRESS_DEVICE
 
 #: The device that carries connections between hosts, and its VNI; those of networks are greater.
-DEVICE: Final = "pswin"
+DEVICE: Final = MESH_DEVICE
 VNI: Final = 4095
+#: The same for tasks on encrypted networks, and for all in an encrypted swarm. Its socket is behind WireGuard.
+ENCRYPTED_DEVICE: Final = "pswenc"
+DEVICES: Final = (DEVICE, ENCRYPTED_DEVICE)
 ALIAS: Final = "pyswarm:mesh"
 #: The bridges through which containers leave the host: ours, and the one that Docker's own swarm may have left
 #: behind, which its owner may use for something else.
@@ -29,27 +34,45 @@ ENTRY_MARK: Final = 0x2000
 ORIGIN_MARK: Final = 0x1000
 #: The bits of ``ORIGIN_MARK`` and of the host's number.
 ORIGIN_MASK: Final = 0x1FFF
-#: All bits that the mesh uses.
+ENCRYPTED_MARK: Final = 0x4000
+#: Of packets that are routed as usual, but have to show that they have passed the mesh's table. No host has the
+#: number 0.
+CHECKED_MARK: Final = ORIGIN_MARK
+#: All bits that a mesh without encryption uses.
 MARK_MASK: Final = 0x3FFF
 
 #: Priorities of routing rules: before those of other tunnels, which mostly begin at 5000.
 SKIP_PRIORITY: Final = 100
 TASKS_PRIORITY: Final = 101
 UNMARKED_PRIORITY: Final = 102
+CHECKED_PRIORITY: Final = 103
+ENCRYPTED_ORIGIN_PRIORITY: Final = 104
+NO_ORIGIN_PRIORITY: Final = 105
 FIRST_ORIGIN_PRIORITY: Final = 110
 END_PRIORITY: Final = 4500
+#: After the rules of routed networks.
+BLACKHOLE_PRIORITY: Final = 4900
 #: The routing table with a route to each task. The one with the route back to host N has this number plus N.
 TASKS_TABLE: Final = 4_095_000
+#: The table with a blackhole for each encrypted task elsewhere. The one with the encrypted route back to host N
+#: has this number plus N.
+BLACKHOLE_TABLE: Final = 4_090_000
 
-_FIRST_ADDR: Final = int(IPv4Address("169.254.224.0"))
-#: All addresses of hosts in the mesh.
-ADDRS: Final = "169.254.224.0/20"
+#: All addresses of hosts on each device.
+ADDRS: Final = {DEVICE: "169.254.224.0/20", ENCRYPTED_DEVICE: "169.254.240.0/20"}
+_FIRST_ADDRS: Final = {device: IPv4Address(addrs.partition("/")[0]) for device, addrs in ADDRS.items()}
 
 
-def mesh_addr(index: int) -> str:
-    """Returns a host's address in the mesh. It is link-local, as no network of the cluster or of a site has such
-    addresses."""
-    return str(IPv4Address(_FIRST_ADDR + index))
+def mesh_addr(index: int, device: str = DEVICE) -> str:
+    """Returns a host's address on a device of the mesh. It is link-local, as no network of the cluster or of a
+    site has such addresses."""
+    return str(_FIRST_ADDRS[device] + index)
+
+
+def matching(devices: Sequence[str]) -> str:
+    """Returns the expression of nftables that matches the name of any of these devices."""
+    quoted = ", ".join(f'"{device}"' for device in devices)
+    return quoted if len(devices) == 1 else f"{{ {quoted} }}"
 
 
 def mesh_mac(index: int) -> str:
@@ -62,6 +85,6 @@ def origin_mark(index: int) -> int:
     return ORIGIN_MARK + index
 
 
-def origin_table(index: int) -> int:
+def origin_table(index: int, device: str = DEVICE) -> int:
     """Returns the number of the routing table with the route back to that host."""
-    return TASKS_TABLE + index
+    return (TASKS_TABLE if device == DEVICE else BLACKHOLE_TABLE) + index

@@ -10,15 +10,19 @@ from pyswarm.overlay.linux.links import find_underlay, index_of
 from pyswarm.overlay.linux.networks import Kernel
 from pyswarm.overlay.linux.settings import read_setting, write_setting
 from pyswarm.overlay.linux.taps import change_link, tunnel_links
-from pyswarm.overlay.mesh.names import DEVICE, EGRESS_BRIDGES, FORWARDING
+from pyswarm.overlay.mesh.names import BLACKHOLE_PRIORITY, DEVICES, EGRESS_BRIDGES, FORWARDING
+from pyswarm.overlay.mesh.policies import change_policies, our_policies
 from pyswarm.overlay.mesh.routing import change_routing, our_routes, our_rules
 from pyswarm.overlay.types.mesh import (
     DelAddr,
+    DelPolicy,
     DelRoute,
     DelRule,
+    KernelDevice,
     KernelMesh,
     MeshOp,
     PutAddr,
+    PutPolicy,
     PutRoute,
     PutRule,
     SetSetting,
@@ -32,6 +36,7 @@ from pyswarm.overlay.types.network import (
     PutNeighbour,
     SetLink,
     Underlay,
+    VxlanLink,
     is_vxlan_device,
 )
 
@@ -39,7 +44,11 @@ _EEXIST, _EADDRNOTAVAIL = 17, 99
 _ROUTING = (PutRule, DelRule, PutRoute, DelRoute)
 _ENTRIES = (PutFdbSelf, DelFdbSelf, PutNeighbour, DelNeighbour)
 _SETTINGS = (
-    *((DEVICE, name) for name in ("rp_filter", "src_valid_mark", "route_localnet", "forwarding")),
+    *(
+        (device, name)
+        for device in DEVICES
+        for name in ("rp_filter", "src_valid_mark", "route_localnet", "forwarding")
+    ),
     *((bridge, name) for bridge in EGRESS_BRIDGES for name in ("route_localnet", "forwarding")),
     FORWARDING,
 )
@@ -72,32 +81,39 @@ class MeshNetlink:
 
     def read_state(self) -> KernelMesh:
         """Returns everything of the mesh, and the settings of the devices that it uses."""
-        link = tunnel_links(self._route).get(DEVICE)
-        fdb: dict[str, str] = {}
-        neighbours: dict[str, str] = {}
-        addrs: frozenset[str] = frozenset()
-        if link is not None:
-            fdb = self._entries.destinations(link.index)
-            neighbours = self._entries.neighbours(link.index)
-            held = self._route.held_addresses(socket.AF_INET)
-            addrs = frozenset(addr for index, addr, _ in held if index == link.index)
+        links = tunnel_links(self._route)
+        clear, encrypted = (self._device(links.get(name)) for name in DEVICES)
+        rules = our_rules(self._route)
+        # Policies exist only beside this rule. Asking for them would load a kernel module on every host.
+        has_policies = any(rule.priority == BLACKHOLE_PRIORITY for rule in rules)
         return KernelMesh(
-            link=link,
-            addrs=addrs,
-            fdb=fdb,
-            neighbours=neighbours,
-            rules=our_rules(self._route),
-            routes=our_routes(self._route),
+            link=clear.link,
+            addrs=clear.addrs,
+            fdb=clear.fdb,
+            neighbours=clear.neighbours,
+            encrypted=encrypted,
+            rules=rules,
+            routes=our_routes(self._route, self.indexes()),
+            policies=our_policies() if has_policies else frozenset(),
             settings=self.settings(),
+        )
+
+    def _device(self, link: VxlanLink | None) -> KernelDevice:
+        if link is None:
+            return KernelDevice()
+        held = self._route.held_addresses(socket.AF_INET)
+        addrs = frozenset(addr for index, addr, _ in held if index == link.index)
+        return KernelDevice(
+            link, addrs, self._entries.destinations(link.index), self._entries.neighbours(link.index)
         )
 
     def settings(self) -> dict[tuple[str, str], str]:
         """Returns the settings of the devices that the mesh uses."""
         return dict(_settings())
 
-    def index(self) -> int:
-        """Returns the index of the mesh's device; 0 if there is none."""
-        return index_of(DEVICE) or 0
+    def indexes(self) -> dict[str, int]:
+        """Returns the index of each device of the mesh that exists."""
+        return {name: index for name in DEVICES if (index := index_of(name))}
 
     def addresses(self) -> set[str]:
         """Returns the addresses of this host."""
@@ -109,7 +125,7 @@ class MeshNetlink:
         for kind, group in itertools.groupby(ops, _batch):
             batch = list(group)
             if kind == "routing":
-                change_routing(self._route, [op for op in batch if isinstance(op, _ROUTING)], self.index())
+                change_routing(self._route, [op for op in batch if isinstance(op, _ROUTING)], self.indexes())
             elif kind == "entries":
                 self._entries.apply([op for op in batch if isinstance(op, _ENTRIES)])
             else:
@@ -124,6 +140,8 @@ class MeshNetlink:
                 self._changes.change_addr("add", device, addr, _EEXIST)
             case DelAddr(device=device, addr=addr):
                 self._changes.change_addr("del", device, addr, _EADDRNOTAVAIL)
+            case PutPolicy() | DelPolicy():
+                change_policies([op])
             case SetSetting(device=device, name=name, value=value):
                 write_setting(device, name, value)
 

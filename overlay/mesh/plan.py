@@ -1,5 +1,5 @@
-"""Computes this host's part of the mesh from the cluster's state, and the operations that bring the kernel there.
-Pure, and without memory, as `overlay.forwarding.plan`.
+"""Computes this host's part of the mesh from the cluster's state. Pure, and without memory, as
+`overlay.forwarding.plan`.
 
 The host at which a connection to a published port arrives forwards it (DNAT) to a ready task and marks it. The
 mark chooses its route: through the mesh's device, or straight to a local task. On the task's host, the mark says
@@ -9,45 +9,35 @@ the task sees the client's address, and the entry host undoes the change of dest
 Between hosts, packets carry the task's address on the network. The task's host forwards them to its address on the
 egress bridge, through which its replies leave. A server that does not choose the source address of its answers, as
 many do over UDP, then answers from the address it was asked at.
+
+A task on an encrypted network, and any task of an encrypted swarm, is reached through the encrypted device only.
 """
 
-from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
 from ipaddress import IPv4Network, collapse_addresses
 from typing import NamedTuple
 
 import msgspec
 
+from pyswarm.common.types import NetworkTransport
 from pyswarm.overlay.etcd.model import MAX_MESH_INDEX, EndpointEntry, OverlayState, PublishedPort, ServiceEntry
 from pyswarm.overlay.mesh import names
 from pyswarm.overlay.mesh.guard import guard_table
-from pyswarm.overlay.mesh.ruleset import mesh_table
+from pyswarm.overlay.mesh.ruleset import Encryption, mesh_table
 from pyswarm.overlay.transport.base import Transport
 from pyswarm.overlay.types.addresses import normal_addr, normal_host
 from pyswarm.overlay.types.mesh import (
-    DelAddr,
-    DelRoute,
-    DelRule,
-    KernelMesh,
+    BlockPolicy,
     Mesh,
     MeshBackend,
+    MeshDevice,
     MeshLink,
-    MeshOp,
     MeshRoute,
     MeshRule,
     Publication,
-    PutAddr,
-    PutRoute,
-    PutRule,
-    SetSetting,
 )
 from pyswarm.overlay.types.network import (
-    DeleteLink,
-    DelFdbSelf,
-    DelNeighbour,
-    PutFdbSelf,
-    PutNeighbour,
     TunnelDevice,
     Underlay,
 )
@@ -55,11 +45,14 @@ from pyswarm.overlay.types.network import (
 _MAIN_TABLE = 254
 _ANYWHERE = "0.0.0.0"  # noqa: S104 - a destination, not an address to listen on
 
+#: The other hosts on a device: their number -> (node, destination).
+_Peers = Mapping[int, tuple[str, str]]
+
 
 class MeshHost(msgspec.Struct, frozen=True):
     """What the plan needs to know of this host. ``egress_addrs`` has the address of each local task on the egress
     bridge, by its id. ``egress_subnets`` are those of the egress bridges. ``attached`` has the VNIs of the
-    networks that have a device here, or are about to."""
+    networks that have a device here, or are about to. ``encrypted`` is None if the host cannot encrypt."""
 
     node_id: str
     underlay: Underlay
@@ -67,6 +60,7 @@ class MeshHost(msgspec.Struct, frozen=True):
     egress_addrs: Mapping[str, str] = {}
     egress_subnets: tuple[str, ...] = ()
     attached: frozenset[int] = frozenset()
+    encrypted: Transport | None = None
 
 
 def desired_mesh(state: OverlayState, here: MeshHost) -> Mesh:
@@ -84,6 +78,7 @@ def desired_mesh(state: OverlayState, here: MeshHost) -> Mesh:
         networks=networks,
         transport=here.transport,
         closed=mesh.table is None,
+        devices=names.DEVICES if mesh.encrypted.link else (names.DEVICE,),
     )
     return msgspec.structs.replace(mesh, guard=guard)
 
@@ -95,13 +90,21 @@ def _valid_hosts(addrs: Iterable[str]) -> list[str]:
 def _published(state: OverlayState, here: MeshHost, members: list[str]) -> Mesh:
     node_id = here.node_id
     services = {s.service_id: s for s in state.services.values() if s.ports and s.mesh_network_id}
-    peers = _peers(state, here)
-    own = state.nodes[node_id].mesh_index if node_id in state.nodes else 0
-    between = _between_hosts(own, peers, here)
-    if not services:
-        return between if peers else Mesh()
-    reachable = {node_id: 0} | ({node: index for index, (node, _) in peers.items()} if own else {})
-    holders = _holders(state, services, reachable)
+    transports = _transports(state, here)
+    peers = {device: _peers(state, here, transport) for device, transport in transports.items()}
+    between = _between_hosts(state, here, transports, peers)
+    secret = _encrypted_tasks(state, node_id)
+    secret_here = [e for e in state.endpoints.values() if e.node_id == node_id and e.endpoint_id in secret]
+    if not services and not secret_here:
+        return between if any(peers.values()) else Mesh()
+    indexes = {device: {node: index for index, (node, _) in on.items()} for device, on in peers.items()}
+
+    def device_of(task: EndpointEntry) -> str:
+        return names.ENCRYPTED_DEVICE if task.endpoint_id in secret else names.DEVICE
+
+    holders = _holders(
+        state, services, lambda e: e.node_id == node_id or e.node_id in indexes.get(device_of(e), ())
+    )
     local = {
         addr: here.egress_addrs.get(task.endpoint_id, "")
         for addr, (task, _) in holders.items()
@@ -109,48 +112,106 @@ def _published(state: OverlayState, here: MeshHost, members: list[str]) -> Mesh:
     }
     publications = _publications(services, holders, local)
     targets = {(addr, p.protocol, p.target) for addr in local for p in holders[addr].ports}
+    encryption = None
+    if secret or names.ENCRYPTED_DEVICE in transports:
+        addrs = {addr for addr, (task, _) in holders.items() if task.endpoint_id in secret}
+        addrs |= {way for task in secret_here if (way := here.egress_addrs.get(task.endpoint_id))}
+        encryption = Encryption((here.encrypted or here.transport).mtu(here.underlay), sorted(addrs))
     table = mesh_table(
         publications=publications,
-        origins={names.mesh_mac(index): names.origin_mark(index) for index in peers},
+        origins={names.mesh_mac(index): names.origin_mark(index) for on in peers.values() for index in on},
         members=members,
         inside=_disjoint([*(n.subnet for n in state.networks.values()), *here.egress_subnets]),
         targets=sorted(targets),
         egress_addrs={addr: way for addr, way in sorted(local.items()) if way},
         mtu=here.transport.mtu(here.underlay),
+        encryption=encryption,
     )
-    if not own:
-        return Mesh(table=table, publications=publications)
-    remote = {addr: reachable[task.node_id] for addr, (task, _) in holders.items() if task.node_id != node_id}
+    remote = {
+        addr: (device_of(task), indexes[device_of(task)][task.node_id])
+        for addr, (task, _) in holders.items()
+        if task.node_id != node_id
+    }
+    rules = _rules(peers.get(names.DEVICE, ())) if transports else frozenset()
+    if encryption is not None:
+        rules |= _encryption_rules(peers.get(names.ENCRYPTED_DEVICE, ()), only=names.DEVICE not in transports)
     return msgspec.structs.replace(
         between,
-        rules=_rules(peers),
+        rules=rules,
         routes=between.routes | _routes(peers, remote),
+        policies=_policies(state, secret_here, here.egress_subnets),
         table=table,
         publications=publications,
     )
 
 
-def _between_hosts(own: int, peers: Mapping[int, tuple[str, str]], here: MeshHost) -> Mesh:
-    """Returns the device and the routes to the other hosts; nothing for a host without a number of its own."""
-    if not own:
-        return Mesh()
-    params, mtu = here.transport.params(names.VNI, here.underlay), here.transport.mtu(here.underlay)
-    device = TunnelDevice(names.DEVICE, params, mtu, names.ALIAS, names.mesh_mac(own))
-    there = (MeshRoute(_MAIN_TABLE, names.mesh_addr(index), src=names.mesh_addr(own)) for index in peers)
-    return Mesh(
-        link=MeshLink(device, names.mesh_addr(own)),
-        fdb={names.mesh_mac(index): host for index, (_, host) in peers.items()},
-        neighbours={names.mesh_addr(index): names.mesh_mac(index) for index in peers},
-        routes=frozenset(there),
-    )
+def _is_swarm_encrypted(state: OverlayState, node_id: str) -> bool:
+    return node_id in state.nodes and state.nodes[node_id].encrypted
+
+
+def _transports(state: OverlayState, here: MeshHost) -> dict[str, Transport]:
+    """Returns the devices that this host needs, with the transport of each; none without a number of its own."""
+    own = state.nodes.get(here.node_id)
+    if own is None or not own.mesh_index:
+        return {}
+    found = {} if own.encrypted else {names.DEVICE: here.transport}
+    if here.encrypted is not None and own.wireguard_key:
+        found[names.ENCRYPTED_DEVICE] = here.encrypted
+    return found
+
+
+def _encrypted_tasks(state: OverlayState, node_id: str) -> set[str]:
+    """Returns the ids of the containers that are on an encrypted network, or in an encrypted swarm."""
+    everything = _is_swarm_encrypted(state, node_id)
+    networks = {n.network_id for n in state.networks.values() if n.transport is NetworkTransport.ENCRYPTED}
+    if not everything and not networks:
+        return set()
+    return {e.endpoint_id for e in state.endpoints.values() if everything or e.network_id in networks}
+
+
+def _policies(
+    state: OverlayState, endpoints: Iterable[EndpointEntry], egress_subnets: Iterable[str]
+) -> frozenset[BlockPolicy]:
+    """Returns the policies for every subnet on which the containers of ``endpoints`` have an address."""
+    subnets = {state.networks[e.network_id].subnet for e in endpoints if e.network_id in state.networks}
+    blocked = _disjoint([*subnets, *egress_subnets]) if subnets else []
+    return frozenset(BlockPolicy(subnet, outbound) for subnet in blocked for outbound in (False, True))
+
+
+def _between_hosts(
+    state: OverlayState, here: MeshHost, transports: Mapping[str, Transport], peers: Mapping[str, _Peers]
+) -> Mesh:
+    """Returns the devices and the routes to the other hosts."""
+    devices = dict.fromkeys(names.DEVICES, MeshDevice())
+    routes = []
+    for name, transport in transports.items():
+        own = state.nodes[here.node_id].mesh_index
+        params, mtu = transport.params(names.VNI, here.underlay), transport.mtu(here.underlay)
+        addr = names.mesh_addr(own, name)
+        devices[name] = MeshDevice(
+            link=MeshLink(TunnelDevice(name, params, mtu, names.ALIAS, names.mesh_mac(own)), addr),
+            fdb={names.mesh_mac(index): host for index, (_, host) in peers[name].items()},
+            neighbours={names.mesh_addr(index, name): names.mesh_mac(index) for index in peers[name]},
+        )
+        routes += [MeshRoute(_MAIN_TABLE, there, src=addr, device=name) for there in devices[name].neighbours]
+    clear, encrypted = devices.values()
+    return Mesh(clear.link, clear.fdb, clear.neighbours, encrypted, routes=frozenset(routes))
+
+
+def probe_device(state: OverlayState, node_id: str) -> str:
+    """Returns the device through which this host reaches all others."""
+    return names.ENCRYPTED_DEVICE if _is_swarm_encrypted(state, node_id) else names.DEVICE
 
 
 def probe_addrs(state: OverlayState, node_id: str) -> dict[str, str]:
-    """Returns the other hosts with the mesh address of each; empty for one that has none, or if this host has
-    none."""
+    """Returns the other hosts with the address of each on `probe_device`; empty for one that has none, or if this
+    host has none."""
     own = state.nodes[node_id].mesh_index if node_id in state.nodes else 0
+    device = probe_device(state, node_id)
     return {
-        node.node_id: names.mesh_addr(node.mesh_index) if own and 1 <= node.mesh_index <= MAX_MESH_INDEX else ""
+        node.node_id: names.mesh_addr(node.mesh_index, device)
+        if own and 1 <= node.mesh_index <= MAX_MESH_INDEX
+        else ""
         for node in state.nodes.values()
         if node.node_id != node_id
     }
@@ -162,11 +223,11 @@ def _disjoint(subnets: Iterable[str]) -> list[str]:
     return [str(subnet) for subnet in sorted(collapse_addresses(parsed))]
 
 
-def _peers(state: OverlayState, here: MeshHost) -> dict[int, tuple[str, str]]:
-    """Returns the other hosts in the mesh: their number -> (node, destination). Two hosts with one number
-    must not happen; if they do, every host chooses the same one."""
+def _peers(state: OverlayState, here: MeshHost, transport: Transport) -> _Peers:
+    """Returns the other hosts that a transport reaches. Two hosts with one number must not happen; if they do,
+    every host chooses the same one."""
     peers: dict[int, tuple[str, str]] = {}
-    hosts = here.transport.peers(state.nodes.values(), here.node_id, here.underlay.addr)
+    hosts = transport.peers(state.nodes.values(), here.node_id, here.underlay.addr)
     for node_id, host in sorted(hosts.items()):
         if 1 <= (index := state.nodes[node_id].mesh_index) <= MAX_MESH_INDEX:
             peers.setdefault(index, (node_id, host))
@@ -207,14 +268,14 @@ def _as_made(now: tuple[PublishedPort, ...], made: tuple[PublishedPort, ...]) ->
 
 
 def _holders(
-    state: OverlayState, services: Mapping[str, ServiceEntry], reachable: dict[str, int]
+    state: OverlayState, services: Mapping[str, ServiceEntry], reachable: Callable[[EndpointEntry], bool]
 ) -> dict[str, _Holder]:
     """Returns whose task has each address, among those that can be reached. Two tasks with one address must not
     happen; if they do, a ready one wins, as in the network itself, and among equals every host chooses the same
     one."""
     holders: dict[str, _Holder] = {}
     for endpoint in state.endpoints.values():
-        if endpoint.node_id not in reachable or not (ports := _ports_of(endpoint, services)):
+        if not (ports := _ports_of(endpoint, services)) or not reachable(endpoint):
             continue
         addr = normal_addr(endpoint.addr)
         if addr is None or ":" in addr:
@@ -277,107 +338,46 @@ def _rules(peers: Iterable[int]) -> frozenset[MeshRule]:
     )
 
 
-def _routes(peers: Iterable[int], remote: dict[str, int]) -> frozenset[MeshRoute]:
-    vias = {index: names.mesh_addr(index) for index in peers}  # hosts are few, tasks many
-    back = (MeshRoute(names.origin_table(index), _ANYWHERE, via=via) for index, via in vias.items())
-    tasks = (MeshRoute(names.TASKS_TABLE, addr, via=vias[index]) for addr, index in remote.items())
-    return frozenset((*back, *tasks))
+def _encryption_rules(peers: Iterable[int], *, only: bool) -> frozenset[MeshRule]:
+    """Returns the further rules of a host with encryption. A packet whose encrypted route is missing is dropped,
+    as the next route would take it out in clear. If that device is the ``only`` one, it also carries the replies
+    of connections that began before the swarm was encrypted."""
+    end, bit = names.END_PRIORITY, 0 if only else names.ENCRYPTED_MARK
+    back = (
+        MeshRule(
+            names.ENCRYPTED_ORIGIN_PRIORITY,
+            "lookup",
+            names.origin_table(index, names.ENCRYPTED_DEVICE),
+            names.origin_mark(index) | bit,
+            names.ORIGIN_MASK | bit,
+        )
+        for index in peers
+    )
+    return frozenset(
+        (
+            MeshRule(names.SKIP_PRIORITY, "goto", end, device=names.ENCRYPTED_DEVICE),
+            MeshRule(names.CHECKED_PRIORITY, "goto", end, names.CHECKED_MARK, names.ORIGIN_MASK),
+            *back,
+            MeshRule(names.NO_ORIGIN_PRIORITY, "blackhole", 0, names.ORIGIN_MARK | bit, names.ORIGIN_MARK | bit),
+            MeshRule(end, "nop"),
+            MeshRule(names.BLACKHOLE_PRIORITY, "lookup", names.BLACKHOLE_TABLE),
+        )
+    )
 
 
-# --- from the kernel's state to the desired one
-
-
-def plan_mesh(want: Mesh, have: KernelMesh, transport: Transport) -> tuple[list[MeshOp], list[MeshOp]]:
-    """Returns the operations before the table of nftables is changed, and those after: a route exists before
-    packets are forwarded to it, and is removed when none are any more."""
-    before, after, fresh = _plan_link(want, have, transport)
-    if fresh:
-        settings = {(device, name): v for (device, name), v in have.settings.items() if device != names.DEVICE}
-        have = KernelMesh(rules=have.rules, settings=settings)
-    before += [PutFdbSelf(names.DEVICE, mac, dst) for mac, dst in want.fdb.items() if have.fdb.get(mac) != dst]
-    before += [
-        PutNeighbour(names.DEVICE, addr, mac)
-        for addr, mac in want.neighbours.items()
-        if have.neighbours.get(addr) != mac
-    ]
-    new_routes, old_routes = _plan_routes(want.routes, frozenset(have.routes))
-    before += new_routes
-    before += _plan_settings(want, have.settings)
-    rules = Counter(have.rules)
-    before += [PutRule(rule) for rule in sorted(want.rules - rules.keys(), key=lambda r: -r.priority)]
-    after += [DelRule(rule) for rule in (rules - Counter(want.rules)).elements()]
-    after += old_routes
-    if have.link is not None and want.link is not None and not fresh:
-        after += [DelNeighbour(names.DEVICE, addr) for addr in have.neighbours if addr not in want.neighbours]
-        after += [DelFdbSelf(names.DEVICE, mac) for mac in have.fdb if mac not in want.fdb]
-    if have.link is not None and want.link is None:
-        after.append(DeleteLink(names.DEVICE))
-    return before, after
-
-
-def only_tasks_differ(one: Mesh, other: Mesh) -> bool:
-    """Whether both have the same hosts and networks, so that `plan_tasks` leads from one to the other."""
-    bare = msgspec.structs.replace(one, routes=frozenset(), table=None, publications=())
-    return bare == msgspec.structs.replace(other, routes=frozenset(), table=None, publications=())
-
-
-def plan_tasks(
-    want: Mesh, known: Mesh, settings: Mapping[tuple[str, str], str]
-) -> tuple[list[MeshOp], list[MeshOp]]:
-    """Returns the same as `plan_mesh` when ``known`` is in place and only tasks have changed."""
-    before, after = _plan_routes(want.routes, known.routes)
-    return [*before, *_plan_settings(want, settings)], after
-
-
-def _plan_routes(want: frozenset[MeshRoute], have: frozenset[MeshRoute]) -> tuple[list[MeshOp], list[MeshOp]]:
-    new = want - have
-    replaced = {route.key for route in new}
-    return [PutRoute(route) for route in new], [DelRoute(r) for r in have - want if r.key not in replaced]
-
-
-def _plan_link(want: Mesh, have: KernelMesh, transport: Transport) -> tuple[list[MeshOp], list[MeshOp], bool]:
-    """Returns the operations on the device, before and after, and whether it is recreated, which removes its
-    routes."""
-    link = want.link
-    if link is None:
-        return [], [], False
-    create, finish = transport.plan_device(link.device, have.link)
-    addrs = frozenset() if create else have.addrs
-    put = [] if link.addr in addrs else [PutAddr(names.DEVICE, link.addr)]
-    return [*create, *put, *finish], [DelAddr(names.DEVICE, a) for a in sorted(addrs - {link.addr})], bool(create)
-
-
-def _plan_settings(want: Mesh, have: Mapping[tuple[str, str], str]) -> list[MeshOp]:
-    """Returns the changes of settings.
-
-    Packets arrive on the mesh's device although the route to their sender leads elsewhere, by design. The reverse
-    path filter would drop them, so it is set to consider marks there, and to 2 (loose), which outweighs a
-    host-wide 1 (strict). The setting of the egress bridges makes 127.0.0.1:port work.
-    """
-    local = "1" if want.table is not None else "0"
-    bridges = {device for device, _ in have if device in names.EGRESS_BRIDGES}
-    wanted = {(bridge, "route_localnet"): local for bridge in bridges}
-    if want.guard is not None and (bridges or want.table is not None):
-        wanted |= _forwarding(bridges, want, have)
-    if want.link is not None:
-        wanted |= {
-            (names.DEVICE, "rp_filter"): "2",
-            (names.DEVICE, "src_valid_mark"): "1",
-            (names.DEVICE, "route_localnet"): local,
-        }
-    return [
-        SetSetting(device, name, value)
-        for (device, name), value in wanted.items()
-        if have.get((device, name)) != value
-    ]
-
-
-def _forwarding(bridges: set[str], want: Mesh, have: Mapping[tuple[str, str], str]) -> dict[tuple[str, str], str]:
-    """Returns the settings that let the host forward packets for tasks; otherwise no task reaches the outside, and
-    no published port a task. If the host's owner has allowed forwarding for some devices only, with ours among
-    them, that stays. A host that leaves the swarm keeps its settings, as its engine needs them."""
-    ours = bridges | ({names.DEVICE} if want.link is not None and want.table is not None else set())
-    passes = any(have.get((device, "forwarding")) == "1" for device in ours)
-    if passes or have.get(names.FORWARDING) == "1":
-        return {(device, "forwarding"): "1" for device in ours}
-    return {names.FORWARDING: "1"}
+def _routes(peers: Mapping[str, _Peers], remote: Mapping[str, tuple[str, int]]) -> frozenset[MeshRoute]:
+    """``remote`` has the device and the host's number for each task elsewhere. Packets to and from an encrypted
+    one that have lost their mark meet a blackhole."""
+    # Hosts are few, tasks many.
+    vias = {(device, index): names.mesh_addr(index, device) for device, on in peers.items() for index in on}
+    back = (
+        MeshRoute(names.origin_table(index, device), _ANYWHERE, via=via, device=device)
+        for (device, index), via in vias.items()
+    )
+    tasks = (MeshRoute(names.TASKS_TABLE, addr, via=vias[way], device=way[0]) for addr, way in remote.items())
+    blackholes = (
+        MeshRoute(names.BLACKHOLE_TABLE, addr, device="")
+        for addr, (device, _) in remote.items()
+        if device == names.ENCRYPTED_DEVICE
+    )
+    return frozenset((*back, *tasks, *blackholes))

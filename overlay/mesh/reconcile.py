@@ -11,19 +11,15 @@ from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState
 from pyswarm.overlay.linux.conntrack import delete_flows
 from pyswarm.overlay.linux.linkchanges import netlink
+from pyswarm.overlay.linux.links import index_of
 from pyswarm.overlay.linux.nft import Nft
 from pyswarm.overlay.mesh import names
 from pyswarm.overlay.mesh.enginetable import let_pass
 from pyswarm.overlay.mesh.iptables import CHAIN
 from pyswarm.overlay.mesh.masquerade import Masquerade
 from pyswarm.overlay.mesh.netlink import MeshNetlink
-from pyswarm.overlay.mesh.plan import (
-    MeshHost,
-    desired_mesh,
-    only_tasks_differ,
-    plan_mesh,
-    plan_tasks,
-)
+from pyswarm.overlay.mesh.operations import only_tasks_differ, plan_mesh, plan_tasks
+from pyswarm.overlay.mesh.plan import MeshHost, desired_mesh
 from pyswarm.overlay.mesh.stale import searches
 from pyswarm.overlay.mesh.table_reconciler import TableReconciler
 from pyswarm.overlay.transport.choice import Transports
@@ -62,7 +58,7 @@ class MeshReconciler:
         self._table = TableReconciler(names.NFT_TABLE)
         self._guard = TableReconciler(names.GUARD_TABLE)
         self._masquerade = Masquerade()
-        self._index = 0
+        self._indexes: dict[str, int] = {}
         #: What an earlier process left for tasks that still run: address on the network -> address on the egress
         #: bridge.
         self._adopted: dict[str, str] | None = None
@@ -88,17 +84,25 @@ class MeshReconciler:
             self._adopted = _applied_egress_addrs()
         known = {e.endpoint_id: way for e in state.endpoints.values() if (way := self._adopted.get(e.addr))}
         seen = self._inspect(compare=compare)
+        transports = self._transports()
         here = MeshHost(
             node_id=self._node_id,
             underlay=seen.underlay,
-            transport=self._transports().clear,
+            transport=transports.clear,
+            encrypted=transports.encrypted,
             egress_addrs={**known, **egress_addrs},
             egress_subnets=tuple(subnet for subnets in seen.egress.values() for subnet in subnets),
             attached=guarded | seen.attached,
         )
         want = desired_mesh(state, here)
         followed = None if compare else self._follow(want)
-        outcome = followed or self._bring(want)
+        try:
+            outcome = followed or self._bring(want)
+        except OverlayError:
+            if want.encrypted.link is not None and index_of(names.ENCRYPTED_DEVICE) is None:
+                # The guard and the clear tasks must not depend on the tunnel.
+                self._bring(desired_mesh(state, msgspec.structs.replace(here, encrypted=None)))
+            raise
         # A new cluster state does not change the engine's rules.
         if self._masquerade.stands_in or (followed is None and (compare or self._guard.damage)):
             lost = self._masquerade.check(seen.egress)
@@ -131,9 +135,9 @@ class MeshReconciler:
             before, after = plan_tasks(want, known, kernel.settings())
             kernel.apply(before)
             changed = self._table.change(want.table)
-            kernel.apply(after)
             for search in searches(known, want, kernel.addresses()):
                 delete_flows(search)
+            kernel.apply(after)
             self._applied = want
             return MeshOutcome(operations=len(before) + len(after) + changed, compared=_size(want))
         self._applied = known
@@ -156,13 +160,14 @@ class MeshReconciler:
                 changed += self._guard.keep(want.guard)
             # Without published ports, now and before, the engine's chains need no check.
             idle = closing and known is not None and known.table is None
-            chain, chain_damaged = (0, False) if idle else let_pass(not closing)
+            chain, chain_damaged = (
+                (0, False) if idle else let_pass(not closing, encrypted=want.encrypted.link is not None)
+            )
+            # Before their routes are removed, or the flows' next packets would take the default route.
+            for search in searches(known, want, kernel.addresses(), damaged=bool(self._table.damage)):
+                delete_flows(search)
             kernel.apply(after)
-            self._index = kernel.index()
-            here = kernel.addresses()
-        damaged = bool(self._table.damage)
-        for search in searches(known, want, here, damaged=damaged):
-            delete_flows(search)
+            self._indexes = kernel.indexes()
         outcome.operations = len(before) + len(after) + changed + chain
         outcome.repairs = sum(bool(table.damage) for table in (self._guard, self._table))
         outcome.repaired = [*self._guard.damage, *self._table.damage]
@@ -181,11 +186,14 @@ class MeshReconciler:
         """The published ports that are in place."""
         return self._applied.publications if self._applied is not None else ()
 
-    def watched(self) -> tuple[int, Entries] | None:
-        """Returns the index of the mesh's device, and the entries that it shall have."""
-        if self._applied is None or self._applied.link is None or not self._index:
-            return None
-        return self._index, Entries(self._applied.fdb, self._applied.neighbours)
+    def watched(self) -> dict[int, Entries]:
+        """Returns the entries that each device of the mesh shall have, by its index."""
+        devices = () if self._applied is None else (self._applied, self._applied.encrypted)
+        return {
+            index: Entries(each.fdb, each.neighbours)
+            for each in devices
+            if each.link is not None and (index := self._indexes.get(each.link.device.name))
+        }
 
 
 def _applied_egress_addrs() -> dict[str, str]:
@@ -206,4 +214,5 @@ def _size(mesh: Mesh) -> int:
     tables = [table for table in (mesh.table, mesh.guard) if table is not None]
     held = sum(len(chain.rules) for table in tables for chain in table.chains.values())
     held += sum(len(named.elements) for table in tables for named in table.sets.values())
-    return len(mesh.fdb) + len(mesh.neighbours) + len(mesh.rules) + len(mesh.routes) + held
+    held += sum(len(device.fdb) + len(device.neighbours) for device in (mesh, mesh.encrypted))
+    return len(mesh.policies) + len(mesh.rules) + len(mesh.routes) + held

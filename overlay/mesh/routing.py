@@ -8,7 +8,7 @@ import errno
 import os
 import socket
 import struct
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import IPv4Network
 from typing import NamedTuple
 
@@ -29,7 +29,8 @@ _NEXT_HOP = struct.Struct("=HBBi")  # length, flags, hops, ifindex
 _FRA_IIFNAME, _FRA_GOTO, _FRA_PRIORITY, _FRA_FWMARK, _FRA_TABLE = 3, 4, 6, 10, 15
 _FRA_FWMASK, _FRA_PROTOCOL = 16, 21
 _SCOPE_UNIVERSE, _SCOPE_LINK, _UNICAST, _ONLINK, _INVERT = 0, 253, 1, 4, 2
-_ACTIONS = {"lookup": 1, "goto": 2, "nop": 3}
+_BLACKHOLE = 6
+_ACTIONS = {"lookup": 1, "goto": 2, "nop": 3, "blackhole": _BLACKHOLE}
 _ACTION_NAMES = {number: name for name, number in _ACTIONS.items()}
 _U32 = struct.Struct("=I")
 _ANYWHERE = "0.0.0.0"  # noqa: S104 - a destination, not an address to listen on
@@ -70,8 +71,9 @@ def _rule(data: bytes) -> MeshRule:
     )
 
 
-def our_routes(sock: rtnetlink.RouteSocket) -> tuple[MeshRoute, ...]:
-    """Returns every route of ours, through any device."""
+def our_routes(sock: rtnetlink.RouteSocket, indexes: Mapping[str, int]) -> tuple[MeshRoute, ...]:
+    """Returns every route of ours, through any device. ``indexes`` are those of the mesh's devices."""
+    devices = {0: ""} | {index: name for name, index in indexes.items()}
     body = _RTMSG.pack(socket.AF_INET, 0, 0, 0, 0, ROUTE_PROTOCOL, 0, 0, 0)
     found = []
     for data in sock.dump(RTM_GETROUTE, RTM_NEWROUTE, body):
@@ -83,6 +85,7 @@ def our_routes(sock: rtnetlink.RouteSocket) -> tuple[MeshRoute, ...]:
                     dst=_addr(attrs.get(_RTA_DST)) or _ANYWHERE,
                     via=_addr(attrs.get(_RTA_GATEWAY)),
                     src=_addr(attrs.get(_RTA_PREFSRC)),
+                    device=devices.get(_number(attrs.get(_RTA_OIF)), "?"),
                 )
             )
     return tuple(found)
@@ -111,12 +114,12 @@ def unicast_routes(sock: rtnetlink.RouteSocket) -> Iterator[PlainRoute]:
         yield PlainRoute(IPv4Network((attrs.get(_RTA_DST, bytes(4)), prefix)), device, has_gateway)
 
 
-def change_routing(sock: rtnetlink.RouteSocket, ops: Sequence[RoutingOp], index: int | None) -> None:
-    """Carries out ``ops``, with routes through the device ``index``. If one is refused, the others are still tried
-    before that is reported. Raises OverlayError."""
+def change_routing(sock: rtnetlink.RouteSocket, ops: Sequence[RoutingOp], indexes: Mapping[str, int]) -> None:
+    """Carries out ``ops``, given the ``indexes`` of the mesh's devices. If one is refused, the others are still
+    tried before that is reported. Raises OverlayError."""
     refused = [
         (ops[at], code)
-        for at, code in sock.send([_message(op, index or 0) for op in ops])
+        for at, code in sock.send([_message(op, indexes) for op in ops])
         if not _tolerable(ops[at], code)
     ]
     if refused:
@@ -131,14 +134,14 @@ def _tolerable(op: RoutingOp, code: int) -> bool:
     return isinstance(op, DelRule | DelRoute) and code in rtnetlink.GONE
 
 
-def _message(op: RoutingOp, index: int) -> bytes:
+def _message(op: RoutingOp, indexes: Mapping[str, int]) -> bytes:
     match op:
         case PutRule(rule=rule):
             return rtnetlink.request(RTM_NEWRULE, _rule_body(rule), put=True, exclusive=True)
         case DelRule(rule=rule):
             return rtnetlink.request(RTM_DELRULE, _rule_body(rule), put=False)
         case PutRoute(route=route):
-            return rtnetlink.request(RTM_NEWROUTE, _route_body(route, index), put=True)
+            return rtnetlink.request(RTM_NEWROUTE, _route_body(route, indexes.get(route.device, 0)), put=True)
         case DelRoute(route=route):
             return rtnetlink.request(RTM_DELROUTE, _route_body(route, 0), put=False)
 
@@ -169,8 +172,8 @@ def _route_body(route: MeshRoute, index: int) -> bytes:
         0,
         0,  # the table's number is too large for this field
         ROUTE_PROTOCOL,
-        _SCOPE_UNIVERSE if route.via else _SCOPE_LINK,
-        _UNICAST,
+        _SCOPE_UNIVERSE if route.via or not route.device else _SCOPE_LINK,
+        _UNICAST if route.device else _BLACKHOLE,
         _ONLINK if route.via else 0,
     )
     body += rtnetlink.attr(_RTA_TABLE, _U32.pack(route.table))

@@ -6,20 +6,22 @@ possible, and a rule begins with conditions that are cheap and rarely true.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from pyswarm.overlay.mesh import names
 from pyswarm.overlay.types.mesh import Publication
-from pyswarm.overlay.types.network import RESOLVER_ADDR
+from pyswarm.overlay.types.network import EGRESS_DEVICE, RESOLVER_ADDR
 from pyswarm.overlay.types.nftables import NftChain, NftSet, NftTable
 
 #: IPv4 and TCP headers.
 _HEADERS_BYTES = 40
 
-_IN, _OUT, _NOT_IN = f'iifname "{names.DEVICE}"', f'oifname "{names.DEVICE}"', f'iifname != "{names.DEVICE}"'
 _ENTERED = f"ct mark & {names.ENTRY_MARK:#x} == {names.ENTRY_MARK:#x}"
 _ORIGINATED = f"ct mark & {names.ORIGIN_MARK:#x} == {names.ORIGIN_MARK:#x}"
 _UNMARKED = f"ct mark & {names.ENTRY_MARK | names.ORIGIN_MARK:#x} == 0"
-_FROM_INSIDE = ", ".join(f'"{name}"' for name in (*names.EGRESS_BRIDGES, names.DEVICE))
+_OPENING = "tcp flags & syn == syn"
 _PORT = "meta l4proto . th dport"
 _KEEP = 0xFFFFFFFF & ~names.MARK_MASK
 #: The resolver keeps its port 53, while a service may publish that of the host's other addresses.
@@ -32,6 +34,15 @@ _REFUSE_IDLE = NftChain(
 )
 
 
+class Encryption(NamedTuple):
+    """What a host's table needs to know if the swarm has anything encrypted. ``mtu`` is that of the encrypted
+    device. ``addrs`` are those of encrypted tasks: on their network if they have published ports, and on the
+    egress bridge if they run here."""
+
+    mtu: int
+    addrs: Iterable[str]
+
+
 def mesh_table(
     *,
     publications: Sequence[Publication],
@@ -41,6 +52,7 @@ def mesh_table(
     targets: Iterable[tuple[str, str, int]],
     egress_addrs: Mapping[str, str],
     mtu: int,
+    encryption: Encryption | None = None,
 ) -> NftTable:
     """Returns the table. ``origins``: MAC in the mesh -> mark of connections from there. ``inside``: subnets to
     whose clients tasks would reply directly. ``targets``: what may be reached through the mesh on this host
@@ -69,7 +81,12 @@ def mesh_table(
         "ways_in": NftSet("map", "type ipv4_addr : ipv4_addr", egress_addrs),
     }
     choices = _choices(served)
-    chains = {_chain(p): NftChain(_to_ready_tasks(p, choices)) for p in served} | _fixed_chains(mtu)
+    chains = {_chain(p): NftChain(_to_ready_tasks(p, choices)) for p in served}
+    chains |= _fixed_chains(mtu, names.DEVICES if encryption else (names.DEVICE,))
+    if encryption is not None:
+        sets["encrypted"] = _set("type ipv4_addr", encryption.addrs)
+        for name, (first, last) in _encryption_rules(encryption.mtu).items():
+            chains[name] = replace(chains[name], rules=(*first, *chains[name].rules, *last))
     if idle:
         chains["arrive"] = _REFUSE_IDLE
     return NftTable(names.NFT_TABLE, chains, sets | choices)
@@ -125,36 +142,74 @@ def _to_ready_tasks(publication: Publication, choices: Mapping[str, NftSet]) -> 
     return (mark, *from_inside, *to_one_of(chain))
 
 
-def _fixed_chains(mtu: int) -> dict[str, NftChain]:
-    # Neither end of a connection knows the largest packet that fits between the hosts.
-    opening, clamp = "tcp flags & syn == syn", f"tcp option maxseg size set {mtu - _HEADERS_BYTES}"
+def _clamp(mtu: int) -> str:
+    """Neither end of a connection knows the largest packet that fits between the hosts."""
+    return f"tcp option maxseg size set {mtu - _HEADERS_BYTES}"
+
+
+def _encryption_rules(mtu: int) -> dict[str, tuple[tuple[str, ...], tuple[str, ...]]]:
+    """Returns the rules that come first and last in some of the fixed chains."""
+    clear, encrypted = f'"{names.DEVICE}"', f'"{names.ENCRYPTED_DEVICE}"'
+    checked = f"meta mark & {names.ENTRY_MARK | names.ORIGIN_MARK:#x} == 0 meta mark set meta mark | "
+    checked += f"{names.CHECKED_MARK:#x}"
+    from_task = f'iifname "{EGRESS_DEVICE}" ip saddr @encrypted'
+    return {
+        "raw": ((f"iifname {clear} ip daddr @encrypted drop", f"iifname {clear} ip saddr @encrypted drop"), ()),
+        "marks_in": (
+            (
+                # If the kernel has forgotten a connection, replies would be taken for a new one to the outside.
+                f"{from_task} ct state invalid drop",
+                f"{from_task} ct state new tcp flags & syn == 0 drop",
+                # Lets them pass the policies of `overlay.mesh.policies`.
+                f"ip saddr @inside {checked}",
+                f"ip daddr @inside {checked}",
+            ),
+            (
+                f"iifname {encrypted} ct direction original ct mark set ct mark | {names.ENCRYPTED_MARK:#x}"
+                " meta mark set ct mark",
+                f"iifname {encrypted} {_OPENING} {_clamp(mtu)}",
+            ),
+        ),
+        "clear": (
+            (),
+            (
+                f"oifname {encrypted} {_OPENING} {_clamp(mtu)}",
+                f"oifname {encrypted} meta mark set meta mark & {_KEEP & ~names.ENCRYPTED_MARK:#x}",
+            ),
+        ),
+    }
+
+
+def _fixed_chains(mtu: int, devices: Sequence[str]) -> dict[str, NftChain]:
+    mesh = names.matching(devices)
+    arrives, leaves, other = f"iifname {mesh}", f"oifname {mesh}", f"iifname != {mesh}"
     return {
         "raw": NftChain(
             (
                 # The setting that makes 127.0.0.1:port work would let containers reach the host's own 127.0.0.1.
-                f"ip daddr 127.0.0.0/8 iifname {{ {_FROM_INSIDE} }} drop",
+                f"ip daddr 127.0.0.0/8 iifname {names.matching((*names.EGRESS_BRIDGES, *devices))} drop",
                 # A client may reach one task from one port through two hosts at once. These are two connections,
                 # and the zones let the second get another source port.
-                f"{_IN} ct original zone set ether saddr map @zones",
+                f"{arrives} ct original zone set ether saddr map @zones",
             ),
             "filter hook prerouting priority -300",
         ),
         "lead_in": NftChain(
             (
-                f"{_IN} ip daddr . {_PORT} @targets dnat to ip daddr map @ways_in",
-                f"{_NOT_IN} {_TO_HERE} {_PORT} vmap @published",
+                f"{arrives} ip daddr . {_PORT} @targets dnat to ip daddr map @ways_in",
+                f"{other} {_TO_HERE} {_PORT} vmap @published",
             ),
             "nat hook prerouting priority -105",
         ),
         "marks_in": NftChain(
             (
-                f"{_NOT_IN} {_UNMARKED} accept",
-                f"{_IN} ct direction original ct mark set ether saddr map @origins",
-                f"{_IN} ct direction original ct mark & {names.ORIGIN_MARK:#x} != {names.ORIGIN_MARK:#x} drop",
-                f"{_IN} meta mark set ct mark",
-                f"{_NOT_IN} ct direction reply {_ORIGINATED} meta mark set ct mark",
+                f"{other} {_UNMARKED} accept",
+                f"{arrives} ct direction original ct mark set ether saddr map @origins",
+                f"{arrives} ct direction original ct mark & {names.ORIGIN_MARK:#x} != {names.ORIGIN_MARK:#x} drop",
+                f"{arrives} meta mark set ct mark",
+                f"{other} ct direction reply {_ORIGINATED} meta mark set ct mark",
                 f"ct direction original {_ENTERED} meta mark set ct mark",
-                f"ct direction reply {_ENTERED} {opening} {clamp}",
+                f"ct direction reply {_ENTERED} {_OPENING} {_clamp(mtu)}",
             ),
             # After the DNAT, which sets the connection's mark.
             "filter hook prerouting priority -99",
@@ -173,7 +228,7 @@ def _fixed_chains(mtu: int) -> dict[str, NftChain]:
         "refuse": NftChain(("meta l4proto tcp reject with tcp reset", "reject with icmp port-unreachable")),
         "pass": NftChain(
             (
-                f"{_NOT_IN} accept",
+                f"{other} accept",
                 f"ct direction reply {_ENTERED} accept",
                 f"ct status dnat ct original ip daddr . {_PORT} @targets accept",
                 "meta l4proto icmp ct state related accept",
@@ -187,18 +242,18 @@ def _fixed_chains(mtu: int) -> dict[str, NftChain]:
             (
                 # If another host forwards a packet back to the host that sent it, that one would drop it as
                 # forged.
-                f"{_OUT} ip saddr @members masquerade",
+                f"{leaves} ip saddr @members masquerade",
                 f"{_ENTERED} ip saddr @inside masquerade",
-                f"{_OUT} fib saddr type local masquerade",
+                f"{leaves} fib saddr type local masquerade",
                 f"{_ENTERED} ip saddr 127.0.0.0/8 masquerade",
             ),
             "nat hook postrouting priority 95",
         ),
         "clear": NftChain(
             (
-                f"{opening} ct direction original {_ENTERED} {clamp}",
+                f"{_OPENING} ct direction original {_ENTERED} {_clamp(mtu)}",
                 # The VXLAN packet would inherit the mark, and be routed into the tunnel again.
-                f"{_OUT} meta mark set meta mark & {_KEEP:#x}",
+                f"{leaves} meta mark set meta mark & {_KEEP:#x}",
             ),
             "filter hook postrouting priority 300",
         ),

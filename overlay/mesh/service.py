@@ -75,6 +75,6 @@ class MeshService:
         """The published ports that are in place."""
         return self._reconciler.publications if self._reconciler is not None else ()
 
-    def watched(self) -> tuple[int, Entries] | None:
-        """Returns the index of the mesh's device, and the entries that it shall have."""
-        return self._reconciler.watched() if self._reconciler is not None else None
+    def watched(self) -> dict[int, Entries]:
+        """Returns the entries that each device of the mesh shall have, by its index."""
+        return self._reconciler.watched() if self._reconciler is not None else {}

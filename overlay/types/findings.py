@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from pyswarm.common.types import Finding
 from pyswarm.overlay.types.mesh import (
+    MESH_DEVICE,
     DelAddr,
     DelRoute,
     DelRule,
@@ -16,6 +17,7 @@ from pyswarm.overlay.types.mesh import (
     MeshRoute,
     MeshRule,
     PutAddr,
+    PutPolicy,
     PutRoute,
     PutRule,
     SetSetting,
@@ -53,8 +55,13 @@ def network_findings(ops: Iterable[NetworkOp], have: KernelNetwork, network: str
 def mesh_findings(ops: Iterable[MeshOp], have: KernelMesh) -> list[Finding]:
     """Describes what ``ops`` repaired on the tunnel that all networks share."""
     ops = list(ops)
-    found = [_link_finding(op, have.link is not None, any(isinstance(o, CreateVxlan) for o in ops)) for op in ops]
-    found += [_entry_finding(op, have.fdb, {}, have.neighbours) for op in ops]
+    created = {op.device for op in ops if isinstance(op, CreateVxlan)}
+    found = []
+    for op in ops:
+        name = getattr(op, "device", "")
+        held = have if name == MESH_DEVICE else have.encrypted
+        found.append(_link_finding(op, held.link is not None, name in created))
+        found.append(_entry_finding(op, held.fdb, {}, held.neighbours))
     routes = {route.key for route in have.routes}
     for op in ops:
         match op:
@@ -70,6 +77,8 @@ def mesh_findings(ops: Iterable[MeshOp], have: KernelMesh) -> list[Finding]:
                 found.append(("route", WRONG if route.key in routes else MISSING, _route_text(route)))
             case DelRoute(route=route):
                 found.append(("route", SURPLUS, _route_text(route)))
+            case PutPolicy(policy=policy):
+                found.append(("rule", MISSING, f"the XFRM policy for {policy.subnet}"))
             case SetSetting(device=device, name=name, value=value):
                 if (seen := have.settings.get((device, name), value)) != value:
                     found.append(("setting", WRONG, f"net.ipv4.conf.{device}.{name} was {seen}"))

@@ -16,9 +16,12 @@ from pyswarm.overlay.types.network import (
 )
 from pyswarm.overlay.types.nftables import NftTable
 
+MESH_DEVICE = "pswin"
+
 
 class MeshRule(msgspec.Struct, frozen=True):
-    """A routing rule. ``action``: ``lookup`` in table ``target``, ``goto`` priority ``target``, or ``nop``."""
+    """A routing rule. ``action``: ``lookup`` in table ``target``, ``goto`` priority ``target``, ``blackhole`` or
+    ``nop``."""
 
     priority: int
     action: str
@@ -30,13 +33,14 @@ class MeshRule(msgspec.Struct, frozen=True):
 
 
 class MeshRoute(msgspec.Struct, frozen=True):
-    """A route through the mesh's device to ``dst`` (an address; ``0.0.0.0`` is everything): through the host with
-    the mesh address ``via``, or directly if that is empty."""
+    """A route through ``device`` to ``dst`` (an address; ``0.0.0.0`` is everything): through the host with
+    the mesh address ``via``, or directly if that is empty. Without a device it is a blackhole."""
 
     table: int
     dst: str
     via: str = ""
     src: str = ""
+    device: str = MESH_DEVICE
 
     @property
     def key(self) -> tuple[int, str]:
@@ -79,31 +83,64 @@ class MeshLink(msgspec.Struct, frozen=True):
     addr: str
 
 
-class Mesh(msgspec.Struct, frozen=True):
-    """This host's part of the mesh. While nothing is published it consists of the ``guard``, which protects all
-    networks, and of the routes to the other hosts."""
+class BlockPolicy(msgspec.Struct, frozen=True, order=True):
+    """The host forwards no packet from (``outbound``) or to ``subnet`` unless the mesh's table has marked it."""
+
+    subnet: str
+    outbound: bool
+
+
+class MeshDevice(msgspec.Struct, frozen=True):
+    """A device of the mesh, if the host needs it, with its entries for the other hosts."""
 
     link: MeshLink | None = None
     fdb: dict[str, str] = {}  # MAC -> underlay address of its host
     neighbours: dict[str, str] = {}  # address in the mesh -> MAC
+
+
+class Mesh(MeshDevice, frozen=True):
+    """This host's part of the mesh: the clear device, and the rest. While nothing is published it consists of the
+    ``guard``, which protects all networks, and of the routes to the other hosts."""
+
+    encrypted: MeshDevice = MeshDevice()
     rules: frozenset[MeshRule] = frozenset()
     routes: frozenset[MeshRoute] = frozenset()
+    policies: frozenset[BlockPolicy] = frozenset()
     table: NftTable | None = None
     publications: tuple[Publication, ...] = ()
     guard: NftTable | None = None
 
 
-class KernelMesh(msgspec.Struct, frozen=True):
-    """What the kernel has of the mesh. ``settings`` are the relevant ones of the mesh's device, of the egress
-    bridges, and of all devices: (device, name) -> value."""
+class KernelDevice(msgspec.Struct, frozen=True):
+    """What the kernel has of a device of the mesh."""
 
     link: VxlanLink | None = None
     addrs: frozenset[str] = frozenset()
     fdb: dict[str, str] = {}
     neighbours: dict[str, str] = {}
+
+
+class KernelMesh(KernelDevice, frozen=True):
+    """What the kernel has of the mesh: the clear device, and the rest. ``settings`` are the relevant ones of the
+    mesh's devices, of the egress bridges, and of all devices: (device, name) -> value."""
+
+    encrypted: KernelDevice = KernelDevice()
     rules: tuple[MeshRule, ...] = ()
     routes: tuple[MeshRoute, ...] = ()
+    policies: frozenset[BlockPolicy] = frozenset()
     settings: dict[tuple[str, str], str] = {}
+
+
+class PutPolicy(KernelOp, frozen=True, tag=True):
+    """Adds a forwarding policy."""
+
+    policy: BlockPolicy
+
+
+class DelPolicy(KernelOp, frozen=True, tag=True):
+    """Removes a forwarding policy."""
+
+    policy: BlockPolicy
 
 
 class PutAddr(KernelOp, frozen=True, tag=True):
@@ -155,5 +192,5 @@ class SetSetting(KernelOp, frozen=True, tag=True):
 RoutingOp = PutRule | DelRule | PutRoute | DelRoute
 MeshOp = (
     CreateVxlan | DeleteLink | SetLink | PutAddr | DelAddr | PutFdbSelf | DelFdbSelf | PutNeighbour | DelNeighbour
-    | RoutingOp | SetSetting
+    | RoutingOp | SetSetting | PutPolicy | DelPolicy
 )  # fmt: skip

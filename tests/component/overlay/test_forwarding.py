@@ -79,7 +79,7 @@ class FakeReconciler:
         return MeshOutcome()
 
     def watched(self):
-        return None
+        return {}
 
     def remove(self):
         if self.refusals:

@@ -10,7 +10,7 @@ from support.mesh_plans import WEB, desired, endpoint, state
 
 from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, NodeEntry, PublishedPort, ServiceEntry
 from pyswarm.overlay.mesh import names
-from pyswarm.overlay.mesh.plan import only_tasks_differ
+from pyswarm.overlay.mesh.operations import only_tasks_differ
 from pyswarm.overlay.mesh.stale import is_stale, kept_flows
 from pyswarm.overlay.types import nftables as tables
 from pyswarm.overlay.types.flows import Flow

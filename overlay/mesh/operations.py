@@ -1,0 +1,134 @@
+"""Computes the operations that bring the kernel to the desired state of the mesh. Pure."""
+
+from collections import Counter
+from collections.abc import Mapping
+
+import msgspec
+
+from pyswarm.overlay.mesh import names
+from pyswarm.overlay.transport.base import Transport
+from pyswarm.overlay.types.mesh import (
+    DelAddr,
+    DelPolicy,
+    DelRoute,
+    DelRule,
+    KernelDevice,
+    KernelMesh,
+    Mesh,
+    MeshDevice,
+    MeshOp,
+    MeshRoute,
+    PutAddr,
+    PutPolicy,
+    PutRoute,
+    PutRule,
+    SetSetting,
+)
+from pyswarm.overlay.types.network import (
+    CreateVxlan,
+    DeleteLink,
+    DelFdbSelf,
+    DelNeighbour,
+    PutFdbSelf,
+    PutNeighbour,
+)
+
+
+def plan_mesh(want: Mesh, have: KernelMesh, transport: Transport) -> tuple[list[MeshOp], list[MeshOp]]:
+    """Returns the operations before the table of nftables is changed, and those after: a route exists before
+    packets are forwarded to it, and is removed when none are any more."""
+    before: list[MeshOp] = [DelPolicy(policy) for policy in sorted(have.policies - want.policies)]
+    last: list[MeshOp] = []
+    fresh = set()
+    for name, wanted, held in zip(names.DEVICES, (want, want.encrypted), (have, have.encrypted), strict=True):
+        first, removals = _plan_device(name, wanted, held, transport)
+        before += first
+        last += removals
+        if any(isinstance(op, CreateVxlan) for op in first):
+            fresh.add(name)
+    # A device that is recreated loses its routes and settings.
+    new_routes, old_routes = _plan_routes(want.routes, frozenset(r for r in have.routes if r.device not in fresh))
+    before += new_routes
+    before += _plan_settings(want, {key: value for key, value in have.settings.items() if key[0] not in fresh})
+    rules = Counter(have.rules)
+    before += [PutRule(rule) for rule in sorted(want.rules - rules.keys(), key=lambda r: -r.priority)]
+    after: list[MeshOp] = [PutPolicy(policy) for policy in sorted(want.policies - have.policies)]
+    after += [DelRule(rule) for rule in (rules - Counter(want.rules)).elements()]
+    return before, [*after, *old_routes, *last]
+
+
+def only_tasks_differ(one: Mesh, other: Mesh) -> bool:
+    """Whether both have the same hosts and networks, so that `plan_tasks` leads from one to the other."""
+    bare = msgspec.structs.replace(one, routes=frozenset(), table=None, publications=())
+    return bare == msgspec.structs.replace(other, routes=frozenset(), table=None, publications=())
+
+
+def plan_tasks(
+    want: Mesh, known: Mesh, settings: Mapping[tuple[str, str], str]
+) -> tuple[list[MeshOp], list[MeshOp]]:
+    """Returns the same as `plan_mesh` when ``known`` is in place and only tasks have changed."""
+    before, after = _plan_routes(want.routes, known.routes)
+    return [*before, *_plan_settings(want, settings)], after
+
+
+def _plan_routes(want: frozenset[MeshRoute], have: frozenset[MeshRoute]) -> tuple[list[MeshOp], list[MeshOp]]:
+    new = want - have
+    replaced = {route.key for route in new}
+    return [PutRoute(route) for route in new], [DelRoute(r) for r in have - want if r.key not in replaced]
+
+
+def _plan_device(
+    name: str, want: MeshDevice, have: KernelDevice, transport: Transport
+) -> tuple[list[MeshOp], list[MeshOp]]:
+    """Returns the operations on a device and its entries, before and after."""
+    link = want.link
+    if link is None:
+        return [], [] if have.link is None else [DeleteLink(name)]
+    create, finish = transport.plan_device(link.device, have.link)
+    if create:
+        have = KernelDevice()
+    before: list[MeshOp] = [*create, *([] if link.addr in have.addrs else [PutAddr(name, link.addr)]), *finish]
+    before += [PutFdbSelf(name, mac, dst) for mac, dst in want.fdb.items() if have.fdb.get(mac) != dst]
+    before += [
+        PutNeighbour(name, addr, mac) for addr, mac in want.neighbours.items() if have.neighbours.get(addr) != mac
+    ]
+    after: list[MeshOp] = [DelAddr(name, addr) for addr in sorted(have.addrs - {link.addr})]
+    after += [DelNeighbour(name, addr) for addr in have.neighbours if addr not in want.neighbours]
+    after += [DelFdbSelf(name, mac) for mac in have.fdb if mac not in want.fdb]
+    return before, after
+
+
+def _devices(want: Mesh) -> set[str]:
+    return {each.link.device.name for each in (want, want.encrypted) if each.link is not None}
+
+
+def _plan_settings(want: Mesh, have: Mapping[tuple[str, str], str]) -> list[MeshOp]:
+    """Returns the changes of settings.
+
+    Packets arrive on the mesh's device although the route to their sender leads elsewhere, by design. The reverse
+    path filter would drop them, so it is set to consider marks there, and to 2 (loose), which outweighs a
+    host-wide 1 (strict). The setting of the egress bridges makes 127.0.0.1:port work.
+    """
+    local = "1" if want.table is not None else "0"
+    bridges = {device for device, _ in have if device in names.EGRESS_BRIDGES}
+    wanted = {(bridge, "route_localnet"): local for bridge in bridges}
+    if want.guard is not None and (bridges or want.table is not None):
+        wanted |= _forwarding(bridges, want, have)
+    for name in sorted(_devices(want)):
+        wanted |= {(name, "rp_filter"): "2", (name, "src_valid_mark"): "1", (name, "route_localnet"): local}
+    return [
+        SetSetting(device, name, value)
+        for (device, name), value in wanted.items()
+        if have.get((device, name)) != value
+    ]
+
+
+def _forwarding(bridges: set[str], want: Mesh, have: Mapping[tuple[str, str], str]) -> dict[tuple[str, str], str]:
+    """Returns the settings that let the host forward packets for tasks; otherwise no task reaches the outside, and
+    no published port a task. If the host's owner has allowed forwarding for some devices only, with ours among
+    them, that stays. A host that leaves the swarm keeps its settings, as its engine needs them."""
+    ours = bridges | (_devices(want) if want.table is not None else set())
+    passes = any(have.get((device, "forwarding")) == "1" for device in ours)
+    if passes or have.get(names.FORWARDING) == "1":
+        return {(device, "forwarding"): "1" for device in ours}
+    return {names.FORWARDING: "1"}

@@ -1,0 +1,65 @@
+"""Reads and changes the XFRM policies that stop unmarked packets of encrypted tasks, over raw netlink.
+
+They hold when all firewall rules are flushed. A routing rule would too, but the reverse path filter consults it
+for packets in the other direction, without their mark, and would drop those. No IPsec is involved. Ours are
+recognized by their priority and mark.
+"""
+
+import ipaddress
+import os
+import socket
+import struct
+from collections.abc import Sequence
+
+from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.linux import rtnetlink
+from pyswarm.overlay.mesh.names import ENTRY_MARK, ORIGIN_MARK
+from pyswarm.overlay.types.mesh import BlockPolicy, DelPolicy, PutPolicy
+
+_NEW_POLICY, _DEL_POLICY, _GET_POLICY, _UPDATE_POLICY = 0x13, 0x14, 0x15, 0x19
+_XFRMA_MARK = 21
+_FORWARD, _BLOCK, _PRIORITY = 2, 1, 112
+_UNMARKED = struct.pack("=II", 0, ENTRY_MARK | ORIGIN_MARK)  # value, mask
+_SELECTOR = struct.Struct("=16s16s8xHBB12x")  # destination, source, family, their prefix lengths
+_INFO = struct.Struct("=56s32s64xI4xBB6x")  # selector, limits, priority, direction, action
+_ID = struct.Struct("=56s4xB3x")  # selector, direction
+_NO_LIMITS = b"\xff" * 32
+
+
+def our_policies() -> frozenset[BlockPolicy]:
+    """Returns every policy of ours. Raises OSError."""
+    with rtnetlink.RouteSocket(socket.NETLINK_XFRM) as sock:
+        listed = sock.dump(_GET_POLICY, _NEW_POLICY, b"")
+    found = set()
+    for data in listed:
+        selector, _, *kind = _INFO.unpack_from(data)
+        mark = rtnetlink.parse_attrs(data, _INFO.size, len(data)).get(_XFRMA_MARK)
+        if kind == [_PRIORITY, _FORWARD, _BLOCK] and mark == _UNMARKED:
+            dst, src, family, dst_bits, src_bits = _SELECTOR.unpack(selector)
+            addr = (src if src_bits else dst)[: 4 if family == socket.AF_INET else 16]
+            found.add(BlockPolicy(f"{rtnetlink.addr_text(addr)}/{src_bits or dst_bits}", bool(src_bits)))
+    return frozenset(found)
+
+
+def change_policies(ops: Sequence[PutPolicy | DelPolicy]) -> None:
+    """Carries out ``ops``. Raises OverlayError or OSError."""
+    with rtnetlink.RouteSocket(socket.NETLINK_XFRM) as sock:
+        refused = sock.send([_message(op) for op in ops])
+    for at, code in refused:
+        if isinstance(ops[at], PutPolicy) or code not in rtnetlink.GONE:
+            raise OverlayError(f"cannot change the XFRM policy for {ops[at].policy.subnet}: {os.strerror(code)}")
+
+
+def _message(op: PutPolicy | DelPolicy) -> bytes:
+    subnet = ipaddress.ip_network(op.policy.subnet)
+    family = socket.AF_INET if subnet.version == 4 else socket.AF_INET6
+    addr, bits = subnet.network_address.packed, subnet.prefixlen
+    if op.policy.outbound:
+        selector = _SELECTOR.pack(b"", addr, family, 0, bits)
+    else:
+        selector = _SELECTOR.pack(addr, b"", family, bits, 0)
+    mark = rtnetlink.attr(_XFRMA_MARK, _UNMARKED)
+    if isinstance(op, DelPolicy):
+        return rtnetlink.request(_DEL_POLICY, _ID.pack(selector, _FORWARD) + mark, put=False)
+    info = _INFO.pack(selector, _NO_LIMITS, _PRIORITY, _FORWARD, _BLOCK)
+    return rtnetlink.request(_UPDATE_POLICY, info + mark, put=True)

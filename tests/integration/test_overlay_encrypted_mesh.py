@@ -1,0 +1,205 @@
+"""Published ports of encrypted tasks, with a real WireGuard between hosts made of namespaces.
+
+Each proof runs on a clear network too, which shows that the capture would see a leak.
+"""
+
+import signal
+import socket
+import struct
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+import msgspec
+import pytest
+from support.env import wait_until
+from support.mesh_net import ask, ask_often, mesh_state
+from support.mesh_world import CLIENT, HOSTS, NODES, PORTS, B, World
+from support.outside import PYTHON
+from support.overlay_net import NETWORK, Space, three_hosts
+
+from pyswarm.common.types import NodeReport
+from pyswarm.overlay.linux.ping import checksum
+from pyswarm.overlay.mesh import names
+from pyswarm.overlay.wireguard.device import Device
+
+pytestmark = [pytest.mark.integration_netns, pytest.mark.long]
+
+EGRESS_ADDR, SECRET = "172.18.0.9", b"top secret"
+MODES = ("clear", "network", "swarm")
+#: Streams to its first client, and says the MSS of that connection.
+_STREAM = """
+import socket, time
+server = socket.create_server(("", 82)); print(flush=True)
+client, _ = server.accept()
+print(client.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG), flush=True)
+while True:
+    client.send(b"top secret"); time.sleep(0.02)
+"""
+_READ = """
+import socket, sys
+server = socket.create_connection((sys.argv[1], 8082))
+print(server.recv(10).decode(), flush=True)
+while server.recv(2000): pass
+"""
+_CAPTURE = """
+import select, socket, sys
+tap = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3)); tap.bind(("eth0", 0)); print(flush=True)
+frames = []
+while tap in select.select([tap, sys.stdin], [], [])[0]:
+    frames.append(tap.recv(1 << 16))
+print(b"".join(frames).hex())
+"""
+_SEND = """
+import socket, sys
+socket.socket(type=socket.SOCK_DGRAM).sendto(bytes.fromhex(sys.argv[2]), (sys.argv[1], 4789))
+"""
+
+
+@pytest.fixture(scope="module")
+def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
+    with three_hosts() as net:
+        world = World(net)
+        directories = {host: tmp_path_factory.mktemp("mesh") for host in net.hosts}
+        try:
+            for host in net.hosts:
+                host.start(directory=directories[host])
+                host.ip("route", "add", "default", "via", CLIENT)
+                host.sh("sh", "-c", "echo 1 > /proc/sys/net/ipv4/conf/eth0/rp_filter")
+            world.introduce()
+            yield world
+        finally:
+            for server in world.servers:
+                server.stop()
+            for host in net.hosts:
+                host.stop(signal.SIGKILL)
+                Device(directories[host]).remove()
+
+
+def publish(world: World, mode: str) -> None:
+    """Publishes the task on host 2. ``mode`` says what is encrypted."""
+    made = mesh_state({B: ("n2", True)}, [*PORTS, ("tcp", 8082, 82)], NODES)
+    made["networks"] = [{**NETWORK, "transport": "encrypted"} if mode == "network" else NETWORK]
+
+    def has_keys() -> bool:
+        for node, host in zip(made["nodes"], world.net.hosts, strict=True):
+            node.update(encrypted=mode == "swarm", wireguard_key="" if mode == "clear" else host.tell("key"))
+        for host in world.net.hosts:
+            host.tell("update", made)
+        return mode == "clear" or all(node["wireguard_key"] for node in made["nodes"])
+
+    def has_devices() -> bool:
+        wanted = {"clear": [True, False], "network": [True, True], "swarm": [False, True]}[mode]
+        return all([name in host.ip("link") for name in names.DEVICES] == wanted for host in world.net.hosts)
+
+    wait_until(has_keys, 20, "the hosts have keys")
+    wait_until(has_devices, 20, "the hosts have their devices")
+    for host in world.net.hosts:
+        host.tell("reconcile")
+    wait_until(lambda: all(ask(world.net.switch, a, 8080)[0] == "b" for a in HOSTS), 20, "the port answers")
+
+
+@contextmanager
+def running(space: Space, program: str, *argv: str) -> Iterator[Callable[[], str]]:
+    """Runs a program meanwhile; yields the function that reads its next line."""
+    with subprocess.Popen(space.inside(*PYTHON, program, *argv), stdout=subprocess.PIPE, text=True) as process:
+        assert process.stdout is not None
+        try:
+            yield process.stdout.readline
+        finally:
+            process.kill()
+
+
+@contextmanager
+def captured(space: Space) -> Iterator[bytearray]:
+    """Afterwards, the result has all frames that passed ``eth0``."""
+    frames = bytearray()
+    argv = space.inside(*PYTHON, _CAPTURE)
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+        assert process.stdout is not None
+        process.stdout.readline()
+        yield frames
+        frames += bytes.fromhex(process.communicate()[0])
+
+
+@contextmanager
+def without_firewall(world: World) -> Iterator[None]:
+    """Flushes all rules of host 2, whose overlay cannot repair them meanwhile."""
+    world.two.signal(signal.SIGSTOP)
+    saved = world.two.sh("iptables-save")
+    try:
+        world.two.sh("sh", "-ec", "iptables -F; iptables -t nat -F; iptables -P FORWARD ACCEPT; nft flush ruleset")
+        yield
+    finally:
+        subprocess.run(world.two.inside("iptables-restore"), input=saved, text=True, check=True)
+        world.two.signal(signal.SIGCONT)
+
+
+def shows_task(frames: bytearray) -> bool:
+    return any(part in frames for part in (SECRET, socket.inet_aton(B), socket.inet_aton(EGRESS_ADDR)))
+
+
+def udp_packets_of(space: Space) -> int:
+    """Returns how many datagrams have arrived in a namespace."""
+    counters = [line.split() for line in space.sh("cat", "/proc/net/snmp").splitlines() if line[:4] == "Udp:"][1]
+    return int(counters[1]) + int(counters[2])
+
+
+def clear_frame() -> str:
+    """Returns a frame from host 1 through the clear device to the task's UDP port."""
+    header = struct.pack("!BBHIBBH", 0x45, 0, 29, 0, 64, socket.IPPROTO_UDP, 0)
+    header += socket.inet_aton(CLIENT) + socket.inet_aton(B)
+    packet = (
+        header[:10] + checksum(header).to_bytes(2, "big") + header[12:] + struct.pack("!4Hc", 7, 80, 9, 0, b"x")
+    )
+    macs = bytes.fromhex((names.mesh_mac(2) + names.mesh_mac(1)).replace(":", ""))
+    return (struct.pack("!II", 1 << 27, names.VNI << 8) + macs + b"\x08\x00" + packet).hex()
+
+
+@pytest.mark.parametrize("mode", MODES)
+def test_only_a_clear_task_shows_on_the_wire_or_gets_clear_frames(hosts: World, mode: str) -> None:
+    publish(hosts, mode)
+    switch, is_clear = hosts.net.switch, mode == "clear"
+    for addr in HOSTS:
+        assert set(ask_often(switch, addr, 8080, 3) + ask_often(switch, addr, 5300, 3, kind="udp")) == {
+            ("b", CLIENT)
+        }
+    for space, addr in (
+        (hosts.one, "127.0.0.1"),
+        (hosts.two, "127.0.0.1"),
+        (hosts.c, HOSTS[2]),
+        (hosts.b, HOSTS[1]),
+    ):
+        assert ask(space, addr, 8080)[0] == "b"
+    report = msgspec.convert(hosts.one.tell("check"), NodeReport)
+    assert [probe.ok for probe in report.reached] == [True, True]
+
+    def accepts_clear_frame() -> bool:
+        before = udp_packets_of(hosts.b)
+        hosts.one.sh(*PYTHON, _SEND, HOSTS[1], clear_frame())
+        return udp_packets_of(hosts.b) > before
+
+    assert accepts_clear_frame() == is_clear
+    with running(hosts.b, _STREAM) as server_says:
+        server_says()
+        with running(switch, _READ, HOSTS[0]) as client_says:
+            assert client_says().strip() == SECRET.decode()
+            assert int(server_says()) == (1450 if is_clear else 1370) - 52  # with timestamps
+            with captured(hosts.two) as frames:
+                ask_often(switch, HOSTS[0], 8080, 20)
+            assert frames
+            assert shows_task(frames) == is_clear
+            with without_firewall(hosts):
+                with captured(hosts.two) as frames:
+                    # The stream is repeated while this waits for an answer.
+                    assert ask(switch, HOSTS[0], 8080, timeout_s=1.0)[0] == "error"
+                assert shows_task(frames) == is_clear
+                assert accepts_clear_frame() == is_clear
+
+
+def test_nothing_is_left_when_encryption_ends(hosts: World) -> None:
+    publish(hosts, "network")
+    assert "block" in hosts.two.ip("xfrm", "policy")
+    publish(hosts, "clear")
+    assert hosts.two.ip("xfrm", "policy") == ""
+    assert names.ENCRYPTED_DEVICE not in hosts.two.sh("sh", "-c", "nft list ruleset; iptables-save; ip rule")
