@@ -11,8 +11,9 @@ import itertools
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
+from pyswarm.common.types import NetworkTransport
 from pyswarm.overlay.dns import messages
-from pyswarm.overlay.dns.answers import NXDOMAIN, Answer, ClusterNames, may_be_ours, rotated
+from pyswarm.overlay.dns.answers import AAAA, NXDOMAIN, A, Answer, ClusterNames, may_be_ours, rotated
 from pyswarm.overlay.dns.messages import DnsQuery
 from pyswarm.overlay.dns.metrics import DnsMetrics
 from pyswarm.overlay.dns.upstream import Upstream
@@ -158,12 +159,22 @@ class Resolver:
 
     async def _forward(self, query: DnsQuery, source: str, *, tcp: bool) -> bytes:
         client = self._client(source)
+        if client is not None and self._would_leak(query, client):
+            return self._write(query, Answer(rcode=NXDOMAIN))
         self._metrics.forwarded.inc()
         packet = await self._upstream.ask(query, tcp=tcp, servers=client.upstreams if client else ())
         if packet is None:
             self._metrics.unanswered.inc()
             return messages.failure(query)
         return packet
+
+    def _would_leak(self, query: DnsQuery, client: _Client) -> bool:
+        """Whether a container on an encrypted network asks for what looks like a service that does not exist, or
+        not yet. The query would show its name on the wire."""
+        if self._state is None or query.qtype not in (A, AAAA) or not may_be_ours(query.labels):
+            return False
+        networks = (self._state.networks.get(network_id) for network_id in client.networks)
+        return any(network and network.transport is NetworkTransport.ENCRYPTED for network in networks)
 
     def _unsure(self, query: DnsQuery, source: str) -> bool:
         """Whether it is not known yet what this asker may see."""
