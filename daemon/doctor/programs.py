@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from pyswarm.common.system.programs import find_program
 from pyswarm.daemon.doctor.facts import Firewall, Listener
 from pyswarm.overlay.api import RESOLVER_ADDR
+from pyswarm.overlay.linux.wireguard import kernel_has_wireguard
 
 LIMIT_S = 10.0
 _PROCESS = re.compile(r'\("([^"]*)",pid=(\d+)')
@@ -52,22 +53,18 @@ def missing_features() -> Iterator[str]:
     for feature, argv in _FEATURES.items():
         if shutil.which(argv[0]) is None:
             continue  # a missing program is reported by itself
-        if not _kernel_accepts(argv):
+        tried = subprocess.run(
+            ["unshare", "--net", "--", *argv], capture_output=True, stdin=subprocess.DEVNULL, check=False
+        )
+        if tried.returncode:
             yield feature
 
 
 def wireguard() -> str:
     """Returns which WireGuard this host has: ``kernel``, ``wireguard-go``, or an empty text."""
-    if _kernel_accepts(("ip", "link", "add", "name", "probe", "type", "wireguard")):
+    if kernel_has_wireguard():
         return "kernel"
     return "wireguard-go" if find_program("wireguard-go") else ""
-
-
-def _kernel_accepts(argv: Sequence[str]) -> bool:
-    tried = subprocess.run(
-        ["unshare", "--net", "--", *argv], capture_output=True, stdin=subprocess.DEVNULL, check=False
-    )
-    return tried.returncode == 0
 
 
 def listeners_in(text: str) -> tuple[Listener, ...]:
