@@ -2,6 +2,7 @@
 
 import base64
 import os
+from contextlib import suppress
 from pathlib import Path
 
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
@@ -45,7 +46,8 @@ class Keys:
         for position, private in enumerate(self._private):
             if public_key(private) == public:
                 if position:
-                    self._store(self._private[position:])
+                    with suppress(OSError):  # the next call tries again
+                        self._store(self._private[position:])
                 return private
         return self._private[-1]
 

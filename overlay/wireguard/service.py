@@ -182,13 +182,14 @@ class WireGuard:
             if self._left:
                 return
             try:
-                await self._renew_key()
                 if self._is_needed():
                     await self._reconcile()
                 elif self.device.exists:
                     self._watch(None)
                     await self._thread.run(self._reconciler.remove)
                     self._metrics.report(DeviceStatus(), self._clock.now())
+                # Last, so that a full disk does not keep a removed peer in the tunnel.
+                await self._renew_key()
             except (OSError, OverlayError) as exc:
                 self._metrics.failures.inc()
                 if str(exc) != self._failure:

@@ -112,3 +112,10 @@ def test_encrypted_devices_are_in_the_tunnel_and_reach_only_hosts_with_a_key() -
     assert Encrypted().params(4097, Underlay("192.168.7.1", 2, 1500)).encrypted
     nodes = (node(1, K1), node(2, K2), node(3, ""))
     assert Encrypted().peers(nodes, "n1", "192.168.7.1") == {"n2": "169.254.208.2"}
+
+
+def test_a_new_key_is_used_although_the_old_one_cannot_be_erased(tmp_path: Path) -> None:
+    keys = Keys(tmp_path / "key")
+    keys.rotate()
+    (tmp_path / "key.new").mkdir()
+    assert public_key(keys.use(keys.newest)) == keys.newest
