@@ -29,4 +29,12 @@ MUTANTS: tuple[Mutant, ...] = (
         "",
         f"{_TESTS}::test_an_address_of_another_node_or_of_no_host_is_refused",
     ),
+    safeguard(
+        "chance-loss-is-a-narrow-path",
+        "a path counts as narrow only if full-size packets are lost in every round",
+        "overlay/checks/pathmtu.py",
+        "{*_between(passes[addr], lost[addr]), full_bytes}",
+        "{*_between(passes[addr], lost[addr])}",
+        "unit/overlay/test_host_probes.py::test_full_size_packets_that_are_lost_at_first_are_no_narrow_path",
+    ),
 )
