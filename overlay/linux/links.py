@@ -44,6 +44,26 @@ def vxlan_links(route: RouteSocket) -> dict[str, VxlanLink]:
     return {link.name: link for link in _vxlans(route)}
 
 
+def tunnel_link(index: int, flags: int, attrs: Attrs, params: VxlanParams) -> VxlanLink:
+    """Returns a tunnel device from the kernel's description of it, and its fixed settings."""
+    info = _nested(attrs, rtnetlink.IFLA_LINKINFO)
+    port_flags = None
+    if info.get(_PORT_KIND) == b"bridge\0":
+        port = _nested(info, _PORT_DATA)
+        port_flags = PortFlags(**{name: any(port.get(kind, b"")) for name, kind in _PORT_FLAGS.items()})
+    return VxlanLink(
+        name=_text(attrs, rtnetlink.IFLA_IFNAME),
+        index=index,
+        params=params,
+        mtu=_number(attrs, _MTU),
+        up=bool(flags & _IFF_UP),
+        alias=_text(attrs, _ALIAS),
+        master_index=_number(attrs, _MASTER),
+        flags=port_flags,
+        mac=rtnetlink.mac_text(attrs.get(rtnetlink.IFLA_ADDRESS, b"")),
+    )
+
+
 def bridge_links(route: RouteSocket) -> dict[str, BridgeLink]:
     """Returns every bridge of this host, by name."""
     found = {}
@@ -79,8 +99,7 @@ def index_of(name: str) -> int | None:
 
 def _vxlans(route: RouteSocket) -> Iterator[VxlanLink]:
     for index, flags, attrs in route.links("vxlan"):
-        info = _nested(attrs, rtnetlink.IFLA_LINKINFO)
-        data = _nested(info, _DATA)
+        data = _nested(_nested(attrs, rtnetlink.IFLA_LINKINFO), _DATA)
         local = data.get(_LOCAL) or data.get(_LOCAL6)
         params = VxlanParams(
             vni=_number(data, _VNI),
@@ -91,21 +110,7 @@ def _vxlans(route: RouteSocket) -> Iterator[VxlanLink]:
             udp_csum=any(data.get(_UDP_CSUM, b"")),
             encrypted=_number(attrs, _LINK_NETNSID) == TUNNEL_NSID,
         )
-        port_flags = None
-        if info.get(_PORT_KIND) == b"bridge\0":
-            port = _nested(info, _PORT_DATA)
-            port_flags = PortFlags(**{name: any(port.get(kind, b"")) for name, kind in _PORT_FLAGS.items()})
-        yield VxlanLink(
-            name=_text(attrs, rtnetlink.IFLA_IFNAME),
-            index=index,
-            params=params,
-            mtu=_number(attrs, _MTU),
-            up=bool(flags & _IFF_UP),
-            alias=_text(attrs, _ALIAS),
-            master_index=_number(attrs, _MASTER),
-            flags=port_flags,
-            mac=rtnetlink.mac_text(attrs.get(rtnetlink.IFLA_ADDRESS, b"")),
-        )
+        yield tunnel_link(index, flags, attrs, params)
 
 
 def _nested(attrs: Attrs, kind: int) -> Attrs:

@@ -1,28 +1,23 @@
 """Makes the forwarder's TAP devices read and change like the kernel's VXLAN devices."""
 
 import errno
-import sys
 from collections.abc import Iterator, Sequence
 
 from pyswarm.overlay.forwarder import client as forwarder
 from pyswarm.overlay.linux import rtnetlink
 from pyswarm.overlay.linux.linkchanges import LinkChanges
-from pyswarm.overlay.linux.links import vxlan_links
+from pyswarm.overlay.linux.links import tunnel_link, vxlan_links
 from pyswarm.overlay.types.network import (
     CreateVxlan,
     DeleteLink,
     DelFdbSelf,
     EntryOp,
     LinkOp,
-    PortFlags,
     PutFdbSelf,
     SetLink,
     VxlanLink,
 )
 from pyswarm.overlay.types.tap import TapParams
-
-_IFF_UP, _MTU, _MASTER, _ALIAS, _PORT_DATA = 0x1, 4, 10, 20, 5
-_PORT_FLAGS = {"learning": 8, "flood": 9, "mcast_flood": 27, "bcast_flood": 30, "neigh_suppress": 32}
 
 
 def tunnel_links(route: rtnetlink.RouteSocket) -> dict[str, VxlanLink]:
@@ -65,17 +60,4 @@ def _taps(route: rtnetlink.RouteSocket) -> Iterator[VxlanLink]:
             if exc.errno == errno.ENODEV:
                 continue
             raise
-        info = attrs.get(rtnetlink.IFLA_LINKINFO, b"")
-        data = rtnetlink.parse_attrs(info, 0, len(info)).get(_PORT_DATA, b"")
-        port = rtnetlink.parse_attrs(data, 0, len(data))
-        yield VxlanLink(
-            name=rtnetlink.text(attrs[rtnetlink.IFLA_IFNAME]),
-            index=index,
-            params=params,
-            mtu=int.from_bytes(attrs[_MTU], sys.byteorder),
-            up=bool(flags & _IFF_UP),
-            alias=rtnetlink.text(attrs.get(_ALIAS, b"")),
-            master_index=int.from_bytes(attrs.get(_MASTER, b""), sys.byteorder),
-            flags=PortFlags(**{name: any(port.get(n, b"")) for name, n in _PORT_FLAGS.items()}) if port else None,
-            mac=rtnetlink.mac_text(attrs[rtnetlink.IFLA_ADDRESS]),
-        )
+        yield tunnel_link(index, flags, attrs, params)
