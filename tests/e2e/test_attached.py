@@ -1,17 +1,16 @@
 """Users' own containers on networks of the cluster, made with the stock client on any host; and that networks are
 kept apart."""
 
-import re
 from collections.abc import Iterator
 
 import pytest
 from support.cluster import Cluster
 from support.env import wait_until
+from support.own_containers import SLEEPS, addr_of, reaches, remove_own, require_networks_apart, run, within
 
 pytestmark = pytest.mark.e2e
 
 NETWORKS = ("open", "apart")
-SLEEPS = ("busybox:latest", "sleep", "1000")
 
 
 @pytest.fixture
@@ -21,48 +20,16 @@ def own(cluster: Cluster) -> Iterator[Cluster]:
         cluster.lab.sh("h1", "docker", "network", "create", "-d", "overlay", "--attachable", name)
     yield cluster
     for host in cluster.hosts:
-        made = cluster.lab.docker(host, "ps", "-aq", "--filter", "label=own").stdout.split()
-        if made:
-            cluster.lab.docker(host, "rm", "-f", *made)
+        remove_own(cluster, host)
     for service in cluster.get("/services"):
         cluster.request("DELETE", f"/services/{service['ID']}")
     for name in NETWORKS:
         cluster.lab.sh("h1", "docker", "network", "rm", name)
 
 
-def run(cluster: Cluster, host: str, name: str, network: str, *options: str) -> str:
-    """Runs ``docker run`` through a host's socket; returns the container's address on the network."""
-    lab = cluster.lab
-    lab.sh(host, "docker", "run", "-d", "--label", "own", "--name", name, "--network", network, *options, *SLEEPS)
-    return addr_of(cluster, host, name, network)
-
-
-def addr_of(cluster: Cluster, host: str, name: str, network: str) -> str:
-    """Returns a container's address on a network, as its engine shows it."""
-    form = f'{{{{with index .NetworkSettings.Networks "{network}"}}}}{{{{.IPAddress}}}}{{{{end}}}}'
-    return cluster.lab.docker(host, "inspect", "--format", form, name).stdout.strip()
-
-
 def places(cluster: Cluster) -> list[dict[str, str]]:
     """Returns the users' own containers on the network, as the stock client shows them."""
     return list(cluster.get("/networks/open?verbose=true")["Services"].get("", {"Tasks": []})["Tasks"])
-
-
-def within(cluster: Cluster, host: str, name: str, command: str) -> tuple[int, str]:
-    """Runs a command line in a container; returns exit code and output."""
-    done = cluster.lab.docker(host, "exec", name, "sh", "-c", command, check=False)
-    return done.returncode, done.stdout + done.stderr
-
-
-def reaches(cluster: Cluster, host: str, name: str, addr: str) -> bool:
-    """Whether a container gets an answer from an address."""
-    return within(cluster, host, name, f"ping -c1 -W1 {addr}")[0] == 0
-
-
-def reached(cluster: Cluster, host: str, name: str, *addrs: str) -> set[str]:
-    """Returns which of these addresses answer a container; all are asked at the same time."""
-    ask = f"for a in {' '.join(addrs)}; do ping -c1 -W1 $a >/dev/null 2>&1 && echo $a & done; wait"
-    return set(within(cluster, host, name, ask)[1].split())
 
 
 def test_a_users_own_container_belongs_to_a_network_until_it_is_removed(own: Cluster) -> None:
@@ -170,47 +137,7 @@ def test_a_container_on_two_networks_finds_the_services_of_both(own: Cluster) ->
 
 
 def test_networks_are_kept_apart(own: Cluster) -> None:
-    """This also holds for a container with NET_ADMIN, which may change its addresses and routes."""
-    run(own, "h4", "plain", "open")
-    run(own, "h4", "admin", "open", "--cap-add", "NET_ADMIN")
-    near, far = run(own, "h4", "near", "apart"), run(own, "h1", "far", "apart")
-    wait_until(lambda: reaches(own, "h4", "near", far), 5, "the network itself works")
-    egress = addr_of(own, "h4", "near", "docker_gwbridge")
-    for name in ("plain", "admin"):
-        assert not reached(own, "h4", name, near, far, egress)
-        assert far not in within(own, "h4", name, "timeout 2 nslookup far")[1]
-
-    stolen = f"{near.rpartition('.')[0]}.252"
-    gateways = (own.get("/networks/open")["IPAM"]["Config"][0]["Gateway"], gateway_of(own))
-    devices = within(own, "h4", "admin", "ip -o link")[1]
-    assert {"eth0", "eth1"} <= set(re.findall(r"eth\d", devices))
-    # The container gives itself an address of the other network, and a route there by each bridge. Nothing
-    # arrives, whether or not an answer could return.
-    assert within(own, "h4", "admin", f"ip addr add {stolen}/24 dev eth1")[0] == 0
-    assert not reached(own, "h4", "admin", near, far)
-    for addr in (near, far):
-        assert "Received 0 response" in within(own, "h4", "admin", f"arping -c1 -w1 -I eth1 {addr}")[1]
-    within(own, "h4", "admin", f"ip addr del {stolen}/24 dev eth1")
-    before = [heard(own, "h4", "near"), heard(own, "h1", "far")]
-    assert within(own, "h4", "admin", f"ip addr add {stolen}/32 dev lo")[0] == 0
-    for gateway in gateways:
-        ways = "; ".join(f"ip route replace {addr} via {gateway} src {stolen} || echo no" for addr in (near, far))
-        assert within(own, "h4", "admin", ways) == (0, "")
-        assert not reached(own, "h4", "admin", near, far)
-    assert [heard(own, "h4", "near"), heard(own, "h1", "far")] == before
-
-
-def gateway_of(cluster: Cluster) -> str:
-    """Returns the host's address on the egress bridge."""
-    form = "{{(index .IPAM.Config 0).Gateway}}"
-    return cluster.lab.docker("h4", "network", "inspect", "--format", form, "docker_gwbridge").stdout.strip()
-
-
-def heard(cluster: Cluster, host: str, name: str) -> int:
-    """Returns how many echo requests a container has received."""
-    lines = within(cluster, host, name, "cat /proc/net/snmp")[1].splitlines()
-    names, values = (line.split() for line in lines if line.startswith("Icmp:"))
-    return int(values[names.index("InEchos")])
+    require_networks_apart(own, "h4", "h1", NETWORKS)
 
 
 @pytest.mark.long

@@ -1,22 +1,36 @@
 """Hosts with different releases of Docker Engine in one cluster: every path between containers of two hosts, from
-each engine to each other one."""
+each engine to each other one, and the isolation of networks, on every transport."""
 
 import itertools
 import os
 import re
 import shlex
+import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
 
 import pytest
 from support.cluster import Cluster
 from support.env import require_binary, require_root, wait_until
 from support.lab import Lab, LabFailure
+from support.own_containers import SLEEPS, remove_own, require_networks_apart
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 ENGINES = {"h1": "own", "h2": "26", "h3": "28"}
+#: The options of each transport's networks. ``udp`` is a setting of hosts, which they keep, so it comes last.
+TRANSPORTS = {
+    "vxlan": (),
+    "routed": ("--opt", "transport=routed"),
+    "encrypted": ("--opt", "encrypted"),
+    "udp": (),
+}
+#: The oldest and the newest engine. With ``udp``, the host between them keeps the kernel's VXLAN.
+ENDS = ("h1", "h3")
+NETWORKS = {"one": (), "two": (), "inner": ("--internal",)}
 SERVER = "busybox:latest httpd -f -p 80 -h /www"
 OWN = ("mine", "late")
 #: Each prints its last argument if the request works. Hosts have curl, containers busybox.
@@ -52,9 +66,7 @@ class Found:
 
 
 @pytest.fixture(scope="module")
-def mixed() -> Iterator[Cluster]:
-    """On each host a published task on two networks, and three containers of a user's own: on one of these, on an
-    internal network, and connected later."""
+def engines() -> Iterator[Cluster]:
     require_root()
     require_binary("docker", "dockerd", "etcd", "nft", "curl")
     with Lab("eng") as lab:
@@ -67,11 +79,43 @@ def mixed() -> Iterator[Cluster]:
             raise
         cluster = Cluster(lab, hosts=len(ENGINES), managers=1)
         cluster.form()
-        for network in ("one", "two"):
-            lab.sh("h1", "docker", "network", "create", "-d", "overlay", "--attachable", network)
-        lab.sh("h1", "docker", "network", "create", "-d", "overlay", "--attachable", "--internal", "inner")
-        on_each(cluster, lambda host: start(cluster, host))
         yield cluster
+
+
+@pytest.fixture(scope="module", params=TRANSPORTS)
+def mixed(engines: Cluster, request: pytest.FixtureRequest) -> Iterator[Cluster]:
+    """Three networks of one transport."""
+    create = ("docker", "network", "create", "-d", "overlay", "--attachable", *TRANSPORTS[request.param])
+    if request.param == "udp":
+        use_forwarders(engines)
+    for network, options in NETWORKS.items():
+        engines.lab.sh("h1", *create, *options, network)
+    yield engines
+    for service in engines.get("/services"):
+        engines.request("DELETE", f"/services/{service['ID']}")
+    on_each(engines, partial(remove_own, engines))
+
+    def removed(network: str) -> bool:
+        return engines.lab.sh("h1", "docker", "network", "rm", network, check=False).returncode == 0
+
+    for network in NETWORKS:
+        wait_until(partial(removed, network), WORKS_LIMIT_S, f"{network} is removed")
+
+
+def use_forwarders(cluster: Cluster) -> None:
+    """Restarts the daemons of `ENDS` with ``--transport udp``."""
+    daemon = [str(Path(sys.executable).with_name("pyswarmd")), "--config", os.devnull, "--transport", "udp"]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PYSWARM_LAB_DAEMON", shlex.join(daemon))
+        for host in ENDS:
+            cluster.lab.kill(host, "daemon", "TERM")
+            cluster.lab.start(host, "daemon")
+
+    def switched() -> bool:
+        taps = (cluster.lab.sh(host, "ip", "link", "show", "type", "tun").stdout for host in ENDS)
+        return all("pswin" in shown for shown in taps) and all(map(cluster.has_session, cluster.hosts))
+
+    wait_until(switched, WORKS_LIMIT_S, "the hosts use their forwarders")
 
 
 def on_each(cluster: Cluster, work: Callable[[str], None]) -> None:
@@ -81,11 +125,15 @@ def on_each(cluster: Cluster, work: Callable[[str], None]) -> None:
 
 
 def start(cluster: Cluster, host: str) -> None:
-    """What runs on each host."""
+    """Starts a published task on two networks, and three containers of a user's own: on one of these, on an
+    internal network, and connected later."""
     service = f"service create -d --name web-{host} --constraint node.hostname=={host} -p {port_of(host)}:80"
-    cluster.lab.sh("h1", "sh", "-c", f"docker {service} --network one --network two {SERVER}")
-    own = f"docker run -d --name mine --network one {SERVER} && docker run -d --name late {SERVER}"
-    inner = f"docker run -d --name {inner_of(host)} --network inner {SERVER}"
+    cluster.lab.sh(
+        "h1", "sh", "-c", f"docker {service} --stop-grace-period 0s --network one --network two {SERVER}"
+    )
+    run = "docker run -d --label own --name"
+    own = f"{run} mine --network one {SERVER} && {run} late {SERVER}"
+    inner = f"{run} {inner_of(host)} --network inner {SERVER}"
     cluster.lab.sh(host, "sh", "-c", f"{own} && docker network connect one late && {inner}")
 
 
@@ -196,6 +244,7 @@ def table(asked: list[Way], left: set[Way]) -> str:
 
 
 def test_containers_reach_each_other_across_all_engine_releases(mixed: Cluster) -> None:
+    on_each(mixed, partial(start, mixed))
     on = {host: found_on(mixed, host) for host in mixed.hosts}
     pairs = list(itertools.permutations(mixed.hosts, 2))
     asked = [way for source, target in pairs for way in ways(source, target, on[source], on[target])]
@@ -204,3 +253,22 @@ def test_containers_reach_each_other_across_all_engine_releases(mixed: Cluster) 
     # Engines from 28 on give a container that was connected another MAC address whenever it starts.
     on_each(mixed, lambda host: restart(mixed, host))
     require_all(mixed, [way for way in asked if way.path.startswith(("docker run", "network connect"))])
+
+
+@pytest.mark.parametrize(("host", "other"), [ENDS, ENDS[::-1]])
+def test_networks_are_kept_apart(mixed: Cluster, host: str, other: str) -> None:
+    try:
+        require_networks_apart(mixed, host, other, ("one", "two"))
+    finally:
+        on_each(mixed, partial(remove_own, mixed))
+
+
+def test_tasks_of_an_encrypted_network_avoid_hosts_with_a_forwarder(engines: Cluster) -> None:
+    use_forwarders(engines)
+    lab, create = engines.lab, ("pyswarm", "service", "create", "-d", "--network", "secret", "--name")
+    lab.sh("h1", "pyswarm", "network", "create", "-d", "overlay", "--opt", "encrypted", "secret")
+    lab.sh("h1", *create, "anywhere", "--replicas", "3", *SLEEPS)
+    lab.sh("h1", *create, "pinned", "--constraint", "node.hostname==h3", *SLEEPS)
+    assert {task.node for task in engines.wait_running("anywhere", 3)} == {"h2"}
+    why = ("pyswarm", "service", "why", "pinned")
+    wait_until(lambda: "UDP forwarder" in lab.sh("h1", *why, check=False).stdout, 10, "the reason is given")

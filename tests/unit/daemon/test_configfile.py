@@ -28,6 +28,7 @@ advertise-addr = "eth1"
 listen-addr = "eth1:12000"
 default-addr-pool = ["10.20.0.0/16"]
 default-addr-pool-mask-length = 22
+transport = "udp"
 """
 READ = Options(
     data_dir="/srv/pyswarm",
@@ -37,6 +38,7 @@ READ = Options(
     log_level="debug",
     metrics_addr="127.0.0.1:9400",
     mtu=1400,
+    transport="udp",
     dns=("192.0.2.53", "2001:db8::53"),
     advertise_addr="eth1",
     listen_addr="eth1:12000",
@@ -118,6 +120,7 @@ def test_the_command_line_takes_precedence_over_the_file(path: Path) -> None:
         ('socket-group = "no such group"', 1, 'socket-group must be a group of this host, not "no such group"'),
         ("metrics-addr = 9323", 1, 'metrics-addr must be a string in "quotes"'),
         ('metrics-addr = "9323"', 1, 'metrics-addr must look like 192.0.2.1:9323, not "9323"'),
+        ('transport = "tcp"', 1, "transport must be one of auto, vxlan, udp"),
         ('log-level = "loud"', 1, "log-level must be one of debug, info, warning, error"),
         ('dns = "192.0.2.1"', 1, "dns must be a list of strings"),
         ('#\ndns = ["192.0.2.1",\n"here"]', 2, 'dns must be the IP address of a name server, not "here"'),
