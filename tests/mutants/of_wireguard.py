@@ -37,4 +37,21 @@ MUTANTS: tuple[Mutant, ...] = (
         "False",
         f"{_TESTS}::test_a_clock_that_is_set_back_causes_one_rotation",
     ),
+    safeguard(
+        "unmarked-replies-leave",
+        "replies of an encrypted task do not leave in clear when the firewall is flushed",
+        "overlay/mesh/plan.py",
+        "for outbound in (False, True))",
+        "for outbound in (False,))",
+        "integration/test_overlay_encrypted_mesh.py"
+        "::test_only_a_clear_task_shows_on_the_wire_or_gets_clear_frames",
+    ),
+    safeguard(
+        "unknown-services-are-forwarded",
+        "a query for an unknown service of an encrypted network stays on the host",
+        "overlay/dns/resolver.py",
+        "client is not None and self._would_leak(query, client)",
+        "False",
+        "unit/overlay/test_encrypted_names.py::test_only_outside_names_are_forwarded",
+    ),
 )
