@@ -151,3 +151,10 @@ class OverlayState(msgspec.Struct, frozen=True):
     endpoints: dict[EndpointKey, EndpointEntry] = {}
     services: dict[str, ServiceEntry] = {}
     synced: Synced | None = None
+
+
+def needs_tunnel(state: OverlayState) -> bool:
+    """Whether anything in the swarm is encrypted. Every host then takes part, for the published ports."""
+    return any(node.encrypted for node in state.nodes.values()) or any(
+        network.transport is NetworkTransport.ENCRYPTED for network in state.networks.values()
+    )

@@ -21,7 +21,14 @@ from typing import NamedTuple
 import msgspec
 
 from pyswarm.common.types import NetworkTransport
-from pyswarm.overlay.etcd.model import MAX_MESH_INDEX, EndpointEntry, OverlayState, PublishedPort, ServiceEntry
+from pyswarm.overlay.etcd.model import (
+    MAX_MESH_INDEX,
+    EndpointEntry,
+    OverlayState,
+    PublishedPort,
+    ServiceEntry,
+    needs_tunnel,
+)
 from pyswarm.overlay.mesh import names
 from pyswarm.overlay.mesh.guard import guard_table
 from pyswarm.overlay.mesh.ruleset import Encryption, mesh_table
@@ -155,7 +162,8 @@ def _transports(state: OverlayState, here: MeshHost) -> dict[str, Transport]:
     if own is None or not own.mesh_index:
         return {}
     found = {} if own.encrypted else {names.DEVICE: here.transport}
-    if here.encrypted is not None and own.wireguard_key:
+    # A host has a key long before anything is encrypted, but no tunnel.
+    if here.encrypted is not None and own.wireguard_key and needs_tunnel(state):
         found[names.ENCRYPTED_DEVICE] = here.encrypted
     return found
 

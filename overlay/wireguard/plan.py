@@ -1,12 +1,11 @@
-"""Decides whether this host needs the tunnel, which peers it has, and how a device gets there. Pure."""
+"""Decides which peers this host's tunnel has, and how a device gets there. Pure."""
 
 import re
 from collections.abc import Mapping
 
 import msgspec
 
-from pyswarm.common.types import NetworkTransport
-from pyswarm.overlay.etcd.model import NodeEntry, OverlayState
+from pyswarm.overlay.etcd.model import NodeEntry
 from pyswarm.overlay.types.addresses import normal_host
 from pyswarm.overlay.types.wireguard import TUNNEL_SUBNET, DeviceStatus, Peer, PeerStatus, tunnel_addr
 from pyswarm.overlay.wireguard import relay
@@ -28,13 +27,6 @@ class Tunnel(msgspec.Struct, frozen=True):
     peers: dict[str, Peer]
     #: Whether this host forwards packets between its peers.
     is_relay: bool = False
-
-
-def is_needed(state: OverlayState) -> bool:
-    """Whether anything in the swarm is encrypted. Every host then takes part, for the published ports."""
-    return any(node.encrypted for node in state.nodes.values()) or any(
-        network.transport is NetworkTransport.ENCRYPTED for network in state.networks.values()
-    )
 
 
 def desired_tunnel(nodes: Mapping[str, NodeEntry], node_id: str, underlay_addr: str, port: int) -> Tunnel | None:

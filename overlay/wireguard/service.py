@@ -12,7 +12,7 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.etcd.model import OverlayState
+from pyswarm.overlay.etcd.model import OverlayState, needs_tunnel
 from pyswarm.overlay.kernelthread import KernelThread
 from pyswarm.overlay.linux.links import find_underlay
 from pyswarm.overlay.linux.rtnetlink import RouteSocket
@@ -22,7 +22,7 @@ from pyswarm.overlay.types.wireguard import DeviceStatus
 from pyswarm.overlay.wireguard.device import Device, why_unavailable
 from pyswarm.overlay.wireguard.keys import Keys
 from pyswarm.overlay.wireguard.metrics import TunnelMetrics
-from pyswarm.overlay.wireguard.plan import Tunnel, desired_tunnel, has_rotated, is_needed
+from pyswarm.overlay.wireguard.plan import Tunnel, desired_tunnel, has_rotated
 from pyswarm.overlay.wireguard.reconcile import TunnelReconciler
 
 log = get_logger("overlay")
@@ -105,7 +105,7 @@ class WireGuard:
     def update(self, state: OverlayState) -> None:
         """Takes the newest desired state."""
         before, self._state = self._state, state
-        if before is None or before.nodes != state.nodes or is_needed(before) != is_needed(state):
+        if before is None or before.nodes != state.nodes or needs_tunnel(before) != needs_tunnel(state):
             self._loop.wake()
 
     def move(self, underlay_addr: str) -> None:
@@ -173,7 +173,7 @@ class WireGuard:
     def _is_needed(self) -> bool:
         """Without a complete state, a tunnel that exists stays."""
         state = self._state
-        if self._attached or (state is not None and is_needed(state)):
+        if self._attached or (state is not None and needs_tunnel(state)):
             return True
         return (state is None or state.synced is None) and self.device.exists
 

@@ -6,12 +6,12 @@ import pytest
 from msgspec.structs import replace
 
 from pyswarm.common.types import NetworkTransport
-from pyswarm.overlay.etcd.model import NetworkEntry, NodeEntry, OverlayState
+from pyswarm.overlay.etcd.model import NetworkEntry, NodeEntry, OverlayState, needs_tunnel
 from pyswarm.overlay.transport.encrypted import Encrypted
 from pyswarm.overlay.types.network import Underlay
 from pyswarm.overlay.types.wireguard import DeviceChange, DeviceStatus, Peer, PeerStatus
 from pyswarm.overlay.wireguard.keys import Keys, public_key
-from pyswarm.overlay.wireguard.plan import desired_tunnel, has_rotated, is_needed, plan_peers
+from pyswarm.overlay.wireguard.plan import desired_tunnel, has_rotated, plan_peers
 
 NOW_S = 10_000
 K1, K2, K3 = (public_key(bytes([number]) * 32) for number in (1, 2, 3))
@@ -32,9 +32,9 @@ def device(peer: Peer, handshake_at_s: int = NOW_S) -> DeviceStatus:
 def test_the_tunnel_runs_only_while_something_is_encrypted() -> None:
     network = NetworkEntry("net", "app", 4097, "10.0.0.0/24", "10.0.0.1", 1450)
     clear = OverlayState({"n1": node(1, K1)}, {"net": network})
-    assert not is_needed(clear)
-    assert is_needed(replace(clear, networks={"net": replace(network, transport=NetworkTransport.ENCRYPTED)}))
-    assert is_needed(replace(clear, nodes={"n1": replace(node(1, K1), encrypted=True)}))
+    assert not needs_tunnel(clear)
+    assert needs_tunnel(replace(clear, networks={"net": replace(network, transport=NetworkTransport.ENCRYPTED)}))
+    assert needs_tunnel(replace(clear, nodes={"n1": replace(node(1, K1), encrypted=True)}))
 
 
 @pytest.mark.parametrize("unusable", ["", K1, K2, K3[:-2], f"{K3}\nremove=true"])
