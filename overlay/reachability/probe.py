@@ -1,11 +1,12 @@
-"""Sends the probes of a routed network, and reads the answers from the interface. Blocking."""
+"""Sends the probes of routed networks, and reads the answers from the interface. Blocking."""
 
 import ipaddress
 import os
 import select
 import socket
 import time
-from contextlib import suppress
+from collections.abc import Sequence
+from contextlib import ExitStack, suppress
 
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux.arp import ETH_P_ALL, narrow
@@ -15,30 +16,43 @@ _TRIES = 3
 _TOKEN_BYTES = 16
 
 
-def answering(probe: Probe, timeout_s: float) -> frozenset[str]:
-    """Probes all hosts at once, and up to three times within ``timeout_s``; returns those that answered. Raises
-    OverlayError when nothing can be sent at all."""
-    waiting = {os.urandom(_TOKEN_BYTES): host for host in probe.hosts}
-    if not waiting:
-        return frozenset()
+def answering(probes: Sequence[Probe], timeout_s: float) -> dict[Probe, frozenset[str]]:
+    """Probes all hosts of all networks at once, and up to three times within ``timeout_s``; returns the hosts that
+    answered each probe that has any. Raises OverlayError when nothing can be sent at all."""
     try:
-        with (
-            socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_RAW) as sender,
-            socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, 0) as receiver,
-        ):
-            sender.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, os.fsencode(probe.device))
-            sender.setblocking(False)
-            narrow(receiver, _addressed_to(probe.destination))
-            receiver.bind((probe.device, ETH_P_ALL))
+        with ExitStack() as sockets:
+            rounds = [_Round(probe, sockets) for probe in probes if probe.hosts]
             for _ in range(_TRIES):
-                for token, host in waiting.items():
-                    with suppress(OSError):  # no route, or a full queue: the host stays unanswered
-                        # Never by a router, which knows no route to containers.
-                        sender.sendto(probe.packet(token), socket.MSG_DONTROUTE, (host, 0))
-                _read_answers(receiver, waiting, time.monotonic() + timeout_s / _TRIES)
+                for each in rounds:
+                    each.send()
+                _read_answers(rounds, time.monotonic() + timeout_s / _TRIES)
     except OSError as exc:
-        raise OverlayError(f"cannot probe other hosts by {probe.device}: {exc.strerror or exc}") from exc
-    return probe.hosts - frozenset(waiting.values())
+        raise OverlayError(f"cannot probe other hosts by {probes[0].device}: {exc.strerror or exc}") from exc
+    return {each.probe: each.probe.hosts - frozenset(each.waiting.values()) for each in rounds}
+
+
+class _Round:
+    """One network's probes. Its sockets are its own, so that the packets of many networks fill no buffer."""
+
+    def __init__(self, probe: Probe, sockets: ExitStack) -> None:
+        self.probe = probe
+        #: The hosts that have not answered, by their tokens.
+        self.waiting = {os.urandom(_TOKEN_BYTES): host for host in probe.hosts}
+        self._sender = sockets.enter_context(socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_RAW))
+        self._sender.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, os.fsencode(probe.device))
+        self._sender.setblocking(False)
+        self.receiver = sockets.enter_context(socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, 0))
+        narrow(self.receiver, _addressed_to(probe.destination))
+        self.receiver.bind((probe.device, ETH_P_ALL))
+
+    def send(self) -> None:
+        for token, host in self.waiting.items():
+            with suppress(OSError):  # no route, or a full queue: the host stays unanswered
+                # Never by a router, which knows no route to containers.
+                self._sender.sendto(self.probe.packet(token), socket.MSG_DONTROUTE, (host, 0))
+
+    def receive(self) -> None:
+        self.waiting.pop(self.receiver.recv(HEADERS_BYTES + _TOKEN_BYTES)[HEADERS_BYTES:], None)
 
 
 def _addressed_to(addr: str) -> tuple[tuple[int, int, int, int], ...]:
@@ -47,8 +61,11 @@ def _addressed_to(addr: str) -> tuple[tuple[int, int, int, int], ...]:
     return (0x20, 0, 0, 16), (0x15, 0, 1, wanted), (0x06, 0, 0, HEADERS_BYTES + _TOKEN_BYTES), (0x06, 0, 0, 0)
 
 
-def _read_answers(receiver: socket.socket, waiting: dict[bytes, str], until_s: float) -> None:
+def _read_answers(rounds: Sequence[_Round], until_s: float) -> None:
+    by_fd = {each.receiver.fileno(): each for each in rounds}
     poller = select.poll()
-    poller.register(receiver, select.POLLIN)
-    while waiting and (left_s := until_s - time.monotonic()) > 0 and poller.poll(left_s * 1000):
-        waiting.pop(receiver.recv(HEADERS_BYTES + _TOKEN_BYTES)[HEADERS_BYTES:], None)
+    for fd in by_fd:
+        poller.register(fd, select.POLLIN)
+    while any(each.waiting for each in rounds) and (left_s := until_s - time.monotonic()) > 0:
+        for fd, _ in poller.poll(left_s * 1000):
+            by_fd[fd].receive()

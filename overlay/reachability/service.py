@@ -8,6 +8,7 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Finding, NetworkTransport
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import NodeEntry, OverlayState
+from pyswarm.overlay.reachability.plan import Probe
 from pyswarm.overlay.reachability.probe import answering
 from pyswarm.overlay.reachability.tables import NetworkRoutes
 from pyswarm.overlay.types.findings import FAILED
@@ -81,29 +82,38 @@ class Reachability:
 
     async def _probe_all(self) -> None:
         networks = self._networks()
-        changed = await asyncio.gather(*(self._probe(network, routes) for network, routes in networks))
+        changed = await self._probe(networks)
         errors = {network.name: routes.error for network, routes in networks if routes.error}
         for name, error in errors.items() - self._errors.items():
             log.warning("a routed network uses VXLAN for all hosts", network=name, reason=error)
         self._errors = errors
         hosts = {host for _, routes in networks for host in routes.direct}
         nodes = frozenset(node.node_id for node in self._nodes().values() if node.underlay_addr in hosts)
-        if any(changed) or nodes != self._direct_nodes:
+        if changed or nodes != self._direct_nodes:
             self._direct_nodes = nodes
             self._on_change(nodes)
 
-    async def _probe(self, network: LocalNetwork, routes: NetworkRoutes) -> bool:
+    async def _probe(self, networks: list[tuple[LocalNetwork, NetworkRoutes]]) -> bool:
         """Returns whether other hosts answer than before."""
-        if (probe := routes.probe) is None:
+        probed = [(network, routes, probe) for network, routes in networks if (probe := routes.probe) is not None]
+        if not probed:
             return False
+        answers: dict[Probe, frozenset[str]] = {}
         try:
-            direct = await asyncio.to_thread(answering, probe, _TIMEOUT_S)
+            # One thread for all, as a host behind a router makes each round last its timeout.
+            answers = await asyncio.to_thread(answering, [probe for _, _, probe in probed], _TIMEOUT_S)
         except OverlayError as exc:
-            direct, routes.error = frozenset(), str(exc)
-        before, routes.direct = routes.direct, direct
-        for host in (before - direct) & probe.hosts:
-            log.warning("a host no longer answers routed packets; using VXLAN", network=network.name, host=host)
-        return direct != before
+            for _, routes, _ in probed:
+                routes.error = str(exc)
+        changed = False
+        for network, routes, probe in probed:
+            before, routes.direct = routes.direct, answers.get(probe, frozenset())
+            for host in (before - routes.direct) & probe.hosts:
+                log.warning(
+                    "a host no longer answers routed packets; using VXLAN", network=network.name, host=host
+                )
+            changed |= routes.direct != before
+        return changed
 
     async def _needs_routes(self, network: LocalNetwork) -> bool:
         """Whether the network's largest packets do not fit into VXLAN."""
