@@ -12,7 +12,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.base import command, is_confirmed, may_be_stale, pass_client, refused
 from pyswarm.cli.shared.errors import DaemonError, UsageError
 from pyswarm.cli.shared.key_values import pairs
-from pyswarm.cli.shared.output import Row, each, emit, list_rows, natural, parse_filters, truncated_id
+from pyswarm.cli.shared.output import Row, each, emit, list_rows, natural, parse_filters, truncated_id, warn
 from pyswarm.cli.shared.output import inspect as print_inspected
 
 _COLUMNS = {
@@ -111,6 +111,10 @@ def create(
         "Labels": pairs(label),
     }
     emit(client.post("/networks/create", body)["Id"])
+    if driver == "bridge" and (ignored := sorted(pairs(opt).keys() & {"encrypted", "transport"})):
+        warn(
+            None, [f"{name} is a local bridge, which ignores --opt {' and '.join(ignored)}: use --driver overlay"]
+        )
 
 
 @command("ls", "pyswarm network ls\npyswarm network ls --filter driver=overlay -q")

@@ -17,6 +17,7 @@ from scapy.layers.inet6 import IPv6
 from scapy.layers.l2 import ARP, Ether
 from scapy.layers.vxlan import VXLAN
 
+from pyswarm.cli.api.client import Client
 from pyswarm.cli.main import root
 from pyswarm.cli.network import capture
 from pyswarm.cli.network.capture import decode, describe, frames
@@ -339,3 +340,14 @@ def test_a_network_check_of_a_hundred_hosts_groups_transports_and_findings() -> 
         each["Findings"] = [{**finding(False), "Kind": "mtu"}]
     assert report_lines(found)[-2].endswith("h10 and 90 more:")
     assert troubles(found)[0].endswith("and 90 more are lost, as an MTU is too small")
+
+
+@pytest.mark.parametrize("option", ["encrypted", "transport=routed"])
+@pytest.mark.parametrize("driver", [(), ("-d", "overlay")])
+def test_a_bridge_with_an_option_of_overlays_is_warned_of(
+    monkeypatch: pytest.MonkeyPatch, option: str, driver: tuple[str, ...]
+) -> None:
+    monkeypatch.setattr(Client, "post", lambda *_args: {"Id": "abc"})
+    result = CliRunner().invoke(root, ["network", "create", *driver, "--opt", option, "app"])
+    assert (result.exit_code, result.stdout) == (0, "abc\n")
+    assert ("use --driver overlay" in result.stderr) == (not driver)
