@@ -95,6 +95,7 @@ __all__ = [
     "remove_leftover_devices",
     "remove_leftover_tunnel",
     "tcp_listeners",
+    "uses_forwarder",
 ]  # fmt: skip
 
 RESYNC_S = 30.0
@@ -308,7 +309,10 @@ class Overlay:
             if self.wireguard is None:
                 raise OverlayError(f"network {network.name} is encrypted, and this host has no WireGuard tunnel")
             await self.wireguard.attach(network.network_id)
+        was_attached = any(each.network_id == network.network_id for each in self.forwarding.attached)
         await self.forwarding.attach(network)
+        if was_attached:
+            return  # as after a restart of the engine: containers use it, so it must not be detached
         try:
             await self._reachability.admit(network)
         except OverlayError:

@@ -40,6 +40,9 @@ _NAMES_TO_RESOLVER: Final = (
 #: Containers of all networks are on the egress bridge. Connections to them through it are accepted only for ports
 #: that the cluster or the engine publishes.
 THROUGH_EGRESS_BRIDGE: Final = f'ct state new oifname "{EGRESS_DEVICE}" ct status & dnat == 0 drop'
+#: A routed network takes packets from the wire by their addresses. A container of another network could forge
+#: them, and its host's default route may lead to a host of that network.
+_AS_ROUTED: Final = f"iifname {names.matching(names.EGRESS_BRIDGES)} ip saddr @routed ip daddr @routed drop"
 
 
 def guard_table(
@@ -51,11 +54,12 @@ def guard_table(
     transport: Transport,
     closed: bool,
     devices: Sequence[str] = (names.DEVICE,),
+    routed: Sequence[str] = (),
 ) -> NftTable:
     """Returns the guard's table. ``members`` are the data-path addresses of all hosts, ``here`` is this one's.
     ``networks`` has the VNI of each network, and whether it is internal; ``attached`` has those with a device on
     this host. ``closed``: nothing is published, so nothing is forwarded that comes through the mesh's
-    ``devices``."""
+    ``devices``. ``routed`` has the subnets of routed networks."""
     arrives = f"iifname {names.matching(devices)}"
     probes = (f"ip saddr {names.ADDRS[device]} {_PROBES}" for device in devices)
     frames = transport.guard_rules(here, (names.VNI, *sorted(attached)), (names.VNI, *networks))
@@ -64,6 +68,7 @@ def guard_table(
         INTO_NETWORKS.replace(f'"{names.DEVICE}"', names.matching(devices)),
         OUT_OF_NETWORKS,
         THROUGH_EGRESS_BRIDGE,
+        *([_AS_ROUTED] if routed else []),
     ]
     bridges = {f'"{bridge_name(vni)}"': internal for vni, internal in networks.items()}
     return NftTable(
@@ -82,6 +87,7 @@ def guard_table(
         },
         {
             "members": NftSet("set", "type ipv4_addr", dict.fromkeys(members, "")),
+            "routed": NftSet("set", "type ipv4_addr ; flags interval", dict.fromkeys(routed, "")),
             "within": NftSet("set", "type ifname . ifname", {f"{bridge} . {bridge}": "" for bridge in bridges}),
             "internal": NftSet("set", "type ifname", {name: "" for name, inside in bridges.items() if inside}),
         },

@@ -86,6 +86,7 @@ def desired_mesh(state: OverlayState, here: MeshHost) -> Mesh:
         transport=here.transport,
         closed=mesh.table is None,
         devices=names.DEVICES if mesh.encrypted.link else (names.DEVICE,),
+        routed=_disjoint([n.subnet for n in state.networks.values() if n.transport is NetworkTransport.ROUTED]),
     )
     return msgspec.structs.replace(mesh, guard=guard)
 

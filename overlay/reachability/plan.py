@@ -22,6 +22,9 @@ FAMILY: Final = "netdev"
 TABLE_PREFIX: Final = "pyswarm_routed_"
 #: The map from the address of a container to that of its host.
 ROUTES: Final = "routes"
+#: Forwarding keeps a VLAN tag, with which a container would reach other segments of the hosts' network. An
+#: arriving frame with one belongs to another interface.
+_UNTAGGED = "ether type ip"
 #: Forwarding lowers the TTL, which tells an answer from a probe.
 _PROBE_TTL = 64
 #: A probe's source port is this plus the sender's number in the mesh.
@@ -86,10 +89,11 @@ def routed_table(
         if 1 <= node.mesh_index <= MAX_MESH_INDEX and is_ipv4(node.underlay_addr)
     }
     out = f'device "{uplink.name}"'
-    # Each of the two hosts lowers the TTL, so a packet with a small one stays with VXLAN.
-    leave = f"ip saddr {subnet} ip saddr != {gateway} ip ttl > 2 fwd ip to ip daddr map @{ROUTES} {out}"
-    # The type leaves out frames with a VLAN tag, which belong to another interface.
-    arrive = f"ether type ip ip daddr {subnet} ip saddr {subnet} meta pkttype host goto deliver"
+    # Each of the two hosts lowers the TTL. So VXLAN keeps packets with a small one, and those with 255, by which
+    # protocols such as BFD recognize a neighbour.
+    own = f"ip saddr {subnet} ip saddr != {gateway} ip ttl 3-254"
+    leave = f"{_UNTAGGED} {own} fwd ip to ip daddr map @{ROUTES} {out}"
+    arrive = f"{_UNTAGGED} ip daddr {subnet} ip saddr {subnet} meta pkttype host goto deliver"
     probe = f"ip daddr {gateway} ip ttl {_PROBE_TTL} udp dport {want.vxlan.port}"
     deliver = (
         f"{probe} fwd ip to udp sport map @askers {out}",

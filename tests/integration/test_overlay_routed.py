@@ -2,18 +2,27 @@
 
 import signal
 import subprocess
+import sys
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from scapy.layers.inet import ICMP, IP
+from scapy.layers.l2 import Dot1Q, Ether
+from support.capture import capture, read_until
 from support.env import require_binary, require_root, wait_until
-from support.overlay_net import BRIDGE, NETWORK, VNI, VXLAN, Net, OverlayHost, Space, state, three_hosts
+from support.overlay_net import BRIDGE, NETWORK, VNI, VXLAN, Net, OverlayHost, Space, mac_of, state, three_hosts
 
 pytestmark = pytest.mark.long
 
 TABLE = f"pyswarm_routed_{VNI}"
 ONE, TWO, THREE = "10.50.0.11", "10.50.0.12", "10.50.0.13"
 ROUTED = NETWORK | {"transport": "routed"}
+#: Sends its argument as one frame.
+_SEND = """
+import socket, sys
+socket.socket(socket.AF_PACKET, socket.SOCK_RAW).sendto(bytes.fromhex(sys.argv[1]), ("eth0", 0))
+"""
 
 
 @pytest.fixture
@@ -133,6 +142,51 @@ def test_only_addresses_of_the_network_are_delivered(net: Net) -> None:
     assert echoes_received() == 1
 
 
+def test_a_container_of_another_network_cannot_send_by_its_hosts_default_route(net: Net) -> None:
+    h1, h2, _ = net.hosts
+    one = net.container(h1, ONE)
+    join(h1, {ONE: "n1"})
+    forger = net.container(h2, THREE)
+    h2.ip("link", "set", BRIDGE, "down")
+    h2.ip("link", "set", BRIDGE, "name", "docker_gwbridge", "up")
+    h2.ip("addr", "flush", "dev", "docker_gwbridge")
+    h2.ip("route", "add", "default", "via", h1.addr)
+    h2.sh("sysctl", "-w", "net.ipv4.ip_forward=1", "net.ipv4.conf.all.rp_filter=0")
+    h2.sh("sysctl", "-w", "net.ipv4.conf.docker_gwbridge.rp_filter=0")
+
+    def send(seq: int) -> None:
+        frame = Ether(src=mac_of(THREE), dst=mac_of("10.50.0.1")) / IP(src=THREE, dst=ONE) / ICMP(seq=seq)
+        forger.sh(sys.executable, "-c", _SEND, bytes(frame).hex())
+
+    with capture(one.name, "-i", "eth0", "icmp[0] == 8") as lines:
+        send(1)
+        read_until(lines, "seq 1")  # without the guard
+        h2.start()
+        h2.tell("update", routed_state({ONE: "n1"}, ROUTED))
+        wait_until(lambda: "10.50.0.0/16" in h2.sh("nft", "list", "ruleset"), 20, "the guard knows the network")
+        send(2)
+        h1.sh("busybox", "ping", "-c", "1", "-W", "1", ONE)
+        assert "seq 2" not in read_until(lines, "seq 0")
+
+
+def test_frames_that_routing_would_misplace_or_change_stay_in_vxlan(net: Net) -> None:
+    h1, h2, _ = net.hosts
+    one, _ = net.container(h1, ONE), net.container(h2, TWO)
+    for host in (h1, h2):
+        join(host, {ONE: "n1", TWO: "n2"})
+    wait_until(lambda: routes_to(h1, TWO, h2), 20, "the host routes")
+    ether = Ether(src=mac_of(ONE), dst=mac_of(TWO))
+    frames = (
+        ether / Dot1Q(vlan=100) / IP(src=ONE, dst=TWO) / ICMP(seq=1),
+        ether / IP(src=ONE, dst=TWO, ttl=255) / ICMP(seq=2),
+        ether / IP(src=ONE, dst=TWO) / ICMP(seq=3),
+    )
+    with capture(h2.name, "-i", "eth0", "icmp or vlan") as lines:
+        for frame in frames:
+            one.sh(sys.executable, "-c", _SEND, bytes(frame).hex())
+        assert read_until(lines, "seq 3").count("echo request") == 1
+
+
 def test_a_network_with_the_full_mtu_rejects_a_host_that_needs_vxlan(net: Net) -> None:
     h1, h2, _ = net.hosts
     full = ROUTED | {"mtu": 1500}
@@ -153,3 +207,8 @@ def test_a_network_with_the_full_mtu_rejects_a_host_that_needs_vxlan(net: Net) -
     h2.tell("attach", full)
     h1.tell("update", routed_state({ONE: "n1", TWO: "n2"}, full))
     wait_until(lambda: pings(one, TWO, 1500), 20, "a packet of the full size is routed")
+
+    # After a restart of the engine, the agent attaches again while the containers run.
+    switch_drops(net, "ip saddr 10.50.0.0/16")
+    h2.tell("attach", full)
+    wait_until(lambda: pings(one, TWO), 20, "VXLAN carries small packets")

@@ -29,4 +29,28 @@ MUTANTS: tuple[Mutant, ...] = (
         "pass",
         f"{_TESTS}::test_a_network_with_the_full_mtu_rejects_a_host_that_needs_vxlan",
     ),
+    safeguard(
+        "routed-vlan-tag",
+        "a container's VLAN tag does not reach the hosts' network",
+        "overlay/reachability/plan.py",
+        "{_UNTAGGED} {own}",
+        "{own}",
+        f"{_TESTS}::test_frames_that_routing_would_misplace_or_change_stay_in_vxlan",
+    ),
+    safeguard(
+        "routed-detached-in-use",
+        "a network that containers use is not detached when it is attached again",
+        "overlay/api.py",
+        "if was_attached:",
+        "if False:",
+        f"{_TESTS}::test_a_network_with_the_full_mtu_rejects_a_host_that_needs_vxlan",
+    ),
+    safeguard(
+        "routed-forged-by-container",
+        "a container of another network cannot send with the addresses of a routed one",
+        "overlay/mesh/guard.py",
+        "*([_AS_ROUTED] if routed else []),",
+        "",
+        f"{_TESTS}::test_a_container_of_another_network_cannot_send_by_its_hosts_default_route",
+    ),
 )
