@@ -51,6 +51,11 @@ def _summary(facts: Facts) -> list[str]:
     if not facts.engine.error:
         settings = (f"{title}: {', '.join(values)}" for title, values in facts.engine.settings.items())
         lines.append(f"engine {facts.engine.version}; {'; '.join(settings)}")
+    if facts.uses_forwarder:
+        return [
+            *lines,
+            "overlay networks use the UDP forwarder, which is slow and cannot carry encrypted networks",
+        ]
     return [*lines, f"WireGuard for encrypted networks: {_WIREGUARD[facts.wireguard]}"]
 
 

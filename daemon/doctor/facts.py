@@ -73,6 +73,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     missing_features: tuple[str, ...] = ()
     #: What would carry encrypted networks: ``kernel`` or ``wireguard-go``; empty if there is neither.
     wireguard: str = "kernel"
+    uses_forwarder: bool = False
     engine: EngineFacts = EngineFacts()
     daemon_runs: bool = True
     daemon_answers: bool = True

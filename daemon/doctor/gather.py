@@ -36,6 +36,7 @@ from pyswarm.overlay.api import (
     overhead_bytes,
     overlay_mtu,
     peer_addrs,
+    uses_forwarder,
 )
 
 INFO_LIMIT_S = 10.0
@@ -82,6 +83,7 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> F
         missing_volume_packages=tuple(dict.fromkeys(p for name, p in PACKAGES.items() if not find_program(name))),
         missing_features=tuple(await asyncio.to_thread(lambda: list(missing_features()))),
         wireguard=await asyncio.to_thread(wireguard),
+        uses_forwarder=await asyncio.to_thread(uses_forwarder, options.transport),
         engine=engine,
         daemon_runs=bool(daemon_pid),
         daemon_answers=bool(info) or not daemon_pid,

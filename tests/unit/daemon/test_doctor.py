@@ -231,3 +231,10 @@ def test_wireguards_port_follows_the_data_path_port(wireguard: str, holder: str 
     problems = diagnose(facts)
     assert len(problems) == len(says)
     assert all(text in problem.text for text, problem in zip(says, problems, strict=True))
+
+
+def test_a_host_with_the_forwarder_is_not_offered_wireguard() -> None:
+    assert "WireGuard" in program._summary(WELL)[-1]
+    said = "\n".join(program._summary(without(uses_forwarder=True)))
+    assert "UDP forwarder" in said
+    assert "WireGuard" not in said
