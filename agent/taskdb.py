@@ -20,13 +20,15 @@ from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.common.types import Network, RegistryAuth, Task, TaskStatus
+from pyswarm.common.types import Network, NetworkTransport, RegistryAuth, Task, TaskStatus
 
 log = get_logger("agent")
 
 SCHEMA_VERSION = 1
 _RETRY_S = 1.0
 _FULL_BELOW_BYTES = 1024 * 1024
+#: Precedes an encrypted network. Release 0.2 would set it up in clear, and takes the file for damaged instead.
+_ENCRYPTED = b"encrypted:"
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS tasks (
   id TEXT PRIMARY KEY, task BLOB NOT NULL, status BLOB NOT NULL, reported INTEGER NOT NULL
@@ -193,7 +195,7 @@ def _contents(connection: sqlite3.Connection) -> Contents:
         for task, status, reported in connection.execute("SELECT task, status, reported FROM tasks")
     )
     networks = tuple(
-        msgspec.msgpack.decode(network, type=Network)
+        msgspec.msgpack.decode(network.removeprefix(_ENCRYPTED), type=Network)
         for (network,) in connection.execute("SELECT network FROM networks")
     )
     return Contents(records, networks)
@@ -219,8 +221,10 @@ def _apply(connection: sqlite3.Connection, change: Change) -> None:
         case DropTask(task_id):
             connection.execute("DELETE FROM tasks WHERE id = ?", (task_id,))
         case PutNetwork(network):
+            prefix = _ENCRYPTED if network.transport is NetworkTransport.ENCRYPTED else b""
             connection.execute(
-                "INSERT OR REPLACE INTO networks VALUES (?, ?)", (network.id, msgspec.msgpack.encode(network))
+                "INSERT OR REPLACE INTO networks VALUES (?, ?)",
+                (network.id, prefix + msgspec.msgpack.encode(network)),
             )
         case DropNetwork(network_id):
             connection.execute("DELETE FROM networks WHERE id = ?", (network_id,))

@@ -12,7 +12,8 @@ from msgspec.structs import replace
 
 from pyswarm.common.docker.secrets_configs import FileKey, file_keys
 from pyswarm.common.node_formats import read_by
-from pyswarm.common.types import Config, Network, Secret, Task, TaskState
+from pyswarm.common.types import Config, Network, NetworkTransport, Secret, Task, TaskState
+from pyswarm.manager.allocator.transports import TRANSPORT_FORMAT
 from pyswarm.manager.registries import awaits_image, with_login
 from pyswarm.manager.state import View
 from pyswarm.manager.state.references import file_content
@@ -131,9 +132,13 @@ class AssignmentSet:
         So the data plane is not torn down and built up again between a task's end and its replacement's start.
         """
         needed = {attached.network_id for task in self.tasks.values() for attached in task.networks}
+        node = view.nodes.get(self.node_id)
+        encrypts = node is not None and read_by(node.description) >= TRANSPORT_FORMAT
         updates, removals = [], []
         for network_id in sorted(needed):
             network, sent = view.networks.get(network_id), self.networks.get(network_id)
+            if network is not None and network.transport is NetworkTransport.ENCRYPTED and not encrypts:
+                continue  # an agent that was downgraded under its tasks would set it up in clear
             if network is not None and (sent is None or _shape(sent) != _shape(network)):
                 self.networks[network_id] = network
                 updates.append(AssignmentChange("network", network_id, network))

@@ -7,6 +7,7 @@ import sqlite3
 import subprocess
 import sys
 import textwrap
+from contextlib import closing
 from pathlib import Path
 
 import msgspec
@@ -26,7 +27,7 @@ from pyswarm.agent.taskdb import (
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import SystemClock
-from pyswarm.common.types import RegistryAuth, TaskState, TaskStatus
+from pyswarm.common.types import Network, NetworkTransport, RegistryAuth, TaskState, TaskStatus
 
 
 def record(state: TaskState = TaskState.ASSIGNED) -> TaskRecord:
@@ -184,3 +185,16 @@ async def test_a_write_to_a_full_disk_waits_until_there_is_space(tmp_path: Path)
     await asyncio.wait_for(waiting, 5)
     await tasks.stop()
     await journal.close()
+
+
+def test_earlier_releases_cannot_read_an_encrypted_network(tmp_path: Path) -> None:
+    network = msgspec.structs.replace(a_network(), transport=NetworkTransport.ENCRYPTED)
+    with closing(TaskDB(tmp_path / "tasks.db")) as db:
+        db.open()
+        db.write([PutNetwork(network)])
+    with closing(TaskDB(tmp_path / "tasks.db")) as db:
+        assert db.open().networks == (network,)
+    with closing(sqlite3.connect(tmp_path / "tasks.db")) as connection:
+        (stored,) = connection.execute("SELECT network FROM networks").fetchone()
+    with pytest.raises(msgspec.DecodeError):
+        msgspec.msgpack.decode(stored, type=Network)

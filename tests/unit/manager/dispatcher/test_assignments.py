@@ -13,6 +13,7 @@ from pyswarm.common.types import (
     ContainerSpec,
     Driver,
     Network,
+    NetworkTransport,
     Node,
     NodeDescription,
     Secret,
@@ -243,3 +244,13 @@ def test_an_agent_that_cannot_fill_in_a_template_is_not_sent_it() -> None:
         changes = AssignmentSet(NODE).next_changes(view)
         sent.append([change.id for change in changes if change.kind == "config"])
     assert sent == [["f2"], ["f0", "f2"]]
+
+
+def test_an_agent_that_cannot_encrypt_gets_no_encrypted_network() -> None:
+    view = LiveView()
+    view.networks.put(Network(id="net", transport=NetworkTransport.ENCRYPTED))
+    attached, running = (TaskNetwork(network_id="net"),), TaskStatus(state=TaskState.RUNNING)
+    view.tasks.put(Task(id="t", node_id=NODE, networks=attached, status=running))
+    for reads, kinds in ((2, ["task"]), (3, ["network", "task"])):
+        view.nodes.put(Node(id=NODE, description=with_format(NodeDescription(), reads)))
+        assert [change.kind for change in AssignmentSet(NODE).next_changes(view)] == kinds
