@@ -15,6 +15,7 @@ from enum import IntEnum, auto
 
 import msgspec
 
+from pyswarm.common.types import NetworkTransport
 from pyswarm.overlay.etcd.model import EndpointEntry, EndpointKey, OverlayState, ServiceEntry, endpoint_name
 from pyswarm.overlay.index import Index
 
@@ -99,8 +100,11 @@ class ClusterNames:
         self._endpoints.follow(state.endpoints)
         self._services.follow(state.services)
         if state.networks != before.networks:
-            # The order in which Docker searches a container's networks.
-            networks = sorted(state.networks.values(), key=lambda network: (bool(network.internal), network.name))
+            # Encrypted ones first, then the order in which Docker searches a container's networks.
+            networks = sorted(
+                state.networks.values(),
+                key=lambda n: (n.transport is not NetworkTransport.ENCRYPTED, bool(n.internal), n.name),
+            )
             self._ranks = {network.network_id: rank for rank, network in enumerate(networks)}
             self._subnets = [ipaddress.ip_network(network.subnet, strict=False) for network in networks]
             self._network_ids = {}

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from pyswarm.common.types import NetworkTransport
 from pyswarm.overlay.dns import messages
-from pyswarm.overlay.dns.answers import AAAA, NXDOMAIN, A, Answer, ClusterNames, may_be_ours, rotated
+from pyswarm.overlay.dns.answers import NXDOMAIN, Answer, ClusterNames, may_be_ours, rotated
 from pyswarm.overlay.dns.messages import DnsQuery
 from pyswarm.overlay.dns.metrics import DnsMetrics
 from pyswarm.overlay.dns.upstream import Upstream
@@ -24,6 +24,8 @@ from pyswarm.overlay.etcd.model import OverlayState
 HOLD_S = 1.0
 #: The daemon's first state takes longer, as a manager has to start etcd. The engine waits four seconds.
 _FIRST_STATE_FACTOR = 3
+#: NS, SOA, DS and DNSKEY, which resolvers ask of top-level domains.
+_ZONE_TYPES = (2, 6, 43, 48)
 
 
 class _Client(NamedTuple):
@@ -171,10 +173,14 @@ class Resolver:
     def _would_leak(self, query: DnsQuery, client: _Client) -> bool:
         """Whether a container on an encrypted network asks for what looks like a service that does not exist, or
         not yet. The query would show its name on the wire."""
-        if self._state is None or query.qtype not in (A, AAAA) or not may_be_ours(query.labels):
+        if self._state is None or query.qtype in _ZONE_TYPES:
             return False
-        networks = (self._state.networks.get(network_id) for network_id in client.networks)
-        return any(network and network.transport is NetworkTransport.ENCRYPTED for network in networks)
+        networks = [network for each in client.networks if (network := self._state.networks.get(each))]
+        if not any(network.transport is NetworkTransport.ENCRYPTED for network in networks):
+            return False
+        # A network may be named like a top-level domain, but none of those has an underscore, as a stack's has.
+        endings = tuple(f".{network.name.lower()}" for network in networks if "_" in network.name)
+        return may_be_ours(query.labels) or ".".join(query.labels).endswith(endings)
 
     def _unsure(self, query: DnsQuery, source: str) -> bool:
         """Whether it is not known yet what this asker may see."""
