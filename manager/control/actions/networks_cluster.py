@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InUse
 from pyswarm.common.ids import new_id
+from pyswarm.common.nat import public_addr
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.join_token import new_join_token
 from pyswarm.common.security.origin import ORIGIN
@@ -75,6 +76,16 @@ def encrypt_swarm(tx: Transaction, ingress_id: str) -> None:
         tx.delete(ingress)
         same = Network(id=ingress_id, spec=spec, subnet=ingress.subnet, gateway=ingress.gateway)
         tx.create(allocate_network(tx.view, same))
+
+
+def _require_no_nat(view: View) -> None:
+    """Raises FailedPrecondition if a node can be reached only in an encrypted swarm."""
+    for node in view.nodes.values():
+        if public_addr(node.description) and not node.data_path_addr:
+            raise FailedPrecondition(
+                f"--encrypted=false would cut off {node.description.hostname or node.id}, which is behind NAT: "
+                "remove that node first"
+            )
 
 
 class Actions:
@@ -172,6 +183,8 @@ class Actions:
             tx.update(change(tx.view, changed))
             if changed.spec.encrypted and not cluster.spec.encrypted:
                 encrypt_swarm(tx, ingress_id)
+            elif cluster.spec.encrypted and not changed.spec.encrypted:
+                _require_no_nat(tx.view)
 
         await self._store.update(build, reason="swarm update")
         return cluster_of(self._store.view)

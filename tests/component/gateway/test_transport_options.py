@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from support.clients import docker, pyswarm
 from support.user_api import UserApi, serving_users
 
+from pyswarm.common.nat import with_public_addr
 from pyswarm.common.node_formats import with_format
 from pyswarm.common.types import Network, NetworkTransport, Node, NodeDescription, NodeState, NodeStatus
 from pyswarm.manager.state import Transaction
@@ -130,3 +131,11 @@ async def test_a_stack_in_an_encrypted_swarm_is_deployed_again_unchanged(api: Us
 async def test_a_stack_does_not_stay_in_clear_unnoticed(api: UserApi, tmp_path: Path) -> None:
     await deploy(api, tmp_path, 'encrypted: "false"')
     assert "s_back exists without encryption" in await deploy(api, tmp_path, 'encrypted: "true"', code=1)
+
+
+async def test_a_swarm_stays_encrypted_while_a_node_is_behind_nat(api: UserApi) -> None:
+    await pyswarm(api.rig, "swarm", "update", "--encrypted")
+    await add_node(api, with_public_addr(with_format(NodeDescription(hostname="h2"), 3), "203.0.113.7"))
+    said = await pyswarm(api.rig, "swarm", "update", "--encrypted=false", code=1)
+    assert "would cut off h2, which is behind NAT" in said
+    assert is_encrypted(api)
