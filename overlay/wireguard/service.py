@@ -3,6 +3,7 @@
 import asyncio
 import os
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -71,6 +72,8 @@ class WireGuard:
         self._underlay_addr = underlay_addr
         self._transport = transport
         self._key_file = paths.key_file
+        #: Exists while a rotation is planned, so that a restart does not cancel it.
+        self._rotation_file = paths.key_file.with_suffix(".rotate")
         self._clock = clock
         self._on_change = on_change
         self._on_namespace = on_namespace
@@ -94,6 +97,8 @@ class WireGuard:
         await self._find_key()
         self._loop.start()
         self._tasks.spawn(self._resync(), "resync")
+        if self._rotation_file.exists():
+            self.rotate(ROTATION_START_S)
 
     async def stop(self) -> None:
         """Stops supervising. The tunnel stays, so containers go on talking."""
@@ -129,6 +134,8 @@ class WireGuard:
         """Has a new key made after ``delay_s``, which begins again with each call."""
         if self._rotation is not None:
             self._rotation.cancel()
+        with suppress(OSError):
+            self._rotation_file.touch()
         self._rotation = self._tasks.spawn(self._rotate_after(delay_s), "rotation")
 
     async def _rotate_after(self, delay_s: float) -> None:
@@ -146,6 +153,7 @@ class WireGuard:
             try:
                 await self._thread.run(self._reconciler.remove)
                 self._key_file.unlink(missing_ok=True)
+                self._rotation_file.unlink(missing_ok=True)
             except OSError as exc:
                 raise OverlayError(f"cannot remove the WireGuard tunnel: {exc}") from exc
 
@@ -205,6 +213,7 @@ class WireGuard:
             await self._thread.run(self._keys.rotate)
             self._rotation_due = False
             self._report(self._keys.newest, "")
+            self._rotation_file.unlink(missing_ok=True)
 
     async def _reconcile(self) -> None:
         if (keys := self._keys) is None:
