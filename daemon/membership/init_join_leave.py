@@ -44,6 +44,7 @@ from pyswarm.daemon.membership.new_cluster import new_cluster
 from pyswarm.daemon.membership.new_host import clean_host, describe_host
 from pyswarm.daemon.membership.preflight import (
     check_data_path_port,
+    check_encryption,
     check_local_address,
     check_manager_ports,
     check_programs,
@@ -235,6 +236,8 @@ class NodeService:
             await check_manager_ports(self._engine, port_of(listen), own_etcd=own_etcd)
             await clean_host(self._engine, self._folders.run)
             check_data_path_port(data_path_port)
+            if options.spec.encrypted:
+                check_encryption(self._settings.transport, data_path_port)
             membership, identity, bootstrap = new_cluster(
                 addr, listen, availability, pools, subnet_size, data_path_port, host, options
             )

@@ -11,6 +11,8 @@ from typing import Literal, Protocol
 from pyswarm.agent.engine import EngineError
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.daemon.addresses import choose_data_path_addr, host_addresses
+from pyswarm.overlay.datapath import uses_forwarder
+from pyswarm.overlay.wireguard.device import why_unavailable
 
 #: Each program, its Debian package, and whether only managers need it.
 _PROGRAMS = (
@@ -89,6 +91,15 @@ async def check_manager_ports(engine: CheckableEngine, port: int, *, own_etcd: b
 def check_data_path_port(port: int) -> None:
     """Raises FailedPrecondition when the overlay's port is in use, also by devices of an earlier membership."""
     check_free("udp", port, "VXLAN")
+
+
+def check_encryption(transport: str, data_path_port: int) -> None:
+    """Raises FailedPrecondition unless this host can run the tunnel of an encrypted swarm."""
+    if uses_forwarder(transport):
+        raise FailedPrecondition("--encrypted needs the kernel's VXLAN, and this host uses the UDP forwarder")
+    if reason := why_unavailable():
+        raise FailedPrecondition(f"--encrypted needs WireGuard on this host: {reason}")
+    check_free("udp", data_path_port + 1, "WireGuard")
 
 
 def check_free(protocol: Literal["tcp", "udp"], port: int, purpose: str) -> None:
