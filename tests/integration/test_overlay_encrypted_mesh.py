@@ -3,29 +3,25 @@
 Each proof runs on a clear network too, which shows that the capture would see a leak.
 """
 
-import signal
 import socket
-import struct
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 import msgspec
 import pytest
-from support.env import wait_until
-from support.mesh_net import ask, ask_often, mesh_state
-from support.mesh_world import CLIENT, HOSTS, NODES, PORTS, B, World
+from support.encrypted_world import EGRESS_ADDR, encrypted_world, publish, vxlan_frame, without_firewall
+from support.mesh_net import ask, ask_often
+from support.mesh_world import CLIENT, HOSTS, B, World
 from support.outside import PYTHON
-from support.overlay_net import NETWORK, Space, three_hosts
+from support.overlay_net import Space
 
 from pyswarm.common.types import NodeReport
-from pyswarm.overlay.linux.ping import checksum
 from pyswarm.overlay.mesh import names
-from pyswarm.overlay.wireguard.device import Device
 
 pytestmark = [pytest.mark.integration_netns, pytest.mark.long]
 
-EGRESS_ADDR, SECRET = "172.18.0.9", b"top secret"
+SECRET = b"top secret"
 MODES = ("clear", "network", "swarm")
 #: Streams to its first client, and says the MSS of that connection.
 _STREAM = """
@@ -58,45 +54,8 @@ socket.socket(type=socket.SOCK_DGRAM).sendto(bytes.fromhex(sys.argv[2]), (sys.ar
 
 @pytest.fixture(scope="module")
 def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
-    with three_hosts() as net:
-        world = World(net)
-        directories = {host: tmp_path_factory.mktemp("mesh") for host in net.hosts}
-        try:
-            for host in net.hosts:
-                host.start(directory=directories[host])
-                host.ip("route", "add", "default", "via", CLIENT)
-                host.sh("sh", "-c", "echo 1 > /proc/sys/net/ipv4/conf/eth0/rp_filter")
-            world.introduce()
-            yield world
-        finally:
-            for server in world.servers:
-                server.stop()
-            for host in net.hosts:
-                host.stop(signal.SIGKILL)
-                Device(directories[host]).remove()
-
-
-def publish(world: World, mode: str) -> None:
-    """Publishes the task on host 2. ``mode`` says what is encrypted."""
-    made = mesh_state({B: ("n2", True)}, [*PORTS, ("tcp", 8082, 82)], NODES)
-    made["networks"] = [{**NETWORK, "transport": "encrypted"} if mode == "network" else NETWORK]
-
-    def has_keys() -> bool:
-        for node, host in zip(made["nodes"], world.net.hosts, strict=True):
-            node.update(encrypted=mode == "swarm", wireguard_key="" if mode == "clear" else host.tell("key"))
-        for host in world.net.hosts:
-            host.tell("update", made)
-        return mode == "clear" or all(node["wireguard_key"] for node in made["nodes"])
-
-    def has_devices() -> bool:
-        wanted = {"clear": [True, False], "network": [True, True], "swarm": [False, True]}[mode]
-        return all([name in host.ip("link") for name in names.DEVICES] == wanted for host in world.net.hosts)
-
-    wait_until(has_keys, 20, "the hosts have keys")
-    wait_until(has_devices, 20, "the hosts have their devices")
-    for host in world.net.hosts:
-        host.tell("reconcile")
-    wait_until(lambda: all(ask(world.net.switch, a, 8080)[0] == "b" for a in HOSTS), 20, "the port answers")
+    with encrypted_world(tmp_path_factory.mktemp("mesh")) as world:
+        yield world
 
 
 @contextmanager
@@ -122,19 +81,6 @@ def captured(space: Space) -> Iterator[bytearray]:
         frames += bytes.fromhex(process.communicate()[0])
 
 
-@contextmanager
-def without_firewall(world: World) -> Iterator[None]:
-    """Flushes all rules of host 2, whose overlay cannot repair them meanwhile."""
-    world.two.signal(signal.SIGSTOP)
-    saved = world.two.sh("iptables-save")
-    try:
-        world.two.sh("sh", "-ec", "iptables -F; iptables -t nat -F; iptables -P FORWARD ACCEPT; nft flush ruleset")
-        yield
-    finally:
-        subprocess.run(world.two.inside("iptables-restore"), input=saved, text=True, check=True)
-        world.two.signal(signal.SIGCONT)
-
-
 def shows_task(frames: bytearray) -> bool:
     return any(part in frames for part in (SECRET, socket.inet_aton(B), socket.inet_aton(EGRESS_ADDR)))
 
@@ -147,13 +93,7 @@ def udp_packets_of(space: Space) -> int:
 
 def clear_frame() -> str:
     """Returns a frame from host 1 through the clear device to the task's UDP port."""
-    header = struct.pack("!BBHIBBH", 0x45, 0, 29, 0, 64, socket.IPPROTO_UDP, 0)
-    header += socket.inet_aton(CLIENT) + socket.inet_aton(B)
-    packet = (
-        header[:10] + checksum(header).to_bytes(2, "big") + header[12:] + struct.pack("!4Hc", 7, 80, 9, 0, b"x")
-    )
-    macs = bytes.fromhex((names.mesh_mac(2) + names.mesh_mac(1)).replace(":", ""))
-    return (struct.pack("!II", 1 << 27, names.VNI << 8) + macs + b"\x08\x00" + packet).hex()
+    return vxlan_frame(names.VNI, (names.mesh_mac(1), CLIENT), (names.mesh_mac(2), B), 80).hex()
 
 
 @pytest.mark.parametrize("mode", MODES)
@@ -189,7 +129,7 @@ def test_only_a_clear_task_shows_on_the_wire_or_gets_clear_frames(hosts: World, 
                 ask_often(switch, HOSTS[0], 8080, 20)
             assert frames
             assert shows_task(frames) == is_clear
-            with without_firewall(hosts):
+            with without_firewall(hosts.two):
                 with captured(hosts.two) as frames:
                     # The stream is repeated while this waits for an answer.
                     assert ask(switch, HOSTS[0], 8080, timeout_s=1.0)[0] == "error"

@@ -3,6 +3,7 @@
 from safeguard import Mutant, safeguard
 
 _TESTS = "unit/overlay/test_wireguard.py"
+_CLOSED = "integration/test_overlay_fails_closed.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -45,6 +46,22 @@ MUTANTS: tuple[Mutant, ...] = (
         "for outbound in (False,))",
         "integration/test_overlay_encrypted_mesh.py"
         "::test_only_a_clear_task_shows_on_the_wire_or_gets_clear_frames",
+    ),
+    safeguard(
+        "entry-host-forwards-unmarked-replies",
+        "an entry host without rules does not forward replies with an encrypted task's address",
+        "overlay/mesh/plan.py",
+        "(*back, *tasks, *blackholes)",
+        "(*back, *tasks)",
+        f"{_CLOSED}::test_nothing_leaves_without_rules",
+    ),
+    safeguard(
+        "encrypted-network-on-the-clear-transport",
+        "a clear frame finds no device for an encrypted network's VNI",
+        "overlay/transport/choice.py",
+        "return self.encrypted",
+        "return self.clear",
+        f"{_CLOSED}::test_a_clear_frame_with_the_networks_vni_is_not_accepted",
     ),
     safeguard(
         "unknown-services-are-forwarded",
