@@ -71,4 +71,20 @@ MUTANTS: tuple[Mutant, ...] = (
         "False",
         "unit/overlay/test_encrypted_names.py::test_only_outside_names_are_forwarded",
     ),
+    safeguard(
+        "old-agent-gets-encrypted-network",
+        "a downgraded worker is sent no encrypted network",
+        "manager/dispatcher/assignments.py",
+        "and not encrypts:",
+        "and False:",
+        "unit/manager/dispatcher/test_assignments.py::test_an_agent_that_cannot_encrypt_gets_no_encrypted_network",
+    ),
+    safeguard(
+        "old-agent-reads-encrypted-network",
+        "a downgraded worker finds no encrypted network in its task database",
+        "agent/taskdb.py",
+        "prefix + msgspec",
+        "msgspec",
+        "unit/agent/test_taskdb.py::test_earlier_releases_cannot_read_an_encrypted_network",
+    ),
 )
