@@ -153,6 +153,9 @@ def test_a_container_of_another_network_cannot_send_by_its_hosts_default_route(n
     h2.ip("route", "add", "default", "via", h1.addr)
     h2.sh("sysctl", "-w", "net.ipv4.ip_forward=1", "net.ipv4.conf.all.rp_filter=0")
     h2.sh("sysctl", "-w", "net.ipv4.conf.docker_gwbridge.rp_filter=0")
+    # The engine masquerades only the bridge's own subnet. Without an engine, the daemon would masquerade all.
+    chain = "add chain ip test raw { type filter hook prerouting priority raw; }"
+    h2.sh("nft", f"add table ip test; {chain}; add rule ip test raw notrack")
 
     def send(seq: int) -> None:
         frame = Ether(src=mac_of(THREE), dst=mac_of("10.50.0.1")) / IP(src=THREE, dst=ONE) / ICMP(seq=seq)
