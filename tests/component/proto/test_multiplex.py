@@ -180,6 +180,8 @@ async def test_a_stopping_server_finishes_its_calls_and_accepts_no_new_ones(
     echo.calls.close()
     stopping = asyncio.ensure_future(echo.stop(grace=5))
     await eventually(lambda: calls._stream is None or calls._stream.closed, "the caller knows")
+    # gRPC cancels a call that reaches a server while it begins to stop, and the caller cannot tell its fate.
+    await eventually(lambda: calls._channel.get_state() is not grpc.ChannelConnectivity.READY, "it has begun")
     assert was_never_sent(await refusal(calls.call("Echo", b"", 10)))
     echo.release.set()
     assert await call == b"x"
