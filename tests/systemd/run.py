@@ -5,6 +5,7 @@ The hosts are namespaces on this machine's kernel, or with ``vm`` virtual machin
 """
 
 import shutil
+import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from itertools import product
@@ -48,6 +49,12 @@ def main(kind: type[Host]) -> int:
                 for host in hosts.values():
                     host.wait_for_units()
             tell(hosts["m1"], hosts["w1"])
+        except subprocess.CalledProcessError as failure:
+            # The hosts are about to be removed, and another run of virtual machines takes half an hour.
+            print(failure.output, flush=True)
+            for host in hosts.values():
+                print(host.name, host.sh("journalctl --no-pager -n 100 -u pyswarmd", check=False), flush=True)
+            raise
         finally:
             for host in hosts.values():
                 host.remove()
