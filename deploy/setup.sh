@@ -7,7 +7,7 @@ cd "$(dirname "$0")/.."
 
 packages=(docker.io etcd-server etcd-client iproute2 nftables iptables busybox-static iperf3 tcpdump procps
   util-linux e2fsprogs python3-venv docker-registry vagrant mmdebstrap openssl openssh-client openssh-server
-  btrfs-progs xfsprogs restic rsync wireguard-go qemu-system-x86)
+  btrfs-progs xfsprogs restic rsync wireguard-go wireguard-tools qemu-system-x86)
 case ${1:-} in
   python) packages=() ;;
   systemd | vm) packages+=(dpkg-dev) ;;
