@@ -9,9 +9,10 @@ from collections.abc import Container, Iterable, Iterator
 from msgspec.structs import replace
 
 from pyswarm.common.docker.secrets_configs import FileKey, file_keys, key_of
+from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.formats import format_of
-from pyswarm.common.text import is_number
-from pyswarm.common.types import Config, NodeDescription, PluginDescription, Secret, TaskSpec
+from pyswarm.common.text import abridged, is_number
+from pyswarm.common.types import Config, Node, NodeDescription, NodeState, PluginDescription, Secret, TaskSpec
 
 PLUGIN_TYPE = "Pyswarm"
 _PREFIX = "format-"
@@ -27,6 +28,16 @@ def read_by(description: NodeDescription) -> int:
     """The newest format that the node reads. Nodes of the first release do not report it."""
     said = (p.name.removeprefix(_PREFIX) for p in description.engine.plugins if p.type == PLUGIN_TYPE)
     return max((int(text) for text in said if is_number(text)), default=1)
+
+
+def require_format(nodes: Iterable[Node], number: int, feature: str) -> None:
+    """Raises FailedPrecondition, with their names, if any of ``nodes`` does not read the format that ``feature``
+    needs. A node that never had a session has not reported its release."""
+    known = (node for node in nodes if node.status.state is not NodeState.UNKNOWN)
+    if old := sorted(n.description.hostname or n.id for n in known if read_by(n.description) < number):
+        raise FailedPrecondition(
+            f"{feature} needs a newer release of pyswarm on every node: upgrade or remove {abridged(old)}"
+        )
 
 
 def format_for(spec: TaskSpec, templated: Container[FileKey]) -> int:

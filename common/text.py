@@ -1,6 +1,7 @@
 """Sanitizes untrusted text for storage and for terminals."""
 
 import re
+from collections.abc import Sequence
 
 # C0, DEL and C1 control characters, separators that end a line, and marks that change the direction of writing.
 _UNSAFE = r"\x00-\x1f\x7f-\x9f\u2028-\u2029\u202a-\u202e\u2066-\u2069\ud800-\udfff"
@@ -29,6 +30,12 @@ def escaped(text: str, keep: str = "") -> str:
         return match[0] if match[0] in keep else f"\\u{ord(match[0]):04x}"
 
     return _REST.sub(written, text)
+
+
+def abridged(names: Sequence[str], limit: int = 10) -> str:
+    """The first ``limit`` names, and how many more there are."""
+    more = len(names) - limit
+    return ", ".join(names[:limit]) + (f" and {more} more" if more > 0 else "")
 
 
 def is_number(text: str) -> bool:

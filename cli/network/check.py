@@ -10,10 +10,10 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import emit, emit_lines, natural, table, template_of
+from pyswarm.common.text import abridged
 
 #: With more hosts a matrix would be unreadable, so each gets a line that names those it does not reach.
 MAX_COLUMNS = 12
-_MAX_NAMED = 10
 
 
 @command(
@@ -91,7 +91,7 @@ def _summaries(found: Any) -> list[list[str]]:
                 node["Hostname"],
                 f"{len(good)} of {len(nodes) - 1}",
                 f"{slowest['RttMs']:.2f} ms ({names.get(slowest['NodeID'], '?')})" if slowest else "",
-                _some(bad),
+                abridged(bad),
             ]
         )
     return rows
@@ -118,13 +118,8 @@ def transport_rows(found: Any) -> list[list[str]]:
 def _hosts(node_ids: Collection[str], names: dict[str, str]) -> str:
     others = [name for node_id, name in names.items() if node_id not in node_ids]
     if len(others) < len(names) / 2:
-        return f"all but {_some(others)}" if others else "all"
-    return _some(sorted((names.get(node_id, node_id) for node_id in node_ids), key=natural))
-
-
-def _some(names: list[str]) -> str:
-    more = len(names) - _MAX_NAMED
-    return ", ".join(names[:_MAX_NAMED]) + (f" and {more} more" if more > 0 else "")
+        return f"all but {abridged(others)}" if others else "all"
+    return abridged(sorted((names.get(node_id, node_id) for node_id in node_ids), key=natural))
 
 
 def report_lines(found: Any) -> list[str]:
@@ -140,7 +135,7 @@ def report_lines(found: Any) -> list[str]:
         if said := tuple(_findings_of(node)):
             groups.setdefault((node["NodeID"] if is_small else "", said), []).append(node["Hostname"])
     for (_, said), hostnames in groups.items():
-        lines += ["", f"{_some(hostnames)}:", *(f"  {text}" for text in said)]
+        lines += ["", f"{abridged(hostnames)}:", *(f"  {text}" for text in said)]
     return lines
 
 
@@ -182,15 +177,17 @@ def troubles(found: Any) -> list[str]:
     broken = [host for host, finding in unrepaired if not _is_path(finding) and finding["Kind"] != "mtu"]
     wrong = []
     if silent:
-        wrong.append(f"no answer from {_some(silent)}")
+        wrong.append(f"no answer from {abridged(silent)}")
     if lost:
-        wrong.append(f"nothing comes through from {_some(lost)}")
+        wrong.append(f"nothing comes through from {abridged(lost)}")
     if unanswered:
-        wrong.append(f"containers are not reached ({_some(list(dict.fromkeys(unanswered)))})")
+        wrong.append(f"containers are not reached ({abridged(list(dict.fromkeys(unanswered)))})")
     if narrow:
-        wrong.append(f"large packets from {_some(list(dict.fromkeys(narrow)))} are lost, as an MTU is too small")
+        wrong.append(
+            f"large packets from {abridged(list(dict.fromkeys(narrow)))} are lost, as an MTU is too small"
+        )
     if broken:
-        wrong.append(f"broken and not repaired on {_some(list(dict.fromkeys(broken)))}")
+        wrong.append(f"broken and not repaired on {abridged(list(dict.fromkeys(broken)))}")
     return wrong
 
 

@@ -5,15 +5,14 @@ from typing import Final
 
 from pyswarm.common.docker.encrypted_option import asks_encryption
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
-from pyswarm.common.node_formats import read_by
+from pyswarm.common.node_formats import read_by, require_format
 from pyswarm.common.text import excerpt
-from pyswarm.common.types import Network, NetworkSpec, NetworkTransport, Node, NodeState
+from pyswarm.common.types import Network, NetworkSpec, NetworkTransport, Node
 from pyswarm.manager.state.view import View
 
 TRANSPORT_OPTION: Final = "transport"
 #: Hosts that read an older format would carry every network in clear VXLAN.
 TRANSPORT_FORMAT: Final = 3
-_MAX_NAMED: Final = 10
 
 
 def choose_transport(spec: NetworkSpec, *, swarm_encrypted: bool = False) -> NetworkTransport:
@@ -68,14 +67,7 @@ def require_support(view: View, transport: NetworkTransport, option: str = "") -
     if not option:
         routed = transport is NetworkTransport.ROUTED
         option = "a routed network" if routed else "an encrypted network"
-    # A node that never had a session has not reported its release.
-    known = (node for node in view.nodes.values() if node.status.state is not NodeState.UNKNOWN)
-    if old := sorted(_name_of(node) for node in known if read_by(node.description) < TRANSPORT_FORMAT):
-        more = f" and {len(old) - _MAX_NAMED} more" if len(old) > _MAX_NAMED else ""
-        raise FailedPrecondition(
-            f"{option} needs a newer release of pyswarm on every node: "
-            f"upgrade or remove {', '.join(old[:_MAX_NAMED])}{more}"
-        )
+    require_format(view.nodes.values(), TRANSPORT_FORMAT, option)
     port = wireguard_port(view)
     published = (held for service in view.services.values() for held in service.endpoint.ports)
     if transport is NetworkTransport.ENCRYPTED and any(
@@ -117,10 +109,5 @@ def require_capable(node: Node, network: Network) -> None:
     if read_by(node.description) < TRANSPORT_FORMAT:
         why = "upgrade pyswarm there"
     if why:
-        raise FailedPrecondition(
-            f"{_name_of(node)} cannot run the {network.transport} network {network.spec.name}: {why}"
-        )
-
-
-def _name_of(node: Node) -> str:
-    return node.description.hostname or node.id
+        name = node.description.hostname or node.id
+        raise FailedPrecondition(f"{name} cannot run the {network.transport} network {network.spec.name}: {why}")

@@ -5,7 +5,7 @@ from ipaddress import AddressValueError, IPv4Address
 
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.nat import public_addr
-from pyswarm.common.node_formats import read_by
+from pyswarm.common.node_formats import require_format
 from pyswarm.common.text import one_line
 from pyswarm.common.types import Node, NodeState
 from pyswarm.manager.state import View
@@ -13,7 +13,6 @@ from pyswarm.manager.state import View
 #: Hosts that read an older format know one address of each node. They would not answer a host that connects to a
 #: published port from its other one.
 DATA_PATH_FORMAT = 3
-_MAX_NAMED = 10
 
 
 def check_underlay_addr(addr: str, kind: str = "underlay") -> None:
@@ -69,15 +68,8 @@ def check_data_path_free(nodes: Iterable[Node], node_id: str, addr: str) -> None
 
 
 def require_data_path_support(nodes: Iterable[Node]) -> None:
-    """Raises FailedPrecondition, with their names, if any of ``nodes`` runs a release without data-path addresses.
-    A node that never had a session has not reported its release."""
-    known = (node for node in nodes if node.status.state is not NodeState.UNKNOWN)
-    if old := sorted(n.description.hostname or n.id for n in known if read_by(n.description) < DATA_PATH_FORMAT):
-        more = f" and {len(old) - _MAX_NAMED} more" if len(old) > _MAX_NAMED else ""
-        raise FailedPrecondition(
-            "--data-path-addr needs a newer release of pyswarm on every node: "
-            f"upgrade or remove {', '.join(old[:_MAX_NAMED])}{more}"
-        )
+    """Raises FailedPrecondition if any of ``nodes`` runs a release without data-path addresses."""
+    require_format(nodes, DATA_PATH_FORMAT, "--data-path-addr")
 
 
 def refuse_older_release(nodes: Iterable[Node], reads: int) -> None:

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 import msgspec
 
+from pyswarm.common.text import abridged
 from pyswarm.common.types import Finding, NetworkTransport, ProbeResult, TransportProbe
 from pyswarm.overlay.etcd.model import NetworkEntry, OverlayState
 from pyswarm.overlay.mesh import names
@@ -12,8 +13,6 @@ from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.types.echo import Echo
 from pyswarm.overlay.types.findings import FAILED
 from pyswarm.overlay.types.network import LocalNetwork, Underlay
-
-_MAX_NAMED = 10
 
 
 class HostPaths(msgspec.Struct, frozen=True):
@@ -131,9 +130,7 @@ def mtu_findings(measured: Sequence[tuple[HostPaths, Mapping[str, int]]], state:
 
 
 def _hostnames(node_ids: Iterable[str], state: OverlayState) -> str:
-    hostnames = sorted(state.nodes[node_id].hostname for node_id in node_ids)
-    more = len(hostnames) - _MAX_NAMED
-    return ", ".join(hostnames[:_MAX_NAMED]) + (f" and {more} more" if more > 0 else "")
+    return abridged(sorted(state.nodes[node_id].hostname for node_id in node_ids))
 
 
 def oversized(networks: Iterable[LocalNetwork], underlay: Underlay, transports: Transports) -> Iterator[Finding]:
