@@ -20,11 +20,7 @@ from pyswarm.overlay.types.nftables import NftChain, NftSet, NftTable
 _REPLIES: Final = f"ct direction reply ct mark & {names.ENTRY_MARK:#x} == {names.ENTRY_MARK:#x} accept"
 _PROBES: Final = "icmp type { echo-request, echo-reply } accept"
 _NOT_LED: Final = f"ct mark & {names.ENTRY_MARK:#010x} != {names.ENTRY_MARK:#010x}"
-#: A host forwards into a network of the cluster only what comes for a published port. The engine's own rules
-#: accept any packet whose source address is in that network, which a container on the egress bridge can forge.
-#: Packets from the mesh are checked in the mesh's own table.
-INTO_NETWORKS: Final = f'iifname != "pswb*" iifname != "{names.DEVICE}" oifname "pswb*" {_NOT_LED} drop'
-#: Nothing is forwarded out of a network either. Frames within one pass here too for a moment, when the engine has
+#: Nothing is forwarded out of a network. Frames within one pass here too for a moment, when the engine has
 #: made a bridge.
 OUT_OF_NETWORKS: Final = 'iifname "pswb*" iifname . oifname != @within jump leave'
 #: From an internal network, neither published ports nor anything of the host can be reached, except its resolver.
@@ -65,7 +61,10 @@ def guard_table(
     frames = transport.guard_rules(here, (names.VNI, *sorted(attached)), (names.VNI, *networks))
     through = [*frames.forward, *([f"{arrives} drop"] if closed else [])]
     through += [
-        INTO_NETWORKS.replace(f'"{names.DEVICE}"', names.matching(devices)),
+        # A host forwards into a network of the cluster only what comes for a published port. The engine's own
+        # rules accept any packet whose source address is in that network, which a container on the egress bridge
+        # can forge. Packets from the mesh are checked in the mesh's own table.
+        f'iifname != "pswb*" iifname != {names.matching(devices)} oifname "pswb*" {_NOT_LED} drop',
         OUT_OF_NETWORKS,
         THROUGH_EGRESS_BRIDGE,
         *([_AS_ROUTED] if routed else []),
