@@ -41,7 +41,7 @@ from pyswarm.daemon.membership.init_options import (
 from pyswarm.daemon.membership.join_client import join_cluster, manager_endpoint
 from pyswarm.daemon.membership.leaving import leave_raft, leave_refusal, leave_warning, managers_reached
 from pyswarm.daemon.membership.new_cluster import new_cluster
-from pyswarm.daemon.membership.new_host import clean_host, describe_host
+from pyswarm.daemon.membership.new_host import clean_host, describe_host, restore_host_settings
 from pyswarm.daemon.membership.preflight import (
     check_data_path_port,
     check_encryption,
@@ -60,7 +60,6 @@ from pyswarm.manager.control.validate.specs import check_cluster
 from pyswarm.manager.membership.bootstrap import save_bootstrap
 from pyswarm.manager.raft.disk import Disk
 from pyswarm.manager.raft.meta import is_set_up
-from pyswarm.overlay.api import OverlayError, give_back_host
 
 log = get_logger("node")
 
@@ -491,12 +490,5 @@ class NodeService:
         """Returns a warning for the user, or an empty text."""
         warning = await self._current.leave()
         await self._take_back()
-        await _give_back_host()
+        await restore_host_settings()
         return warning
-
-
-async def _give_back_host() -> None:
-    try:
-        await give_back_host()
-    except OverlayError as exc:
-        log.warning("left the swarm, but could not restore this host's settings", reason=str(exc))

@@ -1,4 +1,4 @@
-"""Prepares a host that is about to become a node."""
+"""Prepares a host that is about to become a node, and restores its settings when it has left."""
 
 import socket
 from pathlib import Path
@@ -7,7 +7,11 @@ from pyswarm.agent.engine import DockerEngine
 from pyswarm.agent.hostfacts import HostFacts
 from pyswarm.agent.leftovers import remove_leftovers
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import NodeDescription
+from pyswarm.overlay.api import OverlayError, give_back_host
+
+log = get_logger("node")
 
 
 async def clean_host(engine: DockerEngine, run: Path) -> None:
@@ -21,3 +25,11 @@ async def describe_host(clock: Clock, addr: str, mtu: int) -> NodeDescription:
     facts = HostFacts(clock, addr, tuple, lambda: None, mtu)
     await facts.refresh()
     return facts.added_to(NodeDescription(hostname=socket.gethostname()))
+
+
+async def restore_host_settings() -> None:
+    """Undoes what the overlay changed on this host. A failure is only logged, as the node has left by then."""
+    try:
+        await give_back_host()
+    except OverlayError as exc:
+        log.warning("left the swarm, but could not restore this host's settings", reason=str(exc))

@@ -244,7 +244,7 @@ async def serving(
 
     monkeypatch.setattr("pyswarm.daemon.membership.init_join_leave.RunningMembership", lambda **_parts: node)
     monkeypatch.setattr("pyswarm.daemon.membership.init_join_leave.force_new_cluster", restart)
-    monkeypatch.setattr("pyswarm.daemon.membership.init_join_leave.give_back_host", node.give_back_host)
+    monkeypatch.setattr("pyswarm.daemon.membership.new_host.give_back_host", node.give_back_host)
     monkeypatch.setattr(ManagerLock, "unlock", lambda _lock, _key: None)
     service = NodeService(
         folders=Folders(str(folder / "data"), str(folder / "run")),
