@@ -4,9 +4,10 @@ from collections.abc import Iterator
 
 import msgspec
 
+from pyswarm.common.wireguard import WIREGUARD_OVERHEAD_BYTES
 from pyswarm.daemon.addresses import endpoint_of
 from pyswarm.daemon.doctor.facts import Facts, Listener
-from pyswarm.manager.allocator.subnets import MIN_MTU, WIREGUARD_BYTES
+from pyswarm.manager.allocator.subnets import MIN_MTU
 from pyswarm.overlay.api import RESOLVER_ADDR, overhead_bytes
 
 MIN_FREE_BYTES = 200 * 1024 * 1024
@@ -143,7 +144,7 @@ def _wireguard(facts: Facts) -> Iterator[Problem]:
             "encrypted networks are slow here, as they use wireguard-go: use a kernel with WireGuard, such as "
             "Debian's"
         )
-    if facts.overlay_mtu >= MIN_MTU > (mtu := facts.overlay_mtu - WIREGUARD_BYTES):
+    if facts.overlay_mtu >= MIN_MTU > (mtu := facts.overlay_mtu - WIREGUARD_OVERHEAD_BYTES):
         yield _broken(
             f"the interface between hosts leaves encrypted networks an MTU of only {mtu}: raise its own, "
             "best to 1500"

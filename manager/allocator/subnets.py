@@ -9,6 +9,7 @@ import msgspec
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.text import excerpt, is_number
 from pyswarm.common.types import Cluster, IPAMConfig, Network, NetworkSpec, NetworkTransport, Node
+from pyswarm.common.wireguard import WIREGUARD_OVERHEAD_BYTES
 from pyswarm.manager.allocator.transports import choose_transport, is_encrypted
 from pyswarm.manager.state.invariants import network_of
 from pyswarm.manager.state.view import View
@@ -26,7 +27,6 @@ MTU_OPTIONS: Final = (MTU_OPTION, "mtu")
 MIN_MTU: Final = 576
 MAX_MTU: Final = 65_535
 #: Nodes report the MTU that VXLAN leaves. WireGuard takes more, and routed networks may ask for VXLAN's part.
-WIREGUARD_BYTES: Final = 80
 _VXLAN_BYTES: Final = 50
 #: A /30 has one address for a task, beside the gateway's.
 LONGEST_PREFIX: Final = 30
@@ -75,7 +75,7 @@ def _choose_mtu(view: View, network: Network, transport: NetworkTransport) -> in
     narrow = min(known, key=lambda node: node.description.mtu, default=None)
     options = network.spec.options
     wanted = next((options[name] for name in MTU_OPTIONS if name in options), "")
-    tunnel_bytes = WIREGUARD_BYTES if transport is NetworkTransport.ENCRYPTED else 0
+    tunnel_bytes = WIREGUARD_OVERHEAD_BYTES if transport is NetworkTransport.ENCRYPTED else 0
     if narrow is None:
         return int(wanted) if is_number(wanted) else network.mtu - tunnel_bytes
     room_bytes = narrow.description.mtu - tunnel_bytes

@@ -1,6 +1,5 @@
 """Checks the public WireGuard keys that nodes report, before other hosts trust them. Pure."""
 
-import re
 from collections.abc import Iterable
 
 from msgspec.structs import replace
@@ -8,14 +7,12 @@ from msgspec.structs import replace
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import one_line
 from pyswarm.common.types import Node, NodeDescription
-
-#: 32 bytes in base64. The last character has two unused bits, which must be zero: a key has one spelling.
-_KEY = re.compile(r"[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=")
+from pyswarm.common.wireguard import PUBLIC_KEY
 
 
 def checked_key(key: str) -> str:
     """Returns the key, which may be empty. Raises InvalidArgument for any other text."""
-    if key and not _KEY.fullmatch(key):
+    if key and not PUBLIC_KEY.fullmatch(key):
         raise InvalidArgument(f'invalid WireGuard key "{one_line(key, 64)}": it must be 32 bytes in base64')
     return key
 

@@ -1,16 +1,17 @@
 """VXLAN inside WireGuard as a transport. Pure.
 
-The devices are VXLAN's, but their socket is in the tunnel's network namespace, whose only way out is WireGuard. So
+The devices are VXLAN's, but their socket is in the tunnel's network namespace, which routes only to WireGuard. So
 no frame can leave or arrive in clear, whatever the state of the tunnel or of the firewall.
 """
 
 from collections.abc import Iterable, Mapping
 
+from pyswarm.common.wireguard import WIREGUARD_OVERHEAD_BYTES
 from pyswarm.overlay.etcd.model import NodeEntry
 from pyswarm.overlay.transport.base import GuardRules
 from pyswarm.overlay.transport.vxlan import Vxlan
 from pyswarm.overlay.types.network import Underlay, VxlanParams
-from pyswarm.overlay.types.wireguard import TUNNEL_SUBNET, WIREGUARD_OVERHEAD_BYTES, relayed_addr, tunnel_addr
+from pyswarm.overlay.types.wireguard import TUNNEL_SUBNET, relayed_addr, tunnel_addr
 
 
 class Encrypted(Vxlan, frozen=True):

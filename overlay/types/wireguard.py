@@ -9,8 +9,6 @@ TUNNEL_NSID = 0x707377
 TUNNEL_SUBNET = ipaddress.ip_network("169.254.208.0/20")
 #: Room for one subnet of that size for each relay. The tunnel's namespace has no other network to collide with.
 _RELAYED_SUBNETS = ipaddress.ip_network("10.0.0.0/8")
-#: The outer IPv6, UDP and WireGuard headers. Also reserved over IPv4, so that all hosts have the same MTU.
-WIREGUARD_OVERHEAD_BYTES = 80
 
 Endpoint = tuple[str, int]
 

@@ -1,10 +1,10 @@
 """Decides which peers this host's tunnel has, and how a device gets there. Pure."""
 
-import re
 from collections.abc import Mapping
 
 import msgspec
 
+from pyswarm.common.wireguard import PUBLIC_KEY
 from pyswarm.overlay.etcd.model import NodeEntry
 from pyswarm.overlay.types.addresses import normal_host
 from pyswarm.overlay.types.wireguard import TUNNEL_SUBNET, DeviceStatus, Peer, PeerStatus, tunnel_addr
@@ -14,8 +14,6 @@ from pyswarm.overlay.wireguard import relay
 KEEPALIVE_S = 25
 #: WireGuard discards a session that was not renewed for this long.
 SESSION_S = 180
-
-_KEY = re.compile(r"[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=")
 
 
 class Tunnel(msgspec.Struct, frozen=True):
@@ -38,7 +36,7 @@ def desired_tunnel(nodes: Mapping[str, NodeEntry], node_id: str, underlay_addr: 
     for node in sorted(nodes.values(), key=lambda each: each.mesh_index):
         key = node.wireguard_key
         # A device would refuse a malformed key, which must not affect the other peers.
-        if node.mesh_index and key != own.wireguard_key and key not in peers and _KEY.fullmatch(key):
+        if node.mesh_index and key != own.wireguard_key and key not in peers and PUBLIC_KEY.fullmatch(key):
             host = normal_host(relay.endpoint_addr(own, node), underlay_addr)
             endpoint = None if host is None else (host, port)
             allowed_ips = (f"{tunnel_addr(node.mesh_index)}/32", *relay.allowed_ips(own, node, relays))

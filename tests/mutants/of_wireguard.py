@@ -26,7 +26,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "malformed-key-reaches-the-device",
         "only a well-formed key becomes a peer",
         "overlay/wireguard/plan.py",
-        "_KEY.fullmatch(key)",
+        "PUBLIC_KEY.fullmatch(key)",
         "key",
         f"{_TESTS}::test_a_missing_copied_or_malformed_key_makes_no_peer",
     ),
