@@ -1,1 +1,1 @@
-"""``pyswarm stack``. Its files are read in ``cli/compose/``."""
+"""``pyswarm stack``. Its files are read in ``cli/composefile/``."""

@@ -72,9 +72,9 @@ def services(client: Client, stack: str, filters: tuple[str, ...], form: str | N
 def config(files: tuple[str, ...], skip_interpolation: bool) -> None:
     """Output the final config file, after doing merges and interpolations."""
     # Imported here, as the other commands do not need PyYAML.
-    from pyswarm.cli.compose import references
-    from pyswarm.cli.compose.dump import dump
-    from pyswarm.cli.compose.load import load
+    from pyswarm.cli.composefile import references
+    from pyswarm.cli.composefile.dump import dump
+    from pyswarm.cli.composefile.load import load
 
     loaded = load(files, os.environ, interpolate=not skip_interpolation)
     if not skip_interpolation:

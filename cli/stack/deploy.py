@@ -24,7 +24,7 @@ from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:
-    from pyswarm.cli.compose.value import Value
+    from pyswarm.cli.composefile.value import Value
 
 
 class _StackFile(NamedTuple):
@@ -66,11 +66,11 @@ def deploy(
 ) -> None:
     """Deploy a new stack or update an existing stack."""
     # Imported here, so that `--help` does not need PyYAML.
-    from pyswarm.cli.compose import references, support
-    from pyswarm.cli.compose.clashes import check_ports
-    from pyswarm.cli.compose.contents import read_contents
-    from pyswarm.cli.compose.convert import convert
-    from pyswarm.cli.compose.load import load
+    from pyswarm.cli.composefile import references, support
+    from pyswarm.cli.composefile.clashes import check_ports
+    from pyswarm.cli.composefile.contents import read_contents
+    from pyswarm.cli.composefile.convert import convert
+    from pyswarm.cli.composefile.load import load
 
     loaded = load(files, os.environ)
     for warning in (*loaded.warnings, *support.warnings(loaded.files)):
@@ -134,7 +134,7 @@ def _require_encryption(spec: dict[str, Any], stored: dict[str, Any]) -> None:
 
 def _check_policy(client: Client, config: dict[str, Any], files: list["Value"]) -> None:
     """Raises ComposeError for a service that the swarm's policy would refuse, before anything is created."""
-    from pyswarm.cli.compose.host import check_policy, needs
+    from pyswarm.cli.composefile.host import check_policy, needs
 
     found = needs(config)
     try:
@@ -162,7 +162,7 @@ class _Deployment:
 
     def check_external(self, networks: list[str], files: list[tuple[str, str]]) -> None:
         """Raises CliError for missing external objects; ``files`` has kinds and names of secrets and configs."""
-        from pyswarm.cli.compose.convert import PREDEFINED_NETWORKS
+        from pyswarm.cli.composefile.convert import PREDEFINED_NETWORKS
 
         for name in networks:
             if name in PREDEFINED_NETWORKS:
@@ -345,7 +345,7 @@ def _in_order(specs: list[dict[str, Any]]) -> list[dict[str, Any]]:
 
 def _is_of(image: str, present: dict[str, Any]) -> bool:
     """Whether the service was last deployed from a file with exactly this image."""
-    from pyswarm.cli.compose.convert import IMAGE_LABEL
+    from pyswarm.cli.composefile.convert import IMAGE_LABEL
 
     return bool((present.get("Labels") or {}).get(IMAGE_LABEL) == image)
 

@@ -9,9 +9,9 @@ import msgspec
 from fuzz.of_certificates import cluster
 from fuzz.samples import OTHERS, SERVICE, STACK
 from fuzz.target import Target, objects, scratch, texts
-from pyswarm.cli.compose import references, support
-from pyswarm.cli.compose.convert import convert
-from pyswarm.cli.compose.load import load
+from pyswarm.cli.composefile import references, support
+from pyswarm.cli.composefile.convert import convert
+from pyswarm.cli.composefile.load import load
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.docker import templates
 from pyswarm.common.docker.image import is_image_reference

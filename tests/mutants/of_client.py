@@ -4,7 +4,7 @@ from safeguard import Mutant, safeguard
 
 _FILES = "unit/cli/test_input_files.py"
 _LINES = "unit/cli/test_forged_lines.py"
-_STACKS = "unit/cli/compose/test_limits.py"
+_STACKS = "unit/cli/composefile/test_limits.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -26,7 +26,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "port-ranges-uncounted",
         "port ranges count towards a stack's limits before they are expanded",
-        "cli/compose/load.py",
+        "cli/composefile/load.py",
         "        budget.spend_on_short_forms(file)\n",
         "",
         f"{_STACKS}::test_expansion_counts_towards_the_limits",

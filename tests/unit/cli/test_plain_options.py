@@ -8,8 +8,8 @@ import pytest
 from click.testing import CliRunner
 
 from pyswarm.agent.engine.hostconfig import plain_options
-from pyswarm.cli.compose.host import PLAIN_KEYS, apply_plain_options
-from pyswarm.cli.compose.schema import SERVICE
+from pyswarm.cli.composefile.host import PLAIN_KEYS, apply_plain_options
+from pyswarm.cli.composefile.schema import SERVICE
 from pyswarm.cli.service.options.flags import shared_options
 from pyswarm.cli.service.options.spec import apply_shared
 from pyswarm.common.errors import InvalidArgument

@@ -9,9 +9,9 @@ import pytest
 from support.pages import PAGES, ROOT, blocks, commands, section
 from support.repository import git
 
-from pyswarm.cli.compose import references
-from pyswarm.cli.compose.load import load
-from pyswarm.cli.compose.support import check_supported
+from pyswarm.cli.composefile import references
+from pyswarm.cli.composefile.load import load
+from pyswarm.cli.composefile.support import check_supported
 from pyswarm.cli.main import root
 from pyswarm.daemon.options import options_of
 from pyswarm.gateway.app import ROUTES

@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from pyswarm.cli.compose.document import parse
-from pyswarm.cli.compose.scalars import as_text, resolve
-from pyswarm.cli.compose.shapes import plain
+from pyswarm.cli.composefile.document import parse
+from pyswarm.cli.composefile.scalars import as_text, resolve
+from pyswarm.cli.composefile.shapes import plain
 from pyswarm.cli.shared.errors import CliError
 
 

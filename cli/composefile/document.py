@@ -15,9 +15,9 @@ from yaml.parser import Parser
 from yaml.reader import Reader
 from yaml.scanner import Scanner
 
-from pyswarm.cli.compose.budget import Budget
-from pyswarm.cli.compose.scalars import resolve
-from pyswarm.cli.compose.value import ComposeError, Value, member
+from pyswarm.cli.composefile.budget import Budget
+from pyswarm.cli.composefile.scalars import resolve
+from pyswarm.cli.composefile.value import ComposeError, Value, member
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.text_files import text_of
 

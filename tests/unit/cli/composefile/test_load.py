@@ -6,10 +6,10 @@ from typing import Any
 import pytest
 import yaml
 
-from pyswarm.cli.compose import references, support
-from pyswarm.cli.compose.clashes import check_ports
-from pyswarm.cli.compose.dump import dump
-from pyswarm.cli.compose.load import LoadedConfig, load
+from pyswarm.cli.composefile import references, support
+from pyswarm.cli.composefile.clashes import check_ports
+from pyswarm.cli.composefile.dump import dump
+from pyswarm.cli.composefile.load import LoadedConfig, load
 from pyswarm.cli.shared.errors import CliError
 
 

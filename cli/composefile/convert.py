@@ -6,12 +6,12 @@ The same files always give the same result, so that deploying them again changes
 import re
 from typing import Any, NamedTuple
 
-from pyswarm.cli.compose.container import container
-from pyswarm.cli.compose.host import apply_plain_options, dependencies, engine_network, host_options
-from pyswarm.cli.compose.merge import Config
-from pyswarm.cli.compose.names import labelled, scoped
-from pyswarm.cli.compose.references import DEFAULT_NETWORK
-from pyswarm.cli.compose.value import ComposeError, InvalidValue, Value, position_of
+from pyswarm.cli.composefile.container import container
+from pyswarm.cli.composefile.host import apply_plain_options, dependencies, engine_network, host_options
+from pyswarm.cli.composefile.merge import Config
+from pyswarm.cli.composefile.names import labelled, scoped
+from pyswarm.cli.composefile.references import DEFAULT_NETWORK
+from pyswarm.cli.composefile.value import ComposeError, InvalidValue, Value, position_of
 from pyswarm.cli.service.options.mode import MODES
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.units import parse_cpus

@@ -6,13 +6,13 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from pyswarm.cli.compose import document, schema
-from pyswarm.cli.compose.budget import Budget
-from pyswarm.cli.compose.foreign import check_foreign
-from pyswarm.cli.compose.interpolation import Interpolation
-from pyswarm.cli.compose.merge import Config, merged
-from pyswarm.cli.compose.shapes import FormatVersion
-from pyswarm.cli.compose.value import ComposeError, Value, member, position_of
+from pyswarm.cli.composefile import document, schema
+from pyswarm.cli.composefile.budget import Budget
+from pyswarm.cli.composefile.foreign import check_foreign
+from pyswarm.cli.composefile.interpolation import Interpolation
+from pyswarm.cli.composefile.merge import Config, merged
+from pyswarm.cli.composefile.shapes import FormatVersion
+from pyswarm.cli.composefile.value import ComposeError, Value, member, position_of
 from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.input_files import MIB, read_input
 from pyswarm.cli.shared.key_values import read_environment_file, variables_in

@@ -3,8 +3,8 @@
 from collections.abc import Callable, Collection
 from typing import Any, NamedTuple
 
-from pyswarm.cli.compose.merge import Config
-from pyswarm.cli.compose.value import ComposeError, InvalidValue, Value, position_of
+from pyswarm.cli.composefile.merge import Config
+from pyswarm.cli.composefile.value import ComposeError, InvalidValue, Value, position_of
 from pyswarm.cli.service.options.values import parse_device
 from pyswarm.cli.shared.units import parse_size
 from pyswarm.common.plain_options import PLAIN_OPTIONS

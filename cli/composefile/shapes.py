@@ -9,8 +9,8 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, Protocol
 
-from pyswarm.cli.compose.scalars import cast_boolean, resolve
-from pyswarm.cli.compose.value import ComposeError, Value, member
+from pyswarm.cli.composefile.scalars import cast_boolean, resolve
+from pyswarm.cli.composefile.value import ComposeError, Value, member
 
 _NAME = re.compile(r"[a-zA-Z0-9._-]+")
 

@@ -8,10 +8,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-from pyswarm.cli.compose import ports, words
-from pyswarm.cli.compose.matching import matching
-from pyswarm.cli.compose.merge import Config
-from pyswarm.cli.compose.value import ComposeError, Value, member, position_of
+from pyswarm.cli.composefile import ports, words
+from pyswarm.cli.composefile.matching import matching
+from pyswarm.cli.composefile.merge import Config
+from pyswarm.cli.composefile.value import ComposeError, Value, member, position_of
 
 MAX_VALUES = 200_000
 MAX_CHARS = 16_000_000

@@ -3,10 +3,10 @@
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from pyswarm.cli.compose import ports
-from pyswarm.cli.compose.matching import matching
-from pyswarm.cli.compose.shapes import plain
-from pyswarm.cli.compose.value import ComposeError, Value
+from pyswarm.cli.composefile import ports
+from pyswarm.cli.composefile.matching import matching
+from pyswarm.cli.composefile.shapes import plain
+from pyswarm.cli.composefile.value import ComposeError, Value
 
 #: Keys of a service that have no effect in a swarm.
 _IGNORED = (

@@ -4,9 +4,9 @@ from typing import Any
 
 import yaml
 
-from pyswarm.cli.compose import schema
-from pyswarm.cli.compose.merge import Config
-from pyswarm.cli.compose.scalars import resolve
+from pyswarm.cli.composefile import schema
+from pyswarm.cli.composefile.merge import Config
+from pyswarm.cli.composefile.scalars import resolve
 from pyswarm.cli.shared.units import go_duration
 
 #: Keys whose numbers are nanoseconds or bytes, and are printed as text.

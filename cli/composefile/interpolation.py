@@ -7,8 +7,8 @@ Values come only from the environment, as docker's stack commands do not read ``
 import re
 from collections.abc import Mapping
 
-from pyswarm.cli.compose.budget import Budget
-from pyswarm.cli.compose.value import ComposeError, Value, member
+from pyswarm.cli.composefile.budget import Budget
+from pyswarm.cli.composefile.value import ComposeError, Value, member
 from pyswarm.common.text import excerpt
 
 _VARIABLE = re.compile(

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from pyswarm.cli.compose.value import ComposeError, Value, member
+from pyswarm.cli.composefile.value import ComposeError, Value, member
 
 #: Every stack has this network without defining it.
 DEFAULT_NETWORK = "default"

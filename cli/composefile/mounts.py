@@ -3,9 +3,9 @@
 import re
 from typing import Any
 
-from pyswarm.cli.compose.merge import Config
-from pyswarm.cli.compose.names import labelled, scoped
-from pyswarm.cli.compose.value import InvalidValue
+from pyswarm.cli.composefile.merge import Config
+from pyswarm.cli.composefile.names import labelled, scoped
+from pyswarm.cli.composefile.value import InvalidValue
 from pyswarm.cli.shared.units import parse_size
 
 Spec = dict[str, Any]

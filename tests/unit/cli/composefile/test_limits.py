@@ -5,11 +5,11 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from pyswarm.cli.compose import budget, contents
-from pyswarm.cli.compose.convert import convert
-from pyswarm.cli.compose.document import parse
-from pyswarm.cli.compose.load import load
-from pyswarm.cli.compose.shapes import plain
+from pyswarm.cli.composefile import budget, contents
+from pyswarm.cli.composefile.convert import convert
+from pyswarm.cli.composefile.document import parse
+from pyswarm.cli.composefile.load import load
+from pyswarm.cli.composefile.shapes import plain
 from pyswarm.cli.main import root
 from pyswarm.cli.service.options.ports import MAX_PORTS
 from pyswarm.cli.shared.errors import CliError

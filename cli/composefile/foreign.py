@@ -3,8 +3,8 @@
 Docker's stack commands refuse them too, as additional properties.
 """
 
-from pyswarm.cli.compose.matching import matching
-from pyswarm.cli.compose.value import ComposeError, Value, member
+from pyswarm.cli.composefile.matching import matching
+from pyswarm.cli.composefile.value import ComposeError, Value, member
 
 _LIMITS = "set limits under deploy.resources.limits: cpus, memory, pids"
 _LATER = "give it to the service once it is deployed, with 'pyswarm service update"

@@ -5,11 +5,11 @@ from typing import Any
 
 import pytest
 
-from pyswarm.cli.compose import support
-from pyswarm.cli.compose.convert import convert
-from pyswarm.cli.compose.document import parse
-from pyswarm.cli.compose.load import load
-from pyswarm.cli.compose.shapes import plain
+from pyswarm.cli.composefile import support
+from pyswarm.cli.composefile.convert import convert
+from pyswarm.cli.composefile.document import parse
+from pyswarm.cli.composefile.load import load
+from pyswarm.cli.composefile.shapes import plain
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.key_values import environment_files
 

@@ -3,9 +3,9 @@
 from collections.abc import Callable
 from typing import Any
 
-from pyswarm.cli.compose import words
-from pyswarm.cli.compose.scalars import as_text
-from pyswarm.cli.compose.shapes import STRING, ConvertedShape, Either, Items, MappingOf, Scalar, Shape
+from pyswarm.cli.composefile import words
+from pyswarm.cli.composefile.scalars import as_text
+from pyswarm.cli.composefile.shapes import STRING, ConvertedShape, Either, Items, MappingOf, Scalar, Shape
 from pyswarm.cli.shared.units import parse_cpus, parse_duration, parse_size
 
 NOTHING = Scalar("empty")

@@ -3,10 +3,10 @@
 Their order is that in which ``stack config`` prints them.
 """
 
-from pyswarm.cli.compose import ports, volumes
-from pyswarm.cli.compose.host import CONDITIONS
-from pyswarm.cli.compose.scalars import as_text
-from pyswarm.cli.compose.shapes import (
+from pyswarm.cli.composefile import ports, volumes
+from pyswarm.cli.composefile.host import CONDITIONS
+from pyswarm.cli.composefile.scalars import as_text
+from pyswarm.cli.composefile.shapes import (
     BOOLEAN,
     INTEGER,
     NUMBER,
@@ -21,7 +21,7 @@ from pyswarm.cli.compose.shapes import (
     Scalar,
     Shape,
 )
-from pyswarm.cli.compose.shared import (
+from pyswarm.cli.composefile.shared import (
     COMMAND,
     COUNT,
     CPUS,

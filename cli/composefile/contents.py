@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
-from pyswarm.cli.compose.convert import FileObject, Stack
-from pyswarm.cli.compose.value import ComposeError, Value, position_of
+from pyswarm.cli.composefile.convert import FileObject, Stack
+from pyswarm.cli.composefile.value import ComposeError, Value, position_of
 from pyswarm.cli.shared.input_files import MIB, TooLarge, read_file
 from pyswarm.common.docker.secrets_configs import FileKind, max_bytes, wrong_size
 

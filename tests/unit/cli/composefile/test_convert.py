@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from pyswarm.cli.compose.convert import Stack, convert
-from pyswarm.cli.compose.load import load
+from pyswarm.cli.composefile.convert import Stack, convert
+from pyswarm.cli.composefile.load import load
 from pyswarm.cli.shared.errors import CliError
 
 SECOND = 10**9

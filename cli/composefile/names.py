@@ -1,6 +1,6 @@
 """The names of a stack's objects in the cluster, and the label that they have. Pure."""
 
-from pyswarm.cli.compose.merge import Config
+from pyswarm.cli.composefile.merge import Config
 from pyswarm.common.docker.labels import STACK_LABEL
 
 

@@ -4,11 +4,11 @@ from typing import Any
 
 import pytest
 
-from pyswarm.cli.compose import ports, volumes, words
-from pyswarm.cli.compose.budget import Budget
-from pyswarm.cli.compose.interpolation import Interpolation
-from pyswarm.cli.compose.merge import merged
-from pyswarm.cli.compose.value import Value
+from pyswarm.cli.composefile import ports, volumes, words
+from pyswarm.cli.composefile.budget import Budget
+from pyswarm.cli.composefile.interpolation import Interpolation
+from pyswarm.cli.composefile.merge import merged
+from pyswarm.cli.composefile.value import Value
 from pyswarm.cli.shared.errors import CliError
 
 ENVIRONMENT = {"TAG": "1.2", "EMPTY": "", "Mixed_1": "m"}

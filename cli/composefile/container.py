@@ -2,10 +2,10 @@
 
 from typing import Any
 
-from pyswarm.cli.compose.merge import Config
-from pyswarm.cli.compose.mounts import mounts
-from pyswarm.cli.compose.names import labelled, scoped
-from pyswarm.cli.compose.value import InvalidValue
+from pyswarm.cli.composefile.merge import Config
+from pyswarm.cli.composefile.mounts import mounts
+from pyswarm.cli.composefile.names import labelled, scoped
+from pyswarm.cli.composefile.value import InvalidValue
 from pyswarm.cli.service.options import capabilities
 from pyswarm.cli.service.options.values import parse_address, parse_search_domain
 

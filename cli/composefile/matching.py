@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from pyswarm.cli.compose.value import Value, member
+from pyswarm.cli.composefile.value import Value, member
 
 
 def matching(value: Value, pattern: str, path: str = "") -> Iterator[tuple[str, Value]]:

@@ -9,11 +9,11 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from pyswarm.cli.compose import document, references, schema, support
-from pyswarm.cli.compose.convert import convert
-from pyswarm.cli.compose.dump import dump
-from pyswarm.cli.compose.load import load
-from pyswarm.cli.compose.shapes import plain
+from pyswarm.cli.composefile import document, references, schema, support
+from pyswarm.cli.composefile.convert import convert
+from pyswarm.cli.composefile.dump import dump
+from pyswarm.cli.composefile.load import load
+from pyswarm.cli.composefile.shapes import plain
 from pyswarm.cli.shared.errors import CliError
 
 ENVIRONMENT = {"A": "1", "B": "x y", "E": ""}

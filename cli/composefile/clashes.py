@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from pyswarm.cli.compose.value import ComposeError, Value, position_of
+from pyswarm.cli.composefile.value import ComposeError, Value, position_of
 
 
 def check_ports(config: dict[str, Any], files: list[Value]) -> None:
