@@ -154,6 +154,7 @@ _USER = {
     "pyswarm",
     cls=LazyGroup,
     entries={
+        "compose": Entry("compose.group", "compose", "Run Compose projects on the swarm"),
         "doctor": Entry("doctor", "doctor", "Diagnose problems on this host"),
         "events": Entry("events", "events", "Get real time events from the swarm and from this host's engine"),
         "info": Entry("system", "info", "Display system-wide information"),

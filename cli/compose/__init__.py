@@ -1,0 +1,1 @@
+"""``pyswarm compose``: Compose projects on the swarm, one file for each command."""
