@@ -1,0 +1,47 @@
+"""A Compose project, and the options that choose it. Imports no YAML parser."""
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from pyswarm.cli.composefile.value import ComposeError, Value
+
+
+class ProjectOptions(NamedTuple):
+    """What the command line says. With ``services``, the project has only these and what they depend on, whatever
+    their profiles."""
+
+    files: tuple[str, ...] = ()
+    name: str | None = None
+    profiles: tuple[str, ...] = ()
+    env_files: tuple[str, ...] = ()
+    directory: str | None = None
+    services: tuple[str, ...] = ()
+
+
+class Project(NamedTuple):
+    """``model`` has the shape of ``docker compose config --format json``, without ``$`` escaped. ``source`` is
+    all files merged, in long form: it has the positions of the model's values. ``environment`` includes ``.env``.
+    ``disabled`` are the services that profiles or the command line left out, with their profiles."""
+
+    name: str
+    directory: Path
+    model: dict[str, Any]
+    source: Value
+    environment: Mapping[str, str]
+    warnings: list[str]
+    disabled: Mapping[str, list[str]]
+
+    def position(self, *keys: str | int) -> Value:
+        """The value that is written under ``keys`` of the model, or else under as many of them as are written."""
+        found = self.source
+        for key in keys:
+            members = dict(enumerate(found.data)) if isinstance(found.data, list) else found.data
+            if not isinstance(members, dict) or key not in members:
+                break
+            found = members[key]
+        return found
+
+    def error(self, *keys: str | int, message: str) -> ComposeError:
+        """An error with the file, line and key of a value of the model. Items of lists are named by index."""
+        return ComposeError(self.position(*keys), ".".join(map(str, keys)), message)
