@@ -3,9 +3,9 @@
 import codecs
 
 
-def text_of(content: bytes) -> str:
+def text_of(content: bytes, errors: str = "strict") -> str:
     """Decodes UTF-8, or UTF-16 with a byte-order mark as PowerShell's ``>`` writes it, without the mark. Raises
-    UnicodeDecodeError."""
+    UnicodeDecodeError; ``errors`` is the handler for bytes that are not UTF-8."""
     if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         return content.decode("utf-16")
-    return content.decode("utf-8-sig")
+    return content.decode("utf-8-sig", errors)

@@ -101,21 +101,27 @@ def _check_depth(depth: int, where: Value) -> None:
 
 
 def parse(content: bytes, file: str, budget: Budget | None = None) -> Value:
-    """The top-level mapping of a file; raises CliError, mostly with file, line and key. The files of a stack share
-    a ``budget``."""
+    """The top-level mapping of a stack file; raises CliError, mostly with file, line and key. The files of a stack
+    share a ``budget``."""
+    first, *others = documents(content, file, budget or Budget())
+    if others:
+        raise CliError(f"{file}:{others[0].line}: a second document begins here; a stack file is a single one")
+    return first
+
+
+def documents(content: bytes, file: str, budget: Budget) -> list[Value]:
+    """The top-level mappings of all documents in a file, without empty ones; there is at least one."""
     try:
         text = text_of(content)
     except UnicodeDecodeError as exc:
         line = content[: exc.start].count(b"\n") + 1
         raise CliError(f"{file}:{line}: this is not YAML: the text is not encoded in UTF-8") from exc
+    found: list[Value] = []
     try:
         nodes = _Nodes(text, file)
-        node = nodes.get_node() if nodes.check_node() else None
-        second = nodes.get_event() if nodes.check_node() else None  # type: ignore[no-untyped-call]
-        values = _Values(file, budget or Budget())
-        if node is None:
-            raise CliError(f"{file}: the file is empty")
-        top = values.build(node, node.start_mark.line + 1, "")
+        while nodes.check_node():
+            node: Any = nodes.get_node()
+            found.append(_Values(file, budget).build(node, node.start_mark.line + 1, ""))
     except yaml.MarkedYAMLError as exc:
         raise _not_yaml(exc, file) from exc
     except yaml.reader.ReaderError as exc:
@@ -124,14 +130,13 @@ def parse(content: bytes, file: str, budget: Budget | None = None) -> Value:
         if not int(exc.character):
             problem += "; if the file is encoded in UTF-16, save it as UTF-8"
         raise CliError(f"{file}:{line}: this is not YAML: {problem}") from exc
-    if second is not None:
-        line = second.start_mark.line + 1
-        raise CliError(f"{file}:{line}: a second document begins here; a stack file is a single one")
-    if top.data is None:
+    found = [top for top in found if top.data is not None]
+    if not found:
         raise CliError(f"{file}: the file is empty")
-    if not isinstance(top.data, dict):
-        raise ComposeError(top, "", "the top level must be a mapping, such as services: {...}")
-    return top
+    for top in found:
+        if not isinstance(top.data, dict):
+            raise ComposeError(top, "", "the top level must be a mapping, such as services: {...}")
+    return found
 
 
 def _not_yaml(exc: yaml.MarkedYAMLError, file: str) -> CliError:
@@ -176,11 +181,11 @@ class _Values:
         here = Value(None, self._file, line)
         self._budget.spend(here, path, values=1, chars=len(node.value) if isinstance(node, ScalarNode) else 0)
         _check_depth(len(self._open), here)
-        if isinstance(node, ScalarNode):
-            return here._replace(data=self._scalar(node, here, path))
         if node.tag in COMPOSE_TAGS:
             here = here._replace(tag=node.tag)
-        elif node.tag not in ("", _STANDARD + "map", _STANDARD + "seq"):
+        if isinstance(node, ScalarNode):
+            return here._replace(data=self._scalar(node, here, path))
+        if node.tag not in ("", _STANDARD + "map", _STANDARD + "seq", *COMPOSE_TAGS):
             raise ComposeError(here, path, f"the tag {_shown_tag(node.tag)} is not supported")
         # An alias shares its members with its anchor's node.
         if id(node.value) in self._open:
@@ -200,7 +205,7 @@ class _Values:
     def _scalar(self, node: ScalarNode, here: Value, path: str) -> Any:
         if node.tag == _PLAIN:
             return resolve(node.value)
-        if node.tag == _QUOTED:
+        if node.tag in (_QUOTED, *COMPOSE_TAGS):
             return node.value
         value = resolve(node.value)
         kinds = {"int": int, "float": float, "bool": bool, "null": type(None)}

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from pyswarm.cli.composefile import document, schema
 from pyswarm.cli.composefile.budget import Budget
 from pyswarm.cli.composefile.foreign import check_foreign
-from pyswarm.cli.composefile.interpolation import Interpolation
+from pyswarm.cli.composefile.interpolation import StackInterpolation
 from pyswarm.cli.composefile.merge import Config, merged
 from pyswarm.cli.composefile.shapes import FormatVersion
 from pyswarm.cli.composefile.value import ComposeError, Value, member, position_of
@@ -36,7 +36,7 @@ def load(names: tuple[str, ...], environment: Mapping[str, str], *, interpolate:
         raise UsageError("specify a Compose file (with --compose-file)")
     folder = Path.cwd() if paths == ["-"] else Path(paths[0]).absolute().parent
     budget = Budget()
-    interpolation = Interpolation(environment, budget)
+    interpolation = StackInterpolation(environment, budget)
     warnings: list[str] = []
     files: list[Value] = []
     configs: list[Config] = []

@@ -1,6 +1,13 @@
-"""Splits a command line into words, as docker's stack commands do with ``command: httpd -f``."""
+"""Splits a command line such as ``command: httpd -f`` into words. Docker's stack commands and Compose differ."""
 
 from enum import Enum, auto
+from typing import NamedTuple
+
+_BLANKS = " \t\r\n"
+_OPERATORS = ";&|<>"
+_CONTROLS = {"t": "\t", "n": "\n"}
+#: The character that ends a quoted part -> its name in messages.
+_QUOTES = {"'": "a quote", '"': "a quote", "`": "a backtick", ")": "a $("}
 
 
 class _State(Enum):
@@ -12,8 +19,8 @@ class _State(Enum):
 
 
 def split(line: str) -> list[str]:
-    """Splits at blanks. Quotes of both kinds keep words together; a backslash escapes the next character, except
-    in single quotes; a word that begins with ``#`` starts a comment. Raises ValueError."""
+    """Splits as the stack commands do. Quotes of both kinds keep words together; a backslash escapes the next
+    character, except in single quotes; a word that begins with ``#`` starts a comment. Raises ValueError."""
     words: list[str] = []
     word: list[str] = []
     state = _State.BETWEEN
@@ -29,7 +36,7 @@ def split(line: str) -> list[str]:
                 word.append(_escaped(next(characters, "")))
             else:
                 word.append(character)
-        elif character in " \t\r\n":
+        elif character in _BLANKS:
             if state is _State.WORD:
                 words.append("".join(word))
                 word.clear()
@@ -46,6 +53,62 @@ def split(line: str) -> list[str]:
     if state is _State.WORD:
         words.append("".join(word))
     return words
+
+
+class Command(NamedTuple):
+    """``ignored`` is the end of the line from the first unquoted shell operator on, which Compose drops."""
+
+    words: list[str]
+    ignored: str
+
+
+def split_as_compose(line: str) -> Command:
+    """Splits as Compose does. There are no comments; backticks and ``$(...)`` keep words together and stay in
+    them; the command ends at one of ``; & | < >``. Raises ValueError."""
+    words: list[str] = []
+    word: list[str] = []
+    start: int | None = None  # of the current word
+    closing = ""  # the character that ends the current quoted part
+    end = len(line)
+    characters = enumerate(line)
+    for index, character in characters:
+        if not closing and character in _BLANKS:
+            if start is not None:
+                words.append("".join(word))
+            word, start = [], None
+            continue
+        if not closing and character in _OPERATORS:
+            end = index
+            if character == ">" and start is not None and word and word[0] in "0123456789":  # as in 2>&1
+                end, start = start, None
+            break
+        start = index if start is None else start
+        if character == "\\" and closing != "'":
+            escaped = _escaped(next(characters, (0, ""))[1])
+            word.append(_CONTROLS.get(escaped, escaped))
+        else:
+            closing = _after(character, closing, word)
+    if closing:
+        raise ValueError(f"{_QUOTES[closing]} is not closed")
+    if start is not None:
+        words.append("".join(word))
+    return Command(words, line[end:].strip())
+
+
+def _after(character: str, closing: str, word: list[str]) -> str:
+    """Adds a character to ``word`` unless it is a quote, and returns what closes the quoted part after it."""
+    if character in "'\"" and closing in ("", character):
+        return "" if closing else character
+    if character == "(" and not closing and word[-1:] == ["$"]:
+        closing = ")"
+    elif character == closing:
+        closing = ""
+    elif (character in "()" and not closing) or (character == "(" and closing == ")"):
+        raise ValueError(f'"{character}" must be quoted; only a shell knows it, as in: sh -c "..."')
+    elif character == "`" and not closing:
+        closing = character
+    word.append(character)
+    return closing
 
 
 def _escaped(character: str) -> str:

@@ -113,7 +113,7 @@ def test_explicit_tags_determine_the_type() -> None:
         ("a:\n  b: 1\n\tc: 2\n", "f.yml:3: this is not YAML: a tab indents the line; use spaces"),
         ("a: 1\nb: 2\na: 3\n", "f.yml:3: a: this key is given twice, first in line 1"),
         ("a:\n  b: 1\n  c: 2\n  b: 3\n", "f.yml:4: a.b: this key is given twice, first in line 2"),
-        ("a: 1\n---\nb: 2\n", "f.yml:2: a second document begins here; a stack file is a single one"),
+        ("a: 1\n---\nb: 2\n", "f.yml:3: a second document begins here; a stack file is a single one"),
         ("a: *nope\n", "f.yml:1: this is not YAML: found undefined alias 'nope'"),
         ("a: &a\n  b: *a\n", "f.yml:2: a.b: an alias refers to a value that contains it"),
         ("a: &a\n  <<: *a\n", "f.yml:2: a.<<: an alias refers to a value that contains it"),

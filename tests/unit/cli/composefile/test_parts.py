@@ -6,7 +6,7 @@ import pytest
 
 from pyswarm.cli.composefile import ports, volumes, words
 from pyswarm.cli.composefile.budget import Budget
-from pyswarm.cli.composefile.interpolation import Interpolation
+from pyswarm.cli.composefile.interpolation import StackInterpolation
 from pyswarm.cli.composefile.merge import merged
 from pyswarm.cli.composefile.value import Value
 from pyswarm.cli.shared.errors import CliError
@@ -15,7 +15,7 @@ ENVIRONMENT = {"TAG": "1.2", "EMPTY": "", "Mixed_1": "m"}
 
 
 def replaced(text: str) -> str:
-    value = Interpolation(ENVIRONMENT, Budget()).apply(Value(text, "f.yml", 3), "services.web.image")
+    value = StackInterpolation(ENVIRONMENT, Budget()).apply(Value(text, "f.yml", 3), "services.web.image")
     assert isinstance(value.data, str)
     assert value.substituted == (value.data != text)
     return value.data
@@ -44,7 +44,7 @@ def test_variables_are_replaced_by_their_values(text: str, result: str) -> None:
         ("${TAG+x}", 'invalid interpolation format "${TAG+x}"; you may need to escape any $ with another $'),
         ("${NONE:?set it}", "required variable NONE is missing a value: set it"),
         ("${EMPTY:?set it}", "required variable EMPTY is missing a value: set it"),
-        ("${NONE?}", "required variable NONE is missing a value: "),
+        ("${NONE?}", "required variable NONE is missing a value"),
         ("${NONE:-${TAG}}", "a variable within ${NONE:-...} is not supported"),
         ("$TAG-x", "$TAG- is ambiguous: write ${TAG} to end the name there, or ${TAG-...}"),
     ],
@@ -58,7 +58,7 @@ def test_invalid_variables_are_refused_with_their_place_in_the_file(text: str, m
 def test_variables_in_nested_values_are_replaced_and_unset_ones_noted() -> None:
     inner = {"a": Value(["$TAG", "$NONE", "${ALSO}", "${NOT-x}"], "f", 1), "$TAG": Value(5, "f", 2)}
     inner["a"] = Value([Value(text, "f", 1) for text in inner["a"].data], "f", 1)
-    interpolation = Interpolation(ENVIRONMENT, Budget())
+    interpolation = StackInterpolation(ENVIRONMENT, Budget())
 
     result = interpolation.apply(Value(inner, "f", 1))
 
