@@ -15,7 +15,7 @@ Spec = dict[str, Any]
 _SAME = {
     "entrypoint": "Command", "command": "Args", "hostname": "Hostname", "working_dir": "Dir", "user": "User",
     "stop_grace_period": "StopGracePeriod", "stop_signal": "StopSignal", "tty": "TTY", "stdin_open": "OpenStdin",
-    "read_only": "ReadOnly", "init": "Init", "sysctls": "Sysctls",
+    "read_only": "ReadOnly", "init": "Init", "sysctls": "Sysctls", "group_add": "Groups",
 }  # fmt: skip
 _HEALTH = {
     "test": "Test", "timeout": "Timeout", "interval": "Interval", "retries": "Retries",
@@ -74,6 +74,7 @@ def _dns(key: str, service: Config) -> Spec:
     for given, field, read in (
         ("dns", "Nameservers", parse_address),
         ("dns_search", "Search", parse_search_domain),
+        ("dns_opt", "Options", str),
     ):
         if service.get(given):
             try:

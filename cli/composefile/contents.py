@@ -1,4 +1,4 @@
-"""Reads the files of a stack's secrets and configs."""
+"""Reads the contents of a stack's secrets and configs."""
 
 from collections.abc import Iterator
 
@@ -17,17 +17,34 @@ def read_contents(stack: Stack, files: list[Value]) -> Iterator[tuple[FileKind, 
     total_bytes = 0
     for kind, of_kind in objects.items():
         for one in of_kind:
-            where, path = position_of(files, f"{kind}s", one.key, "file"), f"{kind}s.{one.key}.file"
+            keys = (f"{kind}s", one.key, "file") if one.path else (f"{kind}s", one.key)
+            where, path = position_of(files, *keys), ".".join(keys)
             try:
-                data = read_file(one.path, max_bytes(kind))
-            except TooLarge as exc:
-                raise ComposeError(where, path, f"{one.path}: {wrong_size(kind)}") from exc
-            except OSError as exc:
-                raise ComposeError(where, path, f"cannot read {one.path}: {exc.strerror}") from exc
-            if not data:
-                raise ComposeError(where, path, f"{one.path} is empty")
+                data = _read(kind, one.path) if one.path else _given(kind, one.data)
+            except ValueError as exc:
+                raise ComposeError(where, path, str(exc)) from exc
             total_bytes += len(data)
             if total_bytes > MAX_CONTENTS_BYTES:
                 limit = f"{MAX_CONTENTS_BYTES // MIB} MiB"
                 raise ComposeError(where, path, f"the stack's secrets and configs exceed the limit of {limit}")
             yield kind, one, data
+
+
+def _read(kind: FileKind, path: str) -> bytes:
+    try:
+        data = read_file(path, max_bytes(kind))
+    except TooLarge as exc:
+        raise ValueError(f"{path}: {wrong_size(kind)}") from exc
+    except OSError as exc:
+        raise ValueError(f"cannot read {path}: {exc.strerror}") from exc
+    if not data:
+        raise ValueError(f"{path} is empty")
+    return data
+
+
+def _given(kind: FileKind, data: bytes) -> bytes:
+    if not data:
+        raise ValueError(f"a {kind} cannot be empty: set its variable in the environment or in .env")
+    if len(data) > max_bytes(kind):
+        raise ValueError(wrong_size(kind))
+    return data

@@ -29,11 +29,13 @@ Spec = dict[str, Any]
 
 
 class FileObject(NamedTuple):
-    """A secret or config called ``key`` in the stack's files: its spec without the data, which is in ``path``."""
+    """A secret or config called ``key`` in the stack's files: its spec without the data, which is in ``path``.
+    Without a path, the Compose file itself gave the ``data``."""
 
     key: str
     spec: Spec
     path: str
+    data: bytes = b""
 
 
 class Stack(NamedTuple):
@@ -53,13 +55,17 @@ class Stack(NamedTuple):
 
 def convert(name: str, config: Config, files: list[Value]) -> Stack:
     """Builds the stack called ``name``; ``files`` are those that ``config`` was read from. Raises CliError."""
+    try:
+        return stack_of(name, config)
+    except InvalidValue as exc:
+        raise ComposeError(position_of(files, *exc.keys), ".".join(exc.keys), str(exc)) from exc
+
+
+def stack_of(name: str, config: Config) -> Stack:
+    """Builds the stack called ``name``. Raises InvalidValue, or CliError for the name."""
     check_name(name)
     networks = config.get("networks", {})
     used = sorted({network for service in config["services"].values() for network in _networks_of(service)})
-    try:
-        services = [_service(name, key, service, config) for key, service in config["services"].items()]
-    except InvalidValue as exc:
-        raise ComposeError(position_of(files, *exc.keys), ".".join(exc.keys), str(exc)) from exc
     return Stack(
         name=name,
         networks=[_network(name, key, networks.get(key, {})) for key in used if not _external(networks.get(key))],
@@ -67,7 +73,7 @@ def convert(name: str, config: Config, files: list[Value]) -> Stack:
         external_files=_external_files(config),
         secrets=_file_objects(name, config.get("secrets", {})),
         configs=_file_objects(name, config.get("configs", {})),
-        services=services,
+        services=[_service(name, key, service, config) for key, service in config["services"].items()],
     )
 
 
@@ -123,7 +129,7 @@ def _external_files(config: Config) -> list[tuple[str, str]]:
 
 def _file_objects(stack: str, objects: dict[str, Config]) -> list[FileObject]:
     return [
-        FileObject(key, _file_spec(stack, key, obj), obj["file"])
+        FileObject(key, _file_spec(stack, key, obj), obj.get("file", ""), obj.get("content", b""))
         for key, obj in sorted(objects.items())
         if "external" not in obj
     ]
@@ -233,6 +239,7 @@ def _ports(ports: list[Config]) -> list[Spec]:
             "TargetPort": port["target"],
             "PublishedPort": port.get("published", 0),
             "PublishMode": port.get("mode", "ingress"),
+            **({"HostIP": port["host_ip"]} if "host_ip" in port else {}),
         }
         for port in ports
     ]
@@ -253,7 +260,8 @@ def _resources(resources: Config) -> Spec:
             amounts["GenericResources"] = [_generic_resource(resource) for resource in generic]
         if amounts:
             found[field] = amounts
-    return found
+    swapping = (("swap", "SwapBytes"), ("swappiness", "MemorySwappiness"))
+    return found | {field: resources[given] for given, field in swapping if given in resources}
 
 
 def _generic_resource(resource: Config) -> Spec:

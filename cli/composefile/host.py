@@ -25,6 +25,15 @@ _OPTIONS: dict[str, tuple[str, Callable[[Any], Any]]] = {
     "devices": ("Devices", lambda given: [parse_device(text) for text in given]),
     "security_opt": ("SecurityOpt", list),
     "storage_opt": ("DiskLimitBytes", lambda given: parse_size(given.get("size", "0"))),
+    # Only Compose projects have these.
+    "blkio_weight": ("BlkioWeight", int),
+    "cpu_shares": ("CpuShares", int),
+    "cpuset": ("CpusetCpus", str),
+    "device_read_bps": ("DeviceReadBps", list),
+    "device_read_iops": ("DeviceReadIops", list),
+    "device_write_bps": ("DeviceWriteBps", list),
+    "device_write_iops": ("DeviceWriteIops", list),
+    "mem_reservation": ("MemoryReservationBytes", int),
 }
 
 

@@ -53,7 +53,8 @@ def check_target(port: int) -> int:
     return check_port(port)
 
 
-def _port_range(text: str, check: Callable[[int], int]) -> range:
+def port_range(text: str, check: Callable[[int], int]) -> range:
+    """Parses ``80`` or ``8000-8009``; raises ValueError."""
     first, separator, last = text.partition("-")
     numbers = (first, last) if separator else (first, first)
     if not all(re.fullmatch(r"[0-9]{1,10}", number) for number in numbers):
@@ -71,10 +72,10 @@ def from_short(given: str | int | float) -> list[dict[str, Any]]:
     text = given if isinstance(given, str) else f"{given:g}"
     short = taken_apart(text)
     check_address(short.ip)
-    targets = _port_range(short.target, check_target)
+    targets = port_range(short.target, check_target)
     if not short.published:
         return [_long(target, 0, short.protocol) for target in targets]
-    published = _port_range(short.published, check_port)
+    published = port_range(short.published, check_port)
     if len(targets) == 1:
         # Several published ports may lead to the same port of the container.
         return [_long(targets[0], port, short.protocol) for port in published]

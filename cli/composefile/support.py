@@ -23,6 +23,8 @@ _DEPRECATED = {
     "expose": "Exposing ports is unnecessary - services on the same network can access each other's containers on "
     "any port.",
 }
+#: The ``driver_opts`` of overlay networks.
+NETWORK_OPTIONS = ("com.docker.network.driver.mtu", "encrypted", "transport")
 Accepts = Callable[[Any], bool]
 
 
@@ -35,7 +37,7 @@ def _equal(*allowed: Any) -> Accepts:
 
 
 def _known_options(value: Any) -> bool:
-    return isinstance(value, dict) and set(value) <= {"com.docker.network.driver.mtu", "encrypted", "transport"}
+    return isinstance(value, dict) and set(value) <= set(NETWORK_OPTIONS)
 
 
 #: What this version's services cannot do. ``*`` stands for any name or list item. Empty values, and those that the

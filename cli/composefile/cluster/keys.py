@@ -1,0 +1,159 @@
+"""What becomes of each key of the Compose specification in a cluster. Pure.
+
+``docs/compose.md`` has the same table for users, and a test compares the two.
+"""
+
+from collections.abc import Iterator
+from typing import Any, Literal, NamedTuple
+
+from pyswarm.cli.composefile.cluster.notices import Notices
+from pyswarm.cli.composefile.merge import Config
+from pyswarm.cli.composefile.value import InvalidValue
+
+
+class Decision(NamedTuple):
+    """``applied``: as on one host. ``adapted``: the code that translates the key says what differs. ``no effect``:
+    nothing that runs depends on it. ``ignored``: with a notice. ``refused``: with an error."""
+
+    effect: Literal["applied", "adapted", "no effect", "ignored", "refused"]
+    #: For the notice or the error: the reason, or what to do instead.
+    advice: str = ""
+    #: Values that ask for what happens anyway.
+    defaults: tuple[Any, ...] = ()
+
+
+APPLIED, ADAPTED, NO_EFFECT = Decision("applied"), Decision("adapted"), Decision("no effect")
+_WINDOWS = Decision("refused", "it is for Windows containers", ("default",))
+_MODELS = Decision("refused", "run the model's server as a service")
+_REAL_TIME = Decision("refused", "tasks have no real-time scheduling")
+_MAC_ADDRESS = Decision("ignored", "a task's MAC address follows from its IP address")
+_IPV4_ONLY = Decision("ignored", "overlay networks have IPv4 only")
+_ALLOCATED = Decision("ignored", "the swarm allocates addresses from the whole subnet")
+_ONE_GATEWAY = Decision("ignored", "tasks reach the outside through their host, whatever their networks")
+_NO_DRIVERS = Decision("refused", "the swarm stores secrets itself; use file or environment")
+
+
+def _all(decision: Decision, keys: str) -> dict[str, Decision]:
+    return dict.fromkeys(keys.split(), decision)
+
+
+#: Path of a mapping -> its keys. ``*`` stands for any name or list item. A decision covers all that is below its
+#: key, except for mappings that are listed themselves.
+KEYS: dict[str, dict[str, Decision]] = {
+    "": {
+        **_all(APPLIED, "configs include name networks secrets services volumes"),
+        "version": NO_EFFECT,
+        "models": _MODELS,
+    },
+    "services.*": {
+        **_all(
+            APPLIED,
+            "attach blkio_config build cap_add cap_drop command configs cpu_period cpu_quota cpu_shares cpus "
+            "cpuset depends_on deploy devices dns dns_opt dns_search entrypoint env_file environment extends "
+            "extra_hosts group_add healthcheck hostname image init ipc label_file labels logging mem_limit "
+            "mem_reservation mem_swappiness memswap_limit networks oom_score_adj pid pids_limit privileged "
+            "profiles read_only scale secrets security_opt shm_size stdin_open stop_grace_period stop_signal "
+            "storage_opt sysctls tmpfs tty ulimits user working_dir",
+        ),
+        **_all(
+            ADAPTED,
+            "container_name gpus links network_mode platform ports pull_policy restart volumes volumes_from",
+        ),
+        **_all(NO_EFFECT, "cpu_count cpu_percent develop expose"),
+        "annotations": Decision("ignored", "use labels"),
+        "cgroup_parent": Decision("ignored", "tasks are in the engine's own cgroup"),
+        "domainname": Decision("ignored", "write the full name as hostname"),
+        "external_links": Decision("ignored", "services on a shared network find each other by their own names"),
+        "mac_address": _MAC_ADDRESS,
+        "oom_kill_disable": Decision("ignored", "use oom_score_adj"),
+        "pull_refresh_after": Decision("ignored", "pull_policy says when up looks for a newer image"),
+        "userns_mode": Decision("ignored", "tasks are in the user namespace that their engine is set to use"),
+        "cgroup": Decision("refused", "tasks have the engine's default cgroup namespace", ("private",)),
+        "cpu_rt_period": _REAL_TIME,
+        "cpu_rt_runtime": _REAL_TIME,
+        "credential_spec": _WINDOWS,
+        "device_cgroup_rules": Decision("refused", "name each device under devices"),
+        "isolation": _WINDOWS,
+        "models": _MODELS,
+        "post_start": Decision("refused", "make it a part of command"),
+        "pre_start": Decision("refused", "make it a service, and wait for it with service_completed_successfully"),
+        "pre_stop": Decision("refused", "let the program do it when it receives stop_signal"),
+        "provider": Decision("refused", "a swarm runs containers only"),
+        "runtime": Decision("refused", "set default-runtime in the engines' daemon.json", ("runc",)),
+        "use_api_socket": Decision("refused", "mount the socket under volumes"),
+        "uts": Decision("refused", "for the host's name, write hostname: '{{.Node.Hostname}}'"),
+    },
+    "services.*.blkio_config": {
+        **_all(APPLIED, "device_read_bps device_read_iops device_write_bps device_write_iops weight"),
+        "weight_device": Decision("refused", "use weight, which holds for all devices"),
+    },
+    "services.*.depends_on.*": {"condition": APPLIED, **_all(ADAPTED, "required restart")},
+    "services.*.deploy.resources.reservations": {
+        **_all(APPLIED, "cpus generic_resources memory"),
+        "devices": ADAPTED,
+    },
+    "services.*.networks.*": {
+        **_all(APPLIED, "aliases driver_opts"),
+        "ipv4_address": ADAPTED,
+        "gw_priority": _ONE_GATEWAY,
+        "priority": _ONE_GATEWAY,
+        "interface_name": Decision("ignored", "the engine names a task's interfaces"),
+        "ipv6_address": _IPV4_ONLY,
+        "link_local_ips": Decision("ignored", "a task has one address on each network"),
+        "mac_address": _MAC_ADDRESS,
+    },
+    "services.*.ports.*": {
+        **_all(APPLIED, "mode protocol published target"),
+        "host_ip": ADAPTED,
+        **_all(NO_EFFECT, "app_protocol name"),
+    },
+    "networks.*": {
+        **_all(APPLIED, "attachable external internal ipam labels name"),
+        **_all(ADAPTED, "driver driver_opts enable_ipv4"),
+        "enable_ipv6": _IPV4_ONLY,
+    },
+    "networks.*.ipam": {
+        "config": APPLIED,
+        "driver": Decision("refused", "the swarm allocates addresses itself", ("default",)),
+        "options": Decision("ignored", "the swarm allocates addresses itself"),
+    },
+    "networks.*.ipam.config.*": {
+        "subnet": APPLIED,
+        **_all(_ALLOCATED, "aux_addresses ip_range"),
+        "gateway": Decision("ignored", "the gateway is the subnet's first address"),
+    },
+    "volumes.*": _all(APPLIED, "driver driver_opts external labels name"),
+    "secrets.*": {
+        **_all(APPLIED, "environment external file labels name template_driver"),
+        **_all(_NO_DRIVERS, "driver driver_opts"),
+    },
+    "configs.*": _all(APPLIED, "content environment external file labels name template_driver"),
+}
+_UNKNOWN = Decision("refused", "leave it out")
+
+
+def check_keys(model: Config, notices: Notices) -> None:
+    """Adds a notice for each key that is ignored; raises InvalidValue for the first that is refused."""
+    for pattern, decisions in KEYS.items():
+        for path, mapping in _matching(model, pattern.split(".") if pattern else [], ()):
+            for key, value in mapping.items():
+                decision = decisions.get(key, NO_EFFECT if key.startswith("x-") else _UNKNOWN)
+                if not value or value in decision.defaults:
+                    continue
+                if decision.effect == "refused":
+                    raise InvalidValue(f"not supported in a swarm: {decision.advice}", *path, key)
+                if decision.effect == "ignored":
+                    subject = path[1] if path[0] == "services" else f"{path[0].removesuffix('s')} {path[1]}"
+                    notices.add(f"{key} is ignored: {decision.advice}", subject)
+
+
+def _matching(value: Any, pattern: list[str], path: tuple[str, ...]) -> Iterator[tuple[tuple[str, ...], Config]]:
+    """The mappings whose path matches, with their paths."""
+    members = {str(index): item for index, item in enumerate(value)} if isinstance(value, list) else value
+    if not isinstance(members, dict):
+        return
+    if not pattern:
+        yield path, members
+        return
+    for key in members if pattern[0] == "*" else members.keys() & {pattern[0]}:
+        yield from _matching(members[key], pattern[1:], (*path, key))

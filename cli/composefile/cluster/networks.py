@@ -1,0 +1,138 @@
+"""Translates a project's networks, and the names by which services are found on them. Pure."""
+
+import json
+import re
+from ipaddress import ip_network
+
+from pyswarm.cli.composefile.cluster.notices import Notices
+from pyswarm.cli.composefile.cluster.values import picked
+from pyswarm.cli.composefile.convert import PREDEFINED_NETWORKS
+from pyswarm.cli.composefile.merge import Config
+from pyswarm.cli.composefile.support import NETWORK_OPTIONS
+from pyswarm.cli.composefile.value import InvalidValue
+
+#: The address on which a bridge's ports are published unless they name one.
+BINDING_OPTION = "com.docker.network.bridge.host_binding_ipv4"
+#: Options that isolate containers when they are false. Ignoring them would allow what the author forbade.
+_ISOLATING = ("com.docker.network.bridge.enable_icc", "com.docker.network.bridge.enable_ip_masquerade")
+#: The keys of a service with which it may name another one's address.
+_USING_ADDRESSES = ("command", "dns", "entrypoint", "environment", "extra_hosts", "healthcheck", "labels")
+
+
+def network(key: str, given: Config, notices: Notices) -> Config:
+    """The network called ``key``; raises InvalidValue."""
+    if given.get("external"):
+        return picked(given, ("name", "external"))
+    found = picked(given, ("name", "internal", "attachable", "labels"))
+    driver = given.get("driver", "")
+    if driver not in ("", "bridge", "overlay"):
+        text = f'"{driver}" is not supported in a swarm: use an overlay network, or network_mode: host'
+        raise InvalidValue(text, "networks", key, "driver")
+    if given.get("enable_ipv4") is False:
+        raise InvalidValue(
+            "not supported in a swarm: overlay networks have IPv4 only", "networks", key, "enable_ipv4"
+        )
+    if driver == "bridge":
+        notices.add("becomes an overlay network, as a bridge ends at its host", f"network {key}")
+    if driver != "overlay":
+        # Any container may join a bridge.
+        found["attachable"] = True
+    return {
+        **found,
+        "driver_opts": _options(key, given, notices),
+        "ipam": {"config": _subnets(key, given, notices)},
+    }
+
+
+def _options(key: str, given: Config, notices: Notices) -> dict[str, str]:
+    options = given.get("driver_opts", {})
+    for option, value in options.items():
+        if option in _ISOLATING and value.lower() in ("false", "f", "0"):
+            text = "not supported in a swarm: isolate services with separate networks, or with internal: true"
+            raise InvalidValue(text, "networks", key, "driver_opts", option)
+        if option not in (*NETWORK_OPTIONS, *_ISOLATING, BINDING_OPTION):
+            notices.add(f"{option} is ignored: overlay networks have no such option", f"network {key}")
+    return picked(options, NETWORK_OPTIONS)
+
+
+def _subnets(key: str, given: Config, notices: Notices) -> list[Config]:
+    found: list[Config] = []
+    for index, pool in enumerate(given.get("ipam", {}).get("config", [])):
+        if not pool.get("subnet"):
+            continue
+        try:
+            subnet = ip_network(pool["subnet"], strict=False)
+        except ValueError as exc:
+            raise InvalidValue(str(exc), "networks", key, "ipam", "config", str(index), "subnet") from exc
+        if subnet.version == 4 and not found:
+            found.append({"subnet": str(subnet)})
+        else:
+            notices.add(f"subnet {subnet} is ignored: an overlay network has one IPv4 subnet", f"network {key}")
+    return found
+
+
+def network_mode(name: str, model: Config) -> str:
+    """The engine's network that the service uses instead of the swarm's, if any; raises InvalidValue."""
+    service = model["services"][name]
+    mode = str(service.get("network_mode", ""))
+    if mode.startswith(("service:", "container:")):
+        text = (
+            f'"{mode}" is not supported in a swarm: tasks share no network namespace; '
+            "put both services on one network, or both programs into one image"
+        )
+        raise InvalidValue(text, "services", name, "network_mode")
+    names = [model["networks"][key].get("name") for key in service.get("networks", {})]
+    if len(names) == 1 and names[0] in PREDEFINED_NETWORKS:
+        mode = names[0]
+    return "bridge" if mode == "default" else mode
+
+
+def links(services: dict[str, Config], notices: Notices) -> dict[str, list[tuple[str, str]]]:
+    """For each service, the other names that ``links`` give it, each with the service that uses it."""
+    found: dict[str, list[tuple[str, str]]] = {}
+    for name, service in services.items():
+        for link in service.get("links", []):
+            target, _, alias = link.partition(":")
+            if target not in services:
+                continue
+            if not service.get("networks", {}).keys() & services[target].get("networks", {}).keys():
+                text = f"a link to {target} needs a network that both services are on"
+                raise InvalidValue(text, "services", name, "links")
+            if alias not in ("", target):
+                notices.add("links become network aliases, which other services see too", name)
+                found.setdefault(target, []).append((alias, name))
+    return found
+
+
+def attachments(
+    name: str, services: dict[str, Config], linked: list[tuple[str, str]], notices: Notices
+) -> dict[str, Config]:
+    """``networks`` of the service called ``name``; ``linked`` is its part of ``links``. Raises InvalidValue."""
+    service, found = services[name], {}
+    for key, settings in service.get("networks", {}).items():
+        given = settings or {}
+        aliases = [
+            *given.get("aliases", []),
+            *(alias for alias, user in linked if key in services[user]["networks"]),
+        ]
+        if service.get("container_name", name) != name:
+            notices.add("container_name becomes a network alias; the swarm names containers itself", name)
+            aliases.append(service["container_name"])
+        if address := given.get("ipv4_address"):
+            _check_unused(address, services, "services", name, "networks", key, "ipv4_address")
+            notices.add("ipv4_address is ignored: the swarm allocates addresses, so use the service's name", name)
+        found[key] = {**picked(given, ("driver_opts",)), "aliases": sorted(set(aliases) - {name})}
+    return found
+
+
+def _check_unused(address: str, services: dict[str, Config], *where: str) -> None:
+    """Refuses a fixed address that a service relies on."""
+    pattern = re.compile(rf"(?<![0-9.]){re.escape(address)}(?![0-9])")
+    for name, service in services.items():
+        for key, value in picked(service, _USING_ADDRESSES).items():
+            if pattern.search(json.dumps(value)):
+                text = (
+                    f"a fixed address is not supported in a swarm, and services.{name}.{key} uses {address}: "
+                    "write the service's name there"
+                )
+                raise InvalidValue(text, *where)

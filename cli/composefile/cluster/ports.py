@@ -1,0 +1,69 @@
+"""Translates a service's published ports. None is opened on more addresses than its author named. Pure."""
+
+from ipaddress import ip_address
+
+from pyswarm.cli.composefile.cluster.networks import BINDING_OPTION
+from pyswarm.cli.composefile.cluster.notices import Notices
+from pyswarm.cli.composefile.merge import Config
+from pyswarm.cli.composefile.ports import check_port, check_target, port_range
+from pyswarm.cli.composefile.value import InvalidValue
+
+
+def ports(name: str, model: Config, network_mode: str, notices: Notices) -> list[Config]:
+    """``ports`` of the service called ``name``; raises InvalidValue."""
+    service = model["services"][name]
+    if not service.get("ports"):
+        return []
+    networks = [model["networks"][key] for key in service.get("networks", {})]
+    if network_mode in ("host", "none"):
+        notices.add(f"ports are ignored with network_mode: {network_mode}, as on one host", name)
+        return []
+    if networks and all(each.get("internal") and each.get("driver") != "overlay" for each in networks):
+        notices.add("ports are ignored, as on one host, because all of the service's networks are internal", name)
+        return []
+    bindings = (each.get("driver_opts", {}).get(BINDING_OPTION) for each in networks)
+    default_address = next(filter(None, bindings), "")
+    # The routing mesh leads to virtual IPs on overlay networks only.
+    has_mesh = not network_mode and service.get("deploy", {}).get("endpoint_mode") != "dnsrr"
+    found: dict[object, Config] = {}
+    for index, given in enumerate(service["ports"]):
+        try:
+            port = _port(name, {"host_ip": default_address, **given}, has_mesh, notices)
+            first = found.setdefault((port["published"], port["protocol"]) if port["published"] else index, port)
+            if first != port:
+                found[port["published"], port["protocol"]] = _one_of(name, first, port, notices)
+        except ValueError as exc:
+            raise InvalidValue(str(exc), "services", name, "ports", str(index)) from exc
+    return list(found.values())
+
+
+def _port(name: str, given: Config, has_mesh: bool, notices: Notices) -> Config:
+    protocol, mode = given.get("protocol", "tcp").lower(), given.get("mode", "ingress")
+    if protocol not in ("tcp", "udp"):
+        raise ValueError(f'the protocol "{protocol}" is not supported in a swarm: tcp and udp are')
+    if mode not in ("ingress", "host"):
+        raise ValueError(f'the mode "{mode}" is none of ingress, host')
+    published = port_range(given.get("published") or "0", check_port)
+    if len(published) > 1:
+        notices.add(f"publishes port {published[0]}, the first of {given['published']}", name)
+    port = {"target": check_target(given.get("target", 0)), "published": published[0], "protocol": protocol}
+    address = ip_address(given["host_ip"] or "::")
+    if address.is_unspecified:
+        if mode == "ingress" and not has_mesh:
+            notices.add("ports are published only on the task's host, as the service has no virtual IP", name)
+        return {**port, "mode": mode if has_mesh else "host"}
+    hint = "" if address.is_loopback else "; a placement constraint must choose the host with that address"
+    notices.add(f"ports on {address} answer only on the host where the task runs{hint}", name)
+    return {**port, "mode": "host", "host_ip": str(address)}
+
+
+def _one_of(name: str, first: Config, second: Config, notices: Notices) -> Config:
+    """Chooses between two bindings of one port, as a service publishes it once. Raises ValueError unless they are
+    the loopback addresses of IPv4 and IPv6."""
+    if first["target"] != second["target"] or {first.get("host_ip"), second.get("host_ip")} != {
+        "127.0.0.1",
+        "::1",
+    }:
+        raise ValueError(f"a service in a swarm publishes port {first['published']}/{first['protocol']} only once")
+    notices.add(f"port {first['published']} is published on 127.0.0.1 only, not on ::1", name)
+    return {**first, "host_ip": "127.0.0.1"}

@@ -1,0 +1,79 @@
+"""Translates what runs in a service's containers, and its access to the host. Pure."""
+
+import re
+
+from pyswarm.cli.composefile.cluster.notices import Notices
+from pyswarm.cli.composefile.cluster.values import picked, with_nanoseconds
+from pyswarm.cli.composefile.merge import Config
+from pyswarm.cli.composefile.value import InvalidValue
+
+_UNCHANGED = (
+    "cap_add", "cap_drop", "command", "dns", "dns_opt", "dns_search", "entrypoint", "group_add", "init", "ipc",
+    "labels", "logging", "oom_score_adj", "pid", "privileged", "read_only", "security_opt", "shm_size",
+    "stdin_open", "stop_grace_period", "stop_signal", "storage_opt", "sysctls", "tty", "user", "working_dir",
+)  # fmt: skip
+#: A template that can only be meant for the swarm. Others are for the program in the container.
+_SWARM_TEMPLATE = re.compile(
+    r"\{\{-?\s*(?:index\s+)?\.(?:Service\.(?:ID|Name|Labels)|Node\.(?:ID|Hostname|Platform)|Task\.(?:ID|Name|Slot))\b"
+)
+_SECCOMP_FILE = re.compile(r"seccomp[=:](?!unconfined$)")
+
+
+def process(name: str, service: Config, notices: Notices) -> Config:
+    """These keys of the service called ``name``; raises InvalidValue."""
+    found = with_nanoseconds(picked(service, _UNCHANGED), "stop_grace_period")
+    found["environment"] = {
+        variable: value and _literal(name, value, notices)
+        for variable, value in service.get("environment", {}).items()
+    }
+    if "hostname" in service:
+        found["hostname"] = _literal(name, service["hostname"], notices)
+    if "healthcheck" in service:
+        found["healthcheck"] = _healthcheck(service["healthcheck"])
+    found["extra_hosts"] = [text.replace("=", ":", 1) for text in service.get("extra_hosts", [])]
+    found["devices"] = [_device(name, index, device) for index, device in enumerate(service.get("devices", []))]
+    found["ulimits"] = {
+        kind: limit if isinstance(limit, dict) else {"single": limit}
+        for kind, limit in service.get("ulimits", {}).items()
+    }
+    if found.get("privileged"):
+        for key in ("cap_drop", "security_opt"):
+            if found.pop(key, None):
+                notices.add(f"{key} is ignored: the service is privileged", name)
+    _check(name, found)
+    return found
+
+
+def _literal(name: str, text: str, notices: Notices) -> str:
+    """The text such that the swarm, which reads ``{{`` as the start of a template, leaves it as it is."""
+    if _SWARM_TEMPLATE.search(text):
+        notices.add("templates such as {{.Task.Slot}} are filled in for each task", name)
+        return text
+    return text.replace("{{", '{{"{{"}}')
+
+
+def _healthcheck(given: Config) -> Config:
+    if given.get("disable"):
+        return {"disable": True}
+    return with_nanoseconds(given, "interval", "timeout", "start_period", "start_interval")
+
+
+def _device(name: str, index: int, device: Config) -> str:
+    source = device["source"]
+    if not source.startswith("/"):
+        text = f'"{source}" is not supported in a swarm: name a device by its path, or a GPU under gpus'
+        raise InvalidValue(text, "services", name, "devices", str(index))
+    return f"{source}:{device.get('target') or source}:{device.get('permissions') or 'rwm'}"
+
+
+def _check(name: str, service: Config) -> None:
+    for key in ("pid", "ipc"):
+        if service.get(key, "").startswith(("service:", "container:")):
+            text = f'"{service[key]}" is not supported in a swarm: tasks share no namespaces'
+            raise InvalidValue(text, "services", name, key)
+    for index, option in enumerate(service.get("security_opt", [])):
+        if _SECCOMP_FILE.match(option):
+            text = "a seccomp profile is not supported in a swarm: set seccomp-profile in the engines' daemon.json"
+            raise InvalidValue(text, "services", name, "security_opt", str(index))
+    for option in service.get("storage_opt", {}).keys() - {"size"}:
+        raise InvalidValue("not supported in a swarm: only size is", "services", name, "storage_opt", option)

@@ -1,0 +1,73 @@
+"""Translates a service's limits and reservations, in their short and long forms. Pure."""
+
+from pyswarm.cli.composefile.cluster.notices import Notices
+from pyswarm.cli.composefile.cluster.values import picked
+from pyswarm.cli.composefile.merge import Config
+from pyswarm.cli.composefile.value import InvalidValue
+
+#: The kernel's default for ``cpu_period``.
+_CPU_PERIOD_US = 100_000
+_RATES = ("device_read_bps", "device_write_bps", "device_read_iops", "device_write_iops")
+_GPU_CAPABILITIES = {"gpu", "nvidia", "compute", "compat32", "graphics", "utility", "video", "display"}
+
+
+def host_limits(service: Config) -> Config:
+    """The limits that only the engine knows of, as keys of the service."""
+    found = picked(service, ("cpu_shares", "cpuset", "mem_reservation"))
+    blkio = service.get("blkio_config", {})
+    if "weight" in blkio:
+        found["blkio_weight"] = blkio["weight"]
+    for key, rates in picked(blkio, _RATES).items():
+        found[key] = [{"Path": rate["Path"], "Rate": int(rate["Rate"])} for rate in rates]
+    return found
+
+
+def resources(name: str, service: Config, notices: Notices) -> Config:
+    """``deploy.resources`` of the service called ``name``; raises InvalidValue."""
+    given = service.get("deploy", {}).get("resources", {})
+    limits, reserved = given.get("limits", {}), given.get("reservations", {})
+    quota_cpus = service.get("cpu_quota", 0) / (service.get("cpu_period") or _CPU_PERIOD_US)
+    memory_bytes = max(int(limits.get("memory") or service.get("mem_limit", 0)), 0)
+    found: Config = {
+        "limits": {
+            "cpus": _cpus(limits.get("cpus") or service.get("cpus") or quota_cpus),
+            "memory": memory_bytes,
+            "pids": max(limits.get("pids") or service.get("pids_limit", 0), 0),
+        },
+        "reservations": {
+            "cpus": _cpus(reserved.get("cpus", 0)),
+            "memory": int(reserved.get("memory", 0)),
+            "generic_resources": [*reserved.get("generic_resources", []), *_gpus(name, service, notices)],
+        },
+    }
+    if "mem_swappiness" in service:
+        found["swappiness"] = int(service["mem_swappiness"])
+    # Compose's number is memory and swap together.
+    total_bytes = int(service.get("memswap_limit", 0))
+    if total_bytes > 0 and not 0 < memory_bytes <= total_bytes:
+        raise InvalidValue("needs a mem_limit that is not above it", "services", name, "memswap_limit")
+    if total_bytes and memory_bytes:
+        found["swap"] = max(total_bytes - memory_bytes, -1)
+    return found
+
+
+def _cpus(cpus: float) -> str:
+    return f"{max(cpus, 0):.9f}"
+
+
+def _gpus(name: str, service: Config, notices: Notices) -> list[Config]:
+    """The generic resource that stands for the GPUs which the service asks for."""
+    devices = service.get("deploy", {}).get("resources", {}).get("reservations", {}).get("devices", [])
+    for index, device in enumerate(devices):
+        if device.get("driver") == "cdi" or not _GPU_CAPABILITIES.intersection(device.get("capabilities", ())):
+            where = ("services", name, "deploy", "resources", "reservations", "devices", str(index))
+            raise InvalidValue("not supported in a swarm: only GPUs can be reserved, and not by CDI", *where)
+    # "all" is -1, and hosts differ in how many that is.
+    count = sum(
+        max(request.get("count", 0), len(request.get("device_ids", ())), 1)
+        for request in (*devices, *service.get("gpus", ()))
+    )
+    if not count:
+        return []
+    notices.add(f"runs only on a host that advertises GPUs, and reserves any {count} as the resource gpu", name)
+    return [{"discrete_resource_spec": {"kind": "gpu", "value": count}}]

@@ -1,0 +1,93 @@
+"""Translates where, when and how often a service's tasks run. Pure."""
+
+from collections.abc import Collection
+
+from pyswarm.cli.composefile.cluster.notices import Notices
+from pyswarm.cli.composefile.cluster.values import picked, with_nanoseconds
+from pyswarm.cli.composefile.merge import Config
+from pyswarm.cli.composefile.value import InvalidValue
+from pyswarm.cli.service.options.mode import MODES
+
+#: Compose takes the words of ``restart`` as conditions too.
+_CONDITIONS = {"no": "none", "always": "any", "unless-stopped": "any"}
+_UPDATES = ("update_config", "rollback_config")
+
+
+def awaited(services: dict[str, Config]) -> set[str]:
+    """The services that others wait on to complete."""
+    return {
+        name
+        for service in services.values()
+        for name, dependency in service.get("depends_on", {}).items()
+        if dependency.get("condition") == "service_completed_successfully"
+    }
+
+
+def deploy(name: str, service: Config, jobs: Collection[str], notices: Notices) -> Config:
+    """``deploy`` of the service called ``name``, without its resources; raises InvalidValue."""
+    given = service.get("deploy", {})
+    found = picked(given, ("endpoint_mode", "labels", "replicas"))
+    mode = given.get("mode") or "replicated"
+    if mode not in MODES:
+        raise InvalidValue(f'"{mode}" is none of {", ".join(MODES)}', "services", name, "deploy", "mode")
+    if name in jobs and not mode.endswith("-job"):
+        notices.add("runs as a job, because other services wait for it to complete", name)
+        mode += "-job"
+    found["mode"] = mode
+    if "scale" in service:
+        found["replicas"] = service["scale"]
+    for key, config in picked(given, _UPDATES).items():
+        if mode.endswith("-job"):
+            notices.add(f"{key} is ignored: a job runs again instead of being updated", name)
+        else:
+            found[key] = with_nanoseconds(config, "delay", "monitor")
+    if policy := _restart_policy(name, service, notices):
+        found["restart_policy"] = policy
+    found["placement"] = _placement(name, service, notices)
+    return found
+
+
+def _restart_policy(name: str, service: Config, notices: Notices) -> Config:
+    """Empty if ``convert`` derives it from ``restart``."""
+    policy = with_nanoseconds(service.get("deploy", {}).get("restart_policy", {}), "delay", "window")
+    if policy:
+        condition = policy.get("condition") or "any"
+        return {**policy, "condition": _CONDITIONS.get(condition, condition)}
+    if not service.get("restart"):
+        notices.add('restarts on failure, as restart is not set; restart: "no" runs it once', name)
+        return {"condition": "on-failure"}
+    return {"condition": "none"} if service["restart"] == "no" else {}
+
+
+def _placement(name: str, service: Config, notices: Notices) -> Config:
+    placement: Config = service.get("deploy", {}).get("placement", {})
+    platform = service.get("platform", "").lower()
+    system, _, rest = platform.partition("/")
+    if rest and system != "linux":
+        raise InvalidValue(f'"{platform}" is not supported: hosts run Linux', "services", name, "platform")
+    architecture = rest.partition("/")[0] or system
+    if architecture in ("", "linux"):
+        return placement
+    notices.add(f"runs only on {architecture} hosts, as platform is not emulated", name)
+    constraints = [*placement.get("constraints", []), f"node.platform.arch=={architecture}"]
+    return {**placement, "constraints": constraints}
+
+
+def depends_on(name: str, services: dict[str, Config], notices: Notices) -> Config:
+    """``depends_on`` of the service called ``name``, without services that never start."""
+    service, found = services[name], {}
+    # Compose adds these dependencies itself, with restart.
+    implied = {text.partition(":")[0] for key in ("links", "volumes_from") for text in service.get(key, [])}
+    for other, dependency in service.get("depends_on", {}).items():
+        if other not in services or _replicas(services[other]) == 0:
+            continue
+        if dependency.get("restart") and other not in implied:
+            notices.add("is not restarted when a dependency is updated, as that keeps its address", name)
+        if not dependency.get("required", True):
+            notices.add(f"waits for {other} although it is not required, because it is part of the project", name)
+        found[other] = picked(dependency, ("condition",))
+    return found
+
+
+def _replicas(service: Config) -> int:
+    return int(service.get("scale", service.get("deploy", {}).get("replicas", 1)))

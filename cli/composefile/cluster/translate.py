@@ -1,0 +1,93 @@
+"""Translates a Compose project into a stack. Everything that can be refused without a daemon is refused here."""
+
+from typing import NamedTuple
+
+from pyswarm.cli.composefile.clashes import check_ports
+from pyswarm.cli.composefile.cluster import networks, scheduling, secrets_configs
+from pyswarm.cli.composefile.cluster.keys import check_keys
+from pyswarm.cli.composefile.cluster.notices import Notices
+from pyswarm.cli.composefile.cluster.ports import ports
+from pyswarm.cli.composefile.cluster.process import process
+from pyswarm.cli.composefile.cluster.resources import host_limits, resources
+from pyswarm.cli.composefile.cluster.values import picked
+from pyswarm.cli.composefile.convert import Stack, stack_of
+from pyswarm.cli.composefile.host import Need, needs
+from pyswarm.cli.composefile.merge import Config
+from pyswarm.cli.composefile.project.model import Project
+from pyswarm.cli.composefile.value import InvalidValue
+
+#: Marks the services that ``compose up`` made. With Compose's own labels, it would adopt the containers on a host.
+PROJECT_LABEL = "pyswarm.compose.project"
+_RESOLVE_IMAGE = {"": "changed", "missing": "changed", "if_not_present": "changed", "always": "always",
+                  "never": "never", "build": "never"}  # fmt: skip
+
+
+class Translation(NamedTuple):
+    """``resolve_image`` says when to ask a registry for a digest, as ``stack deploy --resolve-image`` does, by the
+    names of the services in the swarm. ``needs`` is what the swarm's policy must allow."""
+
+    stack: Stack
+    resolve_image: dict[str, str]
+    notices: list[str]
+    needs: list[Need]
+
+
+def translate(project: Project) -> Translation:
+    """The stack that does what the project's author meant. Raises CliError."""
+    notices = Notices()
+    try:
+        check_keys(project.model, notices)
+        config = _config(project, notices)
+        stack = stack_of(project.name, config)
+    except InvalidValue as exc:
+        raise project.error(*(int(key) if key.isdecimal() else key for key in exc.keys), message=str(exc)) from exc
+    check_ports(config, [project.source])
+    resolve_image = {
+        f"{project.name}_{name}": _resolve_image(name, service, notices)
+        for name, service in project.model["services"].items()
+    }
+    return Translation(stack, resolve_image, notices.lines(), needs(config))
+
+
+def _config(project: Project, notices: Notices) -> Config:
+    """The project in the form that ``convert`` takes."""
+    model = project.model
+    services = model["services"]
+    jobs, linked = scheduling.awaited(services), networks.links(services, notices)
+    config: Config = {
+        "services": {name: _service(project, name, jobs, linked.get(name, []), notices) for name in services},
+        "networks": {key: networks.network(key, one, notices) for key, one in model.get("networks", {}).items()},
+        "volumes": model.get("volumes", {}),
+    }
+    for kind in secrets_configs.KINDS:
+        config[kind] = secrets_configs.objects(kind, model, project.environment)
+    return config
+
+
+def _service(
+    project: Project, name: str, jobs: set[str], linked: list[tuple[str, str]], notices: Notices
+) -> Config:
+    services = project.model["services"]
+    service = services[name]
+    mode = networks.network_mode(name, project.model)
+    deploy = scheduling.deploy(name, service, jobs, notices)
+    deploy["labels"] = {**deploy.get("labels", {}), PROJECT_LABEL: project.name}
+    return {
+        **picked(service, ("restart", "tmpfs", "volumes")),
+        **process(name, service, notices),
+        **host_limits(service),
+        **secrets_configs.references(service),
+        "image": service.get("image") or f"{project.name}-{name}".lower(),
+        "deploy": {**deploy, "resources": resources(name, service, notices)},
+        "depends_on": scheduling.depends_on(name, services, notices),
+        "network_mode": mode,
+        "networks": {} if mode else networks.attachments(name, services, linked, notices),
+        "ports": ports(name, project.model, mode, notices),
+    }
+
+
+def _resolve_image(name: str, service: Config, notices: Notices) -> str:
+    policy = service.get("pull_policy", "")
+    if policy not in _RESOLVE_IMAGE:
+        notices.add(f"pull_policy: {policy} looks for a newer image at every up, and never in between", name)
+    return _RESOLVE_IMAGE.get(policy, "always")
