@@ -5,9 +5,11 @@ process runs. If that report is missed, it is entered when the agent knows the p
 """
 
 import asyncio
+import math
 import socket
 import threading
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -61,12 +63,14 @@ class _Container(msgspec.Struct):
 
 class _Listener(msgspec.Struct):
     """The sockets in one namespace. ``client_id`` is empty for those of an earlier daemon. Unless a container is
-    known to run in the namespace, they are closed at ``expires_s``."""
+    known to run in the namespace, they are closed at ``expires_s``. Clients that sent queries to the engine before
+    the sockets were opened are redirected at ``engine_done_s``, when it has no response left to send."""
 
     redirect: DnsRedirect
     client_id: str
     expires_s: float
     handler: QueryHandler | None = None
+    engine_done_s: float = math.inf
 
 
 class ContainerListeners:
@@ -156,6 +160,7 @@ class ContainerListeners:
         if self._is_resync_due:
             self._is_resync_due = False
             await self._compare()
+            await self._redirect_clients_of_engine()
         await self._assign()
         complaints = set()
         for client_id, container in list(self._containers.items()):
@@ -184,6 +189,13 @@ class ContainerListeners:
             for inode in lost:
                 log.warning("a container's DNS queries are redirected again", task=listeners[inode].client_id)
             await self._close(lost)
+
+    async def _redirect_clients_of_engine(self) -> None:
+        for listener in list(self._listeners.values()):
+            if self._clock.monotonic() >= listener.engine_done_s:
+                with suppress(OSError):  # the engine still responds to them, and the next resync tries again
+                    await self._thread.run(partial(listener.redirect.forget_earlier_flows, to_engine=True))
+                    listener.engine_done_s = math.inf
 
     async def _assign(self) -> None:
         """Answers on each namespace's sockets as its container is to be answered, or closes them."""
@@ -247,7 +259,8 @@ class ContainerListeners:
         """Opens the sockets in a container that may have sent queries already."""
         self._open(client_id, container.path, container.inode, container.addrs)
         if listener := self._listeners.get(container.inode):
-            listener.redirect.forget_earlier_flows()
+            listener.engine_done_s = self._clock.monotonic() + _ENGINE_TIMEOUT_S
+            listener.redirect.forget_earlier_flows(to_engine=False)
 
     def _open(self, client_id: str, path: str, inode: int, addrs: Iterable[str]) -> None:
         with self._opening:

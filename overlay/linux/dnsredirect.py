@@ -93,13 +93,15 @@ class DnsRedirect(NamedTuple):
         with self._entered():
             return with_high_descriptor(_bound(kind))
 
-    def forget_earlier_flows(self) -> None:
+    def forget_earlier_flows(self, *, to_engine: bool) -> None:
         """Redirects clients that keep one UDP socket, as nginx does. The kernel sends their queries wherever the
-        first one went, which may be the port of an earlier daemon. Takes some 10 ms. Raises OSError."""
+        first one went: to the closed port of an earlier daemon, or to the engine. The latter are included with
+        ``to_engine``, and lose the responses that are still due. Takes some 10 ms. Raises OSError."""
         own_port = self.udp.getsockname()[1]
 
         def is_stale(flow: Flow) -> bool:
-            return flow.sent_to_port == ENGINE_RESOLVER[1] and flow.routed_to_port != own_port
+            is_earlier = flow.sent_to_port == ENGINE_RESOLVER[1] and flow.routed_to_port != own_port
+            return is_earlier and (to_engine or _is_closed(flow.routed_to_port))
 
         with self._entered():
             delete_flows(FlowSearch(is_stale, socket.IPPROTO_UDP, ENGINE_RESOLVER[0]))
@@ -167,6 +169,15 @@ def _bound(kind: socket.SocketKind) -> socket.socket:
         made.bind((ENGINE_RESOLVER[0], 0))
         undo.pop_all()
         return made
+
+
+def _is_closed(udp_port: int) -> bool:
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+        try:
+            probe.bind((ENGINE_RESOLVER[0], udp_port))
+        except OSError:
+            return False
+        return True
 
 
 def _messages(udp_port: int, tcp_port: int) -> Iterator[Message]:

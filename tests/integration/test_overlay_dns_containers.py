@@ -1,6 +1,7 @@
 """The resolver answers in a container's network namespace before the engine's resolver does."""
 
 import asyncio
+import select
 import socket
 import subprocess
 from collections.abc import AsyncIterator, Iterator
@@ -128,6 +129,34 @@ async def test_a_client_that_keeps_its_socket_is_answered_by_the_next_daemon(con
                 client.send(DNSRecord.question("web.1").pack())
                 assert str(DNSRecord.parse(await asyncio.to_thread(client.recv, 512)).a.rdata) == TASK_ADDR
             await redirected(container, False)
+
+
+async def test_a_query_that_waits_in_the_engine_gets_its_response(
+    container: Container, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As while a daemon of release 0.2 is replaced. The client is redirected afterwards."""
+    monkeypatch.setattr(containers, "_ENGINE_TIMEOUT_S", 0.0)
+    with entered(container.netns):
+        engine = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+    with engine, client_socket(container) as client:
+        engine.bind((ENGINE_RESOLVER[0], 0))
+        to_engine = f"udp dport 53 dnat to :{engine.getsockname()[1]}"
+        nft(container, f"table ip engine {{ chain out {{ type nat hook output priority -100; {to_engine}; }}; }}")
+        client.send(b"query")
+        _, sender = engine.recvfrom(512)
+        async with daemon(container) as listeners:
+            await redirected(container)
+            assert await lookup(container, "web.1") == [TASK_ADDR]
+            engine.sendto(b"response", sender)
+            assert await asyncio.to_thread(client.recv, 512) == b"response"
+
+            def is_answered() -> bool:
+                client.send(DNSRecord.question("web.1").pack())
+                return bool(select.select([client], [], [], 0)[0])
+
+            listeners.resync()
+            await eventually(is_answered, "the daemon answers")
+            assert str(DNSRecord.parse(client.recv(512)).a.rdata) == TASK_ADDR
 
 
 async def test_a_burst_of_queries_for_the_engines_names_is_answered(container: Container) -> None:
