@@ -10,6 +10,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from pyroute2 import netns
 from support.env import wait_until
@@ -45,8 +46,8 @@ class Host(ABC):
         """Returns what a command prints on the host; nothing while the host is off."""
 
     @abstractmethod
-    def copy_clone(self) -> None:
-        """Copies this clone to /pyswarm on the host."""
+    def install(self) -> None:
+        """Returns once pyswarm runs on the host, installed from a copy of this clone in /pyswarm."""
 
     @abstractmethod
     def remove(self) -> None:
@@ -130,8 +131,9 @@ class Container(Host):
         path = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
         return run(*enter, path, "sh", "-c", command, check=check)
 
-    def copy_clone(self) -> None:
+    def install(self) -> None:
         shutil.copytree(ROOT, f"/proc/{self._first}/root/pyswarm", ignore=NOT_CLONED)
+        print(self.sh("/pyswarm/deploy/install.sh --with-packages 2>&1"), flush=True)
 
     def remove(self) -> None:
         self._kill()  # its first process, and with it all others, ends too
@@ -151,8 +153,10 @@ class VirtualMachine(Host):
     def __init__(self, name: str, address: str) -> None:
         super().__init__(name, address)
         self._disk = self.folder / f"{name}.disk"
-        self._clone = self.folder / f"{name}.clone"
         run("cp", "--sparse=always", str(self.folder / "disk"), str(self._disk))
+        with TemporaryDirectory() as scratch:
+            clone = shutil.copytree(ROOT, f"{scratch}/clone", ignore=NOT_CLONED)
+            run(str(HERE / "preinstall.sh"), str(self._disk), clone)
         with netns_of(SWITCH):
             run("ip", "tuntap", "add", name, "mode", "tap")
             run("ip", "link", "set", name, "master", "switch", "up")
@@ -175,7 +179,6 @@ class VirtualMachine(Host):
         run(str(HERE / "disk.sh"), str(cls.folder))
 
     def _boot(self) -> subprocess.Popen[bytes]:
-        self._make_clone()
         number = int(self.address.rpartition(".")[2])
         kernel = "root=/dev/nvme0n1 rw console=ttyS0 mitigations=off net.ifnames=0"
         network = f"ip={self.address}:::255.255.255.0:{self.name}:eth0:off"
@@ -185,18 +188,10 @@ class VirtualMachine(Host):
         command += ["-append", f"{kernel} {network} systemd.hostname={self.name}"]
         command += ["-netdev", f"tap,id=net,ifname={self.name},script=no,downscript=no"]
         command += ["-device", f"virtio-net-pci,netdev=net,mac=52:54:00:00:00:{number:02x}"]
-        for drive in (self._disk, self._clone):
-            command += ["-drive", f"file={drive},format=raw,if=none,id={drive.suffix[1:]},cache=unsafe"]
-            command += ["-device", f"nvme,drive={drive.suffix[1:]},serial={drive.suffix[1:]}"]
+        command += ["-drive", f"file={self._disk},format=raw,if=none,id=disk,cache=unsafe"]
+        command += ["-device", "nvme,drive=disk,serial=disk"]
         with netns_of(SWITCH):
             return subprocess.Popen(command, stdin=subprocess.DEVNULL)
-
-    def _make_clone(self) -> None:
-        files = self.folder / f"{self.name}.files"
-        shutil.copytree(ROOT, files, ignore=NOT_CLONED)
-        self._clone.unlink(missing_ok=True)
-        run("mke2fs", "-q", "-t", "ext4", "-d", str(files), str(self._clone), "128M")
-        shutil.rmtree(files)
 
     def sh(self, command: str, check: bool = True) -> str:
         try:
@@ -215,13 +210,12 @@ class VirtualMachine(Host):
             raise subprocess.CalledProcessError(int(code or -1), command, output)
         return output
 
-    def copy_clone(self) -> None:
-        self.sh("mount -o ro /dev/nvme1n1 /mnt && cp -r /mnt /pyswarm && umount /mnt")
+    def install(self) -> None:
+        self.sh("systemctl is-active pyswarmd")  # it was on the disk before the first boot
 
     def remove(self) -> None:
         self._kill()
-        for file in (self._disk, self._clone):
-            file.unlink(missing_ok=True)
+        self._disk.unlink(missing_ok=True)
 
 
 @contextmanager

@@ -64,7 +64,7 @@ def main(kind: type[Host]) -> int:
 def tell(manager: Host, worker: Host) -> None:
     """Does what a user does with the lab, and checks the results."""
     with step("pyswarm is installed on both"), ThreadPoolExecutor() as both:
-        list(both.map(install, (manager, worker)))
+        list(both.map(lambda host: host.install(), (manager, worker)))
     with step("they join, and the sample stack answers on both"):
         for host, role in ((manager, "manager"), (worker, "worker")):
             if host is worker:
@@ -124,12 +124,6 @@ def use_volume(manager: Host, worker: Host) -> None:
 def in_db(host: Host, command: str) -> str:
     """Returns what a command prints in the task that mounts the volume; nothing if it does not run."""
     return host.sh(f"docker exec $(docker ps -q --filter name=db.1) sh -c '{command}' 2>/dev/null", check=False)
-
-
-def install(host: Host) -> None:
-    """Installs pyswarm from this clone. The provisioning then finds it installed."""
-    host.copy_clone()
-    print(host.sh("/pyswarm/deploy/install.sh --with-packages 2>&1"), flush=True)
 
 
 def wait_until_all_answer(*hosts: Host) -> None:
