@@ -74,7 +74,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "stack-stays-in-clear",
         "a stack that asks for encryption is not deployed on its network without it",
-        "cli/stack/deploy.py",
+        "cli/stack/deployment.py",
         "    if is_lacking:\n",
         "    if False:\n",
         f"{_CLIENTS}::test_a_stack_does_not_stay_in_clear_unnoticed",
