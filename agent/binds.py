@@ -6,6 +6,7 @@ import threading
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from functools import partial
+from typing import TypeVar
 
 import msgspec
 
@@ -13,6 +14,9 @@ from pyswarm.agent.engine import EngineError
 from pyswarm.common.docker.engine_socket import leads_to_swarm
 from pyswarm.common.types import Task
 from pyswarm.common.types.container import BindOptions, Mount
+from pyswarm.common.types.hosts import PathState
+
+T = TypeVar("T")
 
 #: How long a task waits for the source of a mount.
 STAT_TIMEOUT_S = 10.0
@@ -62,14 +66,30 @@ class BindSources:
         return self._checks[key]
 
 
-def _in_its_own_thread(work: Callable[[], None]) -> "asyncio.Future[None]":
+async def path_states(paths: Iterable[str]) -> list[PathState]:
+    """What this host has at each path."""
+    try:
+        async with asyncio.timeout(STAT_TIMEOUT_S):
+            return await asyncio.shield(_in_its_own_thread(lambda: [_state(path) for path in paths]))
+    except TimeoutError as exc:
+        raise EngineError("the source of a bind mount does not answer") from exc
+
+
+def _state(path: str) -> PathState:
+    try:
+        with os.scandir(path) as entries:
+            return PathState.DATA if any(entries) else PathState.EMPTY
+    except OSError:
+        return PathState.DATA if _exists(path) else PathState.MISSING
+
+
+def _in_its_own_thread(work: Callable[[], T]) -> "asyncio.Future[T]":
     """Unlike the threads of an executor, this one does not keep the process from ending."""
-    done: Future[None] = Future()
+    done: Future[T] = Future()
 
     def run() -> None:
         try:
-            work()
-            done.set_result(None)
+            done.set_result(work())
         except Exception as exc:  # noqa: BLE001 - raised where it is waited for
             done.set_exception(exc)
 

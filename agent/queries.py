@@ -9,6 +9,7 @@ import grpc.aio
 import msgspec
 
 from pyswarm.agent.backupstores import Repositories
+from pyswarm.agent.binds import path_states
 from pyswarm.agent.dataplane import DataPlane
 from pyswarm.agent.engine import Engine
 from pyswarm.agent.enginelink import ManagerLinks
@@ -91,6 +92,7 @@ class QueryFeed:
             "volume.grow": self._grow_volume,
             "volume.remove": self._remove_volume,
             "volume.prune": self._prune_volumes,
+            "bind.inspect": self._inspect_binds,
             "node.proofs": self._show_proofs,
             "network.check": self._check_networks,
             "engine.link": self._link_engine,
@@ -162,6 +164,9 @@ class QueryFeed:
             log.exception("a query failed", kind=query.kind)
             return pb.QueryAnswer(id=query.id, error="internal error of the agent", error_code=PyswarmError.code)
         return pb.QueryAnswer(id=query.id, body=body)
+
+    async def _inspect_binds(self, body: bytes) -> bytes:
+        return msgspec.msgpack.encode(await path_states(_decoded(body, list[str])))
 
     async def _check_networks(self, body: bytes) -> bytes:
         query = _decoded(body, NetworkCheckQuery)

@@ -1,13 +1,17 @@
 """Where a task's secrets and configs are in its directory on this host, and where the container sees them.
 Pure."""
 
+from collections.abc import Collection
+
 import msgspec
 
+from pyswarm.common.docker.secret_archives import ROOT, archive_of
 from pyswarm.common.docker.secrets_configs import SECRETS_FOLDER, FileKey, file_uses
 from pyswarm.common.types import ContainerSpec
 
 _SECRETS = "secrets"
 _SINGLE = "single"
+_ARCHIVES = "archives"
 
 
 class PlacedFile(msgspec.Struct, frozen=True):
@@ -20,6 +24,34 @@ class PlacedFile(msgspec.Struct, frozen=True):
     uid: int
     gid: int
     mode: int
+
+
+class PlacedArchive(msgspec.Struct, frozen=True):
+    """Secrets that are unpacked together into ``directory``, below the task's."""
+
+    directory: str
+    target: str
+    parts: tuple[PlacedFile, ...]
+
+    @property
+    def path(self) -> str:
+        """What is mounted at ``target``."""
+        return f"{self.directory}/{ROOT}"
+
+
+def with_archives(files: Collection[PlacedFile], targets: Collection[str]) -> list[PlacedFile | PlacedArchive]:
+    """The files, with the archives at these ``targets`` in place of their parts."""
+    parts: dict[str, list[PlacedFile]] = {target: [] for target in targets}
+    single: list[PlacedFile] = []
+    for file in files:
+        target = archive_of(file.target)
+        (parts.get(target, single) if target else single).append(file)
+    archives = (
+        PlacedArchive(f"{_ARCHIVES}/{number}", target, tuple(sorted(found, key=lambda part: part.target)))
+        for number, (target, found) in enumerate(parts.items())
+        if found
+    )
+    return [*single, *archives]
 
 
 def placement(spec: ContainerSpec) -> tuple[PlacedFile, ...]:

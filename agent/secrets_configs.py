@@ -6,16 +6,19 @@ restart of this process, while the files of running containers stay where they a
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Protocol
 
 from pyswarm.agent.engine import EngineError, FileMount
 from pyswarm.agent.payloads import payload
-from pyswarm.agent.secret_paths import placement
-from pyswarm.agent.tmpfs import FileInMemory, TmpfsDirectories
+from pyswarm.agent.secret_paths import PlacedArchive, PlacedFile, placement, with_archives
+from pyswarm.agent.tmpfs import TmpfsDirectories
+from pyswarm.common.docker.secret_archives import FileInMemory, check_size, unpack
 from pyswarm.common.docker.secrets_configs import FileKey, FileKind, file_keys, key_of
+from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Config, ConfigSpec, NodeDescription, Secret, SecretSpec, Task
@@ -41,7 +44,7 @@ class MemoryDirectories(Protocol):
         """Whether the folder has all its files."""
         ...
 
-    def build(self, name: str, files: Sequence[FileInMemory]) -> None:
+    def build(self, name: str, files: Sequence[FileInMemory], *, can_execute: bool = False) -> None:
         """Creates the folder, in place of an earlier one."""
         ...
 
@@ -89,25 +92,16 @@ class TaskFiles:
     async def place(self, task: Task, node: NodeDescription) -> Sequence[FileMount]:
         """Makes sure that the task's files are in place; returns the mounts for its container. Raises EngineError,
         or InvalidArgument for a template that cannot be filled in."""
-        planned = placement(task.spec.container_spec)
+        planned = _planned(task)
         if not planned:
             return ()
         async with self._lock:
             if not await asyncio.to_thread(self._folders.is_complete, task.id):
                 specs = dict(self._specs)  # the leader may withdraw some meanwhile
-
-                def filled() -> list[FileInMemory]:
-                    for file in planned:
-                        if file.key not in specs:
-                            raise FileMissing(f"{file.key[0]} {file.name} is not available on this node")
-                    return [
-                        FileInMemory(f.path, f.uid, f.gid, f.mode, payload(f.key, specs, task, node))
-                        for f in planned
-                    ]
-
-                files = await asyncio.to_thread(filled)
+                files = await asyncio.to_thread(_filled, task, specs, node)
+                can_execute = any(isinstance(file, PlacedArchive) for file in planned)
                 try:
-                    await asyncio.to_thread(self._folders.build, task.id, files)
+                    await asyncio.to_thread(self._folders.build, task.id, files, can_execute=can_execute)
                 except OSError as exc:
                     raise EngineError(f"cannot write secrets and configs: {exc.strerror or exc}") from exc
         folder = self._folders.path(task.id)
@@ -144,7 +138,7 @@ class TaskFiles:
         await self.sweep()
 
     async def _leave_placeholders(self, task: Task) -> None:
-        if paths := [file.path for file in placement(task.spec.container_spec)]:
+        if paths := [file.path for file in _planned(task)]:
             await self._clear(task.id, partial(self._folders.leave_placeholders, task.id, paths))
 
     async def _remove(self, task_id: str) -> None:
@@ -160,6 +154,35 @@ class TaskFiles:
             except OSError as exc:
                 # The next audit of all containers tries again.
                 log.warning("cannot remove the files of a task", task=task_id, reason=exc.strerror or str(exc))
+
+
+def _planned(task: Task) -> list[PlacedFile | PlacedArchive]:
+    return with_archives(placement(task.spec.container_spec), task.spec.pyswarm.secret_archives)
+
+
+def _filled(
+    task: Task, specs: Mapping[FileKey, SecretSpec | ConfigSpec], node: NodeDescription
+) -> list[FileInMemory]:
+    """Everything in the task's folder."""
+
+    def content(file: PlacedFile) -> bytes:
+        if file.key not in specs:
+            raise FileMissing(f"{file.key[0]} {file.name} is not available on this node")
+        return payload(file.key, specs, task, node)
+
+    files: list[FileInMemory] = []
+    unpacked: list[FileInMemory] = []
+    for one in _planned(task):
+        if isinstance(one, PlacedFile):
+            files.append(FileInMemory(one.path, one.uid, one.gid, one.mode, content(one)))
+            continue
+        parts = [content(part) for part in one.parts]
+        try:
+            unpacked += (replace(entry, path=f"{one.directory}/{entry.path}") for entry in unpack(parts))
+            check_size(len(unpacked), sum(len(entry.data) for entry in unpacked))
+        except InvalidArgument as exc:
+            raise InvalidArgument(f"cannot unpack the secrets for {one.target}: {exc}") from exc
+    return files + unpacked
 
 
 def remove_leftover_files(run_dir: Path) -> None:

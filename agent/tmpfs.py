@@ -12,12 +12,12 @@ import shutil
 import stat
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
 from pathlib import Path
+
+from pyswarm.common.docker.secret_archives import FileInMemory
 
 _MS_NOSUID, _MS_NODEV, _MS_NOEXEC = 0x2, 0x4, 0x8
 _MNT_DETACH, _UMOUNT_NOFOLLOW = 0x2, 0x8
-_FLAGS = _MS_NOSUID | _MS_NODEV | _MS_NOEXEC
 _COMPLETE = "complete"
 #: Pages and inodes beyond those of the files themselves.
 _SPARE = 8
@@ -25,17 +25,6 @@ _SPARE = 8
 _MAX_STACKED = 16
 
 _libc = ctypes.CDLL(None, use_errno=True)
-
-
-@dataclass(frozen=True)
-class FileInMemory:
-    """A file to create; ``path`` is relative. The content is kept out of ``repr``."""
-
-    path: str
-    uid: int
-    gid: int
-    mode: int
-    data: bytes = field(repr=False)
 
 
 class TmpfsDirectories:
@@ -52,7 +41,7 @@ class TmpfsDirectories:
         """Whether the folder has all its files."""
         return os.path.ismount(self.path(name)) and (self.path(name) / _COMPLETE).exists()
 
-    def build(self, name: str, files: Sequence[FileInMemory]) -> None:
+    def build(self, name: str, files: Sequence[FileInMemory], *, can_execute: bool = False) -> None:
         """Creates the folder with exactly these files, in place of an earlier one. Raises OSError, and leaves
         nothing."""
         self.remove(name)
@@ -61,7 +50,7 @@ class TmpfsDirectories:
         folder = self.path(name)
         folder.mkdir(mode=0o700)
         try:
-            _mount(folder, files)
+            _mount(folder, files, _MS_NOSUID | _MS_NODEV | (0 if can_execute else _MS_NOEXEC))
             for file in files:
                 _write(folder, file)
             (folder / _COMPLETE).touch(mode=0o400)
@@ -74,16 +63,20 @@ class TmpfsDirectories:
 
         An engine copies files from a stopped container only if the sources of all its mounts exist. A placeholder
         is a socket, which cannot be opened: a container that is started again by hand must not read an empty
-        password.
+        password. That of a directory is an empty one.
         """
         placeholders = [self.path(name) / path for path in paths]
-        if all(placeholder.is_socket() for placeholder in placeholders):
+        directories = set(filter(Path.is_dir, placeholders))
+        if not os.path.ismount(self.path(name)) and all(p.is_socket() or p in directories for p in placeholders):
             return
         self.remove(name)
         self._root.mkdir(mode=0o700, parents=True, exist_ok=True)
         for placeholder in placeholders:
             placeholder.parent.mkdir(parents=True, exist_ok=True)
-            os.mknod(placeholder, stat.S_IFSOCK)
+            if placeholder in directories:
+                placeholder.mkdir()
+            else:
+                os.mknod(placeholder, stat.S_IFSOCK)
 
     def remove(self, name: str) -> None:
         """Unmounts the folder, if it exists. It is emptied first, so that copies of the mount are empty too."""
@@ -104,22 +97,22 @@ class TmpfsDirectories:
             return []
 
 
-def _mount(folder: Path, files: Sequence[FileInMemory]) -> None:
+def _mount(folder: Path, files: Sequence[FileInMemory], flags: int) -> None:
     page = os.sysconf("SC_PAGE_SIZE")
     pages = sum(-(-len(file.data) // page) for file in files) + _SPARE
     inodes = sum(len(Path(file.path).parts) for file in files) + _SPARE
     options = f"mode=0700,size={pages * page},nr_inodes={inodes}"
     try:
-        _mount_tmpfs(folder, f"{options},noswap")
+        _mount_tmpfs(folder, flags, f"{options},noswap")
     except OSError as exc:
         # Kernels before 6.4 do not have the option that keeps a tmpfs out of swap.
         if exc.errno != errno.EINVAL:
             raise
-        _mount_tmpfs(folder, options)
+        _mount_tmpfs(folder, flags, options)
 
 
-def _mount_tmpfs(folder: Path, options: str) -> None:
-    if _libc.mount(b"pyswarm", os.fsencode(folder), b"tmpfs", ctypes.c_ulong(_FLAGS), options.encode()) != 0:
+def _mount_tmpfs(folder: Path, flags: int, options: str) -> None:
+    if _libc.mount(b"pyswarm", os.fsencode(folder), b"tmpfs", ctypes.c_ulong(flags), options.encode()) != 0:
         number = ctypes.get_errno()
         raise OSError(number, f"cannot mount a tmpfs: {os.strerror(number)}", str(folder))
 
@@ -141,12 +134,16 @@ def _write(folder: Path, file: FileInMemory) -> None:
             (folder / parent).mkdir()
             # Regardless of the umask: the container's users must be able to reach their files.
             (folder / parent).chmod(0o755)
-    descriptor = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
-    with os.fdopen(descriptor, "wb") as opened:
-        opened.write(file.data)
-        opened.flush()
-        os.fchown(descriptor, file.uid, file.gid)
-        os.fchmod(descriptor, file.mode)
+    if stat.S_ISLNK(file.mode):
+        os.symlink(file.data, target)
+    elif stat.S_ISDIR(file.mode):
+        target.mkdir()
+    else:
+        with target.open("xb") as opened:
+            opened.write(file.data)
+    os.chown(target, file.uid, file.gid, follow_symlinks=False)
+    if not stat.S_ISLNK(file.mode):
+        target.chmod(stat.S_IMODE(file.mode))
 
 
 def _empty(folder: Path) -> None:

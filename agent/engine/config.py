@@ -15,7 +15,7 @@ from pyswarm.agent.engine.hostconfig import (
     plain_options,
     resource_env,
 )
-from pyswarm.agent.engine.mounts import file_mount, user_mount
+from pyswarm.agent.engine.mounts import file_mount, tmpfs_text, user_mount
 from pyswarm.common.types import Task
 
 
@@ -96,7 +96,8 @@ def _host_config(
         host["Init"] = spec.init
     driver = task.spec.log_driver or task.log_driver
     for key, value in (
-        ("Mounts", [*map(file_mount, mounts), *map(user_mount, spec.mounts)]),
+        ("Mounts", [*map(file_mount, mounts), *(user_mount(m) for m in spec.mounts if not tmpfs_text(m))]),
+        ("Tmpfs", {mount.target: text for mount in spec.mounts if (text := tmpfs_text(mount))}),
         ("GroupAdd", list(spec.groups)),
         ("ExtraHosts", extra_hosts(spec.hosts)),
         ("PortBindings", port_bindings(task)),

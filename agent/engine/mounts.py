@@ -1,5 +1,6 @@
 """Mounts as the engine's API describes them. Pure."""
 
+import re
 from typing import Any
 
 from pyswarm.agent.engine.api import FileMount
@@ -7,6 +8,7 @@ from pyswarm.common.types.container import BindOptions, Mount, TmpfsOptions, Vol
 
 #: Marks volumes that were created for a task.
 VOLUME_LABEL = "com.pyswarm.volume"
+_TMPFS_OPTION = re.compile(r"(no)?exec|[ug]id=[0-9]+")
 
 
 def file_mount(given: FileMount) -> dict[str, Any]:
@@ -18,6 +20,21 @@ def file_mount(given: FileMount) -> dict[str, Any]:
         "ReadOnly": True,
         "BindOptions": {"Propagation": "rprivate"},
     }
+
+
+def tmpfs_text(given: Mount) -> str:
+    """The value for ``HostConfig.Tmpfs``, if the mount has options that belong there: a mount takes ``exec`` only
+    from engine 27 on, and never an owner. Empty for any other mount."""
+    tmpfs = given.tmpfs_options or TmpfsOptions()
+    options = ["=".join(option) for option in tmpfs.options]
+    if not options or not all(map(_TMPFS_OPTION.fullmatch, options)):
+        return ""
+    others = {
+        "ro": given.read_only,
+        f"size={tmpfs.size_bytes}": tmpfs.size_bytes,
+        f"mode={tmpfs.mode:o}": tmpfs.mode,
+    }
+    return ",".join([*options, *(text for text, is_set in others.items() if is_set)])
 
 
 def user_mount(given: Mount) -> dict[str, Any]:

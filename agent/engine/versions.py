@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from pyswarm.agent.engine.endpoints import MAC_API
 from pyswarm.agent.engine.errors import EngineError
+from pyswarm.agent.engine.mounts import tmpfs_text
 from pyswarm.common.types import Task
 from pyswarm.common.types.container import BindOptions, Mount, TmpfsOptions, VolumeOptions
 
@@ -66,5 +67,5 @@ def _mount_needs(mount: Mount) -> Iterator[tuple[str, Api]]:
         yield "bind-recursive=readonly", (1, 44)
     if (mount.volume_options or VolumeOptions()).subpath:
         yield "volume-subpath", (1, 45)
-    if (mount.tmpfs_options or TmpfsOptions()).options:
+    if (mount.tmpfs_options or TmpfsOptions()).options and not tmpfs_text(mount):
         yield "a tmpfs option", (1, 46)

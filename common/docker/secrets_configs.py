@@ -13,6 +13,8 @@ MAX_CONFIG_BYTES = 1000 * 1024
 #: The kernel's limits for a path and for one name in it.
 MAX_PATH_BYTES = 4095
 MAX_NAME_BYTES = 255
+#: The highest number of 32 bits stands for "no owner" in the kernel.
+MAX_OWNER = 2**32 - 2
 
 FileKind = Literal["secret", "config"]
 #: Kind and id of a secret or config.

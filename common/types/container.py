@@ -222,3 +222,5 @@ class HostOptions(Object, frozen=True):
     bandwidth: Bandwidth = Bandwidth()
     #: The limit of the container's writable layer.
     disk_limit_bytes: Annotated[int, Since(3)] = 0
+    #: The paths in the container at which secrets are unpacked: ``common/docker/secret_archives.py``.
+    secret_archives: Annotated[tuple[str, ...], Since(3)] = ()

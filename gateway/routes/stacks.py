@@ -1,16 +1,20 @@
-"""``/pyswarm/stacks``: checks the parts of a stack together, before a client creates them one by one."""
+"""``/pyswarm/stacks``: what a client asks about a stack before it creates its parts one by one."""
 
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
+import msgspec
 from aiohttp import web
 
 from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError
 from pyswarm.common.types import NetworkSpec, ServiceSpec
+from pyswarm.common.types.hosts import Host, HostsQuery
 from pyswarm.gateway.backend import BACKEND, Backend, Route, json_response
-from pyswarm.gateway.docker_json.fields import decode_json
+from pyswarm.gateway.docker_json.fields import convert, decode_json
 from pyswarm.gateway.docker_json.specs import needs_present, network_spec, service_spec
 from pyswarm.gateway.routes.networks import is_engines, taken
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2 as pb
 
 T = TypeVar("T")
 
@@ -77,4 +81,16 @@ async def _present(backend: Backend, given: Any) -> ServiceSpec | None:
     return found.spec if found.spec.name == name else None
 
 
-ROUTES = (Route("POST", "/pyswarm/stacks/check", check, "operator"),)
+async def hosts(request: web.Request) -> web.Response:
+    """Says for each node which of the ``Placements`` it fits, and what it has at the ``Paths``."""
+    query = convert(decode_json(await request.read()), HostsQuery, "the query")
+    control = await request.app[BACKEND].control()
+    reply = await control.call(calls.FIND_HOSTS, pb.FindHostsRequest(query=msgspec.msgpack.encode(query)))
+    found = (msgspec.msgpack.decode(host, type=Host) for host in reply.objects)
+    return json_response([msgspec.to_builtins(host) for host in found])
+
+
+ROUTES = (
+    Route("POST", "/pyswarm/stacks/check", check, "operator"),
+    Route("POST", "/pyswarm/stacks/hosts", hosts, "operator"),
+)

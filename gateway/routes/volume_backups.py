@@ -65,6 +65,7 @@ async def restore(request: web.Request) -> web.Response:
         backup=request.query.get("backup", ""),
         node=request.query.get("node", ""),
         settings=convert(decode_json(await request.read() or b"{}"), dict[str, str], "the volume's settings"),
+        labels=convert(decode_json(request.query.get("labels", "{}").encode()), dict[str, str], "labels"),
     )
     return _started(await (await request.app[BACKEND].control()).call(calls.RESTORE_VOLUME, asked))
 

@@ -10,6 +10,7 @@ from pyswarm.manager.access.rights import (
     check_exec,
     check_object,
     may_use_logins,
+    require_bind,
     require_owner,
     require_role,
 )
@@ -22,6 +23,7 @@ __all__ = [
     "check_exec",
     "check_object",
     "may_use_logins",
+    "require_bind",
     "require_caller",
     "require_owner",
     "require_role",

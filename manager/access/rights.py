@@ -51,6 +51,12 @@ def require_role(user: User, role: str, permission: str = "") -> None:
         )
 
 
+def require_bind(user: User | None) -> None:
+    """Raises PermissionDenied if the user may not mount paths of the hosts."""
+    if user is not None and user.role != "admin":
+        _require_permission(user, "bind", WORDS["bind"])
+
+
 def may_use_logins(user: User | None) -> bool:
     """Whether images that somebody chooses may be pulled with the swarm's own credentials."""
     return user is None or user.role == "admin" or LOGINS in user.allowed

@@ -22,7 +22,7 @@ class BackupHandlers:
     @handles(calls.RESTORE_VOLUME)
     async def _restore_volume(self, request: pb.RestoreVolumeRequest, context: Context) -> pb.BackupOperation:
         """Starts making a new volume from a backup or an archive."""
-        asked = (request.name, request.backup, request.node, request.settings)
+        asked = (request.name, request.backup, request.node, request.settings, request.labels)
         operation, node_id = await self._backups.restore(*asked, context.forwarded_by or self._node_id)
         return pb.BackupOperation(operation=encoded(operation), node_id=node_id)
 

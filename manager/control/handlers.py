@@ -26,6 +26,7 @@ from pyswarm.common.types import (
     VolumeInfo,
     timestamp,
 )
+from pyswarm.common.types.hosts import HostsQuery
 from pyswarm.common.types.operation import Progress
 from pyswarm.manager.access import UserActions, callers_view
 from pyswarm.manager.audit import Auditor, AuditTrail
@@ -44,6 +45,7 @@ from pyswarm.manager.control.actions.stack_check import StackCheck
 from pyswarm.manager.control.actions.volumes.backups import VolumeBackups
 from pyswarm.manager.control.actions.volumes.copies import VolumeCopies
 from pyswarm.manager.control.actions.volumes.failover import VolumeFailovers
+from pyswarm.manager.control.actions.volumes.hosts import HostSearch
 from pyswarm.manager.control.actions.volumes.listing_removal import VolumeActions
 from pyswarm.manager.control.actions.volumes.mounted import MountedVolumes
 from pyswarm.manager.control.actions.volumes.update import VolumeUpdates
@@ -110,6 +112,7 @@ class Handlers(BackupHandlers):
         self._mounted = MountedVolumes(store, queries)
         self._volume_warnings = VolumeWarnings(store, queries)
         self._stacks = StackCheck(store, raft, clock, self._mounted)
+        self._hosts = HostSearch(store, raft, clock, queries)
         self._users = UserActions(store, clock)
         self._registries = RegistryActions(store)
         self._store = store
@@ -188,6 +191,12 @@ class Handlers(BackupHandlers):
             [_decode(spec, ServiceSpec) for spec in request.services],
         )
         return pb.CheckStackReply(**refusal._asdict() if refusal is not None else {})
+
+    @_handles(calls.FIND_HOSTS)
+    async def _find_hosts(self, request: pb.FindHostsRequest, _context: Context) -> pb.ListReply:
+        """Says which nodes fit placements, and have the sources of bind mounts."""
+        hosts = await self._hosts.find(_decode(request.query, HostsQuery))
+        return pb.ListReply(objects=[encoded(host) for host in hosts])
 
     @_handles(calls.UPDATE_NODE)
     async def _update_node(self, request: pb.UpdateRequest, _context: Context) -> pb.ObjectReply:

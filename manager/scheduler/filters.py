@@ -173,7 +173,7 @@ class PlatformFilter(Filter):
 
     def check(self, load: NodeLoad) -> bool:
         actual = load.node.description.platform
-        return any(_is_platform(actual, wanted) for wanted in self.requirements.platforms)
+        return any(is_platform(actual, wanted) for wanted in self.requirements.platforms)
 
     def explain(self, nodes: int) -> str:
         return f"unsupported platform on {count(nodes)}"
@@ -365,7 +365,8 @@ def count(nodes: int) -> str:
     return f"{nodes} node" if nodes == 1 else f"{nodes} nodes"
 
 
-def _is_platform(actual: Platform, wanted: Platform) -> bool:
+def is_platform(actual: Platform, wanted: Platform) -> bool:
+    """Whether a node of the ``actual`` platform runs images for the ``wanted`` one."""
     if wanted.architecture and architecture(wanted.architecture) != architecture(actual.architecture):
         return False
     return not wanted.os or wanted.os.lower() == actual.os.lower()

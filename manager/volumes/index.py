@@ -174,7 +174,7 @@ class VolumeIndex:
             return f"the data of slot {task.slot_name} is on different nodes: {where}"
         name, node_id = locations[0]
         text = f"the data of volume {name} (slot {task.slot_name}) is on {self._host(name, node_id, find)}"
-        state = _state(find(node_id))
+        state = why_closed(find(node_id))
         return f"{text}, which is {state}" if state else text
 
     def _host(self, name: str, node_id: str, find: Callable[[str], Node | None]) -> str:
@@ -208,7 +208,8 @@ def _drop(index: dict[K, dict[V, None]], key: K, value: V) -> None:
             del index[key]
 
 
-def _state(node: Node | None) -> str:
+def why_closed(node: Node | None) -> str:
+    """Why the node takes no tasks, to follow "which is"; empty if it does."""
     if node is None:
         return "not in the swarm"
     if node.status.state is not NodeState.READY:

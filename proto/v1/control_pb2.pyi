@@ -192,6 +192,12 @@ class CheckStackReply(_message.Message):
     error: str
     def __init__(self, kind: _Optional[str] = ..., name: _Optional[str] = ..., error: _Optional[str] = ...) -> None: ...
 
+class FindHostsRequest(_message.Message):
+    __slots__ = ("query",)
+    QUERY_FIELD_NUMBER: _ClassVar[int]
+    query: bytes
+    def __init__(self, query: _Optional[bytes] = ...) -> None: ...
+
 class VolumesRequest(_message.Message):
     __slots__ = ("name", "node", "force", "all_nodes", "filters")
     class FiltersEntry(_message.Message):
@@ -239,8 +245,15 @@ class BackupVolumeRequest(_message.Message):
     def __init__(self, ref: _Optional[str] = ..., store: _Optional[str] = ..., max_pause: _Optional[str] = ...) -> None: ...
 
 class RestoreVolumeRequest(_message.Message):
-    __slots__ = ("name", "backup", "node", "settings")
+    __slots__ = ("name", "backup", "node", "settings", "labels")
     class SettingsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
         VALUE_FIELD_NUMBER: _ClassVar[int]
@@ -251,11 +264,13 @@ class RestoreVolumeRequest(_message.Message):
     BACKUP_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
+    LABELS_FIELD_NUMBER: _ClassVar[int]
     name: str
     backup: str
     node: str
     settings: _containers.ScalarMap[str, str]
-    def __init__(self, name: _Optional[str] = ..., backup: _Optional[str] = ..., node: _Optional[str] = ..., settings: _Optional[_Mapping[str, str]] = ...) -> None: ...
+    labels: _containers.ScalarMap[str, str]
+    def __init__(self, name: _Optional[str] = ..., backup: _Optional[str] = ..., node: _Optional[str] = ..., settings: _Optional[_Mapping[str, str]] = ..., labels: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class ReadVolumeBackupRequest(_message.Message):
     __slots__ = ("ref", "node")

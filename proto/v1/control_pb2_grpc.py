@@ -218,6 +218,11 @@ class ControlStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.CheckStackRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.CheckStackReply.FromString,
                 _registered_method=True)
+        self.FindHosts = channel.unary_unary(
+                '/pyswarm.v1.Control/FindHosts',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.FindHostsRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.FromString,
+                _registered_method=True)
         self.CreateUser = channel.unary_unary(
                 '/pyswarm.v1.Control/CreateUser',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.UserRequest.SerializeToString,
@@ -575,6 +580,13 @@ class ControlServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def FindHosts(self, request, context):
+        """Which nodes fit placements, and what they have at the sources of bind mounts.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def CreateUser(self, request, context):
         """Users of the API over TCP. Their keys never come here, only requests to certify them.
         """
@@ -915,6 +927,11 @@ def add_ControlServicer_to_server(servicer, server):
                     servicer.CheckStack,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.CheckStackRequest.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.CheckStackReply.SerializeToString,
+            ),
+            'FindHosts': grpc.unary_unary_rpc_method_handler(
+                    servicer.FindHosts,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.FindHostsRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.SerializeToString,
             ),
             'CreateUser': grpc.unary_unary_rpc_method_handler(
                     servicer.CreateUser,
@@ -2012,6 +2029,33 @@ class Control:
             '/pyswarm.v1.Control/CheckStack',
             pyswarm_dot_proto_dot_v1_dot_control__pb2.CheckStackRequest.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_control__pb2.CheckStackReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FindHosts(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/FindHosts',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.FindHostsRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.FromString,
             options,
             channel_credentials,
             insecure,

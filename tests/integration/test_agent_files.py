@@ -16,7 +16,8 @@ from support.pki import Pki
 from pyswarm.agent.agent import Agent
 from pyswarm.agent.engine import DockerEngine, EngineError, FileMount
 from pyswarm.agent.secrets_configs import remove_leftover_files
-from pyswarm.agent.tmpfs import FileInMemory, TmpfsDirectories
+from pyswarm.agent.tmpfs import TmpfsDirectories
+from pyswarm.common.docker.secret_archives import FileInMemory
 from pyswarm.common.types import FileTarget, TaskState
 from pyswarm.common.types.container import Mount
 

@@ -65,7 +65,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "platform-ignored",
         "a task goes where its image runs",
         "manager/scheduler/filters.py",
-        "        return any(_is_platform(actual, wanted) for wanted in self.requirements.platforms)\n",
+        "        return any(is_platform(actual, wanted) for wanted in self.requirements.platforms)\n",
         "        return bool(actual)\n",
         f"{FILTERS}::test_a_platform_is_known_by_all_its_names",
     ),

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from pathlib import Path
 
-from pyswarm.agent.tmpfs import FileInMemory
+from pyswarm.common.docker.secret_archives import FileInMemory
 
 
 class FakeFolders:
@@ -27,7 +27,7 @@ class FakeFolders:
         """Whether the folder exists, as each one is complete."""
         return name in self.found
 
-    def build(self, name: str, files: Sequence[FileInMemory]) -> None:
+    def build(self, name: str, files: Sequence[FileInMemory], *, can_execute: bool = False) -> None:
         self.builds += 1
         if self.failure is not None:
             failure, self.failure = self.failure, None

@@ -6,15 +6,13 @@ from itertools import pairwise
 
 from msgspec.structs import replace
 
-from pyswarm.common.docker.secrets_configs import FileKind, FileUse, file_uses, max_bytes, wrong_size
+from pyswarm.common.docker.secrets_configs import MAX_OWNER, FileKind, FileUse, file_uses, max_bytes, wrong_size
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import ConfigSpec, ContainerSpec, Driver, SecretSpec
 from pyswarm.manager.control.validate.labels import check_labels
 
 MAX_NAME_CHARS = 64
-#: The highest number of 32 bits stands for "no owner" in the kernel.
-MAX_OWNER = 2**32 - 2
 MAX_MODE = 0o777
 
 # Docker's ^[a-zA-Z0-9]+(?:[a-zA-Z0-9-_.]*[a-zA-Z0-9])?$.

@@ -6,7 +6,7 @@ from support.agents import a_config, a_secret, a_task, using
 from pyswarm.agent.engine import FileMount
 from pyswarm.agent.engine.config import container_config
 from pyswarm.agent.secret_paths import PlacedFile, placement
-from pyswarm.agent.tmpfs import FileInMemory
+from pyswarm.common.docker.secret_archives import FileInMemory
 from pyswarm.common.types import ContainerSpec, FileTarget
 
 

@@ -19,6 +19,7 @@ from pyswarm.common.types import (
     TaskSpec,
     User,
     VolumeInfo,
+    VolumeOptions,
     VolumeSpec,
 )
 from pyswarm.common.types.backup import Backup
@@ -31,6 +32,7 @@ from pyswarm.manager.access.volumes import require_own_volumes
 from pyswarm.manager.backups import create, read, records, restore
 from pyswarm.manager.backupstores import ensure_recovery_key, require_store
 from pyswarm.manager.control.actions.volumes.listing_removal import VolumeActions
+from pyswarm.manager.control.validate.labels import check_labels
 from pyswarm.manager.operations.steps import JOBS_FORMAT, require_upgraded
 from pyswarm.manager.state import Store, Transaction, View
 from pyswarm.manager.volumes.settings import check_settings
@@ -84,7 +86,13 @@ class VolumeBackups:
         await self._store.update(build, reason="backup remove")
 
     async def restore(
-        self, name: str, backup_ref: str, node_ref: str, options: Mapping[str, str], gateway_id: str
+        self,
+        name: str,
+        backup_ref: str,
+        node_ref: str,
+        options: Mapping[str, str],
+        labels: Mapping[str, str],
+        gateway_id: str,
     ) -> tuple[Operation, str]:
         """Starts a restore from a backup or, without one, from the archive that the gateway will send. Says which
         node gets the volume."""
@@ -92,10 +100,14 @@ class VolumeBackups:
             raise InvalidArgument(
                 f'invalid volume name "{excerpt(name)}": it must have 2 to 255 of [a-zA-Z0-9][a-zA-Z0-9_.-]'
             )
+        check_labels(labels, "a volume")
+        # An empty label must not take the volume out of its stack.
+        labels = {key: value for key, value in labels.items() if value or key != STACK_LABEL}
         existing = await self._volumes.named(name)
         caller = require_caller(self._store.view, ORIGIN.get())
         if caller is not None:
-            container = ContainerSpec(mounts=(Mount(type="volume", source=name),))
+            mount = Mount(type="volume", source=name, volume_options=VolumeOptions(labels=labels))
+            container = ContainerSpec(mounts=(mount,))
             mounting = ServiceSpec(task_template=TaskSpec(container_spec=container))
             require_own_volumes(caller, mounting, None, self._store.view, existing)
 
@@ -116,7 +128,7 @@ class VolumeBackups:
             if settings.size_bytes:
                 require_allowance(caller, view, settings.reserved_bytes)
             node = _named_node(view, node_ref) or _node_for(view, backup)
-            spec = VolumeSpec(name=name, labels=_stack_label(view, name, caller, backup))
+            spec = VolumeSpec(name=name, labels={**_stack_label(view, name, caller, backup), **labels})
             return restore.begin(tx, backup or _gateway(view, gateway_id), spec, settings, node), node.id
 
         return await self._store.update(build, reason="volume restore")

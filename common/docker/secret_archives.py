@@ -1,0 +1,126 @@
+"""Secrets that hold a directory, or a file that one secret cannot: an empty, large or executable one. Pure.
+
+The content is a tar archive, compressed with gzip and cut into parts. A task names its path in
+``HostOptions.secret_archives``, and refers to each part with a target below that path. The agent mounts what it
+unpacks in place of the parts.
+"""
+
+import gzip
+import io
+import posixpath
+import re
+import stat
+import tarfile
+import zlib
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+from pyswarm.common.docker.secrets_configs import MAX_OWNER, MAX_SECRET_BYTES
+from pyswarm.common.errors import InvalidArgument
+
+#: The limits for all archives of a task, which has their files in memory.
+MAX_BYTES = 32 * 1024 * 1024
+MAX_ENTRIES = 10_000
+MAX_DEPTH = 100
+#: The name of the directory or file itself, with which all other names begin.
+ROOT = "root"
+
+#: With 4 KiB for each entry's headers and padding.
+_MAX_TAR_BYTES = MAX_BYTES + MAX_ENTRIES * 4096
+_PART = re.compile(r"(.*)/\.archive-[0-9]{3}")
+_FILE_TYPES = {tarfile.REGTYPE: stat.S_IFREG, tarfile.DIRTYPE: stat.S_IFDIR, tarfile.SYMTYPE: stat.S_IFLNK}
+_TAR_TYPES = {file_type: tar_type for tar_type, file_type in _FILE_TYPES.items()}
+
+
+@dataclass(frozen=True)
+class FileInMemory:
+    """A file, directory or symbolic link. ``mode`` includes the file type, as ``st_mode`` does; without one it is
+    a regular file. A link has its target in ``data``."""
+
+    path: str
+    uid: int
+    gid: int
+    mode: int
+    data: bytes = field(repr=False)
+
+
+def part_target(path: str, number: int) -> str:
+    """The target of a part of the archive that is mounted at ``path``."""
+    return f"{path}/.archive-{number:03}"
+
+
+def archive_of(target: str) -> str | None:
+    """The inverse of ``part_target``."""
+    return match[1] if (match := _PART.fullmatch(target)) else None
+
+
+def pack(entries: Iterable[FileInMemory]) -> list[bytes]:
+    """The parts of the archive. It has no times, so the same files always give the same parts."""
+    buffer = io.BytesIO()
+    with tarfile.open(fileobj=buffer, mode="w", encoding="utf-8") as archive:
+        for entry in entries:
+            member = tarfile.TarInfo(entry.path)
+            member.uid, member.gid, member.mode = entry.uid, entry.gid, entry.mode & 0o777
+            member.type = _TAR_TYPES[stat.S_IFMT(entry.mode)]
+            if member.issym():
+                member.linkname = entry.data.decode(errors="surrogateescape")
+            else:
+                member.size = len(entry.data)
+            archive.addfile(member, io.BytesIO(entry.data))
+    packed = gzip.compress(buffer.getvalue(), compresslevel=6, mtime=0)
+    return [packed[start : start + MAX_SECRET_BYTES] for start in range(0, len(packed), MAX_SECRET_BYTES)]
+
+
+def unpack(parts: Iterable[bytes]) -> list[FileInMemory]:
+    """The entries, each after its directory. The archive is not trusted: no entry lies outside ``ROOT`` or behind
+    a link. Raises InvalidArgument, which quotes no content."""
+    try:
+        with gzip.GzipFile(fileobj=io.BytesIO(b"".join(parts))) as compressed:
+            data = compressed.read(_MAX_TAR_BYTES + 1)
+        if len(data) > _MAX_TAR_BYTES:
+            raise _too_large()
+        with tarfile.open(fileobj=io.BytesIO(data), mode="r:", encoding="utf-8") as archive:
+            return _entries(archive, data)
+    except (OSError, EOFError, ValueError, RecursionError, zlib.error, tarfile.TarError) as exc:
+        raise InvalidArgument("its parts are incomplete or damaged") from exc
+
+
+def check_size(entries: int, size_bytes: int) -> None:
+    """Raises InvalidArgument if that is more than a task can have."""
+    if entries > MAX_ENTRIES or size_bytes > MAX_BYTES:
+        raise _too_large()
+
+
+def _too_large() -> InvalidArgument:
+    return InvalidArgument(f"a service can carry {MAX_BYTES // 2**20} MiB in {MAX_ENTRIES:,} files")
+
+
+def _entries(archive: tarfile.TarFile, data: bytes) -> list[FileInMemory]:
+    found: dict[str, FileInMemory] = {}
+    size_bytes = 0
+    for member in archive:
+        size_bytes += member.size
+        check_size(len(found) + 1, size_bytes)
+        if not _is_valid(member, found):
+            raise InvalidArgument("it has an entry with an invalid name, type or owner")
+        content = data[member.offset_data : member.offset_data + member.size]
+        if member.issym():
+            content = member.linkname.encode(errors="surrogateescape")
+        mode = _FILE_TYPES[member.type] | member.mode & 0o777
+        found[member.name] = FileInMemory(member.name, member.uid, member.gid, mode, content)
+    if not found:
+        raise InvalidArgument("it is empty")
+    return list(found.values())
+
+
+def _is_valid(member: tarfile.TarInfo, earlier: dict[str, FileInMemory]) -> bool:
+    if member.type not in _FILE_TYPES or member.name in earlier or "\0" in member.name + member.linkname:
+        return False
+    if member.size < 0 or not (0 <= member.uid <= MAX_OWNER and 0 <= member.gid <= MAX_OWNER):
+        return False
+    if member.name == ROOT:
+        # The engine would follow a link, and mount a path of the host.
+        return not member.issym()
+    directory, name = posixpath.split(member.name)
+    is_inside = directory in earlier and stat.S_ISDIR(earlier[directory].mode)
+    return is_inside and name not in ("", ".", "..") and member.name.count("/") <= MAX_DEPTH

@@ -1,0 +1,70 @@
+"""Tells a client which nodes a service could run on, and which of them have the sources of its bind mounts."""
+
+from contextlib import suppress
+
+import msgspec
+from msgspec.structs import replace
+
+from pyswarm.common.decoding import UNREADABLE_DATA
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.security.origin import ORIGIN
+from pyswarm.common.types import Node
+from pyswarm.common.types.hosts import Host, HostsQuery, PathState
+from pyswarm.manager.access import require_bind, require_caller
+from pyswarm.manager.leading.leadership import RaftLeadership
+from pyswarm.manager.nodequery import Answers, QueryBroker
+from pyswarm.manager.scheduler import constraints
+from pyswarm.manager.scheduler.filters import is_platform
+from pyswarm.manager.state import Store
+from pyswarm.manager.state.loop import Slices
+from pyswarm.manager.volumes.index import why_closed
+
+MAX_ITEMS = 5_000
+
+
+class HostSearch:
+    """Runs on the leader only."""
+
+    def __init__(self, store: Store, raft: RaftLeadership, clock: Clock, queries: QueryBroker) -> None:
+        self._store = store
+        self._raft = raft
+        self._clock = clock
+        self._queries = queries
+
+    async def find(self, query: HostsQuery) -> list[Host]:
+        """All nodes, the oldest first. Only those who may mount a path learn whether it exists."""
+        if max(len(query.placements), len(query.paths)) > MAX_ITEMS:
+            raise InvalidArgument(f"at most {MAX_ITEMS} placements and {MAX_ITEMS} paths can be asked for")
+        if not all(path.startswith("/") and "\0" not in path for path in query.paths):
+            raise InvalidArgument("invalid bind mount source, must be an absolute path")
+        await self._raft.read_barrier()
+        view = self._store.view
+        nodes = sorted(view.nodes.values(), key=lambda node: (node.created_at, node.id))
+        answers = None
+        if query.paths:
+            require_bind(require_caller(view, ORIGIN.get()))
+            body = msgspec.msgpack.encode(query.paths)
+            answers = await self._queries.ask_all("bind.inspect", {node.id: body for node in nodes})
+        slices = Slices(self._clock)
+        fits: dict[str, list[bool]] = {node.id: [] for node in nodes}
+        for placement in query.placements:
+            await slices.pause()
+            wanted = constraints.parse(placement.constraints)
+            for node in nodes:
+                runs = [is_platform(node.description.platform, each) for each in placement.platforms]
+                fits[node.id].append(constraints.fits(wanted, node) and (any(runs) or not runs))
+        return [_host(node, fits[node.id], answers, len(query.paths)) for node in nodes]
+
+
+def _host(node: Node, fits: list[bool], answers: Answers | None, asked: int) -> Host:
+    host = Host(id=node.id, hostname=node.description.hostname, state=why_closed(node), fits=tuple(fits))
+    if answers is None:
+        return host
+    if node.id in answers.failed:
+        return replace(host, error=str(answers.failed[node.id]))
+    with suppress(*UNREADABLE_DATA):
+        paths = msgspec.msgpack.decode(answers.bodies[node.id], type=tuple[PathState, ...])
+        if len(paths) == asked:
+            return replace(host, paths=paths)
+    return replace(host, error="its response cannot be decoded")
