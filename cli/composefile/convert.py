@@ -141,7 +141,7 @@ def _file_spec(stack: str, key: str, obj: Config) -> Spec:
 
 
 def _service(stack: str, key: str, service: Config, config: Config) -> Spec:
-    name = f"{stack}_{key}"
+    name = scoped(stack, key, service)
     if len(name) > MAX_SERVICE_NAME_CHARS or not _SERVICE_NAME.fullmatch(name):
         raise InvalidValue(
             f'the service cannot be called "{name}": letters, digits, - and _ are allowed, and at most '
@@ -184,7 +184,7 @@ def _service(stack: str, key: str, service: Config, config: Config) -> Spec:
     for given, field in (("update_config", "UpdateConfig"), ("rollback_config", "RollbackConfig")):
         if given in deploy:
             spec[field] = _update_config(deploy[given])
-    if depends_on := dependencies(stack, service):
+    if depends_on := dependencies(stack, service, config["services"]):
         spec["Pyswarm"] = {"DependsOn": depends_on}
     return spec
 

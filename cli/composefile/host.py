@@ -4,6 +4,7 @@ from collections.abc import Callable, Collection
 from typing import Any, NamedTuple
 
 from pyswarm.cli.composefile.merge import Config
+from pyswarm.cli.composefile.names import scoped
 from pyswarm.cli.composefile.value import ComposeError, InvalidValue, Value, position_of
 from pyswarm.cli.service.options.values import parse_device
 from pyswarm.cli.shared.units import parse_size
@@ -79,12 +80,15 @@ def engine_network(key: str, service: Config) -> str:
     return mode
 
 
-def dependencies(stack: str, service: Config) -> list[Spec]:
+def dependencies(stack: str, service: Config, services: dict[str, Config]) -> list[Spec]:
     """What must be ready before the service's tasks start, by the names in the cluster."""
     given = service.get("depends_on", {})
     conditions: dict[str, Any] = dict.fromkeys(given) if isinstance(given, list) else given
     return [
-        {"Service": f"{stack}_{name}", "Condition": _CONDITIONS[(long or {}).get("condition", CONDITIONS[0])]}
+        {
+            "Service": scoped(stack, name, services.get(name)),
+            "Condition": _CONDITIONS[(long or {}).get("condition", CONDITIONS[0])],
+        }
         for name, long in conditions.items()
     ]
 

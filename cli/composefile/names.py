@@ -9,6 +9,11 @@ def scoped(stack: str, name: str, obj: Config | None = None) -> str:
     return str((obj or {}).get("name") or f"{stack}_{name}")
 
 
+def service_name(project: str, service: str) -> str:
+    """The name in the cluster of a Compose project's service. Only Compose allows dots, as in ``app.test``."""
+    return f"{project}_{service.replace('.', '-')}"
+
+
 def labelled(stack: str, labels: dict[str, str] | None) -> dict[str, str]:
     """The labels, and that of the stack."""
     return {**(labels or {}), STACK_LABEL: stack}

@@ -18,8 +18,8 @@ class Decision(NamedTuple):
     effect: Literal["applied", "adapted", "no effect", "ignored", "refused"]
     #: For the notice or the error: the reason, or what to do instead.
     advice: str = ""
-    #: Values that ask for what happens anyway.
-    defaults: tuple[Any, ...] = ()
+    #: Values for which the decision does not hold, as they need nothing or are translated.
+    exceptions: tuple[Any, ...] = ()
 
 
 APPLIED, ADAPTED, NO_EFFECT = Decision("applied"), Decision("adapted"), Decision("no effect")
@@ -79,7 +79,7 @@ KEYS: dict[str, dict[str, Decision]] = {
         "pre_start": Decision("refused", "make it a service, and wait for it with service_completed_successfully"),
         "pre_stop": Decision("refused", "let the program do it when it receives stop_signal"),
         "provider": Decision("refused", "a swarm runs containers only"),
-        "runtime": Decision("refused", "set default-runtime in the engines' daemon.json", ("runc",)),
+        "runtime": Decision("refused", "set default-runtime in the engines' daemon.json", ("runc", "nvidia")),
         "use_api_socket": Decision("refused", "mount the socket under volumes"),
         "uts": Decision("refused", "for the host's name, write hostname: '{{.Node.Hostname}}'"),
     },
@@ -138,7 +138,7 @@ def check_keys(model: Config, notices: Notices) -> None:
         for path, mapping in _matching(model, pattern.split(".") if pattern else [], ()):
             for key, value in mapping.items():
                 decision = decisions.get(key, NO_EFFECT if key.startswith("x-") else _UNKNOWN)
-                if not value or value in decision.defaults:
+                if not value or value in decision.exceptions:
                     continue
                 if decision.effect == "refused":
                     raise InvalidValue(f"not supported in a swarm: {decision.advice}", *path, key)

@@ -5,11 +5,12 @@ import re
 from ipaddress import ip_network
 
 from pyswarm.cli.composefile.cluster.notices import Notices
-from pyswarm.cli.composefile.cluster.values import picked
+from pyswarm.cli.composefile.cluster.values import check_at, picked
 from pyswarm.cli.composefile.convert import PREDEFINED_NETWORKS
 from pyswarm.cli.composefile.merge import Config
 from pyswarm.cli.composefile.support import NETWORK_OPTIONS
 from pyswarm.cli.composefile.value import InvalidValue
+from pyswarm.common.docker.object_names import check_alias, check_network_name
 
 #: The address on which a bridge's ports are published unless they name one.
 BINDING_OPTION = "com.docker.network.bridge.host_binding_ipv4"
@@ -23,6 +24,7 @@ def network(key: str, given: Config, notices: Notices) -> Config:
     """The network called ``key``; raises InvalidValue."""
     if given.get("external"):
         return picked(given, ("name", "external"))
+    check_at(check_network_name, given["name"], "networks", key, "name")
     found = picked(given, ("name", "internal", "attachable", "labels"))
     driver = given.get("driver", "")
     if driver not in ("", "bridge", "overlay"):
@@ -71,7 +73,7 @@ def _subnets(key: str, given: Config, notices: Notices) -> list[Config]:
     return found
 
 
-def network_mode(name: str, model: Config) -> str:
+def network_mode(name: str, model: Config, notices: Notices) -> str:
     """The engine's network that the service uses instead of the swarm's, if any; raises InvalidValue."""
     service = model["services"][name]
     mode = str(service.get("network_mode", ""))
@@ -84,6 +86,8 @@ def network_mode(name: str, model: Config) -> str:
     names = [model["networks"][key].get("name") for key in service.get("networks", {})]
     if len(names) == 1 and names[0] in PREDEFINED_NETWORKS:
         mode = names[0]
+    if mode not in ("", "none"):
+        notices.add(f"uses the {mode} network of its own host, and other services may run elsewhere", name)
     return "bridge" if mode == "default" else mode
 
 
@@ -121,6 +125,8 @@ def attachments(
         if address := given.get("ipv4_address"):
             _check_unused(address, services, "services", name, "networks", key, "ipv4_address")
             notices.add("ipv4_address is ignored: the swarm allocates addresses, so use the service's name", name)
+        for alias in (name, *aliases):
+            check_at(check_alias, alias, "services", name, "networks", key, "aliases")
         found[key] = {**picked(given, ("driver_opts",)), "aliases": sorted(set(aliases) - {name})}
     return found
 

@@ -7,6 +7,7 @@ from pyswarm.cli.composefile.cluster.notices import Notices
 from pyswarm.cli.composefile.merge import Config
 from pyswarm.cli.composefile.ports import check_port, check_target, port_range
 from pyswarm.cli.composefile.value import InvalidValue
+from pyswarm.cli.service.options.ports import MAX_PORTS
 
 
 def ports(name: str, model: Config, network_mode: str, notices: Notices) -> list[Config]:
@@ -24,7 +25,7 @@ def ports(name: str, model: Config, network_mode: str, notices: Notices) -> list
     bindings = (each.get("driver_opts", {}).get(BINDING_OPTION) for each in networks)
     default_address = next(filter(None, bindings), "")
     # The routing mesh leads to virtual IPs on overlay networks only.
-    has_mesh = not network_mode and service.get("deploy", {}).get("endpoint_mode") != "dnsrr"
+    has_mesh = not network_mode and service.get("deploy", {}).get("endpoint_mode", "").lower() != "dnsrr"
     found: dict[object, Config] = {}
     for index, given in enumerate(service["ports"]):
         try:
@@ -34,6 +35,9 @@ def ports(name: str, model: Config, network_mode: str, notices: Notices) -> list
                 found[port["published"], port["protocol"]] = _one_of(name, first, port, notices)
         except ValueError as exc:
             raise InvalidValue(str(exc), "services", name, "ports", str(index)) from exc
+    if len(found) > MAX_PORTS:
+        text = f"{len(found)} ports are given, at most {MAX_PORTS} are allowed: use network_mode: host"
+        raise InvalidValue(text, "services", name, "ports")
     return list(found.values())
 
 

@@ -67,7 +67,10 @@ def _gpus(name: str, service: Config, notices: Notices) -> list[Config]:
         max(request.get("count", 0), len(request.get("device_ids", ())), 1)
         for request in (*devices, *service.get("gpus", ()))
     )
+    if not count and service.get("runtime") == "nvidia":
+        # It is the default runtime of the hosts that advertise GPUs.
+        count = 1
     if not count:
         return []
-    notices.add(f"runs only on a host that advertises GPUs, and reserves any {count} as the resource gpu", name)
+    notices.add(f"reserves gpu={count} for itself, and waits for a host that advertises this resource", name)
     return [{"discrete_resource_spec": {"kind": "gpu", "value": count}}]

@@ -13,6 +13,7 @@ from pyswarm.cli.composefile.cluster.values import picked
 from pyswarm.cli.composefile.convert import Stack, stack_of
 from pyswarm.cli.composefile.host import Need, needs
 from pyswarm.cli.composefile.merge import Config
+from pyswarm.cli.composefile.names import service_name
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.value import InvalidValue
 
@@ -43,7 +44,7 @@ def translate(project: Project) -> Translation:
         raise project.error(*(int(key) if key.isdecimal() else key for key in exc.keys), message=str(exc)) from exc
     check_ports(config, [project.source])
     resolve_image = {
-        f"{project.name}_{name}": _resolve_image(name, service, notices)
+        service_name(project.name, name): _resolve_image(name, service, notices)
         for name, service in project.model["services"].items()
     }
     return Translation(stack, resolve_image, notices.lines(), needs(config))
@@ -53,6 +54,7 @@ def _config(project: Project, notices: Notices) -> Config:
     """The project in the form that ``convert`` takes."""
     model = project.model
     services = model["services"]
+    _check_names(project)
     jobs, linked = scheduling.awaited(services), networks.links(services, notices)
     config: Config = {
         "services": {name: _service(project, name, jobs, linked.get(name, []), notices) for name in services},
@@ -64,12 +66,20 @@ def _config(project: Project, notices: Notices) -> Config:
     return config
 
 
+def _check_names(project: Project) -> None:
+    owners: dict[str, str] = {}
+    for name in project.model["services"]:
+        in_swarm = service_name(project.name, name)
+        if (owner := owners.setdefault(in_swarm, name)) != name:
+            raise InvalidValue(f"would be called {in_swarm}, as {owner} is: rename one of them", "services", name)
+
+
 def _service(
     project: Project, name: str, jobs: set[str], linked: list[tuple[str, str]], notices: Notices
 ) -> Config:
     services = project.model["services"]
     service = services[name]
-    mode = networks.network_mode(name, project.model)
+    mode = networks.network_mode(name, project.model, notices)
     deploy = scheduling.deploy(name, service, jobs, notices)
     deploy["labels"] = {**deploy.get("labels", {}), PROJECT_LABEL: project.name}
     return {
@@ -77,6 +87,7 @@ def _service(
         **process(name, service, notices),
         **host_limits(service),
         **secrets_configs.references(service),
+        "name": service_name(project.name, name),
         "image": service.get("image") or f"{project.name}-{name}".lower(),
         "deploy": {**deploy, "resources": resources(name, service, notices)},
         "depends_on": scheduling.depends_on(name, services, notices),
@@ -88,6 +99,8 @@ def _service(
 
 def _resolve_image(name: str, service: Config, notices: Notices) -> str:
     policy = service.get("pull_policy", "")
+    if policy == "never":
+        notices.add("pull_policy: never does not keep a host from pulling an image that the swarm lacks", name)
     if policy not in _RESOLVE_IMAGE:
         notices.add(f"pull_policy: {policy} looks for a newer image at every up, and never in between", name)
     return _RESOLVE_IMAGE.get(policy, "always")

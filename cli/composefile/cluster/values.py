@@ -1,14 +1,24 @@
 """Converts values from the form in Compose's model to the form that ``convert`` takes. Pure."""
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 
 from pyswarm.cli.composefile.merge import Config
+from pyswarm.cli.composefile.value import InvalidValue
 from pyswarm.cli.shared.units import parse_duration
+from pyswarm.common.errors import InvalidArgument
 
 
 def picked(given: Config, keys: Collection[str]) -> Config:
     """Those of the keys that have a value."""
     return {key: given[key] for key in keys if given.get(key) is not None}
+
+
+def check_at(check: Callable[[str], None], name: str, *keys: str) -> None:
+    """Raises InvalidValue for the value under ``keys`` if the managers' ``check`` refuses the name."""
+    try:
+        check(name)
+    except InvalidArgument as exc:
+        raise InvalidValue(str(exc), *keys) from exc
 
 
 def with_nanoseconds(given: Config, *keys: str) -> Config:

@@ -10,6 +10,7 @@ import msgspec
 from pyswarm.common import policy
 from pyswarm.common.docker import templates
 from pyswarm.common.docker.encrypted_option import ENCRYPTED_OPTION
+from pyswarm.common.docker.object_names import check_alias, check_network_name
 from pyswarm.common.errors import InvalidArgument, PermissionDenied
 from pyswarm.common.text import excerpt, is_number
 from pyswarm.common.types import (
@@ -49,11 +50,7 @@ from pyswarm.manager.scheduler import constraints
 # Matches the same as Docker's ^[a-zA-Z0-9](?:[-_]*[A-Za-z0-9]+)*$, but not in exponential time for a long wrong
 # name.
 _SERVICE_NAME = re.compile(r"[a-zA-Z0-9](?:[-_a-zA-Z0-9]*[a-zA-Z0-9])?")
-_ALIAS = re.compile(r"[a-zA-Z0-9_-]{1,63}(?:\.[a-zA-Z0-9_-]{1,63})*")
-_NETWORK_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 MAX_NAME_CHARS = 63
-#: The limit for a name in the DNS.
-MAX_ALIAS_CHARS = 253
 # The last one is the engines' own bridge, through which containers of tasks reach other networks.
 _PREDEFINED_NETWORKS = ("bridge", "host", "none", "default", "ingress", "docker_gwbridge")
 
@@ -99,7 +96,8 @@ def _check_task(spec: ServiceSpec, present: ServiceSpec | None) -> None:
     check_resources(template.resources)
     check_placement(template.placement, spec.mode)
     for attachment in template.networks:
-        _check_aliases(attachment.aliases)
+        for alias in attachment.aliases:
+            check_alias(alias)
     check_restart_policy(template.restart_policy)
     check_host_options(template)
 
@@ -126,17 +124,6 @@ def _has_costly_templates_of(container: ContainerSpec, present: ServiceSpec) -> 
     return False
 
 
-def _check_aliases(aliases: tuple[str, ...]) -> None:
-    for alias in aliases:
-        if len(alias) > MAX_ALIAS_CHARS or not _ALIAS.fullmatch(alias):
-            raise InvalidArgument(
-                f'invalid network alias "{excerpt(alias)}": only [a-zA-Z0-9_.-] are allowed, '
-                f"{MAX_ALIAS_CHARS} characters at most, and no dot at either end"
-            )
-        if alias.lower().startswith("tasks."):
-            raise InvalidArgument(f'invalid network alias "{alias}": tasks.NAME are the tasks of service NAME')
-
-
 def _check_endpoint(spec: EndpointSpec) -> None:
     check_ports(spec.ports, spec.mode)
     if spec.mode not in ("", "vip", "dnsrr"):
@@ -149,11 +136,7 @@ def check_network(spec: NetworkSpec) -> None:
         raise InvalidArgument("meta: name must be provided")
     if spec.name in _PREDEFINED_NETWORKS and not (spec.ingress and spec.name == "ingress"):
         raise PermissionDenied(f"operation is not permitted on predefined {spec.name} network")
-    if len(spec.name) > MAX_NAME_CHARS or not _NETWORK_NAME.fullmatch(spec.name):
-        raise InvalidArgument(
-            f'invalid network name "{excerpt(spec.name)}": only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed, '
-            f"{MAX_NAME_CHARS} characters at most"
-        )
+    check_network_name(spec.name)
     if spec.ingress and (spec.attachable or spec.internal):
         raise InvalidArgument("the ingress network is neither attachable nor internal")
     check_labels(spec.labels)
