@@ -11,13 +11,18 @@ _MAX_INT64 = 2**63 - 1
 
 def go_duration(nanoseconds: int) -> str:
     """``90000000000`` -> ``1m30s``, as Go writes it."""
-    seconds = nanoseconds / 10**9
-    if 0 < seconds < 1:
-        return f"{nanoseconds / 10**6:g}ms"
-    hours, rest = divmod(seconds, 3600)
-    minutes, rest = divmod(rest, 60)
-    text = f"{int(hours)}h" if hours else ""
-    return f"{text}{int(minutes)}m{rest:g}s" if hours or minutes else f"{rest:g}s"
+    if nanoseconds < 0:
+        return "-" + go_duration(-nanoseconds)
+    for unit in ("ns", "µs", "ms"):
+        if 0 < nanoseconds < 1000 * _UNIT_NS[unit]:
+            return _in_unit(nanoseconds, unit)
+    hours, rest = divmod(nanoseconds, _UNIT_NS["h"])
+    minutes, rest = divmod(rest, _UNIT_NS["m"])
+    return (f"{hours}h" if hours else "") + (f"{minutes}m" if hours or minutes else "") + _in_unit(rest, "s")
+
+
+def _in_unit(nanoseconds: int, unit: str) -> str:
+    return f"{nanoseconds / _UNIT_NS[unit]:.9f}".rstrip("0").rstrip(".") + unit
 
 
 def parse_duration(text: str) -> int:

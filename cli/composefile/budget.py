@@ -16,11 +16,11 @@ from pyswarm.cli.composefile.value import ComposeError, Value, member, position_
 MAX_VALUES = 200_000
 MAX_CHARS = 16_000_000
 #: A port in long form is a mapping with four members.
-_VALUES_OF_A_PORT = 5
+VALUES_OF_A_PORT = 5
 
 #: Pattern of a text that becomes a list -> how many values it becomes.
 _SHORT_FORMS: dict[str, Callable[[str], int]] = {
-    "services.*.ports.*": lambda text: len(ports.from_short(text)) * _VALUES_OF_A_PORT,
+    "services.*.ports.*": lambda text: len(ports.from_short(text)) * VALUES_OF_A_PORT,
     "services.*.command": lambda text: len(words.split(text)),
     "services.*.entrypoint": lambda text: len(words.split(text)),
 }
@@ -41,6 +41,15 @@ class Budget:
             limit = f"{MAX_VALUES} values" if self._values > MAX_VALUES else f"{MAX_CHARS} characters"
             expanded = "aliases, variables, port ranges and environment files expanded"
             raise ComposeError(where, path, f"the stack exceeds the limit of {limit}, with {expanded}")
+
+    def spend_on_copy(self, value: Value, where: Value, path: str) -> None:
+        """Counts a value once more, as ``where`` makes another use of it."""
+        self.spend(where, path, values=1, chars=len(value.data) if isinstance(value.data, str) else 0)
+        for key, item in value.items():
+            self.spend(where, path, chars=len(key))
+            self.spend_on_copy(item, where, path)
+        for item in value.data if isinstance(value.data, list) else ():
+            self.spend_on_copy(item, where, path)
 
     def spend_on_short_forms(self, file: Value) -> None:
         """Counts what the schema is going to make of the file's port ranges and command lines."""

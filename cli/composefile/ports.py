@@ -67,23 +67,45 @@ def port_range(text: str, check: Callable[[int], int]) -> range:
     return found
 
 
-def from_short(given: str | int | float) -> list[dict[str, Any]]:
-    """The long forms that a short one stands for; raises ValueError."""
-    text = given if isinstance(given, str) else f"{given:g}"
-    short = taken_apart(text)
+def _ranges(short: ShortPort) -> tuple[range, range]:
+    """The container's ports and the published ones, which may be none; raises ValueError."""
     check_address(short.ip)
     targets = port_range(short.target, check_target)
-    if not short.published:
-        return [_long(target, 0, short.protocol) for target in targets]
-    published = port_range(short.published, check_port)
-    if len(targets) == 1:
-        # Several published ports may lead to the same port of the container.
-        return [_long(targets[0], port, short.protocol) for port in published]
-    if len(targets) != len(published):
+    published = port_range(short.published, check_port) if short.published else range(0)
+    if published and len(targets) not in (1, len(published)):
         raise ValueError(
             f"invalid ranges specified for container and host Ports: {short.target} and {short.published}"
         )
+    return targets, published
+
+
+def from_short(given: str | int | float) -> list[dict[str, Any]]:
+    """The long forms that a short one stands for in a stack file; raises ValueError."""
+    short = taken_apart(given if isinstance(given, str) else f"{given:g}")
+    targets, published = _ranges(short)
+    if not published:
+        return [_long(target, 0, short.protocol) for target in targets]
+    if len(targets) == 1:
+        # Several published ports may lead to the same port of the container.
+        return [_long(targets[0], port, short.protocol) for port in published]
     return [_long(*pair, short.protocol) for pair in zip(targets, published, strict=True)]
+
+
+def from_compose_short(text: str) -> list[dict[str, Any]]:
+    """The long forms that a short one stands for in Compose, where the address is kept, and a range that leads to
+    one port of the container means any one port of that range. Raises ValueError."""
+    short = taken_apart(text.removesuffix("/"))
+    targets, published = _ranges(short)
+    found = []
+    for index, target in enumerate(targets):
+        port: dict[str, Any] = {"target": target, "protocol": short.protocol}
+        if short.ip:
+            port["host_ip"] = short.ip
+        if published:
+            is_choice = len(published) > len(targets)
+            port["published"] = f"{published[0]}-{published[-1]}" if is_choice else str(published[index])
+        found.append(port)
+    return sorted(found, key=lambda port: str(port["target"]))
 
 
 def _long(target: int, published: int, protocol: str) -> dict[str, Any]:

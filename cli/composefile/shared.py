@@ -39,7 +39,8 @@ def _hosts_from_mapping(given: dict[str, Any]) -> list[str]:
     return [_host(key, as_text(value)) for key, value in sorted(given.items()) if value is not None]
 
 
-def _hosts_from_list(given: list[str]) -> list[str]:
+def hosts_from_list(given: list[str]) -> list[str]:
+    """``HOST:IP`` for each ``HOST:IP`` or ``HOST=IP``; raises ValueError."""
     found = []
     for text in given:
         separator = "=" if "=" in text else ":"
@@ -109,7 +110,7 @@ LABELS = pairs("=", "")
 ENVIRONMENT = pairs("=", None)
 HOSTS = Either(
     ConvertedShape(MappingOf(Scalar("string", "number", "empty")), _hosts_from_mapping),
-    ConvertedShape(STRINGS, _hosts_from_list),
+    ConvertedShape(STRINGS, hosts_from_list),
 )
 OPTIONS = ConvertedShape(
     MappingOf(Scalar("string", "number")), lambda given: {key: as_text(given[key]) for key in sorted(given)}

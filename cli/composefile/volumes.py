@@ -1,13 +1,40 @@
 """Parses a service's volumes in short form: ``SOURCE:TARGET:OPTIONS``."""
 
+import posixpath
+import re
 from typing import Any
 
 _PROPAGATIONS = ("rprivate", "private", "rshared", "shared", "rslave", "slave")
+WINDOWS_PATH = re.compile(r"[a-zA-Z]:[\\/]|\\\\")
+#: For Compose, a colon after a single letter belongs to a drive.
+_COMPOSE_SECTION = re.compile(r"(?:^|:)((?:[a-zA-Z]:)?[^:]*)")
 
 
 def from_short(text: str) -> dict[str, Any]:
-    """Converts to the long form; raises ValueError."""
-    parts = text.split(":")
+    """Converts to the long form of a stack file; raises ValueError."""
+    return _long(text, text.split(":"))
+
+
+def from_compose_short(text: str) -> dict[str, Any]:
+    """Converts to Compose's long form, in which ``bind`` means that a missing source is created. Raises
+    ValueError."""
+    parts = [text] if len(text) < 3 else _COMPOSE_SECTION.findall(text)
+    volume = _long(text, parts)
+    volume["target"] = posixpath.normpath(volume["target"])
+    if re.match(r"[a-zA-Z]:|\\\\", volume.get("source", "")):
+        volume["type"] = "bind"
+    if labels := [option for option in _options(parts) if option in ("z", "Z")]:
+        volume.setdefault("bind", {})["selinux"] = labels[-1]
+    if len(text) >= 3:
+        volume.setdefault(volume["type"], {})
+    return volume
+
+
+def _options(parts: list[str]) -> list[str]:
+    return parts[2].split(",") if len(parts) == 3 else []
+
+
+def _long(text: str, parts: list[str]) -> dict[str, Any]:
     if not all(parts):
         raise ValueError(f"invalid spec: {text}: empty section between colons")
     if len(parts) > 3:
@@ -20,7 +47,7 @@ def from_short(text: str) -> dict[str, Any]:
         "source": source,
         "target": target,
     }
-    options = parts[2].split(",") if len(parts) == 3 else []
+    options = _options(parts)
     if "ro" in options and "rw" not in options[options.index("ro") :]:
         volume["read_only"] = True
     if found := [option for option in options if option in _PROPAGATIONS]:

@@ -6,6 +6,8 @@ from typing import Any, NamedTuple
 
 from pyswarm.cli.composefile.value import ComposeError, Value
 
+OBJECT_KINDS = ("networks", "volumes", "secrets", "configs")
+
 
 class ProjectOptions(NamedTuple):
     """What the command line says. With ``services``, the project has only these and what they depend on, whatever
@@ -22,7 +24,9 @@ class ProjectOptions(NamedTuple):
 class Project(NamedTuple):
     """``model`` has the shape of ``docker compose config --format json``, without ``$`` escaped. ``source`` is
     all files merged, in long form: it has the positions of the model's values. ``environment`` includes ``.env``.
-    ``disabled`` are the services that profiles or the command line left out, with their profiles."""
+    ``disabled`` are the services that profiles or the command line left out; their env files are not read.
+    ``written_binds`` has, by their absolute path, the sources of bind mounts that were written relative or with
+    ``~``. ``environments`` has the variables of each file, as an included project has its own ``.env``."""
 
     name: str
     directory: Path
@@ -30,7 +34,9 @@ class Project(NamedTuple):
     source: Value
     environment: Mapping[str, str]
     warnings: list[str]
-    disabled: Mapping[str, list[str]]
+    disabled: Mapping[str, dict[str, Any]]
+    written_binds: Mapping[str, str] = {}
+    environments: Mapping[str, Mapping[str, str]] = {}
 
     def position(self, *keys: str | int) -> Value:
         """The value that is written under ``keys`` of the model, or else under as many of them as are written."""
@@ -45,3 +51,8 @@ class Project(NamedTuple):
     def error(self, *keys: str | int, message: str) -> ComposeError:
         """An error with the file, line and key of a value of the model. Items of lists are named by index."""
         return ComposeError(self.position(*keys), ".".join(map(str, keys)), message)
+
+    def variable_of(self, *keys: str) -> str | None:
+        """The value of the variable that is named under ``keys``, such as a secret's ``environment``."""
+        name = self.position(*keys)
+        return self.environments.get(name.file, self.environment).get(name.data)

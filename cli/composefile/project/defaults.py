@@ -1,0 +1,64 @@
+"""Adds to a model what Compose's files imply: names, the default network, and dependencies. Pure."""
+
+import posixpath
+from collections.abc import Iterator
+from typing import Any
+
+from pyswarm.cli.composefile.project.long_forms import DEFAULT_DEPENDENCY
+from pyswarm.cli.composefile.project.model import OBJECT_KINDS, Project
+
+#: Keys whose value ``service:NAME`` shares a namespace with that service.
+_NAMESPACES = ("network_mode", "ipc", "pid", "uts")
+
+
+def add_defaults(project: Project) -> None:
+    """Changes the model in place. Raises ComposeError."""
+    model = project.model
+    for service in model["services"].values():
+        _complete_service(service)
+        if "default" in service.get("networks", ()):
+            model.setdefault("networks", {}).setdefault("default", {})
+    for kind in OBJECT_KINDS:
+        for key in model.get(kind, ()):
+            _name_object(project, kind, key)
+    for network in model.get("networks", {}).values():
+        network.setdefault("ipam", {})
+
+
+def _complete_service(service: dict[str, Any]) -> None:
+    if not service.keys() & {"networks", "network_mode", "provider"}:
+        service["networks"] = {"default": None}
+    if "build" in service and "dockerfile_inline" not in service["build"]:
+        service["build"].setdefault("dockerfile", "Dockerfile")
+    for secret in service.get("secrets", ()):
+        secret.setdefault("target", f"/run/secrets/{secret.get('source', '')}")
+    for mount in service.get("volumes", ()):
+        mount["target"] = posixpath.normpath(mount.get("target", "")).replace("//", "/")
+    for hook in service.get("pre_start", ()):
+        if "image" in service:
+            hook.setdefault("image", service["image"])
+    if "scale" in service and "deploy" in service:
+        service["deploy"].setdefault("replicas", service["scale"])
+    for name, options in _implied_dependencies(service):
+        service.setdefault("depends_on", {}).setdefault(name, DEFAULT_DEPENDENCY | options)
+
+
+def _implied_dependencies(service: dict[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
+    for link in service.get("links", ()):
+        yield link.partition(":")[0], {"restart": True}
+    for key in _NAMESPACES:
+        if service.get(key, "").startswith("service:"):
+            yield service[key].removeprefix("service:"), {"restart": True}
+    for source in service.get("volumes_from", ()):
+        if not source.startswith("container:"):
+            yield source.partition(":")[0], {}
+
+
+def _name_object(project: Project, kind: str, key: str) -> None:
+    definition = project.model[kind][key]
+    external = definition.get("external")
+    if isinstance(external, dict):
+        if definition.setdefault("name", external["name"]) != external["name"]:
+            raise project.error(kind, key, "external", message="name and external.name conflict; only use name")
+        definition["external"] = True
+    project.model[kind][key] = {"name": key if external else f"{project.name}_{key}", **definition}

@@ -1,0 +1,124 @@
+"""Shapes of the values that the keys of a Compose file share. They give what Compose prints as JSON: sizes and
+durations are text, and a number or boolean may be written in quotes."""
+
+import math
+import re
+import struct
+from collections.abc import Mapping
+from copy import deepcopy
+from typing import Any
+
+from pyswarm.cli.composefile.scalars import as_text, cast_boolean
+from pyswarm.cli.composefile.shapes import (
+    STRING,
+    ConvertedShape,
+    Field,
+    Fields,
+    FormatVersion,
+    Items,
+    MappingOf,
+    Scalar,
+    Shape,
+)
+from pyswarm.cli.composefile.shared import hosts_from_list, not_negative
+from pyswarm.cli.composefile.value import ComposeError, Value
+from pyswarm.cli.shared.units import go_duration, parse_duration, parse_size
+from pyswarm.common.text import excerpt
+
+_INTEGER = re.compile(r"[-+]?[0-9]{1,19}")
+_DAYS = re.compile(r"(?<![0-9.])([0-9]{1,9}(?:\.[0-9]{1,9})?)([dw])")
+_HOURS = {"d": 24, "w": 7 * 24}
+
+
+class Struct(Fields):
+    """A mapping with known keys, whose extensions (``x-...``) are dropped. It must have the ``required`` keys;
+    ``defaults`` stand in for missing ones."""
+
+    def __init__(
+        self,
+        fields: Mapping[str, Field | Shape],
+        *,
+        required: tuple[str, ...] = (),
+        defaults: Mapping[str, Any] | None = None,
+    ) -> None:
+        super().__init__(fields, extra=0)
+        self._required = required
+        self._defaults = defaults or {}
+
+    def read(self, value: Value, path: str, version: FormatVersion) -> dict[str, Any]:
+        found = super().read(value, path, version)
+        for key in self._required:
+            if value.get(key) is None:
+                raise ComposeError(value, path, f"must have the key {key}")
+        found |= {key: deepcopy(default) for key, default in self._defaults.items() if key not in found}
+        return {key: found[key] for key in self.keys if key in found}
+
+
+def kept(shape: Shape) -> Field:
+    """A key whose empty value differs from a missing one."""
+    return Field(shape, keep=True)
+
+
+def _integer(given: float | str) -> int:
+    if not _INTEGER.fullmatch(str(int(given)) if isinstance(given, float) and given.is_integer() else str(given)):
+        raise ValueError(f'must be a whole number, not "{excerpt(str(given))}"')
+    return int(given)
+
+
+def _number(given: float | str) -> float:
+    """Compose keeps 32 bits of it, and prints as few digits as tell these apart."""
+    try:
+        bits = struct.pack("f", float(given))
+    except (ValueError, OverflowError):
+        bits = struct.pack("f", math.nan)
+    (exact,) = struct.unpack("f", bits)
+    if not math.isfinite(exact):
+        raise ValueError(f'must be a number, not "{excerpt(str(given))}"')
+    rounded = (float(f"{exact:.{digits}g}") for digits in range(1, 10))
+    number = next((one for one in rounded if abs(one) < 3.4e38 and struct.pack("f", one) == bits), exact)
+    return int(number) if number.is_integer() else number
+
+
+def _bytes(given: int | str) -> str:
+    size = int(given) if _INTEGER.fullmatch(str(given)) else parse_size(str(given))
+    return str(size) if size else ""
+
+
+def _duration(text: str) -> str:
+    """Compose knows days and weeks, too."""
+    return go_duration(parse_duration(_DAYS.sub(lambda part: f"{float(part[1]) * _HOURS[part[2]]:f}h", text)))
+
+
+def _file_mode(given: int | str) -> str:
+    if isinstance(given, str) and not re.fullmatch(r"[0-7]{1,12}", given):
+        raise ValueError(f'must be an octal number such as 0440, not "{excerpt(given)}"')
+    return f"0{not_negative(int(given, 8) if isinstance(given, str) else given):o}"
+
+
+def _hosts(given: list[str]) -> list[str]:
+    entries = (entry.partition(":") for entry in hosts_from_list(given))
+    return sorted(f"{name}={ip.strip('[]')}" for name, _, ips in entries for ip in ips.split(","))
+
+
+def _texts(without: str | None) -> Shape:
+    def convert(given: Any) -> str | None:
+        return without if given is None else as_text(given)
+
+    values = MappingOf(Scalar("string", "number", "boolean", "empty", convert=convert))
+    return ConvertedShape(values, lambda found: dict(sorted(found.items())))
+
+
+BOOLEAN = Scalar("boolean", "string", convert=lambda given: cast_boolean(as_text(given)))
+INTEGER = Scalar("number", "string", convert=_integer)
+COUNT = ConvertedShape(INTEGER, not_negative)
+NUMBER = Scalar("number", "string", convert=_number)
+TEXT = Scalar("string", "number", "boolean", convert=as_text)
+BYTES = Scalar("integer", "string", convert=_bytes)
+DURATION = Scalar("string", convert=_duration)
+#: Where Compose does not tell zero from a missing duration.
+NONZERO_DURATION = ConvertedShape(DURATION, lambda text: "" if text == "0s" else text)
+FILE_MODE = Scalar("integer", "string", convert=_file_mode)
+LIST = Items(STRING)
+HOSTS = ConvertedShape(LIST, _hosts)
+LABELS = _texts("")
+VARIABLES = _texts(None)

@@ -1,0 +1,78 @@
+"""Loads a Compose project as Docker Compose does."""
+
+from collections.abc import Mapping
+
+from pyswarm.cli.composefile.budget import Budget
+from pyswarm.cli.composefile.interpolation import ComposeInterpolation
+from pyswarm.cli.composefile.project import discovery, schema, selection
+from pyswarm.cli.composefile.project.consistency import check_consistency
+from pyswarm.cli.composefile.project.defaults import add_defaults
+from pyswarm.cli.composefile.project.model import Project, ProjectOptions
+from pyswarm.cli.composefile.project.name import given_name, normalized_name
+from pyswarm.cli.composefile.project.sources import Scope, Sources
+from pyswarm.cli.composefile.project.variables import resolve_variables
+from pyswarm.cli.composefile.schema import NEWEST
+from pyswarm.cli.composefile.value import ComposeError
+from pyswarm.cli.shared.errors import CliError
+
+
+def load_project(options: ProjectOptions, environment: Mapping[str, str]) -> Project:
+    """Raises CliError, mostly with file, line and key."""
+    budget = Budget()
+    location = discovery.locate(options, environment, budget)
+    sources = Sources(budget)
+    name = _name(options, location, sources, budget)
+    variables = {**location.environment, "COMPOSE_PROJECT_NAME": name}
+    source = sources.read(location.files, Scope(location.directory, variables))
+    model = schema.FILE.read(source, "", NEWEST)
+    model.pop("version", None)
+    if source.data.keys() <= {"version"}:
+        raise ComposeError(source, "", "empty compose file")
+    model = {**model, "name": name, "services": model.get("services", {})}
+    warnings = location.warnings + sources.warnings
+    project = Project(
+        name,
+        location.directory,
+        model,
+        source,
+        variables,
+        warnings,
+        {},
+        sources.written_binds,
+        sources.environments,
+    )
+    add_defaults(project)
+    profiles = options.profiles or discovery.listed(variables.get("COMPOSE_PROFILES", ""))
+    project = selection.with_profiles(project, profiles, options.services)
+    check_consistency(project)
+    project = selection.without_unused_objects(selection.with_services(project, options.services))
+    missing = location.missing | sources.missing
+    for service in project.model["services"]:
+        missing |= resolve_variables(project, service, budget)
+    budget.spend_on_references(project.model, [source])
+    warnings += [
+        f'The "{variable}" variable is not set. Defaulting to a blank string.' for variable in sorted(missing)
+    ]
+    return project._replace(warnings=list(dict.fromkeys(warnings)))
+
+
+def find_name(options: ProjectOptions, environment: Mapping[str, str]) -> str:
+    """The project's name alone, which a mistake in the rest of its files does not hide. Raises CliError."""
+    budget = Budget()
+    return _name(options, discovery.locate(options, environment, budget), Sources(budget), budget)
+
+
+def _name(options: ProjectOptions, location: discovery.Location, sources: Sources, budget: Budget) -> str:
+    """The given name, or the last ``name`` in the files, or else the directory's."""
+    if given := given_name(options.name, location.environment):
+        return given
+    names = [document.get("name") for path in location.files for document in sources.parsed(path)]
+    written = [name for name in names if name is not None and isinstance(name.data, str) and name.data]
+    text = location.directory.name
+    if written:
+        text = ComposeInterpolation(location.environment, budget).apply(written[-1], "name").data
+    if name := normalized_name(text):
+        return name
+    raise CliError(
+        f'"{text}" gives no project name, which needs a letter a-z or a digit; set one with -p or name:'
+    )

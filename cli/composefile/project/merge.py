@@ -1,0 +1,127 @@
+"""Merges values in long form by Compose's rules, for override files, ``extends`` and ``include``. Pure.
+
+Mappings are merged key by key, lists are joined, and an empty value changes nothing. The tables have the
+exceptions.
+"""
+
+from collections.abc import Callable, Hashable
+from functools import partial
+
+from pyswarm.cli.composefile.project.long_forms import COMMANDS, ENVIRONMENTS, PAIRS
+from pyswarm.cli.composefile.project.patterns import OVERRIDE, RESET, Patterns, Rewrite, rewritten
+from pyswarm.cli.composefile.value import Value
+
+_Merge = Callable[[Value, Value], Value]
+_ANY_ADDRESS = "0.0.0.0"  # noqa: S104 - only compared
+
+
+def merged(base: Value, over: Value, *keys: str) -> Value:
+    """``over`` on top of ``base``; both are the value under ``keys`` of a file. The tags of ``over`` are applied
+    and kept, as they also apply to earlier files."""
+    rules: Patterns[_Merge] | None = _RULES
+    for key in keys:
+        rules = rules and rules.below(key)
+    return _merged(base, over, rules)
+
+
+def settled(value: Value) -> Value:
+    """The value without tags, and without what ``!reset`` removes."""
+    data = value.data
+    if isinstance(data, dict):
+        data = {key: settled(item) for key, item in data.items() if item.tag != RESET}
+    elif isinstance(data, list):
+        data = [settled(item) for item in data if item.tag != RESET]
+    elif not value.tag:
+        return value
+    return value._replace(data=data, tag="")
+
+
+def without_repeats(document: Value) -> Value:
+    """Of the items of a list that are about the same thing, the last one takes the position of the first."""
+    return rewritten(document, _UNIQUE)
+
+
+def _merged(base: Value, over: Value, rules: Patterns[_Merge] | None) -> Value:
+    if over.tag in (RESET, OVERRIDE) or base.tag == RESET:
+        return over
+    if rules is not None and rules.rule is not None:
+        return rules.rule(base, over)
+    if isinstance(base.data, dict) and isinstance(over.data, dict):
+        members = dict(base.data)
+        for key, item in over.items():
+            members[key] = _merged(members[key], item, rules and rules.below(key)) if key in members else item
+        return over._replace(data=members)
+    if isinstance(base.data, list) and isinstance(over.data, list):
+        return over._replace(data=base.data + over.data)
+    return base if over.data is None else over
+
+
+def _replace(_base: Value, over: Value) -> Value:
+    return over
+
+
+def _logging(base: Value, over: Value) -> Value:
+    """The options of one driver mean nothing to another."""
+    before, after = _text(base, "driver"), _text(over, "driver")
+    return over if before and after and before != after else _merged(base, over, None)
+
+
+def _subnets(base: Value, over: Value) -> Value:
+    """The later subnets count; each keeps its earlier settings."""
+    if not isinstance(base.data, list) or not isinstance(over.data, list):
+        return _merged(base, over, None)
+    earlier = {_text(pool, "subnet"): pool for pool in base.data}
+    pools: list[Value] = over.data
+    return over._replace(data=[_merged(earlier.get(_text(p, "subnet"), p), p, None) for p in pools])
+
+
+def _text(value: Value, *keys: str) -> str:
+    """The scalar under ``keys``, to compare it with others; empty if there is none."""
+    found = value.get(*keys)
+    return "" if found is None or isinstance(found.data, dict | list | None) else str(found.data)
+
+
+def _name(item: Value) -> str:
+    return _text(item).partition("=")[0]
+
+
+def _port(port: Value) -> Hashable:
+    address, protocol = _text(port, "host_ip") or _ANY_ADDRESS, _text(port, "protocol") or "tcp"
+    return address, _text(port, "published"), _text(port, "target"), protocol
+
+
+def _file_target(directory: str, reference: Value) -> str:
+    return _text(reference, "target") or f"{directory}/{_text(reference, 'source')}"
+
+
+def _unique(identity: Callable[[Value], Hashable], value: Value, _path: str) -> Value:
+    if not isinstance(value.data, list):
+        return value
+    # An item without an identity is invalid, and stays for the schema to report it.
+    found = {identity(item) or index: item for index, item in enumerate(value.data)}
+    return value._replace(data=list(found.values()))
+
+
+_RULES: Patterns[_Merge] = Patterns(
+    {
+        **dict.fromkeys((*COMMANDS, "services.*.healthcheck.test", "services.*.ulimits.*"), _replace),
+        # A name without a value replaces one that has a value.
+        **{f"{pairs}.*": _replace for pairs in (*PAIRS, *ENVIRONMENTS)},
+        "services.*.logging": _logging,
+        "networks.*.ipam.config": _subnets,
+    }
+)
+
+_IDENTITIES: dict[str, Callable[[Value], Hashable]] = {
+    **dict.fromkeys(("cap_add", "cap_drop", "dns", "dns_opt", "dns_search", "links", "profiles", "tmpfs"), _name),
+    **dict.fromkeys(("expose", "extra_hosts", "build.extra_hosts", "build.tags"), _text),
+    **dict.fromkeys(("networks.*.aliases", "networks.*.link_local_ips"), _text),
+    **dict.fromkeys(("volumes", "devices"), lambda item: _text(item, "target")),
+    "configs": partial(_file_target, ""),
+    "secrets": partial(_file_target, "/run/secrets"),
+    "env_file": lambda item: _text(item, "path"),
+    "ports": _port,
+}
+_UNIQUE: Patterns[Rewrite] = Patterns(
+    {f"services.*.{key}": partial(_unique, identity) for key, identity in _IDENTITIES.items()}
+)

@@ -1,0 +1,71 @@
+"""Makes the paths in a file absolute."""
+
+import os
+import re
+from collections.abc import Mapping
+from pathlib import Path
+
+from pyswarm.cli.composefile.project.patterns import Patterns, Rewrite, rewritten
+from pyswarm.cli.composefile.value import Value
+from pyswarm.cli.composefile.volumes import WINDOWS_PATH
+
+_REMOTE_CONTEXT = re.compile(r".*://|service:|github\.com/|git@")
+
+
+def absolute(path: str, directory: Path, environment: Mapping[str, str]) -> str:
+    """The path, which starts at ``directory`` if it is relative, and at the user's home with ``~``."""
+    if path.startswith("~") and environment.get("HOME"):
+        return os.path.normpath(f"{environment['HOME'].rstrip('/')}/{path[1:].lstrip('/')}")
+    if path.startswith("/") or WINDOWS_PATH.match(path):
+        return path
+    return os.path.normpath(directory / path)
+
+
+def with_absolute_paths(
+    document: Value, directory: Path, environment: Mapping[str, str], written_binds: dict[str, str]
+) -> Value:
+    """The document, which is in long form, with its relative paths starting at ``directory``. The sources of bind
+    mounts that this changes are added to ``written_binds``."""
+
+    def file(value: Value, _path: str) -> Value:
+        if not isinstance(value.data, str):
+            return value
+        return value._replace(data=absolute(value.data, directory, environment))
+
+    def context(value: Value, path: str) -> Value:
+        is_local = isinstance(value.data, str) and value.data and not _REMOTE_CONTEXT.match(value.data)
+        return file(value, path) if is_local else value
+
+    def bind_source(value: Value, path: str) -> Value:
+        found = file(value, path)
+        if isinstance(found.data, str) and found.data != value.data:
+            written_binds[found.data] = value.data
+        return found
+
+    def mount(value: Value, path: str) -> Value:
+        return rewritten(value, source, path) if _has(value, "type", "bind") else value
+
+    def volume(value: Value, path: str) -> Value:
+        binds = _has(value, "driver", "local") and _has(value.get("driver_opts"), "o", "bind")
+        return rewritten(value, device, path) if binds else value
+
+    source: Patterns[Rewrite] = Patterns({"source": bind_source})
+    device: Patterns[Rewrite] = Patterns({"driver_opts.device": file})
+    rules: dict[str, Rewrite] = {
+        "services.*.build.context": context,
+        "services.*.build.additional_contexts.*": context,
+        "services.*.build.ssh.*": file,
+        "services.*.develop.watch.*.path": file,
+        "services.*.env_file.*.path": file,
+        "services.*.label_file.*": file,
+        "services.*.volumes.*": mount,
+        "configs.*.file": file,
+        "secrets.*.file": file,
+        "volumes.*": volume,
+    }
+    return rewritten(document, Patterns(rules))
+
+
+def _has(value: Value | None, key: str, text: str) -> bool:
+    found = value and value.get(key)
+    return found is not None and found.data == text

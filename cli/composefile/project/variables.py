@@ -1,0 +1,57 @@
+"""Completes services' variables, build arguments and labels from their files and from the environment."""
+
+import os
+from collections.abc import Mapping
+from typing import Any
+
+from pyswarm.cli.composefile.budget import Budget
+from pyswarm.cli.composefile.dotenv import EnvFiles
+from pyswarm.cli.composefile.project.discovery import shown
+from pyswarm.cli.composefile.project.model import Project
+
+
+def resolve_variables(project: Project, name: str, budget: Budget) -> set[str]:
+    """Changes the service in place, and returns the variables that its files missed. Raises CliError."""
+    service = project.model["services"][name]
+    own = _inherited(project, name, service.get("environment", {}), budget)
+    # A file's values may refer to the service's own variables, too.
+    variables = EnvFiles({**_with_value(own), **project.environment}, budget)
+    for index, file in enumerate(service.pop("env_file", ())):
+        path = file.get("path", "")
+        if os.path.exists(path):
+            variables.read(shown(path), raw="format" in file)
+        elif file["required"]:
+            advice = "create it, or mark it with required: false"
+            raise project.error("services", name, "env_file", index, message=f"{shown(path)} not found; {advice}")
+    _store(service, "environment", variables.variables | own)
+    labels = EnvFiles({}, budget)
+    for index, path in enumerate(service.pop("label_file", ())):
+        if not os.path.exists(path):
+            raise project.error("services", name, "label_file", index, message=f"{shown(path)} not found")
+        labels.read(shown(path))
+    _store(service, "labels", labels.variables | service.get("labels", {}))
+    if "build" in service:
+        arguments = _inherited(project, name, service["build"].get("args", {}), budget)
+        _store(service["build"], "args", _with_value(arguments))
+    return variables.missing | labels.missing
+
+
+def _inherited(
+    project: Project, service: str, variables: Mapping[str, str | None], budget: Budget
+) -> dict[str, str | None]:
+    """A name without a value takes the project's, if there is one."""
+    found = {name: project.environment.get(name) for name, value in variables.items() if value is None}
+    chars = sum(len(value or "") for value in found.values())
+    budget.spend(project.position("services", service), f"services.{service}", chars=chars)
+    return {**variables, **found}
+
+
+def _with_value(variables: Mapping[str, str | None]) -> dict[str, str]:
+    return {name: value for name, value in variables.items() if value is not None}
+
+
+def _store(owner: dict[str, Any], key: str, values: Mapping[str, str | None]) -> None:
+    if values:
+        owner[key] = dict(sorted(values.items()))
+    else:
+        owner.pop(key, None)
