@@ -1,7 +1,7 @@
 """``pyswarm service exec``."""
 
 import sys
-from typing import Any
+from typing import Any, NamedTuple
 
 import click
 
@@ -11,6 +11,16 @@ from pyswarm.cli.service.running_tasks import RunningTask, running_tasks
 from pyswarm.cli.shared.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError, DaemonError, RemoteExit
 from pyswarm.cli.shared.key_values import environment, environment_files
+
+
+class Process(NamedTuple):
+    """A command to run in a container. Empty settings are the container's."""
+
+    words: tuple[str, ...]
+    env: list[str]
+    user: str
+    workdir: str
+    privileged: bool
 
 
 @command(
@@ -49,15 +59,30 @@ def run(
 ) -> None:
     """Execute a command in a running task, on any node."""
     tasks = running_tasks(client, target)
+    process = Process(words, environment_files(env_file) + environment(env), user, workdir, privileged)
+    execute(client, tasks, process, detach=detach, interactive=interactive, tty=tty, detach_keys=detach_keys)
+
+
+def execute(
+    client: Client,
+    tasks: list[RunningTask],
+    process: Process,
+    *,
+    detach: bool,
+    interactive: bool,
+    tty: bool,
+    detach_keys: str = "",
+) -> None:
+    """Runs a process in the first of the tasks that still runs. Raises RemoteExit with its exit code."""
     if interactive and tty and not detach and not (sys.stdin and sys.stdin.isatty()):
         raise CliError("the input device is not a TTY")
     wanted = {
-        "Cmd": list(words),
-        "User": user,
-        "Privileged": privileged,
+        "Cmd": list(process.words),
+        "User": process.user,
+        "Privileged": process.privileged,
         "Tty": tty,
-        "Env": environment_files(env_file) + environment(env),
-        "WorkingDir": workdir,
+        "Env": process.env,
+        "WorkingDir": process.workdir,
         "DetachKeys": detach_keys,
         "AttachStdin": interactive and not detach,
         "AttachStdout": not detach,

@@ -1,31 +1,21 @@
 """``pyswarm service logs``."""
 
 import sys
-import time
-from collections.abc import Iterator
-from itertools import groupby
-from operator import itemgetter
 from typing import Any
-from urllib.parse import quote, unquote_plus
+from urllib.parse import quote
 
 import click
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.http import Reply
+from pyswarm.cli.service.log_stream import MOMENT, LogLines, Origin, received
 from pyswarm.cli.service.options.mode import completions_of, mode_of
 from pyswarm.cli.service.running_tasks import service_or_task
 from pyswarm.cli.service.task_table import slot_of
-from pyswarm.cli.shared.base import ParsedType, command, pass_client
+from pyswarm.cli.shared.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError, DaemonError
-from pyswarm.cli.shared.output import truncated_id
-from pyswarm.common.docker.log_frames import HEADER_BYTES, STDERR, SYSTEM
-from pyswarm.common.moments import parse_moment
+from pyswarm.cli.shared.output import truncated_id, write_bytes
+from pyswarm.common.docker.log_frames import STDOUT
 from pyswarm.common.text import escaped, is_number
-
-_NODE, _SERVICE, _TASK = "com.docker.swarm.node.id", "com.docker.swarm.service.id", "com.docker.swarm.task.id"
-_SAID = "Error grabbing logs: "
-#: Begins a message about missing lines; any other is an error.
-_NOTICE = "warning: "
 
 
 @command("logs", "pyswarm service logs -f --tail 20 web\npyswarm service logs --since 10m --raw web")
@@ -37,9 +27,7 @@ _NOTICE = "warning: "
 @click.option("--no-trunc", is_flag=True, help="Do not truncate output")
 @click.option("--raw", is_flag=True, help="Do not neatly format logs")
 @click.option(
-    "--since",
-    type=ParsedType("time", lambda text: parse_moment(text, time.time())),
-    help="Show logs since a time (2013-01-02T13:23:37Z) or relative to now (42m)",
+    "--since", type=MOMENT, help="Show logs since a time (2013-01-02T13:23:37Z) or relative to now (42m)"
 )
 @click.option(
     "-n", "--tail", default="all", metavar="NUMBER", help="Lines to show from the end of each task's log"
@@ -77,17 +65,25 @@ def logs(
     }
     reply = client.stream(f"/{kind}/{quote(found['ID'], safe='')}/logs", query)
     if tty:
-        for data in _received(client, reply):
-            _write(sys.stdout, data)
+        for data in received(client, reply):
+            write_bytes(sys.stdout, data)
         return
     width = _width(kind, found)
     names = _Names(
         Client(client.host), width, resolve=not no_resolve, task_ids=not no_task_ids, trunc=not no_trunc
     )
-    lines = _Lines(None if raw else names, timestamps=timestamps, details=details)
-    for data in _received(client, reply):
+
+    def prefix(origin: Origin) -> str:
+        name = names.of(origin.node_id, origin.service_id, origin.task_id)
+        pairs = (
+            ",".join(f"{key}={value}" for key, value in sorted(origin.details.items())) + " " if details else ""
+        )
+        return f"{name}    | {escaped(pairs)}"
+
+    lines = LogLines(None if raw else prefix, timestamps=timestamps)
+    for data in received(client, reply):
         for stream, text in lines.of(data):
-            _write(sys.stderr if stream == STDERR else sys.stdout, text)
+            write_bytes(sys.stdout if stream == STDOUT else sys.stderr, text)
 
 
 def _width(kind: str, found: Any) -> int:
@@ -104,18 +100,6 @@ def _slot(task: Any) -> str:
     """The slot's number; 0 for a global service, whose tasks are identified by the node."""
     slot = slot_of(task)
     return slot if is_number(slot) else "0"
-
-
-def _received(client: Client, reply: Reply) -> Iterator[bytes]:
-    while data := client.received(reply.read_some):
-        yield data
-
-
-def _write(stream: Any, data: bytes) -> None:
-    # The stream is None when the calling process closed it.
-    if data and stream is not None:
-        stream.buffer.write(data)
-        stream.flush()
 
 
 class _Names:
@@ -155,66 +139,3 @@ class _Names:
             if exc.status != 404:
                 raise
             return otherwise
-
-
-class _Lines:
-    """Converts the frames of the stream to lines of output, one for each frame."""
-
-    def __init__(self, names: _Names | None, *, timestamps: bool, details: bool) -> None:
-        self._names = names
-        self._timestamps = timestamps
-        self._details = details
-        self._rest = b""
-        self._heads: dict[bytes, bytes] = {}
-
-    def of(self, data: bytes) -> Iterator[tuple[int, bytes]]:
-        """The output for the received data in its order, each piece with its stream. Raises CliError with the
-        daemon's error in it."""
-        for stream, frames in groupby(self._frames(data), key=itemgetter(0)):
-            texts = [text for _, text in frames]
-            if stream == SYSTEM:
-                yield STDERR, b"".join(map(_notice, texts))
-            else:
-                yield stream, b"".join(texts if self._names is None else map(self._formatted, texts))
-
-    def _frames(self, data: bytes) -> list[tuple[int, bytes]]:
-        """The stream and text of each frame that is complete now."""
-        data = self._rest + data if self._rest else data
-        frames = []
-        position, size = 0, len(data)
-        while (start := position + HEADER_BYTES) <= size:
-            end = start + int.from_bytes(data[position + 4 : start], "big")
-            if end > size:
-                break
-            frames.append((data[position], data[start:end]))
-            position = end
-        self._rest = data[position:]
-        return frames
-
-    def _formatted(self, text: bytes) -> bytes:
-        time_text = b""
-        if self._timestamps:
-            time_text, _, text = text.partition(b" ")
-            time_text += b" "
-        context, _, text = text.partition(b" ")
-        head = self._heads.get(context)
-        if head is None:
-            head = self._heads[context] = self._head(context.decode(errors="replace"))
-        return time_text + head + text
-
-    def _head(self, context: str) -> bytes:
-        given = (pair.partition("=")[::2] for pair in context.split(","))
-        pairs = {unquote_plus(key): unquote_plus(value) for key, value in given}
-        if self._names is None or not {_NODE, _SERVICE, _TASK} <= pairs.keys():
-            raise CliError("the daemon sent a log line that names no task")
-        name = self._names.of(pairs.pop(_NODE), pairs.pop(_SERVICE), pairs.pop(_TASK))
-        details = ",".join(f"{key}={pairs[key]}" for key in sorted(pairs)) + " " if self._details else ""
-        return f"{name}    | {escaped(details)}".encode()
-
-
-def _notice(said: bytes) -> bytes:
-    """The line for the daemon's message at the end of a stream. Raises CliError if that is an error."""
-    text = said.decode(errors="replace").strip().removeprefix(_SAID)
-    if not text.startswith(_NOTICE):
-        raise CliError(f"from the daemon: {text}")
-    return f"{escaped(text)}\n".encode()

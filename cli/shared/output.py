@@ -54,6 +54,13 @@ def emit_lines(lines: Iterable[str]) -> None:
     emit("\n".join(escaped(line, keep="\t") for line in lines))
 
 
+def write_bytes(stream: Any, data: bytes | memoryview) -> None:
+    """Passes a container's output on unchanged. The stream is None when the calling process closed it."""
+    if data and stream is not None:
+        stream.buffer.write(data)
+        stream.flush()
+
+
 def template_of(form: str) -> "Template":
     """The template for a ``--format`` option. Imported here, as most commands run without one."""
     from pyswarm.cli.shared.template import Template

@@ -14,8 +14,9 @@ from typing import Any
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.host import Host
-from pyswarm.cli.api.http import Stream
+from pyswarm.cli.api.http import Reply, Stream
 from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.cli.shared.output import write_bytes
 
 _PIECE_BYTES = 1 << 16
 #: As in ``common.docker.log_frames``, which takes as long to import as all other modules of this command.
@@ -60,26 +61,27 @@ def attach(client: Client, exec_id: str, *, with_input: bool, with_tty: bool) ->
     """Starts a process that was created, and returns at the end of its output. Signals that this command receives
     are passed on to the process."""
     with raw_terminal(with_tty and with_input), _signals_passed_on(client.host, exec_id):
-        reply, sock = client.hijack(f"/exec/{exec_id}/start", {"Detach": False, "Tty": with_tty})
+        connection = client.hijack(f"/exec/{exec_id}/start", {"Detach": False, "Tty": with_tty})
+        relay(client, connection, f"/exec/{exec_id}/resize", with_input=with_input, with_tty=with_tty)
+
+
+def relay(
+    client: Client, connection: tuple[Reply, Stream], resize_path: str, *, with_input: bool, with_tty: bool
+) -> None:
+    """Copies input and output over a hijacked connection, until the output ends."""
+    reply, sock = connection
+    if with_tty:
+        _follow_size(client.host, resize_path)
+    if with_input:
+        # The thread may still wait for input when the command ends, and ends with it.
+        threading.Thread(target=_send_input, args=(sock,), daemon=True).start()
+    frames = OutputSplitter()
+    while data := client.received(reply.read_some):
         if with_tty:
-            _follow_size(client.host, exec_id)
-        if with_input:
-            # The thread may still wait for input when the command ends, and ends with it.
-            threading.Thread(target=_send_input, args=(sock,), daemon=True).start()
-        frames = OutputSplitter()
-        while data := client.received(reply.read_some):
-            if with_tty:
-                _write(sys.stdout, data)
-                continue
-            for stream, text in frames.feed(data):
-                _write(sys.stderr if stream == _STDERR else sys.stdout, text)
-
-
-def _write(stream: Any, data: bytes | memoryview) -> None:
-    # The stream is None when the calling process closed it.
-    if stream is not None:
-        stream.buffer.write(data)
-        stream.flush()
+            write_bytes(sys.stdout, data)
+            continue
+        for stream, text in frames.feed(data):
+            write_bytes(sys.stderr if stream == _STDERR else sys.stdout, text)
 
 
 def _send_input(sock: Stream) -> None:
@@ -143,15 +145,15 @@ def _pass_on(host: Host, exec_id: str, name: str) -> None:
         time.sleep(pause_s)
 
 
-def _follow_size(host: Host, exec_id: str) -> None:
+def _follow_size(host: Host, resize_path: str) -> None:
     """Gives the container's terminal the size of ours, now and whenever it changes."""
     changed = threading.Event()
     changed.set()
     signal.signal(signal.SIGWINCH, lambda *_: changed.set())
-    threading.Thread(target=_tell_sizes, args=(Client(host), exec_id, changed), daemon=True).start()
+    threading.Thread(target=_tell_sizes, args=(Client(host), resize_path, changed), daemon=True).start()
 
 
-def _tell_sizes(client: Client, exec_id: str, changed: threading.Event) -> None:
+def _tell_sizes(client: Client, resize_path: str, changed: threading.Event) -> None:
     """Tells the engine each new size, several times if need be: the process may not have started yet."""
     while changed.wait():
         for pause_s in _RESIZE_PAUSES_S:
@@ -160,7 +162,7 @@ def _tell_sizes(client: Client, exec_id: str, changed: threading.Event) -> None:
                 size = os.get_terminal_size(sys.stdout.fileno())
                 if not size.lines:
                     return  # nobody has set a size
-                client.post(f"/exec/{exec_id}/resize", h=str(size.lines), w=str(size.columns))
+                client.post(resize_path, h=str(size.lines), w=str(size.columns))
                 break
             except CliError:
                 changed.wait(pause_s)

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyswarm.cli.service.logs import _Lines
+from pyswarm.cli.service.log_stream import LogLines
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.docker.log_frames import STDERR, STDOUT, SYSTEM, frame
 from pyswarm.common.moments import parse_moment
@@ -53,13 +53,13 @@ def test_invalid_times_are_refused(text: str) -> None:
 def test_log_frames_are_printed_in_order_however_their_bytes_are_split(cuts: list[int]) -> None:
     data = frame(STDOUT, b"one\n") + frame(STDERR, b"two\n") + frame(STDOUT, b"") + frame(STDOUT, b"three\n")
     edges = [0, *sorted(c % (len(data) + 1) for c in cuts), len(data)]
-    lines = _Lines(None, timestamps=False, details=False)
+    lines = LogLines(None, timestamps=False)
     pieces = [piece for a, b in itertools.pairwise(edges) for piece in lines.of(data[a:b]) if piece[1]]
     assert pieces == [(STDOUT, b"one\n"), (STDERR, b"two\n"), (STDOUT, b"three\n")]
 
 
 def test_an_error_within_the_log_stream_ends_the_command() -> None:
-    lines = _Lines(None, timestamps=False, details=False)
+    lines = LogLines(None, timestamps=False)
     pieces = lines.of(frame(STDOUT, b"one\n") + frame(SYSTEM, b"Error grabbing logs: the node was removed\n"))
     assert next(pieces) == (STDOUT, b"one\n")
     with pytest.raises(CliError, match="from the daemon: the node was removed"):
