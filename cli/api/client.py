@@ -17,6 +17,7 @@ API_VERSION = "1.41"
 _TIMEOUT_S = 200.0
 #: Requests for these leave the swarm as it is, and the output of ``service exec`` is that of its process alone.
 _NOT_THE_SWARMS = ("/containers/", "/exec/", "/pyswarm/exec/")
+_TAR = "application/x-tar"
 
 
 class Client:
@@ -147,7 +148,7 @@ class Client:
             "Start it with: systemctl start pyswarmd (or: pyswarmd)"
         )
 
-    def stream(self, path: str, query: dict[str, str]) -> Reply:
+    def stream(self, path: str, query: dict[str, str] | list[tuple[str, str]]) -> Reply:
         """Sends a ``GET`` whose answer may go on without end. Raises the same errors as ``request``."""
         try:
             reply = self._connection.request("GET", f"/v{API_VERSION}{path}?{urlencode(query)}", {}, None)
@@ -155,6 +156,21 @@ class Client:
             raise self._hung_up() from exc
         except OSError as exc:
             raise self._unreachable(exc) from exc
+        return self._streaming(reply)
+
+    def upload_and_stream(
+        self, path: str, query: list[tuple[str, str]], headers: dict[str, str], write_body: WriteBody
+    ) -> Reply:
+        """Sends a ``POST`` with an archive that is made as it is sent, and whose answer may take any time. Raises
+        the same errors as ``request``."""
+        self._make_sure()
+        url, headers = f"/v{API_VERSION}{path}?{urlencode(query)}", {**headers, "Content-Type": _TAR}
+        try:
+            return self._streaming(self._connection.upload("POST", url, headers, write_body))
+        except OSError as exc:
+            raise self._unreachable(exc) from exc
+
+    def _streaming(self, reply: Reply) -> Reply:
         if reply.status >= 400 or not reply.headers.get("server", "").startswith("pyswarm/"):
             self._decoded(reply, reply.read())
         if self._connection.sock is not None:
@@ -166,7 +182,7 @@ class Client:
         self._make_sure()
         url = f"/v{API_VERSION}{path}?{urlencode(query)}"
         try:
-            reply = self._connection.upload("PUT", url, {"Content-Type": "application/x-tar"}, write_body)
+            reply = self._connection.upload("PUT", url, {"Content-Type": _TAR}, write_body)
             return self._decoded(reply, reply.read())
         except OSError as exc:
             raise self._unreachable(exc) from exc

@@ -26,7 +26,12 @@ _FIELDS = ("username", "password", "identitytoken", "registrytoken")
 def registry_auth(image: str) -> str:
     """The header value with the credentials, or with empty ones if there are none. Raises CliError."""
     address = address_of(registry_of(image))
-    return encoded_auth(**(_from_environment(address) or _from_file(address)), serveraddress=address)
+    return encoded_auth(**credentials(address), serveraddress=address)
+
+
+def credentials(address: str) -> dict[str, str]:
+    """The fields of the credentials for a registry's address; empty if there are none. Raises CliError."""
+    return _from_environment(address) or _from_file(address)
 
 
 def _from_environment(address: str) -> dict[str, str]:

@@ -1,0 +1,1 @@
+"""Builds a project's images on a manager's engine, for ``compose build``, ``up`` and ``run``."""

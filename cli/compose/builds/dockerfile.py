@@ -1,0 +1,92 @@
+"""What must be known of a Dockerfile before it is built: its base images, and whether it needs BuildKit. Pure."""
+
+import re
+from collections.abc import Iterator, Mapping
+from itertools import takewhile
+from typing import NamedTuple
+
+from e2b_dockerfile_utils import DockerfileInstruction, ShellLex, parse_dockerfile_ast
+
+from pyswarm.common.docker.image import is_image_reference, with_tag
+
+#: The flags that the classic builder knows.
+_CLASSIC_FLAGS = {"ADD": ("--chown",), "COPY": ("--chown", "--from"), "RUN": ()}
+#: BuildKit sets these arguments. With the classic builder they would be empty.
+_PLATFORM_ARG = re.compile(r"\b(?:BUILD|TARGET)(?:PLATFORM|OS|ARCH|VARIANT)\b")
+_OTHER_FRONTEND = re.compile(r"#\s*syntax\s*=\s*(?!\s|(?:docker\.io/)?docker/dockerfile\b)", re.IGNORECASE)
+
+
+class Feature(NamedTuple):
+    """Syntax that only BuildKit has."""
+
+    line: int
+    name: str
+
+
+class Dockerfile(NamedTuple):
+    """``images`` are those that it starts or copies from, with their tags."""
+
+    images: tuple[str, ...] = ()
+    needs_buildkit: Feature | None = None
+
+
+def analyze(content: bytes, args: Mapping[str, str], target: str) -> Dockerfile:
+    """Reads the stages up to ``target``. Syntax errors are left to the builder, which reports them."""
+    text = content.decode("utf-8-sig", "replace")
+    if _OTHER_FRONTEND.match(text):
+        return Dockerfile(needs_buildkit=Feature(1, "# syntax"))
+    try:
+        parsed = parse_dockerfile_ast(text)
+        instructions = list(_up_to(parsed.instructions, target.lower()))
+        images = tuple(_images(instructions, args, parsed.escape_token))
+    except ValueError:
+        return Dockerfile()
+    features = (Feature(each.start_line, name) for each in instructions for name in _features(each, args))
+    return Dockerfile(images, next(features, None))
+
+
+def _stage_name(instruction: DockerfileInstruction) -> str:
+    return "".join(instruction.args[2:3]).lower()
+
+
+def _up_to(instructions: list[DockerfileInstruction], target: str) -> Iterator[DockerfileInstruction]:
+    stage = ""
+    for instruction in instructions:
+        if instruction.name == "FROM":
+            if target and stage == target:
+                return
+            stage = _stage_name(instruction)
+        yield instruction
+
+
+def _images(instructions: list[DockerfileInstruction], args: Mapping[str, str], escape: str) -> Iterator[str]:
+    values: dict[str, str] = {}
+
+    def expanded(word: str) -> str:
+        return ShellLex(escape, env=values, skip_unset_env=False).process_word(word)
+
+    for instruction in takewhile(lambda each: each.name == "ARG", instructions):
+        for name, _, default in (word.partition("=") for word in instruction.args):
+            values[name] = args.get(name, expanded(default))
+    stages = {"scratch"}
+    for instruction in instructions:
+        sources = [flag.removeprefix("--from=") for flag in instruction.flags if flag.startswith("--from=")]
+        for source in map(expanded, instruction.args[:1] if instruction.name == "FROM" else sources):
+            if source.lower() not in stages and not source.isdecimal() and is_image_reference(source):
+                yield with_tag(source)
+        if instruction.name == "FROM":
+            stages.add(_stage_name(instruction))
+
+
+def _features(instruction: DockerfileInstruction, args: Mapping[str, str]) -> Iterator[str]:
+    name = instruction.name
+    if instruction.heredocs:
+        yield f"{name} with a here-document"
+    for flag in (flag.partition("=")[0] for flag in instruction.flags):
+        if name in _CLASSIC_FLAGS and flag not in _CLASSIC_FLAGS[name]:
+            yield f"{name} {flag}"
+    if name == "FROM":
+        used = _PLATFORM_ARG.findall(instruction.original)
+    else:
+        used = list(filter(_PLATFORM_ARG.fullmatch, instruction.args)) if name == "ARG" else []
+    yield from (f"the argument {arg}" for arg in used if arg not in args)
