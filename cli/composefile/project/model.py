@@ -52,6 +52,10 @@ class Project(NamedTuple):
         """An error with the file, line and key of a value of the model. Items of lists are named by index."""
         return ComposeError(self.position(*keys), ".".join(map(str, keys)), message)
 
+    def image_of(self, service: str) -> str:
+        """The service's image; one that is only built is named after the project and the service."""
+        return str(self.model["services"][service].get("image") or f"{self.name}-{service}".lower())
+
     def variable_of(self, *keys: str) -> str | None:
         """The value of the variable that is named under ``keys``, such as a secret's ``environment``."""
         name = self.position(*keys)

@@ -1,0 +1,35 @@
+"""The project that the options of ``pyswarm compose`` choose. The loader is imported late, as it brings PyYAML."""
+
+import os
+from collections.abc import Sequence
+
+import click
+
+from pyswarm.cli.composefile.project.model import Project, ProjectOptions
+from pyswarm.cli.composefile.project.name import given_name
+from pyswarm.cli.shared.output import warn
+from pyswarm.common.text import escaped
+
+
+def current_project(services: Sequence[str] = ()) -> Project:
+    """Loads the project and prints its warnings. With ``services``, it has only these and their dependencies."""
+    from pyswarm.cli.composefile.project.load import load_project
+
+    project = load_project(_options()._replace(services=tuple(services)), os.environ)
+    warn(None, [escaped(warning) for warning in project.warnings])
+    return project
+
+
+def project_name() -> str:
+    """The project's name, for which no file is needed if ``-p`` or the variable gives it."""
+    options = _options()
+    if name := given_name(options.name, os.environ):
+        return name
+    from pyswarm.cli.composefile.project.load import find_name
+
+    return find_name(options, os.environ)
+
+
+def _options() -> ProjectOptions:
+    group = click.get_current_context().parent
+    return ProjectOptions(**group.params) if group is not None else ProjectOptions()
