@@ -10,7 +10,8 @@ packages=(docker.io etcd-server etcd-client iproute2 nftables iptables busybox-s
   btrfs-progs xfsprogs restic rsync wireguard-go wireguard-tools qemu-system-x86)
 case ${1:-} in
   python) packages=() ;;
-  systemd | vm) packages+=(dpkg-dev) ;;
+  systemd) packages+=(dpkg-dev) ;;
+  vm) packages+=(dpkg-dev libfaketime) ;;
 esac
 missing=()
 for package in "${packages[@]}"; do

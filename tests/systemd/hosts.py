@@ -3,12 +3,14 @@
 They reach each other over a switch in a network namespace, and nobody else.
 """
 
+import os
 import shutil
 import socket
 import subprocess
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import UTC, datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -149,6 +151,9 @@ class VirtualMachine(Host):
     heartbeat = "10s"
     folder = Path("/var/tmp/systemd-machines")
     _COMMANDS_PORT = 99
+    #: An emulated processor is some 40 times slower, so at full speed ordinary work would run into every timeout.
+    _CLOCK_RATE = 0.1
+    _CLOCKS_STARTED = datetime.now(UTC)
 
     def __init__(self, name: str, address: str) -> None:
         super().__init__(name, address)
@@ -191,7 +196,17 @@ class VirtualMachine(Host):
         command += ["-drive", f"file={self._disk},format=raw,if=none,id=disk,cache=unsafe"]
         command += ["-device", "nvme,drive=disk,serial=disk"]
         with netns_of(SWITCH):
-            return subprocess.Popen(command, stdin=subprocess.DEVNULL)
+            return subprocess.Popen(command, stdin=subprocess.DEVNULL, env={**os.environ, **self._slow_clock()})
+
+    @classmethod
+    def _slow_clock(cls) -> dict[str, str]:
+        """The variables that give qemu a clock which is slow, and shows the same time as the other machines'."""
+        now = cls._CLOCKS_STARTED + (datetime.now(UTC) - cls._CLOCKS_STARTED) * cls._CLOCK_RATE
+        return {
+            "LD_PRELOAD": "/usr/$LIB/faketime/libfaketimeMT.so.1",
+            "FAKETIME": f"@{now:%Y-%m-%d %H:%M:%S} x{cls._CLOCK_RATE}",
+            "TZ": "UTC",
+        }
 
     def sh(self, command: str, check: bool = True) -> str:
         try:
