@@ -77,10 +77,14 @@ def history_lines(task: Any) -> list[str]:
     return lines
 
 
-def _shown_state(status: Any) -> str:
-    """The task's state for people. Docker's API has no state for a task whose container is paused."""
-    is_paused = status["State"] == "running" and status.get("Message", "").startswith("paused")
-    return "Paused" if is_paused else str(status["State"]).capitalize()
+def is_paused(status: Any) -> bool:
+    """Whether a task's container is paused, for which Docker's API has no state."""
+    return bool(status["State"] == "running" and status.get("Message", "").startswith("paused"))
+
+
+def shown_state(status: Any) -> str:
+    """The task's state for people."""
+    return "Paused" if is_paused(status) else str(status["State"]).capitalize()
 
 
 def _shown_error(text: str, no_trunc: bool) -> str:
@@ -136,7 +140,7 @@ def print_tasks(
                 "Image": image if no_trunc else short_image(image),
                 "Node": nodes.get(node, node),
                 "DesiredState": task["DesiredState"].capitalize(),
-                "CurrentState": f"{_shown_state(status)} {ago(status.get('Timestamp', ''), now).lower()}",
+                "CurrentState": f"{shown_state(status)} {ago(status.get('Timestamp', ''), now).lower()}",
                 "Error": _shown_error(error, no_trunc),
                 "Ports": host_ports(task),
                 "Why": "; ".join(history_lines(task)),

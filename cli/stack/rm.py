@@ -28,18 +28,19 @@ def rm(client: Client, stacks: tuple[str, ...], detach: bool | None) -> None:
     """Remove one or more stacks."""
     for stack in stacks:
         check_filled(stack)
-    errors: list[str] = []
-    for stack in stacks:
-        found = {kind: listed(client, kind, stack) for kind in ("services", "secrets", "configs", "networks")}
-        if not any(found.values()):
-            click.echo(escaped(f"Nothing found in stack: {stack}"), err=True)
-            continue
-        failed = _remove(client, stack, found)
-        if failed:
-            errors += [*failed, f"failed to remove some resources from stack: {stack}"]
-        elif detach is False:
-            _wait_for_tasks(client, stack, None)
-    fail_with(errors)
+    fail_with([error for stack in stacks for error in remove_stack(client, stack, wait=detach is False)])
+
+
+def remove_stack(client: Client, stack: str, *, wait: bool) -> list[str]:
+    """Removes all of a stack but its volumes, and returns the errors. With ``wait``, its tasks have ended then."""
+    found = {kind: listed(client, kind, stack) for kind in ("services", "secrets", "configs", "networks")}
+    if not any(found.values()):
+        click.echo(escaped(f"Nothing found in stack: {stack}"), err=True)
+    elif failed := _remove(client, stack, found):
+        return [*failed, f"failed to remove some resources from stack: {stack}"]
+    elif wait:
+        _wait_for_tasks(client, stack, None)
+    return []
 
 
 def _remove(client: Client, stack: str, found: dict[str, list[Any]]) -> list[str]:

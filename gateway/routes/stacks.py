@@ -7,11 +7,12 @@ import msgspec
 from aiohttp import web
 
 from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError
+from pyswarm.common.formats import encode_spec
 from pyswarm.common.types import NetworkSpec, ServiceSpec
 from pyswarm.common.types.hosts import Host, HostsQuery
 from pyswarm.gateway.backend import BACKEND, Backend, Route, json_response
 from pyswarm.gateway.docker_json.fields import convert, decode_json
-from pyswarm.gateway.docker_json.specs import needs_present, network_spec, service_spec
+from pyswarm.gateway.docker_json.specs import config_spec, needs_present, network_spec, secret_spec, service_spec
 from pyswarm.gateway.routes.networks import is_engines, taken
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -54,6 +55,20 @@ async def check(request: web.Request) -> web.Response:
     return json_response({"Kind": kind, "Name": name, "Message": error} if kind else {})
 
 
+async def compare(request: web.Request) -> web.Response:
+    """Returns the names of the ``Secrets`` and ``Configs`` in the body that would get a new version, and of the
+    ``Services`` whose image has a new build. The body has specs of the former, and names of the latter."""
+    raw = decode_json(await request.read())
+    control = await request.app[BACKEND].control()
+    asked = pb.CompareStackRequest(
+        secrets=[encode_spec(secret_spec(given)) for given in _listed(raw, "Secrets")],
+        configs=[encode_spec(config_spec(given)) for given in _listed(raw, "Configs")],
+        services=[str(name) for name in _listed(raw, "Services")],
+    )
+    found = await control.call(calls.COMPARE_STACK, asked)
+    return json_response({"Secrets": [*found.secrets], "Configs": [*found.configs], "Services": [*found.services]})
+
+
 def _listed(raw: Any, name: str) -> list[Any]:
     found = raw.get(name) if isinstance(raw, dict) else None
     if not isinstance(found, list | None):
@@ -93,4 +108,5 @@ async def hosts(request: web.Request) -> web.Response:
 ROUTES = (
     Route("POST", "/pyswarm/stacks/check", check, "operator"),
     Route("POST", "/pyswarm/stacks/hosts", hosts, "operator"),
+    Route("POST", "/pyswarm/stacks/compare", compare, "operator"),
 )

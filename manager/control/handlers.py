@@ -42,6 +42,7 @@ from pyswarm.manager.control.actions.recovery import RecoveryActions
 from pyswarm.manager.control.actions.secrets_configs import FileActions
 from pyswarm.manager.control.actions.services import ServiceActions, StoredService
 from pyswarm.manager.control.actions.stack_check import StackCheck
+from pyswarm.manager.control.actions.stack_compare import StackComparison
 from pyswarm.manager.control.actions.volumes.backups import VolumeBackups
 from pyswarm.manager.control.actions.volumes.copies import VolumeCopies
 from pyswarm.manager.control.actions.volumes.failover import VolumeFailovers
@@ -113,6 +114,7 @@ class Handlers(BackupHandlers):
         self._volume_warnings = VolumeWarnings(store, queries)
         self._stacks = StackCheck(store, raft, clock, self._mounted)
         self._hosts = HostSearch(store, raft, clock, queries)
+        self._comparison = StackComparison(store, raft, self._copies)
         self._users = UserActions(store, clock)
         self._registries = RegistryActions(store)
         self._store = store
@@ -197,6 +199,16 @@ class Handlers(BackupHandlers):
         """Says which nodes fit placements, and have the sources of bind mounts."""
         hosts = await self._hosts.find(_decode(request.query, HostsQuery))
         return pb.ListReply(objects=[encoded(host) for host in hosts])
+
+    @_handles(calls.COMPARE_STACK)
+    async def _compare_stack(self, request: pb.CompareStackRequest, context: Context) -> pb.CompareStackReply:
+        """Finds the secrets and configs with another content, and the services whose image has a new build."""
+        changed = self._comparison.changed_files
+        return pb.CompareStackReply(
+            secrets=await changed("secret", [_decode(spec, SecretSpec) for spec in request.secrets]),
+            configs=await changed("config", [_decode(spec, ConfigSpec) for spec in request.configs]),
+            services=await self._comparison.rebuilt(request.services, context.forwarded_by or self._node_id),
+        )
 
     @_handles(calls.UPDATE_NODE)
     async def _update_node(self, request: pb.UpdateRequest, _context: Context) -> pb.ObjectReply:

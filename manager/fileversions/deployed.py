@@ -27,6 +27,18 @@ def last_deployed(view: View, kind: FileKind, file_id: str) -> bytes:
     return b""
 
 
+def has_same_content(present: SecretSpec | ConfigSpec, given: SecretSpec | ConfigSpec) -> bool:
+    """Whether an update with ``given`` has the present content, or none."""
+    return not given.data or (given.data, given.templating) == (present.data, present.templating)
+
+
+def makes_version(view: View, kind: FileKind, file_id: str, stack: str, spec: SecretSpec | ConfigSpec) -> bool:
+    """Whether an update with ``spec`` makes a new version. ``stack`` is empty outside a deployment."""
+    if has_same_content(file_versions(view, kind, file_id)[-1].spec, spec):
+        return False
+    return not (stack and would_undo_update(view, kind, file_id, stack, spec))
+
+
 def would_undo_update(view: View, kind: FileKind, file_id: str, stack: str, spec: SecretSpec | ConfigSpec) -> bool:
     """Whether a deployment of ``stack`` sends the same file as the last one, and so must not replace the newest
     version. There is nothing to undo if that version failed and all services have the file's content again."""

@@ -118,6 +118,9 @@ DRAIN_NODE = Call("DrainNode", pb.OperationRequest, pb.ObjectReply, WRITE, "admi
 CHECK_NETWORKS = Call("CheckNetworks", pb.CheckNetworksRequest, pb.ObjectReply, READ, None, _ALL_NODES_TIMEOUT_S)
 CHECK_STACK = Call("CheckStack", pb.CheckStackRequest, pb.CheckStackReply, READ, None)
 FIND_HOSTS = Call("FindHosts", pb.FindHostsRequest, pb.ListReply, READ, None, _ALL_NODES_TIMEOUT_S)
+COMPARE_STACK = Call(
+    "CompareStack", pb.CompareStackRequest, pb.CompareStackReply, READ, None, _ALL_NODES_TIMEOUT_S
+)
 CREATE_USER = Call("CreateUser", pb.UserRequest, pb.ObjectReply, WRITE, "admin")
 UPDATE_USER = Call("UpdateUser", pb.UserRequest, pb.ObjectReply, WRITE, "admin")
 REMOVE_USER = Call("RemoveUser", pb.RemoveRequest, pb.Empty, WRITE, "admin")

@@ -198,6 +198,26 @@ class FindHostsRequest(_message.Message):
     query: bytes
     def __init__(self, query: _Optional[bytes] = ...) -> None: ...
 
+class CompareStackRequest(_message.Message):
+    __slots__ = ("secrets", "configs", "services")
+    SECRETS_FIELD_NUMBER: _ClassVar[int]
+    CONFIGS_FIELD_NUMBER: _ClassVar[int]
+    SERVICES_FIELD_NUMBER: _ClassVar[int]
+    secrets: _containers.RepeatedScalarFieldContainer[bytes]
+    configs: _containers.RepeatedScalarFieldContainer[bytes]
+    services: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, secrets: _Optional[_Iterable[bytes]] = ..., configs: _Optional[_Iterable[bytes]] = ..., services: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class CompareStackReply(_message.Message):
+    __slots__ = ("secrets", "configs", "services")
+    SECRETS_FIELD_NUMBER: _ClassVar[int]
+    CONFIGS_FIELD_NUMBER: _ClassVar[int]
+    SERVICES_FIELD_NUMBER: _ClassVar[int]
+    secrets: _containers.RepeatedScalarFieldContainer[str]
+    configs: _containers.RepeatedScalarFieldContainer[str]
+    services: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, secrets: _Optional[_Iterable[str]] = ..., configs: _Optional[_Iterable[str]] = ..., services: _Optional[_Iterable[str]] = ...) -> None: ...
+
 class VolumesRequest(_message.Message):
     __slots__ = ("name", "node", "force", "all_nodes", "filters")
     class FiltersEntry(_message.Message):

@@ -223,6 +223,11 @@ class ControlStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.FindHostsRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.FromString,
                 _registered_method=True)
+        self.CompareStack = channel.unary_unary(
+                '/pyswarm.v1.Control/CompareStack',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.CompareStackRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.CompareStackReply.FromString,
+                _registered_method=True)
         self.CreateUser = channel.unary_unary(
                 '/pyswarm.v1.Control/CreateUser',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.UserRequest.SerializeToString,
@@ -587,6 +592,13 @@ class ControlServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def CompareStack(self, request, context):
+        """Which parts of a stack differ in what clients cannot read. Nothing is stored.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def CreateUser(self, request, context):
         """Users of the API over TCP. Their keys never come here, only requests to certify them.
         """
@@ -932,6 +944,11 @@ def add_ControlServicer_to_server(servicer, server):
                     servicer.FindHosts,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.FindHostsRequest.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.SerializeToString,
+            ),
+            'CompareStack': grpc.unary_unary_rpc_method_handler(
+                    servicer.CompareStack,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.CompareStackRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.CompareStackReply.SerializeToString,
             ),
             'CreateUser': grpc.unary_unary_rpc_method_handler(
                     servicer.CreateUser,
@@ -2056,6 +2073,33 @@ class Control:
             '/pyswarm.v1.Control/FindHosts',
             pyswarm_dot_proto_dot_v1_dot_control__pb2.FindHostsRequest.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CompareStack(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/CompareStack',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.CompareStackRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.CompareStackReply.FromString,
             options,
             channel_credentials,
             insecure,

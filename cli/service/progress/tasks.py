@@ -220,7 +220,7 @@ def _overall(seen: ServiceSnapshot, running: int, wanted: int) -> str:
     return f"rolling back update: {text}" if seen.rolling_back else text
 
 
-def _reason_to_stay_ended(task: Any) -> str:
+def reason_to_stay_ended(task: Any) -> str:
     """Why a task that ended has no successor; empty if it has one, or may get one."""
     reason = str((task.get("Pyswarm") or {}).get("StopReason", ""))
     return reason.removeprefix(NOT_RESTARTED) if reason.startswith(NOT_RESTARTED) else ""
@@ -229,7 +229,7 @@ def _reason_to_stay_ended(task: Any) -> str:
 def _ended_well(task: Any, seen: ServiceSnapshot) -> bool:
     """Whether a task succeeded and, as the service's restart condition says, need not run any more."""
     policy = seen.service["Spec"].get("TaskTemplate", {}).get("RestartPolicy") or {}
-    return _is_complete(task) and bool(_reason_to_stay_ended(task)) and policy.get("Condition", "any") != "any"
+    return _is_complete(task) and bool(reason_to_stay_ended(task)) and policy.get("Condition", "any") != "any"
 
 
 def _given_up(current: dict[Any, Any], seen: ServiceSnapshot, key: Any) -> str:
@@ -237,7 +237,7 @@ def _given_up(current: dict[Any, Any], seen: ServiceSnapshot, key: Any) -> str:
     no other is on its way. Empty during an update, whose status says how it ends."""
     if (seen.service.get("UpdateStatus") or {}).get("State") in ("updating", "rollback_started"):
         return ""
-    last = {key(task): task for task in seen.tasks if _reason_to_stay_ended(task)}
+    last = {key(task): task for task in seen.tasks if reason_to_stay_ended(task)}
     stuck = {slot for slot, task in current.items() if not _runs(task) and not _ended_well(task, seen)}
     if not stuck or any(slot not in last or rank(current[slot]["DesiredState"]) <= _RUNNING for slot in stuck):
         return ""
@@ -245,7 +245,7 @@ def _given_up(current: dict[Any, Any], seen: ServiceSnapshot, key: Any) -> str:
     name = (task.get("Pyswarm") or {}).get("Name") or task["ID"]
     error = one_line(str(task["Status"].get("Err") or "it ended"))
     more = f" and {len(stuck) - 1} more" if len(stuck) > 1 else ""
-    return f"service failed: {name}{more}: {error}; {NOT_RESTARTED}{_reason_to_stay_ended(task)}"
+    return f"service failed: {name}{more}: {error}; {NOT_RESTARTED}{reason_to_stay_ended(task)}"
 
 
 def _newest(tasks: Iterable[Any], key: Any) -> dict[Any, Any]:

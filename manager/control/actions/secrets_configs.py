@@ -16,7 +16,7 @@ from pyswarm.manager.access import callers_view
 from pyswarm.manager.access.isolation import isolated_stacks
 from pyswarm.manager.access.visibility import stack_of
 from pyswarm.manager.control.validate.secrets_configs import check_file_spec, check_file_update
-from pyswarm.manager.fileversions.deployed import last_deployed, would_undo_update
+from pyswarm.manager.fileversions.deployed import has_same_content, last_deployed, makes_version
 from pyswarm.manager.fileversions.present import find_file, newest_of
 from pyswarm.manager.orchestrator.plan_rollback import is_active
 from pyswarm.manager.orchestrator.version_retention import drop, drop_old, services_needing
@@ -111,13 +111,10 @@ class FileActions:
             if found.version.index != version:
                 raise UpdateOutOfSequence
             relabelled = _with_spec(newest, replace(newest.spec, labels=labels))
-            if _has_same_content(newest.spec, spec):
-                if stack and spec.data and newest.number > 1:
+            if not makes_version(tx.view, kind, found.id, stack, spec):
+                if stack and spec.data and newest.number > 1 and has_same_content(newest.spec, spec):
                     # The stack's file now has the content that `secret update` brought.
                     relabelled = replace(relabelled, deployed_with=stack, deployed_digest=b"")
-                tx.update(relabelled)
-                return found.id
-            if stack and would_undo_update(tx.view, kind, found.id, stack, spec):
                 tx.update(relabelled)
                 return found.id
             number = newest.number + 1
@@ -201,10 +198,6 @@ def _remove_version(tx: Transaction, file: Secret | Config, number: int) -> None
         raise InUse(f"{file.spec.name} is the newest version, without which there is no {kind} {name}")
     # As it is stored, since users know the first version by another name.
     drop(tx, next(version for version in versions if version.number == number))
-
-
-def _has_same_content(present: SecretSpec | ConfigSpec, given: SecretSpec | ConfigSpec) -> bool:
-    return not given.data or (given.data, given.templating) == (present.data, present.templating)
 
 
 def _with_spec(file: Secret | Config, spec: SecretSpec | ConfigSpec) -> Secret | Config:

@@ -1,0 +1,63 @@
+"""Finds the changes of a deployment that a client cannot see: the content of secrets, and new builds of images."""
+
+import asyncio
+from collections.abc import Iterable
+
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.secrets_configs import FileKind
+from pyswarm.common.errors import NotFound
+from pyswarm.common.security.origin import ORIGIN
+from pyswarm.common.types import ConfigSpec, SecretSpec, Service
+from pyswarm.manager.access import callers_view, require_caller, require_owner
+from pyswarm.manager.fileversions.deployed import makes_version
+from pyswarm.manager.images import ImageCopies
+from pyswarm.manager.leading.leadership import RaftLeadership
+from pyswarm.manager.state import Store
+
+
+class StackComparison:
+    """Runs on the leader only, and stores nothing."""
+
+    def __init__(self, store: Store, raft: RaftLeadership, copies: ImageCopies) -> None:
+        self._store = store
+        self._raft = raft
+        self._copies = copies
+
+    async def changed_files(self, kind: FileKind, specs: Iterable[SecretSpec | ConfigSpec]) -> list[str]:
+        """The names of the secrets or configs that would get a new version. Only a user who may update one learns
+        this, as it confirms a guess at the content. Raises NotFound and PermissionDenied."""
+        await self._raft.read_barrier()
+        view = self._store.view
+        visible = callers_view(view)
+        changed = []
+        for spec in specs:
+            found = (visible.secrets if kind == "secret" else visible.configs).by_name(spec.name)
+            if found is None or found.number > 1:
+                raise NotFound(f"{kind} {spec.name} not found")
+            require_owner(require_caller(view, ORIGIN.get()), found, view)
+            if makes_version(view, kind, found.id, spec.labels.get(STACK_LABEL, ""), spec):
+                changed.append(spec.name)
+        return changed
+
+    async def rebuilt(self, names: Iterable[str], typed_at: str) -> list[str]:
+        """The services for which an update would take a new build of their image."""
+        await self._raft.read_barrier()
+        visible = callers_view(self._store.view).services
+        services = [service for name in names if (service := visible.by_name(name)) is not None]
+        # All nodes are asked for an image, so services with the same build share the answer.
+        distinct = {_build_of(service): service for service in services}
+        settled = await asyncio.gather(
+            *(self._copies.settle(each.spec, each, typed_at, resolve=True) for each in distinct.values())
+        )
+        newest = {build: found.spec.pyswarm for build, found in zip(distinct, settled, strict=True)}
+        return [
+            service.spec.name
+            for service in services
+            if (extras := newest[_build_of(service)]).image_rebuilt
+            and extras.image_key != service.spec.pyswarm.image_key
+        ]
+
+
+def _build_of(service: Service) -> tuple[str, str]:
+    """Without a key, the build is that of the service's own tasks."""
+    return service.spec.image, service.spec.pyswarm.image_key or service.id
