@@ -58,7 +58,8 @@ def container_config(
         config["ExposedPorts"] = {key: {} for key in host["PortBindings"]}
     # A command replaces the image's entry point, and with it the image's own arguments.
     if spec.command:
-        config["Entrypoint"] = list(spec.command)
+        # One empty word means no entry point. With an empty list the engine still knows the image's arguments.
+        config["Entrypoint"] = [] if spec.command == ("",) else list(spec.command)
         config["Cmd"] = list(spec.args)
     elif spec.args:
         config["Cmd"] = list(spec.args)

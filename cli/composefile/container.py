@@ -27,6 +27,9 @@ def container(stack: str, key: str, service: Config, config: Config) -> Spec:
     """The container spec of the service called ``key``; raises InvalidValue."""
     found: Spec = {"Image": service["image"], "Labels": labelled(stack, service.get("labels"))}
     found.update({field: service[given] for given, field in _SAME.items() if given in service})
+    if found.get("Command") == []:
+        # An empty list would mean the image's entry point; one empty word means none.
+        found["Command"] = [""]
     environment = service.get("environment", {})
     if environment:
         found["Env"] = [

@@ -1,9 +1,10 @@
-"""Parses a stack file into values that know their lines. The only user of PyYAML's reading half.
+"""Parses a stack file into values that know their lines.
 
 PyYAML splits the text into nodes; their values are determined here, as PyYAML follows YAML 1.1, in which a port
 written ``22:22`` is a number to the base of 60.
 """
 
+import base64
 import re
 from collections.abc import Iterator
 from typing import Any
@@ -12,11 +13,10 @@ import yaml
 from yaml.composer import Composer
 from yaml.nodes import MappingNode, Node, ScalarNode, SequenceNode
 from yaml.parser import Parser
-from yaml.reader import Reader
-from yaml.scanner import Scanner
 
 from pyswarm.cli.composefile.budget import Budget
 from pyswarm.cli.composefile.scalars import resolve
+from pyswarm.cli.composefile.scanner import LenientScanner
 from pyswarm.cli.composefile.value import ComposeError, Value, member
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.text_files import text_of
@@ -27,12 +27,15 @@ _PLAIN = "plain"
 _QUOTED = _STANDARD + "str"
 _MERGE = "<<"
 _NO_BREAK = "\u00a0"
-_LINE_ENDS = "\0\r\n\x85\u2028\u2029"
-#: Tags with which Compose replaces values of earlier files. Docker's stack commands ignore them.
-COMPOSE_TAGS = ("!reset", "!override")
+_TYPES: dict[str, type | tuple[type, ...]] = {
+    _STANDARD + "int": int,
+    _STANDARD + "float": (int, float),
+    _STANDARD + "bool": bool,
+    _STANDARD + "null": type(None),
+}
 
 
-class _Nodes(Reader, Scanner, Parser, Composer):
+class _Nodes(LenientScanner, Parser, Composer):
     """PyYAML's loader up to nodes. The tag of a scalar says whether it was plain or quoted, or is its own."""
 
     def __init__(self, text: str, file: str) -> None:
@@ -40,8 +43,7 @@ class _Nodes(Reader, Scanner, Parser, Composer):
         self._depth = 0
         # All nodes exist before the first value does, so they are counted on their own.
         self._written = Budget()
-        Reader.__init__(self, text)
-        Scanner.__init__(self)
+        LenientScanner.__init__(self, text)
         Parser.__init__(self)
         Composer.__init__(self)
 
@@ -52,36 +54,14 @@ class _Nodes(Reader, Scanner, Parser, Composer):
         is_key = isinstance(parent, MappingNode) and index is None
         self._written.spend(here, "", values=0 if is_key else 1)
         _check_depth(self._depth, here)
+        if not isinstance(alias, yaml.AliasEvent):
+            self.anchors.pop(alias.anchor, None)  # an anchor may be defined again
         self._depth += 1
         node: Any = super().compose_node(parent, index)
         self._depth -= 1
         if isinstance(alias, yaml.AliasEvent):
             return type(node)(node.tag, node.value, alias.start_mark, alias.end_mark)
         return node
-
-    # PyYAML treats every tab as indentation; libyaml, and thus docker, only one that could be indentation.
-
-    def scan_to_next_token(self) -> None:
-        """Skips blanks, comments and line breaks."""
-        while True:
-            while self.peek() == " " or (self.peek() == "\t" and (self.flow_level or not self.allow_simple_key)):
-                self.forward()
-            if self.peek() == "#":
-                while self.peek() not in _LINE_ENDS:
-                    self.forward()
-            if not self.scan_line_break():  # type: ignore[no-untyped-call]
-                return
-            if not self.flow_level:
-                self.allow_simple_key = True
-
-    def scan_plain_spaces(self, indent: Any, start_mark: Any) -> Any:
-        """The blanks within plain text, or what its line breaks stand for."""
-        blanks = ""
-        while self.peek() in (" ", "\t"):
-            blanks += self.peek()
-            self.forward()
-        found: Any = super().scan_plain_spaces(indent, start_mark)
-        return [blanks] if found == [] and blanks else found
 
     def resolve(self, kind: type, _value: Any, implicit: Any) -> str:
         if kind is ScalarNode:
@@ -100,22 +80,15 @@ def _check_depth(depth: int, where: Value) -> None:
         raise ComposeError(where, "", f"this is nested too deeply: the limit is {MAX_DEPTH} levels")
 
 
-def parse(content: bytes, file: str, budget: Budget | None = None) -> Value:
-    """The top-level mapping of a stack file; raises CliError, mostly with file, line and key. The files of a stack
-    share a ``budget``."""
-    first, *others = documents(content, file, budget or Budget())
-    if others:
-        raise CliError(f"{file}:{others[0].line}: a second document begins here; a stack file is a single one")
-    return first
-
-
-def documents(content: bytes, file: str, budget: Budget) -> list[Value]:
-    """The top-level mappings of all documents in a file, without empty ones; there is at least one."""
+def documents(content: bytes, file: str, budget: Budget | None = None) -> list[Value]:
+    """The top-level mappings of all documents in a file, without empty ones; there is at least one. Raises
+    CliError, mostly with file, line and key. The files of a stack share a ``budget``."""
     try:
         text = text_of(content)
     except UnicodeDecodeError as exc:
         line = content[: exc.start].count(b"\n") + 1
         raise CliError(f"{file}:{line}: this is not YAML: the text is not encoded in UTF-8") from exc
+    budget = budget or Budget()
     found: list[Value] = []
     try:
         nodes = _Nodes(text, file)
@@ -181,12 +154,10 @@ class _Values:
         here = Value(None, self._file, line)
         self._budget.spend(here, path, values=1, chars=len(node.value) if isinstance(node, ScalarNode) else 0)
         _check_depth(len(self._open), here)
-        if node.tag in COMPOSE_TAGS:
+        if node.tag.startswith("!"):
             here = here._replace(tag=node.tag)
         if isinstance(node, ScalarNode):
             return here._replace(data=self._scalar(node, here, path))
-        if node.tag not in ("", _STANDARD + "map", _STANDARD + "seq", *COMPOSE_TAGS):
-            raise ComposeError(here, path, f"the tag {_shown_tag(node.tag)} is not supported")
         # An alias shares its members with its anchor's node.
         if id(node.value) in self._open:
             raise ComposeError(here, path, "an alias refers to a value that contains it")
@@ -205,13 +176,16 @@ class _Values:
     def _scalar(self, node: ScalarNode, here: Value, path: str) -> Any:
         if node.tag == _PLAIN:
             return resolve(node.value)
-        if node.tag in (_QUOTED, *COMPOSE_TAGS):
+        if node.tag == _STANDARD + "binary":
+            try:
+                return base64.b64decode("".join(node.value.split()), validate=True).decode()
+            except ValueError as exc:
+                raise ComposeError(here, path, "a !!binary value must be UTF-8 text in base64") from exc
+        if node.tag not in _TYPES:
             return node.value
         value = resolve(node.value)
-        kinds = {"int": int, "float": float, "bool": bool, "null": type(None)}
-        kind = kinds.get(node.tag.removeprefix(_STANDARD))
-        if kind is None or not isinstance(value, kind):
-            raise ComposeError(here, path, f"the tag {_shown_tag(node.tag)} is not supported here")
+        if not isinstance(value, _TYPES[node.tag]):
+            raise ComposeError(here, path, f"the value does not fit its tag {node.tag.replace(_STANDARD, '!!')}")
         return value
 
     def _mapping(self, node: MappingNode, path: str) -> dict[str, Value]:
@@ -221,7 +195,7 @@ class _Values:
             line = key_node.start_mark.line + 1
             here = Value(None, self._file, line)
             key = self._key(key_node, here, path)
-            if key == _MERGE and key_node.tag == _PLAIN:
+            if key == _MERGE and key_node.tag in (_PLAIN, _STANDARD + "merge"):
                 sources += self._merge_sources(value_node, here, path)
                 continue
             if key in own:
@@ -233,10 +207,10 @@ class _Values:
         return {key: value for source in (*reversed(sources), own) for key, value in source.items()}
 
     def _key(self, node: Node, here: Value, path: str) -> str:
-        if not isinstance(node, ScalarNode) or node.tag not in (_PLAIN, _QUOTED):
+        if not isinstance(node, ScalarNode):
             raise ComposeError(here, path, "a key must be plain text")
         self._budget.spend(here, path, chars=len(node.value))
-        if node.tag == _PLAIN and not isinstance(resolve(node.value), str):
+        if not isinstance(self._scalar(node, here, path), str):
             raise ComposeError(here, member(path, node.value), "a key must be text: put it in quotes")
         return str(node.value)
 
@@ -247,7 +221,3 @@ class _Values:
             if not isinstance(value.data, dict):
                 raise ComposeError(here, member(path, _MERGE), "only mappings can be merged")
             yield value.data
-
-
-def _shown_tag(tag: str) -> str:
-    return tag.replace(_STANDARD, "!!")

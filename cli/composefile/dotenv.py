@@ -16,9 +16,9 @@ from pyswarm.common.text import excerpt
 from pyswarm.common.text_files import text_of
 
 _BLANK = r"[ \t\v\f\x85\xa0]"
-_SKIPPED = re.compile(r"(?:\s+|#.*)*+")
-_NAME = re.compile(rf"(?:export(?=[ \t\f]){_BLANK}+)?(?P<name>(?:[\w.\[\]-]|{_BLANK})*+)(?P<next>.?){_BLANK}*")
-_QUOTED = {quote: re.compile(rf"{quote}((?:[^{quote}\\]|\\.)*+){quote}", re.DOTALL) for quote in "'\""}
+_SKIPPED = re.compile(r"(?:\s+|#.*)*")
+_NAME = re.compile(rf"(?:export(?=[ \t\f]){_BLANK}+)?(?P<name>(?:[\w.\[\]-]|{_BLANK})*)(?P<next>.?){_BLANK}*")
+_QUOTED = {mark: re.compile(rf"{mark}([^{mark}\\]*(?:\\.[^{mark}\\]*)*){mark}", re.DOTALL) for mark in "'\""}
 _REST_OF_LINE = re.compile(".*")
 _ESCAPE = re.compile(r"\\(0[0-9]{0,3}|.)", re.DOTALL)
 _ESCAPED = dict(zip('abfnrtv"\\', '\a\b\f\n\r\t\v"\\', strict=True)) | {"$": "$$"}

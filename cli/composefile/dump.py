@@ -48,7 +48,12 @@ def dump(config: Config) -> str:
         if kind in ordered:
             ordered[kind] = {name: ordered[kind][name] for name in sorted(ordered[kind])}
     extra = {key: value for key, value in config.items() if key not in ordered}
-    return yaml.dump({**ordered, **extra}, Dumper=_StackDumper, sort_keys=False, allow_unicode=True, width=10**6)
+    return as_yaml({**ordered, **extra})
+
+
+def as_yaml(data: Any) -> str:
+    """Plain data as text, with its keys in their order."""
+    return yaml.dump(data, Dumper=_StackDumper, sort_keys=False, allow_unicode=True, width=10**6)
 
 
 def _service(service: Config) -> Config:

@@ -9,6 +9,7 @@ import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from functools import partial
+from typing import Any
 
 from pyswarm.cli.composefile.budget import Budget
 from pyswarm.cli.composefile.value import ComposeError, Value, member
@@ -31,11 +32,13 @@ _BRACE = re.compile(r"\{.?|\}|\n")
 
 
 class Interpolation(ABC):
-    """Replaces variables by their values in ``environment``; remembers those that were needed but missing."""
+    """Replaces variables by their values in ``environment``; ``unset`` are those that it lacks, and
+    ``missing`` those of them without a default."""
 
     def __init__(self, environment: Mapping[str, str], budget: Budget) -> None:
         self._environment = environment
         self._budget = budget
+        self.unset: set[str] = set()
         self.missing: set[str] = set()
 
     def apply(self, value: Value, path: str = "") -> Value:
@@ -59,6 +62,8 @@ class Interpolation(ABC):
     def _variable(self, name: str, operator: str, argument: Callable[[], str], value: Value, path: str) -> str:
         """What a variable stands for. The argument is evaluated only if it is used."""
         found = self._environment.get(name)
+        if found is None:
+            self.unset.add(name)
         if found is not None and not (operator.startswith(":") and not found):
             text = argument() if operator.endswith("+") else found
         elif operator.endswith("?"):
@@ -143,3 +148,12 @@ def _closing_brace(text: str, start: int) -> int | None:
 def _invalid(value: Value, path: str) -> ComposeError:
     advice = "you may need to escape any $ with another $"
     return ComposeError(value, path, f'invalid interpolation format "{excerpt(value.data)}"; {advice}')
+
+
+def with_dollars_escaped(data: Any) -> Any:
+    """Plain data in the form that interpolation turns back into it."""
+    if isinstance(data, dict):
+        return {key: with_dollars_escaped(item) for key, item in data.items()}
+    if isinstance(data, list):
+        return [with_dollars_escaped(item) for item in data]
+    return data.replace("$", "$$") if isinstance(data, str) else data

@@ -6,10 +6,10 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from pyswarm.cli.composefile import document, schema
+from pyswarm.cli.composefile import differences, document, schema
 from pyswarm.cli.composefile.budget import Budget
 from pyswarm.cli.composefile.foreign import check_foreign
-from pyswarm.cli.composefile.interpolation import StackInterpolation
+from pyswarm.cli.composefile.interpolation import StackInterpolation, with_dollars_escaped
 from pyswarm.cli.composefile.merge import Config, merged
 from pyswarm.cli.composefile.shapes import FormatVersion
 from pyswarm.cli.composefile.value import ComposeError, Value, member, position_of
@@ -35,36 +35,104 @@ def load(names: tuple[str, ...], environment: Mapping[str, str], *, interpolate:
     if not paths:
         raise UsageError("specify a Compose file (with --compose-file)")
     folder = Path.cwd() if paths == ["-"] else Path(paths[0]).absolute().parent
-    budget = Budget()
-    interpolation = StackInterpolation(environment, budget)
-    warnings: list[str] = []
-    files: list[Value] = []
-    configs: list[Config] = []
-    for path in paths:
-        file = document.parse(_content(path), "stdin" if path == "-" else path, budget)
-        version = _version(file)
-        if configs and configs[0]["version"] != str(version):
-            raise CliError(f"version mismatched between two composefiles : {configs[0]['version']} and {version}")
-        check_foreign(file)
-        if interpolate:
-            file = interpolation.apply(file)
-        budget.spend_on_short_forms(file)
+    loader = _Loader(folder, environment, interpolate)
+    try:
+        loaded = loader.load(paths)
+    except ComposeError as exc:
+        if hint := loader.unread_dotenv():
+            raise CliError(f"{exc} ({hint})") from exc
+        raise
+    if hint := loader.unread_dotenv():
+        loaded.warnings.append(hint)
+    return loaded
+
+
+class _Loader:
+    """Reads the files of one stack."""
+
+    def __init__(self, folder: Path, environment: Mapping[str, str], interpolate: bool) -> None:
+        self._folder = folder
+        self._environment = environment
+        self._interpolate = interpolate
+        self._budget = Budget()
+        self._interpolation = StackInterpolation(environment, self._budget)
+        self._env_files = differences.EnvFileComparison(environment)
+        self._without_value: set[str] = set()
+        self._warnings: list[str] = []
+
+    def load(self, paths: list[str]) -> LoadedConfig:
+        """Reads and merges the files."""
+        files: list[Value] = []
+        configs: list[Config] = []
+        for path in paths:
+            file, *others = document.documents(_content(path), "stdin" if path == "-" else path, self._budget)
+            if others:
+                text = "stack commands ignore all documents of a file but the first; Compose would merge them"
+                self._warnings.append(f"{file.file}:{others[0].line}: {text}")
+            version = _version(file)
+            if configs and (first := configs[0]["version"]) != str(version):
+                raise CliError(f"version mismatched between two composefiles : {first} and {version}")
+            check_foreign(file)
+            if self._interpolate:
+                file = self._interpolation.apply(file)
+            files.append(file)
+            configs.append(self._config(file, version))
+        self._warnings += [
+            f'The "{name}" variable is not set. Defaulting to a blank string.'
+            for name in sorted(self._interpolation.missing)
+        ]
+        config = merged(configs)
+        self._budget.spend_on_references(config, files)
+        return LoadedConfig(config, files, self._warnings)
+
+    def unread_dotenv(self) -> str | None:
+        """A warning if the files so far have used variables that only ``.env`` sets."""
+        unset = self._interpolation.unset | self._without_value
+        return differences.unread_dotenv(self._folder, unset, self._environment)
+
+    def _config(self, file: Value, version: FormatVersion) -> Config:
+        self._budget.spend_on_short_forms(file)
         config = schema.FILE.read(file, "", version)
         config = {**config, "version": str(version), "services": config.get("services", {})}
-        _Objects(file, version, folder, warnings).complete(config)
+        _Objects(file, version, self._folder, self._warnings).complete(config)
         for name, service in config["services"].items():
-            spend = partial(budget.spend, position_of([file], "services", name), member("services", name))
-            _resolve_environment(service, folder, environment, spend)
-            _resolve_paths(service, folder, environment)
-        files.append(file)
-        configs.append(config)
-    warnings += [
-        f'The "{name}" variable is not set. Defaulting to a blank string.'
-        for name in sorted(interpolation.missing)
-    ]
-    config = merged(configs)
-    budget.spend_on_references(config, files)
-    return LoadedConfig(config, files, warnings)
+            spend = partial(self._budget.spend, position_of([file], "services", name), member("services", name))
+            self._resolve_environment(service, spend)
+            _resolve_paths(service, self._folder, self._environment)
+        if self._interpolate:
+            self._warnings += differences.in_file(file, self._environment)
+        return config
+
+    def _resolve_environment(self, service: Config, spend: Callable[..., None]) -> None:
+        """Completes the service's variables from its environment files and from this process, in place."""
+        variables: dict[str, str | None] = {}
+        for name in service.get("env_file", []):
+            variables |= self._as_written(self._env_file(str(self._folder / name), spend))
+        variables.update(service.get("environment", {}))
+        # Without a value, a variable takes the one that this process has.
+        empty = [key for key, value in variables.items() if not value]
+        inherited = {key: self._environment[key] for key in empty if key in self._environment}
+        spend(chars=sum(map(len, inherited.values())))
+        variables |= self._as_written(inherited)
+        self._without_value.update(key for key in empty if variables[key] is None)
+        if variables:
+            service["environment"] = dict(sorted(variables.items()))
+
+    def _env_file(self, path: str, spend: Callable[..., None]) -> dict[str, str]:
+        content = read_environment_file(path)
+        spend(chars=len(content))
+        variables: dict[str, str] = {}
+        for line in variables_in(content, path, self._environment):
+            key, _, value = line.partition("=")
+            # Counted again, as a name alone stands for a value of any length.
+            spend(values=1, chars=len(value) if value == self._environment.get(key) else 0)
+            variables[key] = value
+        self._warnings += self._env_files.warnings(path, variables)
+        return variables
+
+    def _as_written(self, variables: dict[str, str]) -> dict[str, str]:
+        """Literal values in the form of the others, which without interpolation still have their ``$$``."""
+        return variables if self._interpolate else with_dollars_escaped(variables)
 
 
 def _content(path: str) -> bytes:
@@ -135,29 +203,6 @@ class _Objects:
 
     def _error(self, kind: str, name: str, message: str) -> ComposeError:
         return ComposeError(self._file.get(kind, name) or self._file, f"{kind}.{name}", message)
-
-
-def _resolve_environment(
-    service: Config, folder: Path, environment: Mapping[str, str], spend: Callable[..., None]
-) -> None:
-    """Completes the service's variables from its environment files and from ``environment``, in place."""
-    variables: dict[str, str | None] = {}
-    for path in (str(folder / name) for name in service.get("env_file", [])):
-        content = read_environment_file(path)
-        spend(chars=len(content))
-        for line in variables_in(content, path, environment):
-            key, _, value = line.partition("=")
-            # Counted again, as a name alone stands for a value of any length.
-            spend(values=1, chars=len(value) if value == environment.get(key) else 0)
-            variables[key] = value
-    variables.update(service.get("environment", {}))
-    spend(chars=sum(len(environment.get(key, "")) for key, value in variables.items() if not value))
-    if variables:
-        # Without a value, a variable takes the one that this process has.
-        service["environment"] = {
-            key: environment.get(key, variables[key]) if not variables[key] else variables[key]
-            for key in sorted(variables)
-        }
 
 
 def _resolve_paths(service: Config, folder: Path, environment: Mapping[str, str]) -> None:

@@ -244,7 +244,7 @@ _SERVICE_KEYS: dict[str, Field | Shape] = {
     "dns": STRING_LIST,
     "dns_search": STRING_LIST,
     "domainname": STRING,
-    "entrypoint": COMMAND,
+    "entrypoint": Field(COMMAND, keep=True),
     "environment": ENVIRONMENT,
     "env_file": STRING_LIST,
     "expose": Items(ConvertedShape(Scalar("string", "number"), as_text), unique=True),

@@ -3,7 +3,6 @@
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from pyswarm.cli.composefile import ports
 from pyswarm.cli.composefile.matching import matching
 from pyswarm.cli.composefile.shapes import plain
 from pyswarm.cli.composefile.value import ComposeError, Value
@@ -11,7 +10,7 @@ from pyswarm.cli.composefile.value import ComposeError, Value
 #: Keys of a service that have no effect in a swarm.
 _IGNORED = (
     "build", "cgroup_parent", "cgroupns_mode", "domainname", "external_links", "ipv4_address", "ipv6_address",
-    "links", "mac_address", "restart", "userns_mode",
+    "links", "mac_address", "userns_mode",
 )  # fmt: skip
 _IGNORED_WITHIN: tuple[tuple[str, Callable[[str], bool]], ...] = (
     ("services.*.networks.*", lambda key: key in _IGNORED),
@@ -74,7 +73,7 @@ def _refusal(path: str, given: Any, accepts: Accepts) -> str:
 def warnings(files: list[Value]) -> list[str]:
     """Docker's warnings about ignored keys, and warnings about some that docker ignores silently."""
     used = {key for file in files for _, service in matching(file, "services.*") for key, _ in service.items()}
-    found = [text for file in files for text in (*_addresses(file), *_tags(file, ""))]
+    found = [text for file in files for text in _restarts(file)]
     if ignored := sorted(used.intersection(_IGNORED).union(*map(_passed_over, files))):
         found.append(f"Ignoring unsupported options: {', '.join(ignored)}\n")
     if deprecated := sorted(used.intersection(_DEPRECATED)):
@@ -90,14 +89,14 @@ def _passed_over(file: Value) -> Iterator[str]:
             yield from (key for key, item in mapping.items() if item.data not in (None, "") and is_ignored(key))
 
 
-def _addresses(file: Value) -> Iterator[str]:
-    for _, port in matching(file, "services.*.ports.*"):
-        if isinstance(port.data, str) and ports.taken_apart(port.data).ip:
-            yield f"ignoring IP-address ({port.data}) service will listen on '0.0.0.0'\n"
-
-
-def _tags(value: Value, path: str) -> Iterator[str]:
-    if value.tag:
-        yield f"{value.file}:{value.line}: {path}: the tag {value.tag} of Compose changes nothing in stack files\n"
-    for where, item in matching(value, "*", path):
-        yield from _tags(item, where)
+def _restarts(file: Value) -> Iterator[str]:
+    """Of the values of ``restart`` only "no" has no effect, unless ``deploy`` has a policy."""
+    for path, service in matching(file, "services.*"):
+        if (restart := service.get("restart")) is None:
+            continue
+        where = f"{restart.file}:{restart.line}: {path}.restart"
+        if service.get("deploy", "restart_policy") is not None:
+            yield f"{where}: ignored in favor of deploy.restart_policy\n"
+        elif restart.data == "no":
+            advice = "set deploy.restart_policy.condition to none, or use 'pyswarm compose'"
+            yield f'{where}: "no" is ignored, and tasks that end are restarted; {advice}\n'

@@ -74,6 +74,7 @@ def config(files: tuple[str, ...], skip_interpolation: bool) -> None:
     # Imported here, as the other commands do not need PyYAML.
     from pyswarm.cli.composefile import references
     from pyswarm.cli.composefile.dump import dump
+    from pyswarm.cli.composefile.interpolation import with_dollars_escaped
     from pyswarm.cli.composefile.load import load
 
     loaded = load(files, os.environ, interpolate=not skip_interpolation)
@@ -81,5 +82,5 @@ def config(files: tuple[str, ...], skip_interpolation: bool) -> None:
         # Checked only after interpolation, as a name may contain variables.
         references.check(loaded.files)
     for warning in loaded.warnings:
-        click.echo(escaped(warning), err=True)
-    sys.stdout.write(dump(loaded.config))
+        click.echo(escaped(warning, keep="\n"), err=True)
+    sys.stdout.write(dump(loaded.config if skip_interpolation else with_dollars_escaped(loaded.config)))

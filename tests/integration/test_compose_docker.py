@@ -60,11 +60,15 @@ SERVICE_KEYS = (
     "{type: volume, source: v, target: /c, volume: {subpath: s}}, {type: tmpfs, target: /t, tmpfs: {mode: 5}}]",
     "image:\ta\tb \t# comment\n    command: 'x'\t# another\n    labels:\t\n      a: b\t",
     "credential_spec: {file: x}\n    env_file: v.env\n    x-own: {a: [1, {b: c}]}",
+    "!!merge <<: {user: !own u}\n    command: [a:, \"it\\'s\", !!binary aGk=, &x b, &x c, *x]\n    # c\n\t# d",
+    "user: !!str\t1\n    hostname: a\n      \tb\n    working_dir: |-#c\n      /w",
     "<<: &base {user: u}\n    labels: &l [a]\n    networks: *l",
 )  # fmt: skip
 
 FILES = (
     "version: '3'\n",
+    "---\nvolumes: {a: }\n---\n",
+    "volumes: {a: }\n---\nvolumes: {b: }\n",
     "version: '3.8'\nservices: {}\nnetworks: {a: , b: {}, c: {driver: x, driver_opts: {a: 1}, "
     "internal: true, labels: [x]}}\n",
     "networks: {a: {external: true}, b: {external: {name: c}}, d: {external: false, "

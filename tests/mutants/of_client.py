@@ -27,7 +27,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "port-ranges-uncounted",
         "port ranges count towards a stack's limits before they are expanded",
         "cli/composefile/load.py",
-        "        budget.spend_on_short_forms(file)\n",
+        "        self._budget.spend_on_short_forms(file)\n",
         "",
         f"{_STACKS}::test_expansion_counts_towards_the_limits",
     ),

@@ -39,6 +39,11 @@ def test_a_command_replaces_the_entry_point_and_the_images_arguments() -> None:
     assert (config["Entrypoint"], config["Cmd"]) == (["run"], [])
 
 
+def test_a_command_of_one_empty_word_clears_the_entry_point() -> None:
+    config = container_config(a_task("n1", ("a",), command=("",)), [], API)
+    assert (config["Entrypoint"], config["Cmd"]) == ([], ["a"])
+
+
 def test_settings_of_a_task_are_passed_to_the_engine() -> None:
     task = a_task(
         "n1",

@@ -454,3 +454,14 @@ def test_config_prints_the_merged_file(daemon: Daemon, monkeypatch: pytest.Monke
     result = run("config", "-c", "a.yml")
     assert result.stderr == 'The "TAG" variable is not set. Defaulting to a blank string.\n'
     assert str(run("config").exception).startswith("specify a Compose file")
+
+
+@pytest.mark.parametrize("options", [(), ("--skip-interpolation",)])
+def test_what_config_prints_means_the_same_when_it_is_read_again(daemon: Daemon, options: tuple[str, ...]) -> None:
+    Path("v.env").write_text("HASH=$2y$x\n")
+    Path("a.yml").write_text("services: {web: {image: a, command: [echo, $$HOME], env_file: v.env}}\n")
+    printed = done("config", *options, "-c", "a.yml")
+    assert "- $$HOME\n" in printed
+    assert "HASH: $$2y$$x\n" in printed
+    Path("b.yml").write_text(printed)
+    assert done("config", "-c", "b.yml") == printed

@@ -7,7 +7,7 @@ import pytest
 
 from pyswarm.cli.composefile import support
 from pyswarm.cli.composefile.convert import convert
-from pyswarm.cli.composefile.document import parse
+from pyswarm.cli.composefile.document import documents
 from pyswarm.cli.composefile.load import load
 from pyswarm.cli.composefile.shapes import plain
 from pyswarm.cli.shared.errors import CliError
@@ -29,7 +29,8 @@ def service(text: str) -> dict[str, Any]:
 
 def warnings(text: str) -> list[str]:
     service(text)
-    return support.warnings(load(("s.yml",), {}).files)
+    loaded = load(("s.yml",), {})
+    return [*loaded.warnings, *support.warnings(loaded.files)]
 
 
 def test_the_last_value_counts_if_a_variable_or_label_is_given_twice() -> None:
@@ -40,23 +41,23 @@ def test_the_last_value_counts_if_a_variable_or_label_is_given_twice() -> None:
 
 def test_tabs_are_accepted_as_blanks_but_not_as_indentation() -> None:
     text = b"a:\tx\t# c\nb: 'y'\t# c\nc:\t# c\n  d: one\ttwo  three\t\ne: [\t1,\t2 ]\n"
-    assert plain(parse(text, "f")) == {"a": "x", "b": "y", "c": {"d": "one\ttwo  three"}, "e": [1, 2]}
-    for wrong in (b"a:\n\tb: 1\n", b"a:\n  \tb: 1\n", b"a:\n  -\tb: 1\n", b"a: 1\n\t# c\nb: 2\n"):
+    assert plain(documents(text, "f")[0]) == {"a": "x", "b": "y", "c": {"d": "one\ttwo  three"}, "e": [1, 2]}
+    for wrong in (b"a:\n\tb: 1\n", b"a:\n  \tb: 1\n", b"a:\n  -\tb: 1\n"):
         with pytest.raises(CliError, match="a tab indents the line; use spaces"):
-            parse(wrong, "f")
+            documents(wrong, "f")
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be"])
 def test_files_are_decoded_according_to_their_byte_order_mark(encoding: str) -> None:
     mark = "\ufeff" if encoding == "utf-16-be" else ""
-    assert plain(parse((mark + "a: é\r\nb: 1\r\n").encode(encoding), "f")) == {"a": "é", "b": 1}
+    assert plain(documents((mark + "a: é\r\nb: 1\r\n").encode(encoding), "f")[0]) == {"a": "é", "b": 1}
     Path("v.env").write_bytes((mark + "A=é\r\n# c\r\n\r\nB= x \r\n").encode(encoding))
     assert environment_files(("v.env",), {}) == ["A=é", "B= x "]
 
 
 def test_utf_16_without_a_mark_is_named() -> None:
     with pytest.raises(CliError, match=r"^f:1: .* U\+0000 is not allowed; if the file is encoded in UTF-16, save"):
-        parse("a: 1\n".encode("utf-16-le"), "f")
+        documents("a: 1\n".encode("utf-16-le"), "f")
 
 
 @pytest.mark.parametrize(
@@ -82,7 +83,7 @@ def test_log_options_without_a_driver_apply_to_the_engines_default_driver() -> N
 def test_tags_of_compose_have_no_effect_and_cause_a_warning() -> None:
     assert service("ports: !reset []")["EndpointSpec"]["Ports"] == []
     assert service("labels: !override {a: b}")["TaskTemplate"]["ContainerSpec"]["Labels"]["a"] == "b"
-    text = "s.yml:4: services.web.ports: the tag !reset of Compose changes nothing in stack files\n"
+    text = "s.yml:4: services.web.ports: the tag !reset changes nothing in stack files"
     assert warnings("ports: !reset []") == [text]
 
 

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from pyswarm.cli.composefile.document import parse
+from pyswarm.cli.composefile.document import documents
 from pyswarm.cli.composefile.scalars import as_text, resolve
 from pyswarm.cli.composefile.shapes import plain
 from pyswarm.cli.shared.errors import CliError
@@ -38,7 +38,7 @@ def test_numbers_are_written_as_go_writes_them(value: Any, text: str) -> None:
 
 
 def test_each_value_has_its_line_number() -> None:
-    file = parse(b"a:\n  b:\n    - x\n    - y: 1\n\n  c: >\n    long\n    text\n", "f.yml")
+    file = documents(b"a:\n  b:\n    - x\n    - y: 1\n\n  c: >\n    long\n    text\n", "f.yml")[0]
 
     def line(*keys: str) -> int:
         found = file.get(*keys)
@@ -52,7 +52,7 @@ def test_each_value_has_its_line_number() -> None:
 
 
 def test_carriage_returns_and_a_byte_order_mark_are_ignored() -> None:
-    file = parse(b"\xef\xbb\xbfa: 1\r\nb:\r\n  - x\r\n", "f.yml")
+    file = documents(b"\xef\xbb\xbfa: 1\r\nb:\r\n  - x\r\n", "f.yml")[0]
 
     assert plain(file) == {"a": 1, "b": ["x"]}
     b = file.get("b")
@@ -61,7 +61,7 @@ def test_carriage_returns_and_a_byte_order_mark_are_ignored() -> None:
 
 
 def test_anchors_aliases_and_merge_keys_are_resolved() -> None:
-    file = parse(
+    (file,) = documents(
         b"base: &base {image: a, tty: true}\nother: &other {image: b, user: u}\n"
         b"one:\n  tty: false\n  <<: *base\ntwo:\n  <<: [*other, *base]\nthree: *base\nquoted: {'<<': 1}\n",
         "f.yml",
@@ -74,9 +74,31 @@ def test_anchors_aliases_and_merge_keys_are_resolved() -> None:
 
 
 def test_explicit_tags_determine_the_type() -> None:
-    assert plain(parse(b"a: !!str 12\nb: !!int '12'\nc: !!float 1.5\nd: !!map {}\ne: '12'\n", "f")) == {
+    assert plain(documents(b"a: !!str 12\nb: !!int '12'\nc: !!float 1.5\nd: !!map {}\ne: '12'\n", "f")[0]) == {
         "a": "12", "b": 12, "c": 1.5, "d": {}, "e": "12",
     }  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("text", "value"),
+    [
+        ("{!!merge <<: {b: 1}, c: 2}", {"b": 1, "c": 2}),
+        ("[curl, http://web/?a=b, :80, ?x, done:]", ["curl", "http://web/?a=b", ":80", "?x", "done:"]),
+        ('{b:, c:d, "e":1}', {"b": None, "c:d": None, "e": 1}),
+        ("[&x 1, &x 2, *x, &v1.2 3, *v1.2]", [1, 2, 2, 3, 3]),
+        ("[!own 010, !!binary aGk=, !!float 1, !!str\t1]", ["010", "hi", 1, "1"]),
+        ("!!python/object:os.system [x]", ["x"]),
+        ("!!set {b}", {"b": None}),
+        ('"it\\\'s"', "it's"),
+        ("|-\t# c\n  b", "b"),
+        (">+2#c\n   b\n", " b\n\n"),
+        ("b\n  \tc\n\n  d", "b c\nd"),
+        ("b\n# c\n\t# d\n\t", "b"),
+        ("b\n---\n# nothing more\n...", "b"),
+    ],
+)
+def test_spellings_of_go_yaml_are_accepted(text: str, value: Any) -> None:
+    assert [plain(document) for document in documents(f"a: {text}\n".encode(), "f")] == [{"a": value}]
 
 
 @pytest.mark.parametrize(
@@ -113,15 +135,14 @@ def test_explicit_tags_determine_the_type() -> None:
         ("a:\n  b: 1\n\tc: 2\n", "f.yml:3: this is not YAML: a tab indents the line; use spaces"),
         ("a: 1\nb: 2\na: 3\n", "f.yml:3: a: this key is given twice, first in line 1"),
         ("a:\n  b: 1\n  c: 2\n  b: 3\n", "f.yml:4: a.b: this key is given twice, first in line 2"),
-        ("a: 1\n---\nb: 2\n", "f.yml:3: a second document begins here; a stack file is a single one"),
         ("a: *nope\n", "f.yml:1: this is not YAML: found undefined alias 'nope'"),
         ("a: &a\n  b: *a\n", "f.yml:2: a.b: an alias refers to a value that contains it"),
         ("a: &a\n  <<: *a\n", "f.yml:2: a.<<: an alias refers to a value that contains it"),
         ("a: &a [1, *a]\n", "f.yml:1: a.1: an alias refers to a value that contains it"),
         ("a:\n  <<: text\n", "f.yml:2: a.<<: only mappings can be merged"),
-        ("a: !secret x\n", "f.yml:1: a: the tag !secret is not supported here"),
-        ("a: !!int x\n", "f.yml:1: a: the tag !!int is not supported here"),
-        ("a: !!python/object:os.system []\n", "f.yml:1: a: the tag !!python/object:os.system is not supported"),
+        ("a: !!binary /w==\n", "f.yml:1: a: a !!binary value must be UTF-8 text in base64"),
+        ("a: !!int x\n", "f.yml:1: a: the value does not fit its tag !!int"),
+        ("a: * b\n", "f.yml:1: this is not YAML: text that begins with * or & must be put in quotes"),
         ("a: {1: x}\n", "f.yml:1: a.1: a key must be text: put it in quotes"),
         ("a: {[x]: y}\n", "f.yml:1: a: a key must be plain text"),
         ("a: 1\nb: \x01\n", "f.yml:2: this is not YAML: the character U+0001 is not allowed"),
@@ -130,11 +151,11 @@ def test_explicit_tags_determine_the_type() -> None:
 )
 def test_invalid_yaml_is_refused_in_one_line(text: str, message: str) -> None:
     with pytest.raises(CliError) as caught:
-        parse(text.encode(), "f.yml")
+        documents(text.encode(), "f.yml")
     assert str(caught.value).startswith(message)
     assert "\n" not in str(caught.value)
 
 
 def test_other_encodings_are_refused() -> None:
     with pytest.raises(CliError, match=r"^f.yml:2: this is not YAML: the text is not encoded in UTF-8$"):
-        parse(b"a: 1\nb: \xff\n", "f.yml")
+        documents(b"a: 1\nb: \xff\n", "f.yml")

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from pyswarm.cli.composefile import document, references, schema, support
 from pyswarm.cli.composefile.convert import convert
 from pyswarm.cli.composefile.dump import dump
+from pyswarm.cli.composefile.interpolation import with_dollars_escaped
 from pyswarm.cli.composefile.load import load
 from pyswarm.cli.composefile.shapes import plain
 from pyswarm.cli.shared.errors import CliError
@@ -60,14 +61,14 @@ def refused(act: Callable[[], object]) -> str:
 @settings(max_examples=300)
 @given(st.text(max_size=60) | st.text(alphabet="ab:-[]{}&*!<#'\"|>%@`, \t\n\r?~", max_size=40))
 def test_any_text_is_parsed_or_refused_with_a_clean_error(text: str) -> None:
-    complaint = refused(lambda: plain(document.parse(text.encode(errors="surrogatepass"), "f.yml")))
+    complaint = refused(lambda: plain(document.documents(text.encode(errors="surrogatepass"), "f.yml")[0]))
     assert complaint == "" or complaint.startswith("f.yml:")
 
 
 @settings(max_examples=300)
 @given(st.binary(max_size=40))
 def test_any_bytes_are_parsed_or_refused_with_a_clean_error(content: bytes) -> None:
-    complaint = refused(lambda: document.parse(content, "f.yml"))
+    complaint = refused(lambda: document.documents(content, "f.yml")[0])
     assert complaint == "" or complaint.startswith("f.yml:")
 
 
@@ -76,8 +77,8 @@ def _stack(texts: list[str]) -> None:
     for name, text in zip(names, texts, strict=True):
         Path(name).write_text(text)
     loaded = load(names, ENVIRONMENT)
-    Path("printed.yml").write_text(dump(loaded.config))
-    assert load(("printed.yml",), {}, interpolate=False).config == loaded.config
+    Path("printed.yml").write_text(dump(with_dollars_escaped(loaded.config)))
+    assert load(("printed.yml",), {}).config == loaded.config
     references.check(loaded.files)
     support.warnings(loaded.files)
     for file in loaded.files:

@@ -7,7 +7,7 @@ from click.testing import CliRunner
 
 from pyswarm.cli.composefile import budget, contents
 from pyswarm.cli.composefile.convert import convert
-from pyswarm.cli.composefile.document import parse
+from pyswarm.cli.composefile.document import documents
 from pyswarm.cli.composefile.load import load
 from pyswarm.cli.composefile.shapes import plain
 from pyswarm.cli.main import root
@@ -76,11 +76,11 @@ def test_the_files_of_a_stack_share_the_limits() -> None:
 def test_nesting_through_aliases_is_limited() -> None:
     text = f"a: &a {'[' * 60}{']' * 60}\nb: {'[' * 60}*a{']' * 60}"
     with pytest.raises(CliError, match="the limit is 100 levels"):
-        parse(text.encode(), "s.yml")
+        documents(text.encode(), "s.yml")
 
 
 def test_the_first_merged_mapping_wins() -> None:
-    merged = parse(b"{<<: [{a: 1}, {a: 2, b: 2}], <<: {b: 3, c: 3, d: 3}, d: 4}", "s.yml")
+    (merged,) = documents(b"{<<: [{a: 1}, {a: 2, b: 2}], <<: {b: 3, c: 3, d: 3}, d: 4}", "s.yml")
     assert plain(merged) == {"a": 1, "b": 2, "c": 3, "d": 4}
 
 

@@ -320,7 +320,7 @@ def test_ignored_options_and_unset_variables_cause_warnings(folder: Path) -> Non
     )
 
     assert support.warnings(loaded.files) == [
-        "Ignoring unsupported options: build, links, restart\n",
+        "Ignoring unsupported options: build, links\n",
         "Ignoring deprecated options:\n\ncontainer_name: Setting the container name is not supported.\n",
     ]
     assert loaded.warnings == [
