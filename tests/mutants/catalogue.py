@@ -9,6 +9,7 @@ import of_backups
 import of_calls
 import of_certificates
 import of_client
+import of_compose_keys
 import of_daemon
 import of_data_path
 import of_elections
@@ -66,4 +67,5 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_backups.MUTANTS,
     *of_remote.MUTANTS,
     *of_client.MUTANTS,
+    *of_compose_keys.MUTANTS,
 )

@@ -24,7 +24,6 @@ class Decision(NamedTuple):
 
 APPLIED, ADAPTED, NO_EFFECT = Decision("applied"), Decision("adapted"), Decision("no effect")
 _WINDOWS = Decision("refused", "it is for Windows containers", ("default",))
-_MODELS = Decision("refused", "run the model's server as a service")
 _REAL_TIME = Decision("refused", "tasks have no real-time scheduling")
 _MAC_ADDRESS = Decision("ignored", "a task's MAC address follows from its IP address")
 _IPV4_ONLY = Decision("ignored", "overlay networks have IPv4 only")
@@ -42,8 +41,7 @@ def _all(decision: Decision, keys: str) -> dict[str, Decision]:
 KEYS: dict[str, dict[str, Decision]] = {
     "": {
         **_all(APPLIED, "configs include name networks secrets services volumes"),
-        "version": NO_EFFECT,
-        "models": _MODELS,
+        **_all(NO_EFFECT, "models version"),
     },
     "services.*": {
         **_all(
@@ -59,14 +57,13 @@ KEYS: dict[str, dict[str, Decision]] = {
             ADAPTED,
             "container_name gpus links network_mode platform ports pull_policy restart volumes volumes_from",
         ),
-        **_all(NO_EFFECT, "cpu_count cpu_percent develop expose"),
+        **_all(NO_EFFECT, "cpu_count cpu_percent develop expose pull_refresh_after"),
         "annotations": Decision("ignored", "use labels"),
         "cgroup_parent": Decision("ignored", "tasks are in the engine's own cgroup"),
         "domainname": Decision("ignored", "write the full name as hostname"),
         "external_links": Decision("ignored", "services on a shared network find each other by their own names"),
         "mac_address": _MAC_ADDRESS,
         "oom_kill_disable": Decision("ignored", "use oom_score_adj"),
-        "pull_refresh_after": Decision("ignored", "pull_policy says when up looks for a newer image"),
         "userns_mode": Decision("ignored", "tasks are in the user namespace that their engine is set to use"),
         "cgroup": Decision("refused", "tasks have the engine's default cgroup namespace", ("private",)),
         "cpu_rt_period": _REAL_TIME,
@@ -74,7 +71,7 @@ KEYS: dict[str, dict[str, Decision]] = {
         "credential_spec": _WINDOWS,
         "device_cgroup_rules": Decision("refused", "name each device under devices"),
         "isolation": _WINDOWS,
-        "models": _MODELS,
+        "models": Decision("refused", "run the model's server as a service"),
         "post_start": Decision("refused", "make it a part of command"),
         "pre_start": Decision("refused", "make it a service, and wait for it with service_completed_successfully"),
         "pre_stop": Decision("refused", "let the program do it when it receives stop_signal"),

@@ -6,17 +6,15 @@ from itertools import pairwise
 
 from msgspec.structs import replace
 
+from pyswarm.common.docker.object_names import check_file_name
 from pyswarm.common.docker.secrets_configs import MAX_OWNER, FileKind, FileUse, file_uses, max_bytes, wrong_size
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import ConfigSpec, ContainerSpec, Driver, SecretSpec
 from pyswarm.manager.control.validate.labels import check_labels
 
-MAX_NAME_CHARS = 64
 MAX_MODE = 0o777
 
-# Docker's ^[a-zA-Z0-9]+(?:[a-zA-Z0-9-_.]*[a-zA-Z0-9])?$.
-_NAME = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9_.-]*[a-zA-Z0-9])?")
 _OWNER = re.compile(r"[0-9]{1,10}")
 
 
@@ -25,11 +23,7 @@ def check_file_spec(spec: SecretSpec | ConfigSpec) -> None:
     kind: FileKind = "secret" if isinstance(spec, SecretSpec) else "config"
     if not spec.name:
         raise InvalidArgument("name must be provided")
-    if len(spec.name) > MAX_NAME_CHARS or not _NAME.fullmatch(spec.name):
-        raise InvalidArgument(
-            "invalid name, only 64 [a-zA-Z0-9-_.] characters allowed, and the start and end character must be "
-            "[a-zA-Z0-9]"
-        )
+    check_file_name(spec.name)
     check_labels(spec.labels)
     _check_templating(spec.templating)
     if not 0 < len(spec.data) <= max_bytes(kind):

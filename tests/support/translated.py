@@ -1,0 +1,39 @@
+"""Compose files translated for a swarm, with the specs as a manager reads and checks them."""
+
+from pathlib import Path
+from typing import Any
+
+from pyswarm.cli.composefile.cluster.translate import Translation, translate
+from pyswarm.cli.composefile.project.load import load_project
+from pyswarm.cli.composefile.project.model import Project, ProjectOptions
+from pyswarm.common.types import ServiceSpec
+from pyswarm.gateway.docker_json.specs import network_spec, service_spec
+from pyswarm.manager.control.validate.specs import check_network, check_service
+
+
+def project_of(text: str, **environment: str) -> Project:
+    """The project ``app``, from a ``compose.yaml`` that is written into the current directory."""
+    Path("compose.yaml").write_text(text)
+    return load_project(ProjectOptions(files=("compose.yaml",), name="app"), environment)
+
+
+def translated(text: str, **environment: str) -> Translation:
+    """The project's translation. Raises InvalidArgument if a manager would refuse a part of it."""
+    translation = translate(project_of(text, **environment))
+    for network in translation.stack.networks:
+        check_network(network_spec(network))
+    for spec in specs_of(translation).values():
+        check_service(spec)
+    return translation
+
+
+def specs_of(translation: Translation) -> dict[str, ServiceSpec]:
+    """The services by their names in the swarm."""
+    return {spec["Name"]: service_spec(_with_ids(spec)) for spec in translation.stack.services}
+
+
+def _with_ids(spec: dict[str, Any]) -> dict[str, Any]:
+    container = dict(spec["TaskTemplate"]["ContainerSpec"])
+    for kind in ("Secret", "Config"):
+        container[f"{kind}s"] = [{**one, f"{kind}ID": "id"} for one in container.get(f"{kind}s", [])]
+    return {**spec, "TaskTemplate": {**spec["TaskTemplate"], "ContainerSpec": container}}
