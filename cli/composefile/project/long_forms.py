@@ -30,6 +30,8 @@ PAIRS = (
 _HOOKS = ("pre_start.*", "post_start.*", "pre_stop.*", "develop.watch.*.exec")
 ENVIRONMENTS = ("services.*.environment", *(f"services.*.{hook}.environment" for hook in _HOOKS))
 COMMANDS = ("services.*.command", "services.*.entrypoint", *(f"services.*.{hook}.command" for hook in _HOOKS))
+#: The tag of a value that was written as ``- name=value``.
+LISTED = "listed"
 DEFAULT_DEPENDENCY = {"condition": "service_started", "required": True}
 
 
@@ -51,7 +53,7 @@ def _from_text(convert: Callable[[str], Any]) -> Rewrite:
     return rewrite
 
 
-def _from_list(entry: Callable[[str], tuple[str, Any]]) -> Rewrite:
+def _from_list(entry: Callable[[str], tuple[str, Any]], tag: str = "") -> Rewrite:
     """Turns a list of texts into a mapping. If a name is repeated, its last value counts."""
 
     def rewrite(value: Value, path: str) -> Value:
@@ -62,7 +64,7 @@ def _from_list(entry: Callable[[str], tuple[str, Any]]) -> Rewrite:
             if item.tag != RESET:
                 here = member(path, index)
                 name, data = converted(entry, STRING.read(item, here, NEWEST), item, here)
-                found[name] = located(data, item)
+                found[name] = located(data, item)._replace(tag=tag)
         return value._replace(data=found)
 
     return rewrite
@@ -161,8 +163,8 @@ _OF_A_SERVICE: dict[str, Rewrite] = {
 }
 _RULES: dict[str, Rewrite] = {
     **{f"services.*.{key}": rule for key, rule in _OF_A_SERVICE.items()},
-    **dict.fromkeys(PAIRS, _from_list(_pair)),
-    **dict.fromkeys(ENVIRONMENTS, _from_list(_variable)),
+    **dict.fromkeys(PAIRS, _from_list(_pair, LISTED)),
+    **dict.fromkeys(ENVIRONMENTS, _from_list(_variable, LISTED)),
     "include.*": _under("path"),
     "include.*.path": _AS_LIST,
     "include.*.env_file": _AS_LIST,

@@ -1,15 +1,17 @@
 """Merges values in long form by Compose's rules, for override files, ``extends`` and ``include``. Pure.
 
-Mappings are merged key by key, lists are joined, and an empty value changes nothing. The tables have the
-exceptions.
+Mappings are merged key by key, lists get the items that they lack, and an empty value changes nothing. The tables
+have the exceptions.
 """
 
+import json
 from collections.abc import Callable, Hashable
 from functools import partial
 
-from pyswarm.cli.composefile.project.long_forms import COMMANDS, ENVIRONMENTS, PAIRS
+from pyswarm.cli.composefile.project.long_forms import COMMANDS, ENVIRONMENTS, LISTED, PAIRS
 from pyswarm.cli.composefile.project.patterns import OVERRIDE, RESET, Patterns, Rewrite, rewritten
-from pyswarm.cli.composefile.value import Value
+from pyswarm.cli.composefile.shapes import plain
+from pyswarm.cli.composefile.value import ComposeError, Value
 
 _Merge = Callable[[Value, Value], Value]
 _ANY_ADDRESS = "0.0.0.0"  # noqa: S104 - only compared
@@ -25,13 +27,13 @@ def merged(base: Value, over: Value, *keys: str) -> Value:
 
 
 def settled(value: Value) -> Value:
-    """The value without tags, and without what ``!reset`` removes."""
+    """The value without ``!override``, and without what ``!reset`` removes."""
     data = value.data
     if isinstance(data, dict):
         data = {key: settled(item) for key, item in data.items() if item.tag != RESET}
     elif isinstance(data, list):
         data = [settled(item) for item in data if item.tag != RESET]
-    elif not value.tag:
+    elif value.tag != OVERRIDE:
         return value
     return value._replace(data=data, tag="")
 
@@ -49,15 +51,31 @@ def _merged(base: Value, over: Value, rules: Patterns[_Merge] | None) -> Value:
     if isinstance(base.data, dict) and isinstance(over.data, dict):
         members = dict(base.data)
         for key, item in over.items():
-            members[key] = _merged(members[key], item, rules and rules.below(key)) if key in members else item
+            earlier = members.get(key)
+            if earlier is not None and earlier.tag == LISTED and item.tag == RESET:
+                advice = f"write {earlier.file}:{earlier.line} as a mapping, or remove this line"
+                raise ComposeError(item, key, f"Docker Compose ignores a !reset of an item of a list; {advice}")
+            members[key] = item if earlier is None else _merged(earlier, item, rules and rules.below(key))
         return over._replace(data=members)
     if isinstance(base.data, list) and isinstance(over.data, list):
-        return over._replace(data=base.data + over.data)
+        present = {_whole(item) for item in base.data}
+        return over._replace(data=base.data + [item for item in over.data if _whole(item) not in present])
     return base if over.data is None else over
 
 
 def _replace(_base: Value, over: Value) -> Value:
     return over
+
+
+def _append(base: Value, over: Value) -> Value:
+    """Keeps equal items, too: the last one counts, even if another came between."""
+    if isinstance(base.data, list) and isinstance(over.data, list):
+        return over._replace(data=base.data + over.data)
+    return _merged(base, over, None)
+
+
+def _whole(value: Value) -> str:
+    return json.dumps(plain(value), sort_keys=True)
 
 
 def _logging(base: Value, over: Value) -> Value:
@@ -102,16 +120,6 @@ def _unique(identity: Callable[[Value], Hashable], value: Value, _path: str) -> 
     return value._replace(data=list(found.values()))
 
 
-_RULES: Patterns[_Merge] = Patterns(
-    {
-        **dict.fromkeys((*COMMANDS, "services.*.healthcheck.test", "services.*.ulimits.*"), _replace),
-        # A name without a value replaces one that has a value.
-        **{f"{pairs}.*": _replace for pairs in (*PAIRS, *ENVIRONMENTS)},
-        "services.*.logging": _logging,
-        "networks.*.ipam.config": _subnets,
-    }
-)
-
 _IDENTITIES: dict[str, Callable[[Value], Hashable]] = {
     **dict.fromkeys(("cap_add", "cap_drop", "dns", "dns_opt", "dns_search", "links", "profiles", "tmpfs"), _name),
     **dict.fromkeys(("expose", "extra_hosts", "build.extra_hosts", "build.tags"), _text),
@@ -124,4 +132,14 @@ _IDENTITIES: dict[str, Callable[[Value], Hashable]] = {
 }
 _UNIQUE: Patterns[Rewrite] = Patterns(
     {f"services.*.{key}": partial(_unique, identity) for key, identity in _IDENTITIES.items()}
+)
+_RULES: Patterns[_Merge] = Patterns(
+    {
+        **dict.fromkeys((*COMMANDS, "services.*.healthcheck.test", "services.*.ulimits.*"), _replace),
+        # A name without a value replaces one that has a value.
+        **{f"{pairs}.*": _replace for pairs in (*PAIRS, *ENVIRONMENTS)},
+        **{f"services.*.{key}": _append for key in _IDENTITIES},
+        "services.*.logging": _logging,
+        "networks.*.ipam.config": _subnets,
+    }
 )

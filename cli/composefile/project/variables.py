@@ -25,7 +25,7 @@ def resolve_variables(project: Project, name: str, budget: Budget) -> set[str]:
             raise project.error("services", name, "env_file", index, message=f"{shown(path)} not found; {advice}")
     _store(service, "environment", variables.variables | own)
     labels = EnvFiles({}, budget)
-    for index, path in enumerate(service.pop("label_file", ())):
+    for index, path in enumerate(service.get("label_file", ())):
         if not os.path.exists(path):
             raise project.error("services", name, "label_file", index, message=f"{shown(path)} not found")
         labels.read(shown(path))

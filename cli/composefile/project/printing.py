@@ -1,0 +1,57 @@
+"""Writes a project's model as ``docker compose config`` does. Loading the text gives the same model again."""
+
+import json
+from collections.abc import Callable
+from typing import Any
+
+from pyswarm.cli.composefile.dump import as_yaml
+from pyswarm.cli.composefile.project.long_forms import COMMANDS, located
+from pyswarm.cli.composefile.project.merge import settled
+from pyswarm.cli.composefile.project.model import Project
+from pyswarm.cli.composefile.project.patterns import RESET, Patterns, Rewrite, rewritten
+from pyswarm.cli.composefile.shapes import plain
+from pyswarm.cli.composefile.value import Value
+
+
+def as_json_text(project: Project) -> str:
+    """The model as JSON, which ends in a newline."""
+    return _escaped(json.dumps(project.model, indent=2, sort_keys=True)) + "\n"
+
+
+def as_yaml_text(project: Project) -> str:
+    """The model as a Compose file."""
+    model = plain(settled(rewritten(located(project.model, project.source), _FOR_YAML)))
+    return _escaped(as_yaml({"name": project.name, "services": model["services"], **model}))
+
+
+def _escaped(text: str) -> str:
+    return text.replace("$", "$$")
+
+
+def _omitted_if(nothing: Any) -> Rewrite:
+    return lambda value, _path: value._replace(tag=RESET) if plain(value) == nothing else value
+
+
+def _changed(change: Callable[[Any], Any]) -> Rewrite:
+    return lambda value, _path: located(change(plain(value)), value)
+
+
+def _ulimit(limit: int | dict[str, int]) -> int | dict[str, int]:
+    return {"soft": 0, "hard": 0, **limit} if limit and isinstance(limit, dict) else limit or 0
+
+
+def _lowercase(device: Value, _path: str) -> Value:
+    return device._replace(data={key.lower(): value for key, value in device.items()})
+
+
+#: Where Compose's JSON has values that its files have not.
+_FOR_YAML: Patterns[Rewrite] = Patterns(
+    {
+        **dict.fromkeys(COMMANDS, _omitted_if(None)),
+        **dict.fromkeys(("services.*.deploy.resources", "services.*.deploy.placement"), _omitted_if({})),
+        **dict.fromkeys(("services.*.ulimits.*", "services.*.build.ulimits.*"), _changed(_ulimit)),
+        "services.*.blkio_config.*.*": _lowercase,
+        "services.*.develop.watch.*.exec": _omitted_if({"command": None}),
+        "networks.*.ipam": _omitted_if({}),
+    }
+)
