@@ -11,6 +11,7 @@ from pyswarm.cli.shared.units import parse_size
 Spec = dict[str, Any]
 
 _PARTS = ("bind", "volume", "tmpfs")
+_RECURSIVE = {"disabled": "NonRecursive", "writable": "ReadOnlyNonRecursive", "readonly": "ReadOnlyForceRecursive"}
 _MODE = re.compile(r"[0-7]{1,4}")
 
 
@@ -48,15 +49,29 @@ def _mount(stack: str, volume: Config, volumes: dict[str, Config]) -> Spec:
         if not source:
             raise ValueError("invalid bind source, source cannot be empty")
         if "bind" in volume:
-            mount["BindOptions"] = {"Propagation": volume["bind"].get("propagation", "")}
+            mount["BindOptions"] = _bind_options(volume["bind"])
     elif kind == "tmpfs":
         if source:
             raise ValueError("invalid tmpfs source, source must be empty")
         if "tmpfs" in volume:
-            mount["TmpfsOptions"] = {"SizeBytes": volume["tmpfs"].get("size", 0)}
+            mount["TmpfsOptions"] = _tmpfs_options(volume["tmpfs"])
     elif source:
         mount |= _named(stack, source, volume.get("volume", {}), volumes)
     return {name: value for name, value in mount.items() if value != ""}
+
+
+def _bind_options(given: Config) -> Spec:
+    options: Spec = {"Propagation": given.get("propagation", "")}
+    if given.get("create_host_path"):
+        options["CreateMountpoint"] = True
+    if field := _RECURSIVE.get(given.get("recursive", "")):
+        options[field] = True
+    return options
+
+
+def _tmpfs_options(given: Config) -> Spec:
+    others = {field: given[key] for key, field in (("mode", "Mode"), ("options", "Options")) if key in given}
+    return {"SizeBytes": int(given.get("size", 0)), **others}
 
 
 def _named(stack: str, source: str, given: Config, volumes: dict[str, Config]) -> Spec:

@@ -194,8 +194,10 @@ _VOLUME_OF_SERVICE = Either(
             "target": Field(STRING, since=2),
             "read_only": Field(BOOLEAN, since=2),
             "consistency": Field(STRING, since=2),
-            # Docker ignores other keys here, such as Compose's create_host_path.
-            "bind": Field(Fields({"propagation": STRING}, any_other=True), since=2, keep=True),
+            # Docker ignores other keys here, such as Compose's selinux.
+            "bind": Field(
+                Fields({"propagation": STRING, "create_host_path": BOOLEAN}, any_other=True), since=2, keep=True
+            ),
             "volume": Field(Fields({"nocopy": BOOLEAN, "subpath": STRING}), since=2, keep=True),
             "tmpfs": Field(Fields({"size": COUNT}, any_other=True), since=6, keep=True),
         }

@@ -14,7 +14,7 @@ _IGNORED = (
 )  # fmt: skip
 _IGNORED_WITHIN: tuple[tuple[str, Callable[[str], bool]], ...] = (
     ("services.*.networks.*", lambda key: key in _IGNORED),
-    ("services.*.volumes.*.bind", lambda key: key != "propagation"),
+    ("services.*.volumes.*.bind", lambda key: key not in ("propagation", "create_host_path")),
     ("services.*.volumes.*.tmpfs", lambda key: key != "size"),
 )
 _DEPRECATED = {

@@ -56,7 +56,7 @@ SERVICE_KEYS = (
     "    pid: host\n    security_opt: [a]",
     "logging: {options: {max-size: 10m}}\n    ports: !reset ['127.0.0.1:80:80']\n    labels: !override {a: b}",
     "deploy: {rollback_config: {failure_action: rollback}, restart_policy: {condition: ''}, mode: ''}",
-    "volumes: [{type: bind, source: /a, target: /b, bind: {create_host_path: true, selinux: z}}, "
+    "volumes: [{type: bind, source: /a, target: /b, bind: {selinux: z}}, "
     "{type: volume, source: v, target: /c, volume: {subpath: s}}, {type: tmpfs, target: /t, tmpfs: {mode: 5}}]",
     "image:\ta\tb \t# comment\n    command: 'x'\t# another\n    labels:\t\n      a: b\t",
     "credential_spec: {file: x}\n    env_file: v.env\n    x-own: {a: [1, {b: c}]}",

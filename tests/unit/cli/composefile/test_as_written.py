@@ -91,7 +91,8 @@ def test_mount_options_are_converted_or_ignored_with_a_warning() -> None:
     bind = "volumes: [{type: bind, source: /a, target: /b, bind: {%s}}]"
     (mount,) = service(bind % "create_host_path: true")["TaskTemplate"]["ContainerSpec"]["Mounts"]
     assert (mount["Source"], mount["Target"]) == ("/a", "/b")
-    ignored = "Ignoring unsupported options: create_host_path, nonsense\n"
+    assert mount["BindOptions"]["CreateMountpoint"] is True
+    ignored = "Ignoring unsupported options: nonsense\n"
     assert warnings(bind % "create_host_path: true, nonsense: 1, propagation: shared") == [ignored]
     assert warnings(bind % "selinux: z") == ["Ignoring unsupported options: selinux\n"]
     (mount,) = service("volumes: [{type: volume, source: v, target: /c, volume: {subpath: s}}]")["TaskTemplate"][
