@@ -44,6 +44,7 @@ class TaskManager(TaskDriver):
         super().__init__(record, context, allowed=allowed)
         self._removed = False
         self._starting = False
+        self._awaits_attach = record.task.spec.pyswarm.await_attach
         self._shown: ContainerInfo | None = None  # the container as the engine showed it last
         self._seen: ContainerInfo | None = None  # the same, once all that follows from it is done
         self._made: ContainerInfo | None = None  # created by this process, and not started yet
@@ -73,6 +74,10 @@ class TaskManager(TaskDriver):
     def heard(self, action: str) -> None:
         """Inspects the container after an event of the engine. A start needs no check while it is done here, or
         when the container was seen to run."""
+        if action == "attach":
+            self._awaits_attach = False
+            self._changed.set()
+            return
         runs = self._shown is not None and self._shown.running
         if action != "start" or not (self._starting or runs):
             self.request_inspection()
@@ -113,6 +118,7 @@ class TaskManager(TaskDriver):
             or (seen is not None and seen.running and seen.health == UNHEALTHY),
             overdue=until_s is not None and self._context.clock.monotonic() >= until_s,
             evicted=self._disk.exceeded_bytes > 0 or transitions.was_evicted(self.record.status),
+            awaits_attach=self._awaits_attach,
         )
 
     async def _wait(self) -> None:

@@ -58,7 +58,8 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
     ``allowed`` is false until the current leader has said what this node shall run: until then containers are only
     watched. ``dropped``: the managers no longer know the task. ``removed``: its container is gone. ``started``:
     its container was seen to run. ``unhealthy``: the container was found unhealthy. ``overdue``: the managers had
-    their time to end it for that. ``evicted``: it was found above its disk limit.
+    their time to end it for that. ``evicted``: it was found above its disk limit. ``awaits_attach``: it must
+    not start yet, as no client has attached to it.
     """
 
     state: TaskState
@@ -70,6 +71,7 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
     unhealthy: bool = False
     overdue: bool = False
     evicted: bool = False
+    awaits_attach: bool = False
 
 
 class TaskStep(msgspec.Struct, frozen=True):
@@ -110,6 +112,8 @@ def next_step(situation: Situation) -> TaskStep:
         return TaskStep(StepKind.PREPARE)
     if situation.state is TaskState.READY and situation.desired.rank < TaskState.RUNNING.rank:
         return TaskStep(StepKind.WAIT)  # until its predecessor in the slot has ended
+    if situation.state is TaskState.READY and situation.awaits_attach:
+        return TaskStep(StepKind.WAIT)
     if situation.state in _ADVANCES:
         return TaskStep(StepKind.MARK, _ADVANCES[situation.state])
     if situation.state is TaskState.STARTING and not situation.started:

@@ -54,6 +54,8 @@ def container_config(
         "StopTimeout": math.ceil(task.spec.stop_grace_s),
         "HostConfig": host,
     }
+    if task.spec.pyswarm.await_attach:
+        config["StdinOnce"] = True
     if "PortBindings" in host:
         config["ExposedPorts"] = {key: {} for key in host["PortBindings"]}
     # A command replaces the image's entry point, and with it the image's own arguments.

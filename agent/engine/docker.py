@@ -70,7 +70,7 @@ STOP_EXTRA_S = 30.0
 _NEVER = "0001-01-01T00:00:00Z"
 _EVENTS = (
     "create", "rename", "start", "pause", "unpause", "die", "destroy", "oom", "health_status", "connect",
-    "disconnect", RELOADED,
+    "disconnect", "attach", RELOADED,
 )  # fmt: skip
 
 
@@ -424,7 +424,8 @@ class DockerEngine:
 
 
 def _event_of(event: Mapping[str, Any]) -> EngineEvent | None:
-    """Translates an event; None if it is of no use here: a task's container was created, or a network changed."""
+    """Translates an event; None if it is of no use here: a task's container was created, a client attached to
+    a user's own, or a network changed."""
     actor, action = event.get("Actor") or {}, str(event.get("Action", ""))
     about = actor.get("Attributes") or {}
     if event.get("Type") == "daemon":
@@ -432,7 +433,11 @@ def _event_of(event: Mapping[str, Any]) -> EngineEvent | None:
     if event.get("Type") == "network":
         return EngineEvent("", action, str(about["container"])) if about.get("container") else None
     task_id = str(about.get(TASK_LABEL, ""))
-    return None if task_id and action == "create" else EngineEvent(task_id, action, str(actor.get("ID", "")))
+    return (
+        None
+        if action == ("create" if task_id else "attach")
+        else EngineEvent(task_id, action, str(actor.get("ID", "")))
+    )
 
 
 def _container_error(exc: EngineRefusal, name: str) -> EngineError:

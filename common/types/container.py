@@ -224,3 +224,6 @@ class HostOptions(Object, frozen=True):
     disk_limit_bytes: Annotated[int, Since(3)] = 0
     #: The paths in the container at which secrets are unpacked: ``common/docker/secret_archives.py``.
     secret_archives: Annotated[tuple[str, ...], Since(3)] = ()
+    #: The container starts once a client has attached to it, so that no output is lost. Its input ends with that
+    #: client's.
+    await_attach: Annotated[bool, Since(3)] = False

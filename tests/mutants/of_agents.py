@@ -153,4 +153,12 @@ MUTANTS: tuple[Mutant, ...] = (
         "self.known",
         f"{_VIPS}::test_flows_that_could_not_be_forgotten_are_tried_again_each_time",
     ),
+    safeguard(
+        "one-off-starts-unattached",
+        "the container of compose run starts only once its client has attached",
+        "agent/transitions.py",
+        "if situation.state is TaskState.READY and situation.awaits_attach:",
+        "if False:",
+        "component/agent/test_await_attach.py",
+    ),
 )
