@@ -1,7 +1,8 @@
-"""``/services/{ref}/logs`` and ``/tasks/{ref}/logs``."""
+"""``/services/{ref}/logs``, ``/tasks/{ref}/logs``, and ``/pyswarm/logs`` for several services."""
 
 import asyncio
-from contextlib import aclosing
+from collections.abc import AsyncGenerator
+from contextlib import AsyncExitStack, aclosing
 
 from aiohttp import web
 
@@ -24,7 +25,7 @@ async def of_service(request: web.Request) -> web.StreamResponse:
     control = await request.app[BACKEND].control()
     service = await control.get_service(request.match_info["ref"])
     wanted = pb.ReadLogsRequest(service_id=service.id, options=options)
-    return await _stream(request, wanted, tty=service.spec.task_template.container_spec.tty)
+    return await _stream(request, [wanted], tty=service.spec.task_template.container_spec.tty)
 
 
 async def of_task(request: web.Request) -> web.StreamResponse:
@@ -33,7 +34,18 @@ async def of_task(request: web.Request) -> web.StreamResponse:
     control = await request.app[BACKEND].control()
     task = await control.get_task(request.match_info["ref"])
     wanted = pb.ReadLogsRequest(task_id=task.id, options=options)
-    return await _stream(request, wanted, tty=task.spec.container_spec.tty)
+    return await _stream(request, [wanted], tty=task.spec.container_spec.tty)
+
+
+async def of_services(request: web.Request) -> web.StreamResponse:
+    """Sends the logs of each ``service`` in the query, in frames even if it has a terminal. A stream for each
+    would need more sessions than an SSH server allows."""
+    options, refs = _options(request), request.query.getall("service", [])
+    if not refs:
+        raise InvalidArgument("Bad parameters: you must name at least one service")
+    control = await request.app[BACKEND].control()
+    ids = {(await control.get_service(ref)).id: None for ref in dict.fromkeys(refs)}
+    return await _stream(request, [pb.ReadLogsRequest(service_id=id_, options=options) for id_ in ids], tty=False)
 
 
 def _options(request: web.Request) -> pb.LogOptions:
@@ -61,31 +73,51 @@ def _tail(text: str) -> int:
     return int(text)
 
 
-async def _stream(request: web.Request, wanted: pb.ReadLogsRequest, *, tty: bool) -> web.StreamResponse:
-    backend, options = request.app[BACKEND], wanted.options
+async def _stream(request: web.Request, wanted: list[pb.ReadLogsRequest], *, tty: bool) -> web.StreamResponse:
+    """All requests in ``wanted`` have the same options."""
+    backend, options = request.app[BACKEND], wanted[0].options
     left_s = float(options.until) - backend.clock.now() if options.until else None
     if left_s is not None and left_s <= 0:
-        options.follow = False
-    logs = LogStream(wanted, backend.control, timestamps=flag(request, "timestamps"), tty=tty, clock=backend.clock)
+        for one in wanted:
+            one.options.follow = False
+    timestamps = flag(request, "timestamps")
+    logs = [LogStream(one, backend.control, timestamps=timestamps, tty=tty, clock=backend.clock) for one in wanted]
     kind = _RAW_STREAM if tty or request[ASKED] < _FRAMED_API else _FRAMED_STREAM
     response = web.StreamResponse(headers={"Content-Type": kind})
     response.enable_chunked_encoding()
-    async with aclosing(logs.data()) as data:
+    async with AsyncExitStack() as stack:
+        streams = [await stack.enter_async_context(aclosing(log.data())) for log in logs]
         # The response starts only when it is certain that there is something to send.
-        await anext(data, b"")
+        for data in streams:
+            await anext(data, b"")
         await response.prepare(request)
         try:
             async with asyncio.timeout(left_s if options.follow else None):
-                async for part in data:
-                    if part:
-                        await response.write(part)
+                await _copy_all(streams, response)
         except TimeoutError:
-            await response.write(logs.flush())
+            await response.write(b"".join(log.flush() for log in logs))
     await response.write_eof()
     return response
+
+
+async def _copy_all(streams: list[AsyncGenerator[bytes, None]], response: web.StreamResponse) -> None:
+    """Each part consists of whole frames, so those of different streams can alternate."""
+
+    async def copy(data: AsyncGenerator[bytes, None]) -> None:
+        async for part in data:
+            if part:
+                await response.write(part)
+
+    try:
+        async with asyncio.TaskGroup() as group:
+            for data in streams:
+                group.create_task(copy(data))
+    except ExceptionGroup as errors:
+        raise errors.exceptions[0] from None
 
 
 ROUTES = (
     Route("GET", "/services/{ref}/logs", of_service, "viewer"),
     Route("GET", "/tasks/{ref}/logs", of_task, "viewer"),
+    Route("GET", "/pyswarm/logs", of_services, "viewer"),
 )

@@ -271,7 +271,7 @@ FOR_VIEWERS = (
     *("GET /nodes", "GET /nodes/{ref}"),
     *("GET /networks", "GET /networks/", "GET /networks/{ref}"),
     *("GET /secrets", "GET /secrets/{ref}", "GET /configs", "GET /configs/{ref}"),
-    *("GET /pyswarm/services/{ref}/why", "GET /events"),
+    *("GET /pyswarm/services/{ref}/why", "GET /pyswarm/logs", "GET /events"),
     "GET /pyswarm/backups",
     *("GET /pyswarm/operations", "GET /pyswarm/operations/{ref}"),
     *("GET /containers/{ref}/json", "GET /containers/{ref}/stats"),
