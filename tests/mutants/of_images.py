@@ -104,4 +104,20 @@ MUTANTS: tuple[Mutant, ...] = (
         "]",
         f"{_CHOICE}::test_nodes_are_asked_once_however_many_others_come_back",
     ),
+    safeguard(
+        "ignored-files-are-built-in",
+        "files that .dockerignore excludes never reach the builder",
+        "cli/compose/builds/context.py",
+        "is_included = not ignored.matches(name)",
+        "is_included = True",
+        "unit/cli/compose/test_builds.py::test_ignored_files_stay_out_of_the_archive",
+    ),
+    safeguard(
+        "registry-replaces-a-build",
+        "no registry's image replaces one that the project builds",
+        "cli/composefile/cluster/translate.py",
+        "built = {build.image for build in builds_of(project)}",
+        "built = set()",
+        "unit/cli/compose/test_builds.py::test_a_shared_image_is_built_once_and_never_taken_from_a_registry",
+    ),
 )

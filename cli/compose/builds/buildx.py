@@ -9,7 +9,6 @@ from collections.abc import Iterator
 
 from pyswarm.cli.api.endpoint import DEFAULT_SOCKET, Endpoint
 from pyswarm.cli.compose.builds.sources import Source
-from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.remote.address import parse_address
 from pyswarm.cli.shared.errors import CliError
 
@@ -34,7 +33,7 @@ def is_usable() -> bool:
         return False
 
 
-def build(endpoint: Endpoint, project: Project, source: Source, *, quiet: bool) -> None:
+def build(endpoint: Endpoint, source: Source, *, quiet: bool) -> None:
     """Lets buildx print its progress on standard error. Raises CliError."""
     environment = {name: value for name, value in os.environ.items() if name not in _ENDPOINT_VARIABLES}
     # Attestations have the time of the build, so each build from the cache would be another image.
@@ -44,9 +43,8 @@ def build(endpoint: Endpoint, project: Project, source: Source, *, quiet: bool) 
         if "file" in secret:
             secrets.append(_secret_flag(secret["id"], f"src={secret['file']}"))
         else:
-            # The project's variables include those of .env, which must not configure docker itself.
             variable = f"PYSWARM_BUILD_SECRET_{number}"
-            environment[variable] = project.environment.get(secret["environment"], "")
+            environment[variable] = secret["content"]
             secrets.append(_secret_flag(secret["id"], f"env={variable}"))
     argv = ["docker", *endpoint_flags(endpoint), "buildx", "build", "--builder=default", "--load", *secrets]
     argv += [*(["--quiet"] if quiet else []), *flags(source), "--", source.build.options["context"]]

@@ -53,7 +53,7 @@ def run_builds(client: Client, project: Project, sources: list[Source], *, quiet
             if tag.startswith(_tag_prefix(image)):
                 client.delete(f"/images/{tag}")
         if has_buildx:
-            buildx.build(client.host.endpoint, project, source, quiet=quiet)
+            buildx.build(client.host.endpoint, source, quiet=quiet)
         else:
             classic.build(client, source, quiet=quiet)
         repository, _, tag = source_tag(source).rpartition(":")
@@ -73,7 +73,7 @@ def _tag_prefix(image: str) -> str:
 
 def _outdated(client: Client, project: Project, sources: list[Source]) -> list[Source]:
     def is_forced(source: Source) -> bool:
-        return bool(project.model["services"][source.build.service].get("pull_policy") == "build")
+        return bool(project.model["services"].get(source.build.service, {}).get("pull_policy") == "build")
 
     local = _local_images(client) if sources else {}
     unknown = [s for s in sources if source_tag(s) not in local.get(s.build.image, {}).get("RepoTags", ())]

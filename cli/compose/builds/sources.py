@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from pyswarm.cli.compose.builds.context import Context, read_context
 from pyswarm.cli.compose.builds.dockerfile import Dockerfile, analyze
-from pyswarm.cli.composefile.cluster.builds import Build, is_remote
+from pyswarm.cli.composefile.cluster.builds import Build, build_of, is_remote
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.shared.input_files import MIB, read_file
 
@@ -32,8 +32,14 @@ class Source(NamedTuple):
 
 
 def read_sources(project: Project, builds: list[Build]) -> list[Source]:
-    """Each build follows those whose images it uses. Raises CliError for input that is missing."""
-    sources = {build.image: _read(project, build) for build in builds}
+    """These builds, each after the project's builds whose images it uses. Raises CliError for missing input."""
+    sources: dict[str, Source] = {}
+    pending = list(builds)
+    while pending:
+        build = pending.pop(0)
+        if build.image not in sources:
+            sources[build.image] = _read(project, build)
+            pending += filter(None, (build_of(project, base) for base in _bases(sources[build.image])))
     bases = {image: [base for base in _bases(source) if base in sources] for image, source in sources.items()}
     try:
         order = list(TopologicalSorter(bases).static_order())
@@ -53,15 +59,6 @@ def with_options(source: Source, options: dict[str, Any], args: dict[str, str]) 
     """Applies the command line. The digest stays, so that ``up`` deploys this build instead of replacing it."""
     build = source.build._replace(options={**source.build.options, **options, "args": source.build.args | args})
     return source._replace(build=build, dockerfile=_analyzed(build, source.content))
-
-
-def with_bases(sources: list[Source], images: set[str]) -> list[Source]:
-    """The sources of these images, and of those that they are built from."""
-    needed = set(images)
-    for source in reversed(sources):
-        if source.build.image in needed:
-            needed.update(_bases(source))
-    return [source for source in sources if source.build.image in needed]
 
 
 def _analyzed(build: Build, content: bytes) -> Dockerfile:

@@ -1,5 +1,7 @@
 """The builds that a project's services ask for. Pure."""
 
+from collections import ChainMap
+from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from pyswarm.cli.composefile.project.model import Project
@@ -10,7 +12,7 @@ _SERVICE_PREFIX = "service:"
 
 class Build(NamedTuple):
     """``image`` has a tag. ``options`` is the service's ``build`` in the project's model, with the service's
-    platform. Each of its secrets has ``id``, and ``file`` or ``environment``."""
+    platform. Each of its secrets has ``id``, and ``file`` or ``content``."""
 
     service: str
     image: str
@@ -30,7 +32,7 @@ class Build(NamedTuple):
     def ulimits(self) -> list[tuple[str, int, int]]:
         """The name, soft limit and hard limit of each."""
         return [
-            (name, limit["soft"], limit["hard"]) if isinstance(limit, dict) else (name, limit, limit)
+            (name, limit.get("soft", 0), limit.get("hard", 0)) if isinstance(limit, dict) else (name, limit, limit)
             for name, limit in self.options.get("ulimits", {}).items()
         ]
 
@@ -54,6 +56,14 @@ def builds_of(project: Project) -> list[Build]:
     return list(builds.values())
 
 
+def build_of(project: Project, image: str) -> Build | None:
+    """The build that makes an image, also that of a service which was not selected. Raises ComposeError."""
+    for key, service in _all_services(project).items():
+        if "build" in service and with_tag(image_of(project, key)) == with_tag(image):
+            return Build(key, _tag(project, key), _options(project, key))
+    return None
+
+
 def is_remote(context: str) -> bool:
     """Whether a build context is a URL or an image. The model's paths are absolute."""
     return not context.startswith("/")
@@ -61,7 +71,11 @@ def is_remote(context: str) -> bool:
 
 def image_of(project: Project, key: str) -> str:
     """A service's image as the file spells it, or else the name that Compose gives to its build."""
-    return str(project.model["services"][key].get("image") or f"{project.name}-{key}".lower())
+    return str(_all_services(project)[key].get("image") or f"{project.name}-{key}".lower())
+
+
+def _all_services(project: Project) -> Mapping[str, Any]:
+    return ChainMap(project.model["services"], dict(project.disabled))
 
 
 def _tag(project: Project, key: str) -> str:
@@ -72,7 +86,7 @@ def _tag(project: Project, key: str) -> str:
 
 
 def _options(project: Project, key: str) -> dict[str, Any]:
-    service = project.model["services"][key]
+    service = _all_services(project)[key]
     given = service["build"]
     options = {
         **given,
@@ -86,12 +100,14 @@ def _options(project: Project, key: str) -> dict[str, Any]:
 
 
 def _secret(project: Project, key: str, reference: dict[str, Any]) -> dict[str, str]:
-    secret = project.model["secrets"][reference["source"]]
-    source = {name: secret[name] for name in ("file", "environment") if name in secret}
-    if not source:
-        message = f"secret {reference['source']} needs a file or an environment variable to be used in a build"
-        raise project.error("services", key, "build", "secrets", message=message)
-    return {"id": reference.get("target") or reference["source"], **source}
+    name = reference["source"]
+    secret, id_ = project.model.get("secrets", {}).get(name, {}), reference.get("target") or name
+    if "file" in secret:
+        return {"id": id_, "file": secret["file"]}
+    if "environment" in secret:
+        return {"id": id_, "content": project.variable_of("secrets", name, "environment") or ""}
+    message = f"secret {name} needs a file or an environment variable to be used in a build"
+    raise project.error("services", key, "build", "secrets", message=message)
 
 
 def _context(project: Project, key: str, context: str) -> str:
@@ -99,7 +115,6 @@ def _context(project: Project, key: str, context: str) -> str:
     if not context.startswith(_SERVICE_PREFIX):
         return context
     other = context.removeprefix(_SERVICE_PREFIX)
-    if other not in project.model["services"]:
-        message = f"the build needs service {other}: name it too, or enable its profile"
-        raise project.error("services", key, "build", "additional_contexts", message=message)
+    if other not in _all_services(project):
+        raise project.error("services", key, "build", "additional_contexts", message=f"no such service: {other}")
     return f"docker-image://{_tag(project, other)}"

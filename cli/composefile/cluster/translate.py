@@ -4,6 +4,7 @@ from typing import NamedTuple
 
 from pyswarm.cli.composefile.clashes import check_ports
 from pyswarm.cli.composefile.cluster import networks, scheduling, secrets_configs
+from pyswarm.cli.composefile.cluster.builds import builds_of, image_of
 from pyswarm.cli.composefile.cluster.keys import check_keys
 from pyswarm.cli.composefile.cluster.notices import Notices
 from pyswarm.cli.composefile.cluster.ports import ports
@@ -16,6 +17,7 @@ from pyswarm.cli.composefile.merge import Config
 from pyswarm.cli.composefile.names import service_name
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.value import InvalidValue
+from pyswarm.common.docker.image import with_tag
 
 #: Marks the services that ``compose up`` made. With Compose's own labels, it would adopt the containers on a host.
 PROJECT_LABEL = "pyswarm.compose.project"
@@ -43,8 +45,12 @@ def translate(project: Project) -> Translation:
     except InvalidValue as exc:
         raise project.error(*(int(key) if key.isdecimal() else key for key in exc.keys), message=str(exc)) from exc
     check_ports(config, [project.source])
+    # A registry's image of the same name must not replace the project's own, also for services that only share it.
+    built = {build.image for build in builds_of(project)}
     resolve_image = {
-        service_name(project.name, name): _resolve_image(name, service, notices)
+        service_name(project.name, name): (
+            "never" if with_tag(image_of(project, name)) in built else _resolve_image(name, service, notices)
+        )
         for name, service in project.model["services"].items()
     }
     return Translation(stack, resolve_image, notices.lines(), needs(config))
@@ -88,7 +94,7 @@ def _service(
         **host_limits(service),
         **secrets_configs.references(service),
         "name": service_name(project.name, name),
-        "image": service.get("image") or f"{project.name}-{name}".lower(),
+        "image": image_of(project, name),
         "deploy": {**deploy, "resources": resources(name, service, notices)},
         "depends_on": scheduling.depends_on(name, services, notices),
         "network_mode": mode,
