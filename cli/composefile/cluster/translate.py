@@ -6,6 +6,8 @@ from pyswarm.cli.composefile.clashes import check_ports
 from pyswarm.cli.composefile.cluster import networks, scheduling, secrets_configs
 from pyswarm.cli.composefile.cluster.builds import builds_of, image_of
 from pyswarm.cli.composefile.cluster.keys import check_keys
+from pyswarm.cli.composefile.cluster.mounts.storage import Storage
+from pyswarm.cli.composefile.cluster.mounts.translate import add_mounts
 from pyswarm.cli.composefile.cluster.notices import Notices
 from pyswarm.cli.composefile.cluster.ports import ports
 from pyswarm.cli.composefile.cluster.process import process
@@ -33,6 +35,7 @@ class Translation(NamedTuple):
     resolve_image: dict[str, str]
     notices: list[str]
     needs: list[Need]
+    storage: Storage
 
 
 def translate(project: Project) -> Translation:
@@ -41,6 +44,7 @@ def translate(project: Project) -> Translation:
     try:
         check_keys(project.model, notices)
         config = _config(project, notices)
+        storage = add_mounts(project, config, notices)
         stack = stack_of(project.name, config)
     except InvalidValue as exc:
         raise project.error(*(int(key) if key.isdecimal() else key for key in exc.keys), message=str(exc)) from exc
@@ -53,7 +57,7 @@ def translate(project: Project) -> Translation:
         )
         for name, service in project.model["services"].items()
     }
-    return Translation(stack, resolve_image, notices.lines(), needs(config))
+    return Translation(stack, resolve_image, notices.lines(), needs(config), storage)
 
 
 def _config(project: Project, notices: Notices) -> Config:
@@ -89,7 +93,7 @@ def _service(
     deploy = scheduling.deploy(name, service, jobs, notices)
     deploy["labels"] = {**deploy.get("labels", {}), PROJECT_LABEL: project.name}
     return {
-        **picked(service, ("restart", "tmpfs", "volumes")),
+        **picked(service, ("restart",)),
         **process(name, service, notices),
         **host_limits(service),
         **secrets_configs.references(service),

@@ -1,0 +1,130 @@
+"""Chooses the host for a group of services, so that none starts without data that exists. Pure."""
+
+import re
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from pyswarm.cli.composefile.cluster.mounts.storage import Group
+from pyswarm.cli.shared.errors import CliError
+
+_CHOOSE = "choose a host with a constraint under deploy.placement, such as node.hostname==NAME"
+_PLAIN_HOSTNAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
+
+
+class Host(NamedTuple):
+    """A node. ``state`` says why it takes no tasks, and ``error`` why ``paths`` is not known."""
+
+    id: str
+    name: str
+    constraint: str
+    state: str
+    paths: Mapping[str, str]
+    error: str
+
+
+class Copy(NamedTuple):
+    """A volume on one node, with the services that keep data in it."""
+
+    node_id: str
+    hostname: str
+    services: tuple[str, ...]
+
+
+class Facts(NamedTuple):
+    """What is known for one group. ``hosts`` are those that meet its constraints, the oldest first. ``copies`` has
+    its volumes that exist. ``kept`` is the constraint that an earlier ``up`` gave it. ``is_new``: a service or a
+    volume is about to be made. ``needs_host``: the choice matters even without a constraint."""
+
+    hosts: Sequence[Host]
+    copies: Mapping[str, Sequence[Copy]]
+    kept: str
+    is_new: bool
+    needs_host: bool
+
+
+class Choice(NamedTuple):
+    """``lacks_elsewhere``: another host would not have what the group reads at its paths."""
+
+    host: Host
+    lacks_elsewhere: bool
+
+
+def constraint_of(node_id: str, hostname: str, hostnames: Sequence[str]) -> str:
+    """The hostname is preferred, because a host that joins again is a new node."""
+    is_unique = [name.lower() for name in hostnames].count(hostname.lower()) == 1
+    is_usable = is_unique and _PLAIN_HOSTNAME.fullmatch(hostname)
+    return f"node.hostname=={hostname}" if is_usable else f"node.id=={node_id}"
+
+
+def choose(group: Group, facts: Facts, load: Counter[str]) -> Choice:
+    """Without any data, it is the host with the least ``load``. Raises CliError."""
+    who = ", ".join(group.services)
+    if not facts.hosts:
+        raise CliError(f"{who}: no host meets all placement constraints, and the data needs one")
+    hosts = _with_volumes(who, facts)
+    is_settled = bool(facts.copies)
+    if kept := [host for host in hosts if host.constraint == facts.kept]:
+        hosts, is_settled = kept, True
+    elif facts.copies and len(hosts) > 1 and facts.needs_host:
+        raise CliError(
+            f"{who}: there is a volume {next(iter(facts.copies))} on each of {_names(hosts)}: remove the copies "
+            f"that you do not need with 'pyswarm volume rm', or {_CHOOSE}"
+        )
+    with_data = [path for path in group.paths if any(host.paths.get(path) == "data" for host in facts.hosts)]
+    for path in with_data:
+        hosts = _with_path(who, path, hosts, facts.hosts, is_settled=is_settled)
+    if not is_settled:
+        for path in (path for path, is_written in group.paths.items() if is_written and path not in with_data):
+            _require_answers(who, path, hosts)
+            hosts = [host for host in hosts if host.paths.get(path) == "empty"] or hosts
+    available = [host for host in hosts if not host.state]
+    if not available and facts.is_new:
+        raise CliError(
+            f"{who}: the data belongs on {hosts[0].name}, which is {hosts[0].state}: bring it back, see "
+            "'pyswarm node ls'"
+        )
+    # Of several hosts with data, it has to be the same one after 'down'.
+    host = min(available or hosts, key=lambda host: 0 if with_data else load[host.id])
+    lacks = any(other.paths.get(path, "data") != "data" for path in with_data for other in facts.hosts)
+    return Choice(host, lacks)
+
+
+def _with_volumes(who: str, facts: Facts) -> list[Host]:
+    hosts = list(facts.hosts)
+    for volume, copies in facts.copies.items():
+        current = [copy for copy in copies if copy.services] or copies
+        having = [host for host in hosts if any(copy.node_id == host.id for copy in current)]
+        if not having:
+            where = current[0].hostname
+            raise CliError(
+                f"{who}: volume {volume} is on {where}, but constraints or other data allow only {_names(hosts)}: "
+                f"move it with 'pyswarm volume move {where}/{volume} {hosts[0].name}'"
+            )
+        hosts = having
+    return hosts
+
+
+def _with_path(who: str, path: str, hosts: list[Host], fitting: Sequence[Host], *, is_settled: bool) -> list[Host]:
+    """The hosts with data at ``path``. A group that has its host already may not have written anything yet."""
+    having = [host for host in hosts if host.paths.get(path) == "data"]
+    if not having and is_settled:
+        having = [host for host in hosts if host.paths.get(path) != "missing"]
+    if not having:
+        others = _names([host for host in fitting if host.paths.get(path) == "data"])
+        raise CliError(
+            f"{who}: {path} is on {others}, but other data is on {_names(hosts)}: copy it, or {_CHOOSE}"
+        )
+    return having
+
+
+def _require_answers(who: str, path: str, hosts: list[Host]) -> None:
+    silent = next((host for host in hosts if host.error), None)
+    if silent is not None and len(hosts) > 1:
+        raise CliError(
+            f"{who}: {silent.name} may have {path}, and cannot say ({silent.error}): wait, or {_CHOOSE}"
+        )
+
+
+def _names(hosts: Sequence[Host]) -> str:
+    return ", ".join(host.name for host in hosts)

@@ -1,0 +1,110 @@
+"""Lists what each service mounts: its volumes, tmpfs and volumes_from, in one form. Pure."""
+
+import posixpath
+import re
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from pyswarm.cli.composefile.merge import Config
+from pyswarm.cli.composefile.value import InvalidValue
+from pyswarm.cli.shared.units import parse_size
+
+#: Every tmpfs has these anyway.
+_TMPFS_DEFAULTS = ("", "defaults", "rw", "noexec", "nosuid", "nodev")
+_TMPFS_OPTION = re.compile(r"exec|[ug]id=[0-9]{1,10}")
+_MODE = re.compile(r"0?[0-7]{1,4}")
+
+
+class Declared(NamedTuple):
+    """A mount in long form, with a clean target. It is written under ``keys``, in the service ``owner``."""
+
+    mount: Config
+    owner: str
+    keys: tuple[str, ...]
+
+    @property
+    def target(self) -> str:
+        """The path in the container."""
+        return str(self.mount["target"])
+
+    @property
+    def is_writable(self) -> bool:
+        """Whether the service may write to it."""
+        return not self.mount.get("read_only")
+
+    def error(self, message: str) -> InvalidValue:
+        """An error at the place where the mount is written."""
+        return InvalidValue(message, *self.keys)
+
+
+def declared_mounts(name: str, services: Mapping[str, Config]) -> list[Declared]:
+    """The mounts of the service called ``name``. Raises InvalidValue."""
+    found: dict[str, Declared] = {}
+    for one in _own(name, services[name]):
+        if found.setdefault(one.target, one) is not one:
+            raise one.error(f"duplicate mount point: {one.target}")
+    # Of several services with a mount at one path, the last one counts.
+    waiting = [(name, index, False) for index in range(len(services[name].get("volumes_from", ())))]
+    seen = {name}
+    while waiting:
+        taker, index, is_read_only = waiting.pop()
+        other, _, mode = services[taker]["volumes_from"][index].partition(":")
+        if other not in services:
+            text = "only the volumes of the project's services can be used: declare the volume as external"
+            raise InvalidValue(text, "services", taker, "volumes_from", str(index))
+        if other in seen:
+            continue
+        seen.add(other)
+        is_read_only = is_read_only or "ro" in mode.split(",")
+        for one in _own(other, services[other]):
+            if one.mount["type"] != "tmpfs":
+                mount = {**one.mount, "read_only": True} if is_read_only else one.mount
+                found.setdefault(one.target, one._replace(mount=mount))
+        waiting += [(other, index, is_read_only) for index in range(len(services[other].get("volumes_from", ())))]
+    return list(found.values())
+
+
+def _own(name: str, service: Config) -> list[Declared]:
+    found = []
+    for key in ("volumes", "tmpfs"):
+        for index, given in enumerate(service.get(key, ())):
+            keys = ("services", name, key, str(index))
+            try:
+                found.append(Declared(_cleaned(given if key == "volumes" else _tmpfs(given)), name, keys))
+            except ValueError as exc:
+                raise InvalidValue(str(exc), *keys) from exc
+    return found
+
+
+def _cleaned(mount: Config) -> Config:
+    kind, target = mount["type"], mount["target"]
+    if kind not in ("bind", "volume", "tmpfs"):
+        raise ValueError(f"the type {kind} is not supported in a swarm: there are bind, volume and tmpfs")
+    if not target.startswith("/") or (target := posixpath.normpath("/" + target.lstrip("/"))) == "/":
+        raise ValueError(f'invalid mount target "{mount["target"]}": it must be an absolute path other than /')
+    if kind == "bind" and not mount.get("source", "").startswith("/"):
+        raise ValueError(f'invalid bind source "{mount.get("source", "")}": it must be a path of Linux')
+    # Compose leaves out the options of other types, such as z on a volume.
+    return {key: mount[key] for key in ("type", "source", "read_only", kind) if key in mount} | {"target": target}
+
+
+def _tmpfs(text: str) -> Config:
+    """Parses ``PATH[:OPTION,...]``, with the options of mount(8)."""
+    target, _, given = text.partition(":")
+    mount: Config = {"type": "tmpfs", "target": target, "tmpfs": {}}
+    for option in given.split(","):
+        name, _, value = option.partition("=")
+        if name == "size" and not value.endswith("%"):
+            mount["tmpfs"]["size"] = parse_size(value)
+        elif name == "mode" and _MODE.fullmatch(value):
+            mount["tmpfs"]["mode"] = int(value, 8)
+        elif option == "ro":
+            mount["read_only"] = True
+        elif _TMPFS_OPTION.fullmatch(option):
+            mount["tmpfs"].setdefault("options", []).append(option.split("="))
+        elif option not in _TMPFS_DEFAULTS:
+            raise ValueError(
+                f"the option {option} of {target} is not supported in a swarm: "
+                "there are size=BYTES, mode, uid, gid, ro and exec"
+            )
+    return mount

@@ -1,0 +1,57 @@
+"""Decides which of the client's directories become volumes."""
+
+import os
+from collections.abc import Iterable
+
+from pyswarm.cli.composefile.cluster.mounts.declared import Declared
+from pyswarm.cli.composefile.cluster.mounts.paths import ClientPaths, derived_name, is_below, is_within
+from pyswarm.cli.composefile.cluster.mounts.storage import Directory
+from pyswarm.cli.composefile.project.model import Project
+from pyswarm.cli.composefile.value import ComposeError
+
+MAX_VOLUME_NAME_CHARS = 128
+
+
+def client_path(one: Declared, paths: ClientPaths) -> str:
+    """The source of a bind mount that was written relative or with ``~``; empty for any other mount."""
+    source: str = one.mount.get("source", "")
+    return source if one.mount["type"] == "bind" and source in paths.written else ""
+
+
+def is_directory(path: str) -> bool:
+    """Compose makes a directory of a path that does not exist."""
+    return os.path.isdir(path) or not os.path.exists(path)
+
+
+def missing(project: Project, one: Declared) -> ComposeError | None:
+    """The error for a path of the client that does not exist, and may not be created."""
+    if one.mount.get("bind", {}).get("create_host_path", True) or os.path.exists(one.mount["source"]):
+        return None
+    message = f"bind source path does not exist: {one.mount['source']}"
+    return project.error(*one.keys[:-1], int(one.keys[-1]), message=message)
+
+
+def directories(project: Project, paths: ClientPaths, mounts: Iterable[Declared]) -> dict[str, Directory]:
+    """By path, those that any service can write to, also through a directory above. Each is a volume of its own,
+    as engines before 26 cannot mount a part of one. Raises InvalidValue."""
+    local = [(path, one) for one in mounts if (path := client_path(one, paths)) and is_directory(path)]
+    writable = {path for path, one in local if one.is_writable}
+    chosen = sorted({path for path, _ in local if any(is_within(path, outer) for outer in writable)})
+    by_real_path = {os.path.realpath(path): path for path in chosen}
+    for path, one in local:
+        if (same := by_real_path.get(os.path.realpath(path), path)) != path:
+            raise one.error(
+                f"{paths.portable(path)} and {paths.portable(same)} are one directory, through a symbolic link: "
+                "use one of the two paths everywhere"
+            )
+    errors = {path: error for path, one in local if (error := missing(project, one))}
+    return {
+        path: Directory(
+            path,
+            paths.portable(path),
+            derived_name(project.name, paths.portable(path), max_chars=MAX_VOLUME_NAME_CHARS),
+            tuple(os.path.relpath(inner, path) for inner in chosen if is_below(inner, path)),
+            errors.get(path),
+        )
+        for path in chosen
+    }

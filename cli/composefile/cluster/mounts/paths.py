@@ -1,0 +1,48 @@
+"""Compares paths, and derives the names of volumes and secrets from them. Pure.
+
+Stored volumes are found by these names, so they must never change.
+"""
+
+import hashlib
+import os
+import re
+from collections.abc import Mapping
+from typing import NamedTuple
+
+
+class ClientPaths(NamedTuple):
+    """The project's and the user's directory. ``written`` is ``Project.written_binds``."""
+
+    directory: str
+    home: str
+    written: Mapping[str, str]
+
+    def portable(self, path: str) -> str:
+        """One spelling for a path of the client, which stays the same in another clone of the project."""
+        if self.written[path].startswith("~") and not is_within(path, self.directory):
+            return f"~/{os.path.relpath(path, self.home)}"
+        relative = os.path.relpath(path, self.directory)
+        return relative if relative.partition("/")[0] in (".", "..") else f"./{relative}"
+
+    def absolute(self, portable: str) -> str:
+        """The inverse of ``portable``."""
+        start, rest = (self.home, portable[2:]) if portable.startswith("~/") else (self.directory, portable)
+        return os.path.normpath(os.path.join(start, rest))
+
+
+def is_within(path: str, directory: str) -> bool:
+    """Whether the normalized ``path`` is ``directory`` or lies below it."""
+    return f"{path}/".startswith(f"{directory.rstrip('/')}/")
+
+
+def is_below(path: str, directory: str) -> bool:
+    """Like ``is_within``, without the directory itself."""
+    return path != directory and is_within(path, directory)
+
+
+def derived_name(project: str, text: str, *, max_chars: int, unique: str = "") -> str:
+    """A name such as ``shop_data-1a2b3c4d``. The digest keeps it apart from the names that users choose, and from
+    those of similar texts or of another ``unique``."""
+    digest = hashlib.sha256(os.fsencode(f"{project}\0{text}\0{unique}")).hexdigest()[:8]
+    words = "-".join(re.findall(r"[a-zA-Z0-9_][a-zA-Z0-9_.]*", text)) or "project"
+    return f"{project}_{words}"[: max_chars - len(digest) - 1] + f"-{digest}"

@@ -1,0 +1,94 @@
+"""Turns the client's files and read-only directories into secrets."""
+
+import os
+import stat
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from pyswarm.cli.composefile.cluster.mounts.paths import derived_name
+from pyswarm.cli.composefile.cluster.mounts.walk import Found, walk
+from pyswarm.cli.composefile.contents import MAX_CONTENTS_BYTES
+from pyswarm.cli.composefile.merge import Config
+from pyswarm.common.docker.secret_archives import ROOT, FileInMemory, check_size, pack, part_target
+from pyswarm.common.docker.secrets_configs import MAX_SECRET_BYTES
+from pyswarm.common.errors import InvalidArgument
+
+#: A secret's name has up to 64 characters, and that of a part ends with its number.
+_MAX_NAME_CHARS = 60
+
+
+class Sent(NamedTuple):
+    """The secrets for one path, by name. ``file`` is set if it needs no archive."""
+
+    secrets: dict[str, bytes]
+    entries: int
+    size_bytes: int
+    file: FileInMemory | None = None
+
+    def references(self, target: str) -> list[Config]:
+        """What a service needs under ``secrets`` to have the path at ``target``."""
+        if (file := self.file) is not None:
+            attributes = {"uid": str(file.uid), "gid": str(file.gid), "mode": file.mode & 0o777}
+            return [{"source": name, "target": target, **attributes} for name in self.secrets]
+        return [{"source": name, "target": part_target(target, at)} for at, name in enumerate(self.secrets)]
+
+
+class SentPaths:
+    """Reads each path once, however many services mount it."""
+
+    def __init__(self, project: str) -> None:
+        self._project = project
+        self._sent: dict[str, Sent] = {}
+
+    def objects(self) -> dict[str, Config]:
+        """All secrets, as the top level declares them."""
+        secrets = (item for sent in self._sent.values() for item in sent.secrets.items())
+        return {name: {"name": name, "content": content} for name, content in secrets}
+
+    def send(self, path: str, portable: str, mount_points: Mapping[str, int], earlier: list[Sent]) -> Sent:
+        """``earlier`` is what the same service gets already. Raises ValueError."""
+        unique = repr(sorted(mount_points.items())) if mount_points else ""
+        name = derived_name(self._project, portable, max_chars=_MAX_NAME_CHARS, unique=unique)
+        try:
+            if name not in self._sent:
+                self._sent[name] = _secrets(name, _read(path, mount_points))
+            together = [*earlier, self._sent[name]]
+            check_size(sum(sent.entries for sent in together), sum(sent.size_bytes for sent in together))
+        except OSError as exc:
+            raise ValueError(f"cannot read {exc.filename or path}: {exc.strerror}") from exc
+        except InvalidArgument as exc:
+            raise ValueError(
+                f"{portable} is too large, as {exc}: build it into the image, or copy it to a host and mount it "
+                "by its absolute path"
+            ) from exc
+        if sum(len(part) for sent in self._sent.values() for part in sent.secrets.values()) > MAX_CONTENTS_BYTES:
+            raise ValueError(f"the project's files exceed the limit of {MAX_CONTENTS_BYTES // 2**20} MiB")
+        return self._sent[name]
+
+
+def _read(top: str, mount_points: Mapping[str, int]) -> list[FileInMemory]:
+    """Lists everything first, so that too much is refused before any of it is read."""
+    listed: list[Found] = []
+    size_bytes = 0
+    for found in walk(top, mount_points):
+        listed.append(found)
+        size_bytes += found.size_bytes
+        check_size(len(listed), size_bytes)
+    return [FileInMemory(f"{ROOT}/{f.name}".rstrip("/"), *f.owner, f.mode, _content(f)) for f in listed]
+
+
+def _content(found: Found) -> bytes:
+    if stat.S_ISLNK(found.mode):
+        return os.fsencode(os.readlink(found.path))
+    if not found.size_bytes:
+        return b""
+    with open(found.path, "rb") as file:
+        return file.read(found.size_bytes)
+
+
+def _secrets(name: str, entries: list[FileInMemory]) -> Sent:
+    top, size_bytes = entries[0], sum(len(entry.data) for entry in entries)
+    if 0 < len(top.data) <= MAX_SECRET_BYTES and not top.mode & 0o111:
+        return Sent({name: top.data}, 1, size_bytes, top)
+    # Not under the file's own name: running services follow that secret, and would get the archive as the file.
+    return Sent({f"{name}.{at}": part for at, part in enumerate(pack(entries))}, len(entries), size_bytes)

@@ -1,0 +1,47 @@
+"""Finds the data that a service needs on its host. Pure."""
+
+import posixpath
+from collections.abc import Iterable, Mapping
+
+from pyswarm.cli.composefile.cluster.mounts.storage import Group
+from pyswarm.cli.composefile.merge import Config
+from pyswarm.common.docker.engine_socket import ENGINE_SOCKETS
+from pyswarm.common.docker.volume_drivers import lies_elsewhere
+from pyswarm.common.types import Driver
+
+#: In the name of a volume that each replica has for itself.
+SLOT = "{{.Task.Slot}}"
+#: Services mount these to learn about whichever host they run on.
+_SYSTEM_PATHS = ENGINE_SOCKETS | {"/", "/dev", "/etc/localtime", "/etc/timezone", "/lib/modules", "/proc", "/sys"}
+
+
+def is_spread(service: Config) -> bool:
+    """Whether the file asks for tasks on several hosts, which cannot share a directory."""
+    deploy = service.get("deploy", {})
+    most: int = deploy.get("placement", {}).get("max_replicas_per_node", 0)
+    return str(deploy.get("mode")).startswith("global") or 0 < most < _replicas(service)
+
+
+def group_of(name: str, service: Config, mounts: Iterable[Config], volumes: Mapping[str, Config]) -> Group:
+    """The service by itself. ``mounts`` are translated, and ``volumes`` is the top level."""
+    is_single = _replicas(service) <= 1
+    names: list[str] = []
+    paths: dict[str, bool] = {}
+    for mount in mounts:
+        path = mount["source"] if mount["type"] == "bind" else ""
+        if mount["type"] == "volume":
+            volume = volumes[mount["source"]]
+            options = volume.get("driver_opts", {})
+            driver = Driver(name=volume.get("driver", ""), options=options)
+            volume_name = volume["name"].replace(SLOT, "1") if is_single else volume["name"]
+            if "bind" in options.get("o", "").split(","):
+                path = options.get("device", "")
+            elif "{{" not in volume_name and (options.get("type") == "tmpfs" or not lies_elsewhere(driver)):
+                names.append(volume_name)
+        if path.startswith("/") and "{{" not in path and (path := posixpath.normpath(path)) not in _SYSTEM_PATHS:
+            paths[path] = paths.get(path, False) or not mount.get("read_only")
+    return Group((name,), tuple(dict.fromkeys(names)), paths, is_shared=bool(names) and not is_single)
+
+
+def _replicas(service: Config) -> int:
+    return int(service.get("scale", service.get("deploy", {}).get("replicas", 1)))

@@ -1,0 +1,70 @@
+"""What ``up`` has to know of a project's data: which volumes it fills, and which services need one host. Pure."""
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from pyswarm.cli.composefile.cluster.mounts.paths import ClientPaths, is_within
+from pyswarm.cli.composefile.value import ComposeError
+
+#: On a volume that stands for a directory of the client, its portable path.
+SOURCE_LABEL = "pyswarm.compose.source"
+#: Likewise: its ``Directory.inner`` when it was filled, as JSON.
+INNER_LABEL = "pyswarm.compose.inner"
+
+
+class Directory(NamedTuple):
+    """A directory of the client that becomes ``volume``. ``inner`` are the relative names of those below it that
+    are volumes themselves. ``missing`` is the error if it must exist, and does not."""
+
+    path: str
+    portable: str
+    volume: str
+    inner: tuple[str, ...]
+    missing: ComposeError | None
+
+
+class Group(NamedTuple):
+    """Services, by their names in the project, with the data that they need on one host. ``paths`` are that
+    host's, each with whether it is written to. ``is_shared``: several tasks use it, so that nothing but a
+    constraint keeps them together."""
+
+    services: tuple[str, ...]
+    volumes: tuple[str, ...]
+    paths: dict[str, bool]
+    is_shared: bool
+
+    def meets(self, other: "Group") -> bool:
+        """Whether one would see what the other writes."""
+        return not set(self.volumes).isdisjoint(other.volumes) or any(
+            (writes or other_writes) and (is_within(path, other_path) or is_within(other_path, path))
+            for path, writes in self.paths.items()
+            for other_path, other_writes in other.paths.items()
+        )
+
+
+class Storage(NamedTuple):
+    """``directories`` are by their volumes' names, and include those of services that are left out. ``sent`` are
+    the paths that travel as secrets, ``missing`` the errors for those that must exist and do not."""
+
+    paths: ClientPaths
+    directories: dict[str, Directory]
+    groups: list[Group]
+    sent: list[str]
+    missing: list[ComposeError]
+
+
+def merged(singles: Iterable[Group]) -> list[Group]:
+    """Joins the groups that share data, directly or through others."""
+    groups: list[Group] = []
+    for single in singles:
+        met = [group for group in groups if group.meets(single)]
+        groups = [group for group in groups if group not in met]
+        groups.append(_joined([*met, single]) if met else single)
+    return groups
+
+
+def _joined(groups: list[Group]) -> Group:
+    paths = {path: any(other.paths.get(path) for other in groups) for group in groups for path in group.paths}
+    services = sorted(name for group in groups for name in group.services)
+    volumes = sorted({name for group in groups for name in group.volumes})
+    return Group(tuple(services), tuple(volumes), paths, is_shared=True)

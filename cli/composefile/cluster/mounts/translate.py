@@ -1,0 +1,186 @@
+"""Rewrites a project's mounts into the volumes and secrets that ``convert`` takes."""
+
+import os
+import posixpath
+from collections.abc import Iterator
+
+from pyswarm.cli.composefile.cluster.mounts import sharing
+from pyswarm.cli.composefile.cluster.mounts.declared import Declared, declared_mounts
+from pyswarm.cli.composefile.cluster.mounts.directories import (
+    MAX_VOLUME_NAME_CHARS,
+    client_path,
+    directories,
+    is_directory,
+    missing,
+)
+from pyswarm.cli.composefile.cluster.mounts.paths import ClientPaths, derived_name, is_below, is_within
+from pyswarm.cli.composefile.cluster.mounts.secrets import Sent, SentPaths
+from pyswarm.cli.composefile.cluster.mounts.storage import SOURCE_LABEL, Directory, Storage, merged
+from pyswarm.cli.composefile.cluster.mounts.walk import DIRECTORY_MODE, FILE_MODE
+from pyswarm.cli.composefile.cluster.notices import Notices
+from pyswarm.cli.composefile.merge import Config
+from pyswarm.cli.composefile.project.model import Project
+from pyswarm.cli.composefile.value import InvalidValue
+from pyswarm.common.docker.secrets_configs import SECRETS_FOLDER
+
+
+def add_mounts(project: Project, config: Config, notices: Notices) -> Storage:
+    """Gives the services in ``config`` their mounts, and the top level what they need. Raises InvalidValue."""
+    mounts = _Mounts(project, config["volumes"])
+    for name, service in config["services"].items():
+        mounts.add_to(name, service, notices)
+    config["volumes"] = mounts.volumes
+    config["secrets"] = {**config["secrets"], **mounts.sent.objects()}
+    return mounts.storage()
+
+
+class _Mounts:
+    """Services that profiles or the command line left out count too: whether a directory is a volume, and on which
+    host, must not depend on what is started today."""
+
+    def __init__(self, project: Project, volumes: dict[str, Config]) -> None:
+        self._project = project
+        self._services = {**project.model["services"], **project.disabled}
+        self._declared = {name: self._declared_by(name) for name in self._services}
+        self._all = [(name, one) for name, mounts in self._declared.items() for one in mounts]
+        self._paths = ClientPaths(
+            os.path.normpath(project.directory), project.environment.get("HOME", ""), project.written_binds
+        )
+        self._directories = directories(project, self._paths, (one for _, one in self._all))
+        self.sent = SentPaths(project.name)
+        self.volumes = dict(volumes)
+
+    def _declared_by(self, name: str) -> list[Declared]:
+        try:
+            return declared_mounts(name, self._services)
+        except InvalidValue:
+            if name in self._project.disabled:
+                return []
+            raise
+
+    def add_to(self, name: str, service: Config, notices: Notices) -> None:
+        """Sets ``volumes`` of a service in the form that ``convert`` takes, and adds to its secrets."""
+        for one in self._declared[name]:
+            for text in self._notices(one):
+                notices.add(text, name)
+        if self._services[name].get("volumes_from"):
+            notices.add("volumes_from gives the mounts that the file lists, but no VOLUME of an image", name)
+        service["volumes"] = [mount for mount, _ in self._attached(name)]
+        for mount, one in self._attached(name):
+            if sharing.is_spread(self._services[name]) and SOURCE_LABEL in self._labels(mount):
+                raise one.error(
+                    f"{self._labels(mount)[SOURCE_LABEL]} is written to, so it is on one host, but {name} runs "
+                    "on several: mount a named volume, or an absolute path"
+                )
+        self._send(name, service)
+
+    def storage(self) -> Storage:
+        """Call it after ``add_to`` for all services."""
+        singles = (
+            sharing.group_of(name, service, [mount for mount, _ in self._attached(name)], self.volumes)
+            for name, service in self._services.items()
+            if not sharing.is_spread(service)
+        )
+        enabled = self._project.model["services"]
+        groups = merged(group for group in singles if group.volumes or group.paths)
+        sent = [one for name, one in self._all if name in enabled and self._is_sent(one)]
+        return Storage(
+            self._paths,
+            {directory.volume: directory for directory in self._directories.values()},
+            [group for group in groups if not enabled.keys().isdisjoint(group.services)],
+            sorted({one.mount["source"] for one in sent}),
+            [error for one in sent if (error := missing(self._project, one))],
+        )
+
+    def _is_sent(self, one: Declared) -> bool:
+        path = client_path(one, self._paths)
+        return bool(path) and path not in self._directories
+
+    def _labels(self, mount: Config) -> dict[str, str]:
+        return self.volumes[mount["source"]].get("labels", {}) if mount["type"] == "volume" else {}
+
+    def _attached(self, name: str) -> Iterator[tuple[Config, Declared]]:
+        """The service's mounts that stay mounts, each with the one that it comes from."""
+        targets = [one.target for one in self._declared[name]]
+        for one in self._declared[name]:
+            path = client_path(one, self._paths)
+            if not path:
+                yield self._translated(one), one
+                continue
+            covered = [target for target in targets if is_below(target, one.target)]
+            for directory in self._directories.values():
+                if is_within(directory.path, path):
+                    target = posixpath.normpath(f"{one.target}/{os.path.relpath(directory.path, path)}")
+                    if not any(is_within(target, other) for other in covered):
+                        yield self._of_directory(directory, target, one), one
+
+    def _of_directory(self, directory: Directory, target: str, one: Declared) -> Config:
+        self.volumes[directory.volume] = {"name": directory.volume, "labels": {SOURCE_LABEL: directory.portable}}
+        mount = {"type": "volume", "source": directory.volume, "target": target, "volume": {"nocopy": True}}
+        return mount if one.is_writable else {**mount, "read_only": True}
+
+    def _translated(self, one: Declared) -> Config:
+        mount = one.mount
+        if mount["type"] == "bind":
+            return {**mount, "bind": {"create_host_path": True, **mount.get("bind", {})}}
+        if mount["type"] == "tmpfs":
+            return mount
+        if source := mount.get("source"):
+            # The model lacks the volumes that only left-out services use.
+            self.volumes.setdefault(source, {"name": f"{self._project.name}_{source}"})
+            return mount
+        # An anonymous volume would be removed with its task, at every update.
+        name = derived_name(self._project.name, f"{one.owner} {one.target}", max_chars=MAX_VOLUME_NAME_CHARS)
+        is_shared = any(other.keys == one.keys and user != one.owner for user, other in self._all)
+        name += f".{'1' if is_shared else sharing.SLOT}"
+        self.volumes[name] = {"name": name, "labels": mount.get("volume", {}).get("labels", {})}
+        return {**mount, "source": name}
+
+    def _send(self, name: str, service: Config) -> None:
+        declared = [one for one in self._declared[name] if self._is_sent(one)]
+        modes = {
+            one.target: DIRECTORY_MODE if is_directory(one.mount["source"]) else FILE_MODE for one in declared
+        }
+        for kind, start in (("secrets", SECRETS_FOLDER), ("configs", "/")):
+            given = (reference.get("target", reference["source"]) for reference in service.get(kind, ()))
+            modes |= {posixpath.normpath(posixpath.join(start, target)): FILE_MODE for target in given}
+        modes |= {mount["target"]: DIRECTORY_MODE for mount in service["volumes"]}
+        found: list[Sent] = []
+        for one in declared:
+            path = one.mount["source"]
+            # The engine cannot create mount points in a read-only directory.
+            inner = {posixpath.relpath(at, one.target): modes[at] for at in modes if is_below(at, one.target)}
+            try:
+                found.append(self.sent.send(path, self._paths.portable(path), inner, found))
+            except ValueError as exc:
+                raise one.error(str(exc)) from exc
+            service["secrets"] = [*service.get("secrets", ()), *found[-1].references(one.target)]
+            if found[-1].file is None:
+                service.setdefault("secret_archives", []).append(one.target)
+
+    def _notices(self, one: Declared) -> Iterator[str]:
+        mount, path = one.mount, client_path(one, self._paths)
+        if mount["type"] == "volume" and not mount.get("source"):
+            yield f"the anonymous volume at {one.target} gets a name, so that it survives updates"
+        elif path:
+            yield from self._client_notices(one, path)
+        elif mount["type"] == "bind":
+            if mount.get("bind", {}).get("selinux"):
+                yield f"{mount['source']} is not relabelled: with SELinux, run chcon -Rt container_file_t on it"
+            if is_within(mount["source"], self._paths.directory) and self._paths.directory != "/":
+                relative = os.path.relpath(mount["source"], self._paths.directory)
+                yield f"{mount['source']} is a path of the host; write ./{relative} for the one on this machine"
+
+    def _client_notices(self, one: Declared, path: str) -> Iterator[str]:
+        shown = self._paths.portable(path)
+        if propagation := one.mount.get("bind", {}).get("propagation"):
+            yield f"the propagation {propagation} of {shown} is ignored: it needs an absolute path of the host"
+        if path in self._directories:
+            volume = self._directories[path].volume
+            yield f"{shown} is written to, so it becomes the volume {volume}, which is filled from it only once"
+        elif not os.path.exists(path):
+            yield f"{shown} does not exist, and is mounted as an empty directory"
+        elif one.is_writable:
+            yield f"{shown} is sent as a secret, and is read-only; to write to it, mount its directory"
+        elif any(is_below(path, outer) for outer in self._directories):
+            yield f"{shown} is sent as a secret, which lacks what services write to the directory around it"

@@ -1,0 +1,74 @@
+"""Lists a directory of the client as a container would see it through a bind mount."""
+
+import os
+import stat
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from pyswarm.common.docker.secret_archives import MAX_DEPTH
+
+DIRECTORY_MODE = stat.S_IFDIR | 0o755
+FILE_MODE = stat.S_IFREG | 0o644
+
+
+class Found(NamedTuple):
+    """``name`` is relative to the top, and empty for that itself. Without ``status`` the client does not have it:
+    it is empty and belongs to root."""
+
+    name: str
+    path: str
+    mode: int
+    status: os.stat_result | None = None
+
+    @property
+    def owner(self) -> tuple[int, int]:
+        """User and group."""
+        return (self.status.st_uid, self.status.st_gid) if self.status else (0, 0)
+
+    @property
+    def size_bytes(self) -> int:
+        """0 for anything but a regular file."""
+        return self.status.st_size if self.status and stat.S_ISREG(self.mode) else 0
+
+
+def walk(top: str, mount_points: Mapping[str, int], missing_mode: int = DIRECTORY_MODE) -> Iterator[Found]:
+    """Yields ``top`` and everything below it, in a fixed order. Only a link at ``top`` itself is followed.
+
+    ``mount_points`` has, with their modes, the names that other mounts cover. They are yielded empty, whether they
+    exist or not. A ``top`` that does not exist is a directory with ``missing_mode``. Raises OSError, or ValueError
+    for what cannot be sent to another host.
+    """
+    try:
+        status = os.stat(top)
+    except FileNotFoundError:
+        if os.path.islink(top):
+            raise
+        yield from _below(Found("", top, missing_mode), mount_points)
+        return
+    if not (stat.S_ISDIR(status.st_mode) or stat.S_ISREG(status.st_mode)):
+        raise ValueError(f"{top} is a socket, a pipe or a device, which cannot be sent to another host")
+    yield from _below(Found("", top, status.st_mode, status), mount_points)
+
+
+def _below(found: Found, mount_points: Mapping[str, int]) -> Iterator[Found]:
+    yield found
+    if not stat.S_ISDIR(found.mode):
+        return
+    prefix = f"{found.name}/" if found.name else ""
+    if prefix.count("/") >= MAX_DEPTH:
+        raise ValueError(f"{found.path} lies more than {MAX_DEPTH} directories deep")
+    present = set(os.listdir(found.path)) if found.status else set()
+    needed = {name.removeprefix(prefix).partition("/")[0] for name in mount_points if name.startswith(prefix)}
+    for child in sorted(present | needed):
+        name, path = prefix + child, os.path.join(found.path, child)
+        if name in mount_points:
+            yield Found(name, path, mount_points[name])
+        elif child not in present:
+            yield from _below(Found(name, path, DIRECTORY_MODE), mount_points)
+        else:
+            status = os.lstat(path)
+            if stat.S_ISBLK(status.st_mode) or stat.S_ISCHR(status.st_mode):
+                raise ValueError(f"{path} is a device, which cannot be sent to another host")
+            # Sockets and pipes have no content, and their programs make them again.
+            if not (stat.S_ISSOCK(status.st_mode) or stat.S_ISFIFO(status.st_mode)):
+                yield from _below(Found(name, path, status.st_mode, status), mount_points)

@@ -1,0 +1,31 @@
+"""Compose projects with mounts, on disk and translated."""
+
+import json
+from pathlib import Path
+from typing import Any
+
+from pyswarm.cli.composefile.cluster.translate import Translation, translate
+from pyswarm.cli.composefile.project.load import load_project
+from pyswarm.cli.composefile.project.model import ProjectOptions
+
+
+def files(directory: Path, contents: dict[str, str | bytes]) -> None:
+    """Writes files, with their directories."""
+    for name, content in contents.items():
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_bytes(content.encode() if isinstance(content, str) else content)
+        (directory / name).chmod(0o644)
+
+
+def translated(directory: Path, *only: str, volumes: Any = None, **services: Any) -> Translation:
+    """The project ``p``, whose user's home is beside it. A service that is a list has these volumes."""
+    given = {name: one if isinstance(one, dict) else {"volumes": one} for name, one in services.items()}
+    model = {name: {"image": "busybox", "restart": "always", **one} for name, one in given.items()}
+    files(directory, {"compose.yaml": json.dumps({"services": model, "volumes": volumes or {}}, indent=1)})
+    options = ProjectOptions(files=(str(directory / "compose.yaml"),), name="p", services=only)
+    return translate(load_project(options, {"HOME": str(directory.parent / "home")}))
+
+
+def template_of(services: list[dict[str, Any]], name: str) -> Any:
+    """The task template of one of the project's services."""
+    return next(spec["TaskTemplate"] for spec in services if spec["Name"] == f"p_{name}")
