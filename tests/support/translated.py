@@ -11,10 +11,10 @@ from pyswarm.gateway.docker_json.specs import network_spec, service_spec
 from pyswarm.manager.control.validate.specs import check_network, check_service
 
 
-def project_of(text: str, **environment: str) -> Project:
+def project_of(text: str, *services: str, **environment: str) -> Project:
     """The project ``app``, from a ``compose.yaml`` that is written into the current directory."""
     Path("compose.yaml").write_text(text)
-    return load_project(ProjectOptions(files=("compose.yaml",), name="app"), environment)
+    return load_project(ProjectOptions(files=("compose.yaml",), name="app", services=services), environment)
 
 
 def translated(text: str, **environment: str) -> Translation:

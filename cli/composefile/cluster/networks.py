@@ -8,6 +8,7 @@ from pyswarm.cli.composefile.cluster.notices import Notices
 from pyswarm.cli.composefile.cluster.values import check_at, picked
 from pyswarm.cli.composefile.convert import PREDEFINED_NETWORKS
 from pyswarm.cli.composefile.merge import Config
+from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.support import NETWORK_OPTIONS
 from pyswarm.cli.composefile.value import InvalidValue
 from pyswarm.common.docker.object_names import check_alias, check_network_name
@@ -18,6 +19,9 @@ BINDING_OPTION = "com.docker.network.bridge.host_binding_ipv4"
 _ISOLATING = ("com.docker.network.bridge.enable_icc", "com.docker.network.bridge.enable_ip_masquerade")
 #: The keys of a service with which it may name another one's address.
 _USING_ADDRESSES = ("command", "dns", "entrypoint", "environment", "extra_hosts", "healthcheck", "labels")
+
+#: Aliases by service and network.
+Links = dict[tuple[str, str], list[str]]
 
 
 def network(key: str, given: Config, notices: Notices) -> Config:
@@ -91,34 +95,33 @@ def network_mode(name: str, model: Config, notices: Notices) -> str:
     return "bridge" if mode == "default" else mode
 
 
-def links(services: dict[str, Config], notices: Notices) -> dict[str, list[tuple[str, str]]]:
-    """For each service, the other names that ``links`` give it, each with the service that uses it."""
-    found: dict[str, list[tuple[str, str]]] = {}
-    for name, service in services.items():
+def links(project: Project, notices: Notices) -> Links:
+    """The aliases that ``links`` ask for; raises InvalidValue. Links of services that are left out count too, so
+    that starting a service alone does not change it."""
+    services = project.model["services"]
+    found: Links = {}
+    for name, service in {**project.disabled, **services}.items():
         for link in service.get("links", []):
             target, _, alias = link.partition(":")
             if target not in services:
                 continue
-            if not service.get("networks", {}).keys() & services[target].get("networks", {}).keys():
+            shared = service.get("networks", {}).keys() & services[target].get("networks", {}).keys()
+            if not shared and name in services:
                 text = f"a link to {target} needs a network that both services are on"
                 raise InvalidValue(text, "services", name, "links")
             if alias not in ("", target):
                 notices.add("links become network aliases, which other services see too", name)
-                found.setdefault(target, []).append((alias, name))
+                for key in shared:
+                    found.setdefault((target, key), []).append(alias)
     return found
 
 
-def attachments(
-    name: str, services: dict[str, Config], linked: list[tuple[str, str]], notices: Notices
-) -> dict[str, Config]:
-    """``networks`` of the service called ``name``; ``linked`` is its part of ``links``. Raises InvalidValue."""
+def attachments(name: str, services: dict[str, Config], linked: Links, notices: Notices) -> dict[str, Config]:
+    """``networks`` of the service called ``name``; raises InvalidValue."""
     service, found = services[name], {}
     for key, settings in service.get("networks", {}).items():
         given = settings or {}
-        aliases = [
-            *given.get("aliases", []),
-            *(alias for alias, user in linked if key in services[user]["networks"]),
-        ]
+        aliases = [*given.get("aliases", []), *linked.get((name, key), [])]
         if service.get("container_name", name) != name:
             notices.add("container_name becomes a network alias; the swarm names containers itself", name)
             aliases.append(service["container_name"])

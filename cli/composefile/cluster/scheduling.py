@@ -5,6 +5,7 @@ from collections.abc import Collection
 from pyswarm.cli.composefile.cluster.notices import Notices
 from pyswarm.cli.composefile.cluster.values import picked, with_nanoseconds
 from pyswarm.cli.composefile.merge import Config
+from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.value import InvalidValue
 from pyswarm.cli.service.options.mode import MODES
 
@@ -13,11 +14,12 @@ _CONDITIONS = {"no": "none", "always": "any", "unless-stopped": "any"}
 _UPDATES = ("update_config", "rollback_config")
 
 
-def awaited(services: dict[str, Config]) -> set[str]:
-    """The services that others wait on to complete."""
+def awaited(project: Project) -> set[str]:
+    """The services that others wait on to complete. Those that are left out count too, so that starting a job
+    alone does not make it a service."""
     return {
         name
-        for service in services.values()
+        for service in {**project.disabled, **project.model["services"]}.values()
         for name, dependency in service.get("depends_on", {}).items()
         if dependency.get("condition") == "service_completed_successfully"
     }

@@ -1,9 +1,8 @@
 """Translates a project's secrets and configs, and the references to them. Pure."""
 
-from collections.abc import Mapping
-
 from pyswarm.cli.composefile.cluster.values import check_at, picked
 from pyswarm.cli.composefile.merge import Config
+from pyswarm.cli.composefile.project.model import Project
 from pyswarm.common.docker.object_names import check_file_name
 
 KINDS = ("secrets", "configs")
@@ -17,20 +16,23 @@ def references(service: Config) -> Config:
     }
 
 
-def objects(kind: str, model: Config, environment: Mapping[str, str]) -> dict[str, Config]:
+def objects(kind: str, project: Project) -> dict[str, Config]:
     """The secrets or configs that services use. Those of builds stay out of the swarm. Raises InvalidValue."""
-    used = {one["source"] for service in model["services"].values() for one in service.get(kind, [])}
-    return {
-        key: _object(kind, key, given, environment) for key, given in model.get(kind, {}).items() if key in used
-    }
+    used = {one["source"] for service in project.model["services"].values() for one in service.get(kind, [])}
+    return {key: _object(kind, key, project) for key in project.model.get(kind, {}) if key in used}
 
 
-def _object(kind: str, key: str, given: Config, environment: Mapping[str, str]) -> Config:
+def _object(kind: str, key: str, project: Project) -> Config:
+    given = project.model[kind][key]
     if given.get("external"):
         return picked(given, ("name", "external"))
     check_at(check_file_name, given["name"], kind, key, "name")
     found = picked(given, ("name", "labels", "template_driver"))
     if given.get("file"):
         return {**found, "file": given["file"]}
-    text = environment.get(given["environment"], "") if "environment" in given else given.get("content", "")
+    if "environment" in given:
+        text = project.variable_of(kind, key, "environment") or ""
+    else:
+        # A config cannot be empty, and a blank line is the closest to that.
+        text = given.get("content", "\n")
     return {**found, "content": text.encode(errors="surrogateescape")}

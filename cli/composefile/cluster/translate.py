@@ -23,7 +23,7 @@ from pyswarm.common.docker.image import with_tag
 
 #: Marks the services that ``compose up`` made. With Compose's own labels, it would adopt the containers on a host.
 PROJECT_LABEL = "pyswarm.compose.project"
-_RESOLVE_IMAGE = {"": "changed", "missing": "changed", "if_not_present": "changed", "always": "always",
+_RESOLVE_IMAGE = {"": "changed", "missing": "changed", "always": "always",
                   "never": "never", "build": "never"}  # fmt: skip
 
 
@@ -65,14 +65,14 @@ def _config(project: Project, notices: Notices) -> Config:
     model = project.model
     services = model["services"]
     _check_names(project)
-    jobs, linked = scheduling.awaited(services), networks.links(services, notices)
+    jobs, linked = scheduling.awaited(project), networks.links(project, notices)
     config: Config = {
-        "services": {name: _service(project, name, jobs, linked.get(name, []), notices) for name in services},
+        "services": {name: _service(project, name, jobs, linked, notices) for name in services},
         "networks": {key: networks.network(key, one, notices) for key, one in model.get("networks", {}).items()},
         "volumes": model.get("volumes", {}),
     }
     for kind in secrets_configs.KINDS:
-        config[kind] = secrets_configs.objects(kind, model, project.environment)
+        config[kind] = secrets_configs.objects(kind, project)
     return config
 
 
@@ -84,9 +84,7 @@ def _check_names(project: Project) -> None:
             raise InvalidValue(f"would be called {in_swarm}, as {owner} is: rename one of them", "services", name)
 
 
-def _service(
-    project: Project, name: str, jobs: set[str], linked: list[tuple[str, str]], notices: Notices
-) -> Config:
+def _service(project: Project, name: str, jobs: set[str], linked: networks.Links, notices: Notices) -> Config:
     services = project.model["services"]
     service = services[name]
     mode = networks.network_mode(name, project.model, notices)

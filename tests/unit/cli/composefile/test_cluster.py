@@ -70,6 +70,14 @@ def test_what_others_wait_on_to_complete_is_a_job() -> None:
     assert specs["app_web"].pyswarm.depends_on == (Dependency(service="app_init", condition="completed"),)
 
 
+def test_a_service_that_is_started_alone_is_the_same() -> None:
+    keys = "links: ['db:sql'], depends_on: {init: {condition: service_completed_successfully}}"
+    text = file_with(keys, "  init: {image: img}\n  db: {image: img}")
+    whole = specs_of(translated(text))
+    del whole["app_web"]
+    assert specs_of(translate(project_of(text, "init", "db"))) == whole
+
+
 def test_nothing_waits_for_a_service_that_never_starts() -> None:
     keys = "depends_on: {idle: {condition: service_started}, debug: {condition: service_started, required: false}}"
     rest = "  idle: {image: img, scale: 0}\n  debug: {image: img, profiles: [debug]}"
@@ -216,6 +224,11 @@ configs: {greeting: {content: "costs $$5, ${TOKEN}"}}
         ("app_greeting", "costs $5, sésame"),
     ]
     assert specs_of(made)["app_web"].task_template.container_spec.secrets[0].file.mode == 0o400
+
+
+def test_an_empty_config_is_a_blank_line() -> None:
+    [config] = translated(file_with("configs: [empty]", "configs: {empty: {content: ''}}")).stack.configs
+    assert config.data == b"\n"
 
 
 def test_a_secret_whose_variable_is_not_set_is_named() -> None:
