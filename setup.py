@@ -23,6 +23,10 @@ setup(
     package_dir={f"pyswarm.{c}": c for c in COMPONENTS},
     package_data={"pyswarm.proto.v1": ["*.proto", "*.pyi"]},
     # Units stay below the folder of the Python environment; deploy/install.sh gives them to systemd.
-    data_files=[("lib/systemd/system", [*glob("deploy/*.service"), *glob("deploy/*.timer")])],
+    # cli/provision/release.py sends the same files to hosts.
+    data_files=[
+        ("lib/systemd/system", [*glob("deploy/*.service"), *glob("deploy/*.timer")]),
+        ("share/pyswarm", ["deploy/install.sh"]),
+    ],
     cmdclass={"build_py": FreshBuild},
 )

@@ -134,8 +134,13 @@ def use(name: str) -> None:
     """
     if name != DEFAULT_CONTEXT:
         load_context(name)
-    _choose(name)
+    switch_to(name)
     emit(name)
+
+
+def switch_to(name: str) -> None:
+    """Makes a context the current one, and says whether commands use it."""
+    _choose(name)
     current = chosen_context({})
     if current == name:
         click.echo(f'Current context is now "{name}"', err=True)

@@ -23,6 +23,7 @@ _SWARM = {
     "advertise": Entry("swarm.commands", "advertise", "Change this manager's advertised address"),
     "backup": Entry("swarm.backup", "backup", "Back up the swarm to a file"),
     "ca": Entry("swarm.ca", "ca", "Display and rotate the root CA"),
+    "create": Entry("provision.create", "create", "Install hosts over SSH, and create a swarm of them"),
     "init": Entry("swarm.commands", "init", "Initialize a swarm"),
     "join": Entry("swarm.commands", "join", "Join a swarm as a node and/or manager"),
     "join-token": Entry("swarm.commands", "join_token", "Manage join tokens"),
@@ -31,8 +32,10 @@ _SWARM = {
     "unlock": Entry("swarm.lock", "unlock", "Unlock this host's manager"),
     "unlock-key": Entry("swarm.lock", "unlock_key", "Manage the unlock key"),
     "update": Entry("swarm.commands", "update", "Update the swarm"),
+    "upgrade": Entry("provision.upgrade", "upgrade", "Upgrade the swarm's hosts to this client's release"),
 }
 _NODE = {
+    "add": Entry("provision.add", "add", "Install a host over SSH, and add it to the swarm"),
     "demote": Entry("node.update", "demote", "Demote one or more nodes from manager in the swarm"),
     "inspect": Entry("node.commands", "inspect", "Display detailed information on one or more nodes"),
     "ls": Entry("node.commands", "ls", "List nodes in the swarm", "list"),

@@ -23,6 +23,8 @@ class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
     engine: str = ""
     certs_dir: str = ""
     version: str = ""
+    #: Whether the agent has a session with the leader.
+    has_session: bool = False
 
     @property
     def is_manager(self) -> bool:

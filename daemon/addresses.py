@@ -4,11 +4,9 @@ import ipaddress
 import json
 import subprocess
 from collections.abc import Sequence
-from typing import Any
-
-import msgspec
 
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.host_addresses import HostAddress, candidates
 from pyswarm.common.text import is_number
 
 #: The port at which managers reach one another, unless the user chooses another. Nodes join at the next port.
@@ -17,15 +15,6 @@ _EVERYWHERE = "0.0.0.0"  # noqa: S104 - unless the user chooses one interface
 _LAST_PORT = 65_535
 #: The ports of etcd, for its clients and its members, and of the metrics.
 _OTHER_PORTS = (2379, 2380, 9323)
-#: Interfaces of containers and of the overlay, through which no other host reaches this one.
-_LOCAL_PREFIXES = ("docker", "br-", "veth", "psw", "virbr", "lxc", "cni", "flannel")
-
-
-class HostAddress(msgspec.Struct, frozen=True):
-    """An IPv4 address and the interface it is on."""
-
-    interface: str
-    addr: str
 
 
 def host_addresses() -> tuple[HostAddress, ...]:
@@ -34,22 +23,6 @@ def host_addresses() -> tuple[HostAddress, ...]:
         ["ip", "-j", "-4", "addr", "show", "up"], capture_output=True, check=True, timeout=10, text=True
     ).stdout
     return candidates(json.loads(output or "[]"))
-
-
-def candidates(links: Sequence[dict[str, Any]]) -> tuple[HostAddress, ...]:
-    """Returns the usable addresses in the output of ``ip -j addr``, in its order."""
-    return tuple(
-        HostAddress(link["ifname"], info["local"])
-        for link in links
-        if link.get("ifname") and not link["ifname"].startswith(_LOCAL_PREFIXES)
-        for info in link.get("addr_info", ())
-        if info.get("family") == "inet" and not _unreachable(info["local"])
-    )
-
-
-def _unreachable(addr: str) -> bool:
-    ip = ipaddress.ip_address(addr)
-    return ip.is_loopback or ip.is_link_local
 
 
 def port_of(listen_addr: str) -> int:

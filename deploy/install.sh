@@ -25,7 +25,7 @@ readonly PARTS=(cli gateway manager agent overlay daemon proto common deploy LIC
 
 usage() {
   cat <<'TEXT'
-usage: deploy/install.sh [--with-packages] [--upgrade] [SOURCE]
+usage: deploy/install.sh [--with-packages] [--upgrade] [--no-doctor] [SOURCE]
        deploy/install.sh --uninstall [--force]
 
 Installs pyswarm on this host, and starts its daemon where systemd runs.
@@ -33,6 +33,7 @@ Installs pyswarm on this host, and starts its daemon where systemd runs.
   SOURCE           a clone's directory, a wheel, or a git repository's URL, also URL@BRANCH [the clone this is in]
   --with-packages  install what is missing (Docker Engine, etcd, nftables, restic, ...) with apt
   --upgrade        replace the pyswarm that is installed; containers and the cluster keep running
+  --no-doctor      do not run 'pyswarm doctor' and print the next steps at the end
   --uninstall      leave the swarm, and remove pyswarm and all that it made on this host
   --force          with --uninstall: also where the host is a manager, and the swarm's state may be lost
 TEXT
@@ -291,6 +292,7 @@ say_what_next() {
   else
     say "There is no systemd here: start the daemon yourself, as root, with 'pyswarmd &'."
   fi
+  ((doctor)) || return 0
   say
   pyswarm doctor >&2 || true # problems that it reports do not make the installation fail
   [[ -n $1 ]] || say "
@@ -358,11 +360,12 @@ uninstall_pyswarm() {
   [[ ! -e /var/lib/pyswarm-volumes ]] || say "Volumes with a size, and backups of volumes, stay in /var/lib/pyswarm-volumes."
 }
 
-with_packages=0 upgrade=0 uninstall=0 force=0 source=''
+with_packages=0 upgrade=0 doctor=1 uninstall=0 force=0 source=''
 while (($#)); do
   case $1 in
     --with-packages) with_packages=1 ;;
     --upgrade) upgrade=1 ;;
+    --no-doctor) doctor=0 ;;
     --uninstall) uninstall=1 ;;
     --force) force=1 ;;
     -h | --help)

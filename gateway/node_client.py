@@ -56,6 +56,7 @@ class NodeClient:
             manager_addrs=tuple(reply.manager_addrs),
             engine=reply.engine,
             certs_dir=reply.certs_dir,
+            has_session=reply.has_session,
             version=reply.version,
         )
 

@@ -47,16 +47,21 @@ def all_contexts() -> tuple[list[Context], list[str]]:
     return sorted(found, key=lambda context: context.endpoint.context), errors
 
 
+def check_context_name(name: str) -> None:
+    """Raises CliError unless a context can have this name."""
+    if name == DEFAULT_CONTEXT:
+        raise CliError(f'"{name}" is a reserved context name')
+    if not _NAME.fullmatch(name):
+        raise CliError(f'context name "{name}" is invalid, names are validated against regexp "^{_NAME.pattern}$"')
+
+
 def create_context(context: Context) -> None:
     """Stores a new context, with copies of its TLS files."""
     # Imported here, as it takes longer than all else that a command with a context needs.
     from pyswarm.common.system.durable import write_durably
 
     url, tls, name = context.endpoint
-    if name == DEFAULT_CONTEXT:
-        raise CliError(f'"{name}" is a reserved context name')
-    if not _NAME.fullmatch(name):
-        raise CliError(f'context name "{name}" is invalid, names are validated against regexp "^{_NAME.pattern}$"')
+    check_context_name(name)
     path = _directory("meta", name) / "meta.json"
     if os.path.exists(path):
         raise CliError(f'context "{name}" already exists')

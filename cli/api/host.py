@@ -50,12 +50,15 @@ class UnixTransport:
 
 
 class Host:
-    """An endpoint and its transport. Raises CliError for an invalid address or unusable TLS files."""
+    """An endpoint and its transport. Raises CliError for an invalid address or unusable TLS files.
 
-    def __init__(self, endpoint: Endpoint) -> None:
+    A command passes its own ``transport`` for a host that it names in its output.
+    """
+
+    def __init__(self, endpoint: Endpoint, transport: Transport | None = None) -> None:
         self.endpoint = endpoint
-        self.transport = _transport(endpoint)
-        self._is_named = False
+        self.transport = transport or _transport(endpoint)
+        self._is_named = transport is not None
 
     def __str__(self) -> str:
         return str(self.endpoint)

@@ -21,7 +21,7 @@ from pyswarm.common.text import escaped
 _ATTEMPTS = 5
 
 
-def _change(client: Client, ref: str, change: Callable[[Any], bool]) -> Any:
+def change_node(client: Client, ref: str, change: Callable[[Any], bool]) -> Any:
     """Calls ``change`` on a node's spec, and stores it if that returns True; repeats this if the node was changed
     in between. Returns the node as it was before."""
     for attempt in range(_ATTEMPTS):
@@ -49,7 +49,7 @@ def _change_role(client: Client, refs: Sequence[str], role: str, done: str) -> N
             spec["Role"], said = role, done.format(ref)
             return True
 
-        _change(client, ref, put)
+        change_node(client, ref, put)
         return said
 
     each(refs, change)
@@ -134,7 +134,7 @@ def update(client: Client, node: str, quiet: bool, wait: bool, move_data: bool, 
 
     if wait:
         before = tasks_on(client, found_node(client, node))
-    found = _change(client, node, put)
+    found = change_node(client, node, put)
     if move_data:
         follow(client, client.post(f"/pyswarm/nodes/{found['ID']}/drain"), quiet=quiet)
     emit(node)

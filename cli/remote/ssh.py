@@ -15,7 +15,7 @@ import tempfile
 import threading
 from contextlib import suppress
 from io import BufferedReader, RawIOBase
-from typing import Any, Literal
+from typing import Any, ClassVar, Literal
 
 from pyswarm.cli.api.endpoint import DEFAULT_SOCKET
 from pyswarm.cli.api.http import ConnectionFailed, Stream
@@ -24,6 +24,8 @@ from pyswarm.cli.remote.address import parse_address
 #: Turns off what a user's configuration has for interactive logins, as scp does.
 _OPTIONS = ("-T", "-oClearAllForwardings=yes", "-oRemoteCommand=none", "-oPermitLocalCommand=no")
 _CONNECT_TIMEOUT_S = 30
+#: Keeps a silent connection open in NAT routers. ssh gives up after three intervals without a response.
+_KEEPALIVE_INTERVAL_S = 30
 #: How long the connection outlasts its last session if the command is killed.
 _PERSIST_S = 30
 _EXIT_TIMEOUT_S = 2.0
@@ -34,21 +36,29 @@ _TERMINAL_SIGNALS = (signal.SIGINT, signal.SIGQUIT)
 _FATAL_SIGNALS = (signal.SIGTERM, signal.SIGHUP)
 
 
+def dial_command(path: str = "") -> str:
+    """The command that connects a session to the daemon's socket."""
+    return shlex.join(["docker", f"--host=unix://{path or DEFAULT_SOCKET}", "system", "dial-stdio"])
+
+
 class SshTransport:
     """Raises CliError for an invalid address."""
 
     #: By default, sshd allows ten sessions on a connection.
     max_parallel = 8
+    #: All that are not closed, as a process has only one handler for a signal.
+    _open: ClassVar[set["SshTransport"]] = set()
 
     def __init__(self, url: str) -> None:
         user, host, port, path = parse_address(url)
         self._destination = [*(["-l", user] if user else []), *(["-p", str(port)] if port else []), "--", host]
-        self._command = shlex.join(["docker", f"--host=unix://{path or DEFAULT_SOCKET}", "system", "dial-stdio"])
+        self._command = dial_command(path)
         self._lock = threading.Lock()
         self._options: list[str] = []
         #: Holds the socket of the shared connection, unless the user's configuration has one.
         self._directory = ""
         self._sessions: list[_Session] = []
+        self._open.add(self)
         self._replace_handlers(signal.SIG_DFL, self._die)
 
     @staticmethod
@@ -58,13 +68,19 @@ class SshTransport:
                 if signal.getsignal(number) == old:
                     signal.signal(number, new)
 
-    def _die(self, number: int, _frame: object) -> None:
+    @classmethod
+    def _die(cls, number: int, _frame: object) -> None:
         """Takes no lock, as the interrupted code may hold it."""
-        self._end_connection()
+        for transport in tuple(cls._open):
+            transport._end_connection()
         signal.signal(number, signal.SIG_DFL)
         os.kill(os.getpid(), number)
 
     def open(self, timeout_s: float) -> Stream:
+        """Connects to the daemon."""
+        return self.start(self._command, timeout_s)
+
+    def start(self, command: str, timeout_s: float) -> Stream:
         """Starts a session; the first also logs in. A failure shows when the session is read."""
         with self._lock:
             # The server counts a session until it has ended there.
@@ -73,7 +89,7 @@ class SshTransport:
                 self._sessions.remove(ended)
             try:
                 self._options = self._options or self._choose_options()
-                session = _Session(["ssh", *self._options, *self._destination, self._command])
+                session = _Session(["ssh", *self._options, *self._destination, command])
             except OSError as exc:
                 raise ConnectionFailed(f"cannot run ssh: {exc.strerror}. Is OpenSSH's client installed?") from exc
             self._sessions.append(session)
@@ -81,12 +97,14 @@ class SshTransport:
         return session
 
     def _choose_options(self) -> list[str]:
-        """Adds a timeout and a shared connection, unless the user's configuration has its own."""
+        """Adds timeouts and a shared connection, unless the user's configuration has its own."""
         shown = _run_ssh("-G", *_OPTIONS, *self._destination)
         config = dict(line.partition(" ")[::2] for line in shown.splitlines())
         options = [*_OPTIONS]
         if config.get("connecttimeout", "none") == "none":
             options.append(f"-oConnectTimeout={_CONNECT_TIMEOUT_S}")
+        if config.get("serveraliveinterval", "0") == "0":
+            options.append(f"-oServerAliveInterval={_KEEPALIVE_INTERVAL_S}")
         path = config.get("controlpath")
         if path and (config.get("controlmaster") in ("auto", "autoask") or os.path.exists(path)):
             return options
@@ -105,7 +123,15 @@ class SshTransport:
             self._sessions.clear()
             self._end_connection()
             self._options, self._directory = [], ""
-        self._replace_handlers(self._die, signal.SIG_DFL)
+        self._open.discard(self)
+        if not self._open:
+            self._replace_handlers(self._die, signal.SIG_DFL)
+
+    def stop_sharing(self) -> None:
+        """Makes later commands log in again, where the user's configuration would let them share a connection.
+        Its sessions continue."""
+        if not self._directory:
+            _run_ssh("-O", "stop", *self._destination)
 
     def _end_connection(self) -> None:
         if self._directory:

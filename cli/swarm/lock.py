@@ -29,6 +29,16 @@ def _unlock_key(client: Client) -> str:
     return key
 
 
+def read_unlock_key() -> str:
+    """Asks for the key on the terminal, or reads it from standard input."""
+    if sys.stdin is not None and sys.stdin.isatty():
+        return str(click.prompt("Please enter unlock key", hide_input=True, err=True)).strip()
+    try:
+        return read_input_line(MAX_CREDENTIAL_BYTES).decode(errors="replace").strip()
+    except OSError as exc:
+        raise CliError(f"cannot read the unlock key from STDIN: {exc.strerror}") from exc
+
+
 @command("unlock", "pyswarm swarm unlock\npyswarm swarm unlock < unlock-key.txt")
 @pass_client
 def unlock(client: Client) -> None:
@@ -42,14 +52,7 @@ def unlock(client: Client) -> None:
         raise CliError("This node is not part of a swarm")
     if state != "locked":
         raise CliError("swarm is not locked")
-    if sys.stdin is not None and sys.stdin.isatty():
-        key = click.prompt("Please enter unlock key", hide_input=True, err=True)
-    else:
-        try:
-            key = read_input_line(MAX_CREDENTIAL_BYTES).decode(errors="replace")
-        except OSError as exc:
-            raise CliError(f"cannot read the unlock key from STDIN: {exc.strerror}") from exc
-    client.post("/swarm/unlock", {"UnlockKey": key.strip()})
+    client.post("/swarm/unlock", {"UnlockKey": read_unlock_key()})
 
 
 @command("unlock-key", "pyswarm swarm unlock-key\npyswarm swarm unlock-key --rotate -q")

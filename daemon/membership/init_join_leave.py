@@ -179,6 +179,7 @@ class NodeService:
             manager_addr=membership.manager_addr,
             manager_addrs=membership.managers,
             certs_dir=str(self._folders.certs),
+            has_session=current.has_session,
         )
 
     async def network_map(self, ref: str) -> NetworkMap:

@@ -104,6 +104,11 @@ class RunningMembership:
         return self._role_error or self._moved()
 
     @property
+    def has_session(self) -> bool:
+        """Whether the agent has a session with the leader."""
+        return self._member is not None and self._member.agent.connected
+
+    @property
     def lost_managers(self) -> str:
         """Why this node has no session, if somebody has to do something about it; otherwise empty."""
         if self._recovery is not None and self._recovery.refusal:
@@ -324,7 +329,7 @@ class RunningMembership:
 
     async def session_ready(self) -> None:
         """Waits until the agent has a session with the leader. Raises Unavailable when the manager cannot run."""
-        while self._member is None or not self._member.agent.connected:
+        while not self.has_session:
             if self.error:
                 raise Unavailable(self.error)
             await asyncio.sleep(POLL_S)

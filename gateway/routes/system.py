@@ -102,6 +102,9 @@ async def _swarm_info(backend: Backend, node: NodeInfo, *, stale: bool) -> dict[
         "Error": node.error,
         "RemoteManagers": [{"NodeID": "", "Addr": addr} for addr in node.manager_addrs] or None,
     }
+    if node.node_id:
+        # Not in Docker's API. The managers show a node as ready for a while after its daemon has stopped.
+        swarm["Connected"] = node.has_session
     if not node.is_manager:
         return swarm
     try:

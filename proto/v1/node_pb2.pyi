@@ -11,7 +11,7 @@ class NodeInfoRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class NodeInfo(_message.Message):
-    __slots__ = ("local_state", "node_id", "cluster_id", "role", "addr", "error", "manager_addrs", "engine", "certs_dir", "version", "manager_addr")
+    __slots__ = ("local_state", "node_id", "cluster_id", "role", "addr", "error", "manager_addrs", "engine", "certs_dir", "version", "manager_addr", "has_session")
     LOCAL_STATE_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
@@ -23,6 +23,7 @@ class NodeInfo(_message.Message):
     CERTS_DIR_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     MANAGER_ADDR_FIELD_NUMBER: _ClassVar[int]
+    HAS_SESSION_FIELD_NUMBER: _ClassVar[int]
     local_state: str
     node_id: str
     cluster_id: str
@@ -34,7 +35,8 @@ class NodeInfo(_message.Message):
     certs_dir: str
     version: str
     manager_addr: str
-    def __init__(self, local_state: _Optional[str] = ..., node_id: _Optional[str] = ..., cluster_id: _Optional[str] = ..., role: _Optional[str] = ..., addr: _Optional[str] = ..., error: _Optional[str] = ..., manager_addrs: _Optional[_Iterable[str]] = ..., engine: _Optional[str] = ..., certs_dir: _Optional[str] = ..., version: _Optional[str] = ..., manager_addr: _Optional[str] = ...) -> None: ...
+    has_session: bool
+    def __init__(self, local_state: _Optional[str] = ..., node_id: _Optional[str] = ..., cluster_id: _Optional[str] = ..., role: _Optional[str] = ..., addr: _Optional[str] = ..., error: _Optional[str] = ..., manager_addrs: _Optional[_Iterable[str]] = ..., engine: _Optional[str] = ..., certs_dir: _Optional[str] = ..., version: _Optional[str] = ..., manager_addr: _Optional[str] = ..., has_session: _Optional[bool] = ...) -> None: ...
 
 class InitRequest(_message.Message):
     __slots__ = ("advertise_addr", "listen_addr", "default_addr_pool", "subnet_size", "data_path_port", "availability", "force_new_cluster", "spec", "etcd_endpoints", "given_settings", "data_path_addr")

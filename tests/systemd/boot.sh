@@ -34,7 +34,8 @@ mknod dev/loop-control c 10 237
 for number in {0..127}; do
   mknod "dev/loop$number" b 7 "$number"
 done
-mkdir dev/pts dev/shm
+mkdir dev/net dev/pts dev/shm
+mknod dev/net/tun c 10 200 # for wireguard-go
 mount -t devpts -o newinstance,ptmxmode=666,mode=620 devpts dev/pts
 ln -s pts/ptmx dev/ptmx
 ln -s /proc/self/fd dev/fd

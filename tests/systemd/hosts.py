@@ -7,6 +7,7 @@ import os
 import shutil
 import socket
 import subprocess
+import tomllib
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -16,10 +17,14 @@ from tempfile import TemporaryDirectory
 
 from pyroute2 import netns
 from support.env import wait_until
+from support.steps import step
 
 ROOT = Path(__file__).resolve().parents[2]
 HERE = ROOT / "tests" / "systemd"
-SWITCH = "pswsd"
+#: Keeps the runs of two checkouts apart, as for labs.
+PREFIX = os.environ.get("PYSWARM_LAB_PREFIX", "")
+SWITCH = f"psw{PREFIX}sd"
+_ENGINE = ("docker.io", "apparmor", "ca-certificates")
 #: A file of these makes no difference to who installs pyswarm from a clone.
 NOT_CLONED = shutil.ignore_patterns(".*", "tokens", "__pycache__")
 
@@ -37,6 +42,18 @@ class Host(ABC):
     def __init__(self, name: str, address: str) -> None:
         self.name = name
         self.address = address
+
+    @classmethod
+    def ensure_folder(cls) -> None:
+        """Makes the folder, unless it has what this clone depends on."""
+        needed = repr(tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"])
+        stamp = cls.folder / "made"
+        if not stamp.exists() or stamp.read_text() != needed:
+            with step("Debian's packages are fetched, once"):
+                shutil.rmtree(cls.folder, ignore_errors=True)
+                cls.folder.mkdir(parents=True)
+                cls.make_folder()
+                stamp.write_text(needed)
 
     @classmethod
     @abstractmethod
@@ -106,7 +123,7 @@ class Container(Host):
 
     @classmethod
     def make_folder(cls) -> None:
-        run(str(HERE / "root.sh"), str(cls.folder))
+        run(str(HERE / "root.sh"), str(cls.folder), *_ENGINE)
 
     def _boot(self) -> subprocess.Popen[bytes]:
         boot = [str(HERE / "boot.sh"), str(self.folder / "root"), str(self.folder / self.name), self.name]
@@ -133,8 +150,12 @@ class Container(Host):
         path = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
         return run(*enter, path, "sh", "-c", command, check=check)
 
+    def path(self, path: str) -> Path:
+        """Where this machine finds a file of the host, while that runs."""
+        return Path(f"/proc/{self._first}/root{path}")
+
     def install(self) -> None:
-        shutil.copytree(ROOT, f"/proc/{self._first}/root/pyswarm", ignore=NOT_CLONED)
+        shutil.copytree(ROOT, self.path("/pyswarm"), ignore=NOT_CLONED)
         print(self.sh("/pyswarm/deploy/install.sh --with-packages 2>&1"), flush=True)
 
     def remove(self) -> None:
@@ -142,6 +163,16 @@ class Container(Host):
         self._remove_cgroup()
         run("ip", "netns", "del", self._netns)
         shutil.rmtree(self.folder / self.name, ignore_errors=True)
+
+
+class Server(Container):
+    """A host as it is rented: it has an SSH server and sudo, and neither an engine nor Python."""
+
+    folder = Path(f"/var/tmp/{PREFIX}ssh-hosts")
+
+    @classmethod
+    def make_folder(cls) -> None:
+        run(str(HERE / "root.sh"), str(cls.folder), "openssh-server", "sudo")
 
 
 class VirtualMachine(Host):
@@ -180,7 +211,7 @@ class VirtualMachine(Host):
             "restic",
             "rsync",
         )
-        run(str(HERE / "root.sh"), str(cls.folder), *packages)
+        run(str(HERE / "root.sh"), str(cls.folder), *_ENGINE, *packages)
         run(str(HERE / "disk.sh"), str(cls.folder))
 
     def _boot(self) -> subprocess.Popen[bytes]:

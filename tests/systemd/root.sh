@@ -1,17 +1,18 @@
 #!/usr/bin/env bash
 # Makes the root folder of Debian hosts that run systemd and reach no package archive.
 #   root.sh FOLDER [PACKAGE...]
-# An engine is in it, with busybox for an image. What else pyswarm needs waits there for apt and pip to install.
+# What pyswarm needs, and is not among the packages, waits there for apt and pip to install. An engine that is among them
+# gets busybox for an image.
 set -euo pipefail
 folder=$1
 shift
 clone=$(cd "$(dirname "$0")/../.." && pwd)
 root=$folder/root
 
-base=(systemd-sysv dbus iproute2 procps ca-certificates apparmor docker.io "$@")
-later=(etcd-server nftables python3-venv btrfs-progs xfsprogs restic rsync wireguard-go)
+base=(systemd-sysv dbus iproute2 procps "$@")
+later=(docker.io apparmor ca-certificates etcd-server nftables python3-venv btrfs-progs xfsprogs restic rsync wireguard-go)
 mmdebstrap --variant=minbase --include="$(IFS=,; echo "${base[*]}")" \
-  --aptopt='Apt::Install-Recommends "false"' \
+  --aptopt='Apt::Install-Recommends "false"' --dpkgopt=force-unsafe-io \
   --customize-hook='mkdir -p "$1/srv/packages/partial"' \
   --customize-hook='chroot "$1" apt-get -y --download-only -o Dir::Cache::archives=/srv/packages install '"${later[*]}" \
   --skip=cleanup/apt bookworm "$root"
@@ -27,6 +28,7 @@ cd "$clone"
 .venv/bin/python -m pip wheel -q -w "$root/srv/wheels" -r "$folder/needed"
 printf '[global]\nno-index = true\nfind-links = /srv/wheels\n' >"$root/etc/pip.conf"
 
+[[ -e $root/usr/sbin/dockerd ]] || exit 0
 mkdir -p "$folder/image/bin"
 cp "$(command -v busybox)" "$folder/image/bin/busybox"
 for name in $(busybox --list); do

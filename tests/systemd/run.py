@@ -4,7 +4,6 @@ cgroup v2, a volume with a size, a reboot, and pyswarm's removal.
 The hosts are namespaces on this machine's kernel, or with ``vm`` virtual machines.
 """
 
-import shutil
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -33,12 +32,7 @@ systemctl list-unit-files; ls -d /opt/* /etc/* /run/* /var/lib/* /usr/local/bin/
 
 def main(kind: type[Host]) -> int:
     """Makes what hosts of this kind start from if need be, then goes on."""
-    if not (kind.folder / "made").exists():
-        with step("Debian's packages are fetched, once"):
-            shutil.rmtree(kind.folder, ignore_errors=True)
-            kind.folder.mkdir(parents=True)
-            kind.make_folder()
-            (kind.folder / "made").touch()
+    kind.ensure_folder()
     hosts: dict[str, Host] = {}
     with switch():
         try:

@@ -49,7 +49,8 @@ def examples() -> Iterator[str]:
         lines = command.example.splitlines()
         assert any(words in line for line in lines), f"no example of {words}"
         # These examine the host itself and the given managers, or work on the user's files, and request no change.
-        if words.split()[1] not in ("doctor", "context"):
+        # `swarm create` uses no socket, and would log in to the hosts of its examples.
+        if words.split()[1] not in ("doctor", "context") and words != "pyswarm swarm create":
             yield from lines
 
 

@@ -3,10 +3,9 @@
 import pytest
 
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.host_addresses import HostAddress, candidates
 from pyswarm.common.types import HostRoute
 from pyswarm.daemon.addresses import (
-    HostAddress,
-    candidates,
     check_listen_addr,
     choose_advertise_addr,
     choose_data_path_addr,

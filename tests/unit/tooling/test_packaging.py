@@ -1,5 +1,6 @@
 """The installation and the source archive contain exactly the files of the repository."""
 
+import io
 import re
 import subprocess
 import sys
@@ -9,6 +10,8 @@ from pathlib import Path
 
 import pytest
 from support.repository import git
+
+from pyswarm.cli.provision.release import own_release
 
 ROOT = Path(__file__).resolve().parents[3]
 COMPONENTS = ("cli", "gateway", "manager", "agent", "overlay", "daemon", "proto", "common")
@@ -46,6 +49,16 @@ def test_the_wheel_contains_every_module_and_the_systemd_units(built: Path) -> N
         {Path(name).name for name in names if "/data/lib/systemd/system/" in name} == units >= {"pyswarmd.service"}
     )
     assert any(name.endswith("/licenses/LICENSE") for name in names)
+
+
+def test_the_client_sends_hosts_the_files_of_the_wheel(built: Path) -> None:
+    release = own_release()
+    with zipfile.ZipFile(next(built.glob("*.whl"))) as wheel, zipfile.ZipFile(io.BytesIO(release.wheel)) as sent:
+        assert release.wheel_name == Path(str(wheel.filename)).name
+        missing = {Path(name).name for name in {*wheel.namelist()} ^ {*sent.namelist()}}
+        assert missing == {"top_level.txt"}
+        assert all(sent.read(name) == wheel.read(name) for name in sent.namelist() if ".dist-info/" not in name)
+    assert release.installer == (ROOT / "deploy/install.sh").read_bytes()
 
 
 def test_the_source_archive_contains_all_that_the_readme_links_to(built: Path) -> None:

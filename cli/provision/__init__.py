@@ -1,0 +1,1 @@
+"""Hosts over SSH: ``swarm create``, ``node add`` and ``swarm upgrade``."""

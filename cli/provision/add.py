@@ -1,0 +1,112 @@
+"""``pyswarm node add``."""
+
+from contextlib import closing
+
+import click
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.node.commands import found_node
+from pyswarm.cli.provision import steps
+from pyswarm.cli.provision.checks import (
+    advertise_problems,
+    encryption_problems,
+    is_encrypted,
+    is_newer,
+    join_problems,
+)
+from pyswarm.cli.provision.hosts import Hosts, examine, resumable
+from pyswarm.cli.provision.metrics_token import TOKEN_FILE, new_token, read_token
+from pyswarm.cli.provision.release import own_release
+from pyswarm.cli.provision.ssh_host import SshHost
+from pyswarm.cli.shared.base import command, pass_client
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.output import emit, warn
+from pyswarm.common.version import VERSION
+
+
+@command("add", "pyswarm node add root@192.0.2.4\npyswarm node add --role manager admin@192.0.2.5")
+@click.argument("destination", metavar="[USER@]HOST[:PORT]")
+@click.option(
+    "--advertise-addr",
+    metavar="ADDR",
+    default="",
+    help="Address or interface of the host [the address from which it reaches the manager]",
+)
+@click.option(
+    "--metrics-token", is_flag=True, default=None, help="Metrics need a token (true|false) [as on the manager]"
+)
+@click.option(
+    "--role",
+    type=click.Choice(["worker", "manager"]),
+    default="worker",
+    show_default=True,
+    help="Role of the node",
+)
+@pass_client
+def add(client: Client, destination: str, advertise_addr: str, metrics_token: bool | None, role: str) -> None:
+    """Install a host over SSH, and add it to the swarm.
+
+    The host gets this client's release. A user other than root needs sudo. After an interruption, run the same
+    command again.
+    """
+    with closing(Hosts([destination])) as hosts:
+        swarm = client.get("/swarm")
+        _check_release(client)
+        client.host.announce()
+        release = own_release()
+        (host,) = hosts.all
+        hosts.examine()
+        hosts.stop_if_failed("nothing was changed")
+        facts = hosts.facts[host]
+        hosts.fail(host, join_problems(facts, [], client.listed("nodes")))
+        hosts.fail(host, advertise_problems(facts, advertise_addr))
+        if is_encrypted(swarm):
+            hosts.fail(host, encryption_problems(facts))
+        hosts.stop_if_failed("nothing was changed")
+        doctor = steps.Doctor()
+
+        def enter(host: SshHost) -> None:
+            if not facts.is_member:
+                steps.prepare(host, facts, release, _metrics_token(client, metrics_token))
+                doctor.examine(host)
+                steps.join(host, facts, client, role, advertise_addr)
+            steps.complete(host, client, role)
+            doctor.examine(host)
+            steps.check_overlay(client, host.client.get("/info")["Swarm"]["NodeID"])
+
+        with resumable():
+            hosts.attempt(host, enter)
+            hosts.stop_if_failed("the node is not ready")
+    emit(facts.hostname)
+    if role == "manager" and (count := client.get("/info")["Swarm"]["Managers"]) % 2 == 0:
+        warn(None, [f"{count} managers tolerate no more failures than {count - 1}: add another"])
+
+
+def _check_release(client: Client) -> None:
+    release = steps.running_release(client)
+    if is_newer(release):
+        raise CliError(f"the swarm runs pyswarm {release}, and this client is {VERSION}: upgrade the client")
+    if release != VERSION:
+        warn(None, [f"the swarm runs pyswarm {release}, and the host gets {VERSION}: run 'pyswarm swarm upgrade'"])
+
+
+def _metrics_token(client: Client, is_wanted: bool | None) -> str:
+    """The manager's token. If that cannot be read, a new one is safer than none."""
+    if is_wanted is False:
+        return ""
+    try:
+        return _managers_token(client) or (new_token() if is_wanted else "")
+    except CliError as exc:
+        warn(None, [f"the host gets its own metrics token, in {TOKEN_FILE}, as the manager's is unknown: {exc}"])
+        return new_token()
+
+
+def _managers_token(client: Client) -> str:
+    url = client.host.endpoint.url
+    labels = found_node(client, "self")["Spec"].get("Labels") or {}
+    destination = url if url.startswith("ssh://") else labels.get(steps.SSH_LABEL)
+    if not destination:
+        raise CliError("it is not reached over SSH")
+    with closing(SshHost(destination)) as manager:
+        manager.log_in()
+        return read_token(manager, examine(manager))

@@ -1,0 +1,166 @@
+"""Why a host cannot be installed, or cannot join a swarm. Pure."""
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from pyswarm.cli.provision.facts import CONFIG_FILE, Facts
+from pyswarm.common.text import abridged, is_hostname
+from pyswarm.common.version import VERSION
+
+#: A node or a swarm, as the API shows it.
+Json = Mapping[str, Any]
+
+#: On the swarm: tells a repeated ``swarm create`` from one that names a host of another swarm by mistake.
+CREATED_LABEL = "pyswarm.created-over-ssh"
+#: The first versions that have Python 3.11.
+_OLDEST_SYSTEMS = {"debian": (12,), "ubuntu": (24, 4)}
+_ARCHITECTURES = ("x86_64", "aarch64")
+_OWN_DAEMON_PATH = "/opt/pyswarm/current/bin/pyswarmd"
+
+
+def version_numbers(version: str) -> tuple[int, ...]:
+    """The numbers of a version, for comparisons."""
+    return tuple(int(number) for number in re.findall(r"\d+", version)[:3])
+
+
+def is_newer(release: str) -> bool:
+    """Whether a release is newer than this client."""
+    return version_numbers(release) > version_numbers(VERSION)
+
+
+def install_problems(host: Facts) -> Iterator[str]:
+    """Why this client's release cannot be installed on the host."""
+    oldest = _OLDEST_SYSTEMS.get(host.system)
+    # Debian's testing has no version.
+    if oldest is None or (version_numbers(host.system_version) or oldest) < oldest:
+        system = f"{host.system} {host.system_version}".strip() or "its system"
+        yield f"{system} is not supported: use Debian 12 or later, or Ubuntu 24.04 or later"
+        return
+    if host.architecture not in _ARCHITECTURES:
+        yield f"the architecture {host.architecture} is not supported: use x86-64 or 64-bit Arm"
+    if not host.has_systemd:
+        yield "systemd does not run there: install and start pyswarm by hand"
+    if host.daemon_path not in ("", _OWN_DAEMON_PATH):
+        yield f"{host.daemon_path} was not installed by install.sh: uninstall it first, with pip or pipx"
+    if is_newer(host.release):
+        yield f"it has pyswarm {host.release}, and this client is {VERSION}: upgrade the client"
+    try:
+        host.settings()
+    except ValueError as exc:
+        yield f"{CONFIG_FILE} is invalid: {exc}"
+
+
+def join_problems(host: Facts, others: Sequence[Facts], nodes: Sequence[Json]) -> Iterator[str]:
+    """Why the host cannot be in the swarm that has ``nodes``, together with the ``others``."""
+    if host.node_id not in {node["ID"] for node in nodes}:
+        yield from _newcomer_problems(host, nodes)
+    for other in others:
+        if other.hostname == host.hostname and other.addresses == host.addresses:
+            yield f"it is the same host as {other.name}: name it once"
+        elif other.hostname == host.hostname:
+            yield _same_hostname(host, other.name)
+
+
+def _newcomer_problems(host: Facts, nodes: Sequence[Json]) -> Iterator[str]:
+    if host.is_member and not host.swarm:
+        yield "it is in a swarm, and pyswarmd does not respond: 'journalctl -u pyswarmd' there says why"
+        return
+    if host.swarm.get("LocalNodeState") == "pending":
+        yield "it is joining a swarm: try again in a minute"
+        return
+    if host.is_member:
+        yield "it is in another swarm: run 'pyswarm swarm leave' there, or extend that with 'pyswarm node add'"
+        return
+    yield from install_problems(host)
+    if host.docker_swarm_state not in ("", "inactive"):
+        yield "its engine is in Docker's swarm mode: run 'docker swarm leave' there"
+    if not host.addresses:
+        yield "'ip addr' shows no IPv4 address that other hosts could reach"
+    if not is_hostname(host.hostname):
+        yield f"its hostname \"{host.hostname}\" is invalid: change it with 'hostnamectl hostname NAME'"
+    # A host that replaces a lost one often has its name.
+    for node in nodes:
+        is_ready = node["Status"]["State"] == "ready"
+        if is_ready and node["Description"]["Hostname"] == host.hostname:
+            yield _same_hostname(host, f"the node {node['ID']}")
+
+
+def _same_hostname(host: Facts, other: str) -> str:
+    return f"{other} has the same hostname, {host.hostname}: change one with 'hostnamectl hostname NAME'"
+
+
+def encryption_problems(host: Facts) -> Iterator[str]:
+    """Why the host cannot join an encrypted swarm."""
+    if not host.can_encrypt:
+        yield "its kernel has neither WireGuard nor /dev/net/tun: use another, or a swarm with --encrypted=false"
+
+
+def is_encrypted(swarm: Json) -> bool:
+    """Whether a swarm encrypts all its networks."""
+    return bool((swarm["Spec"].get("Pyswarm") or {}).get("Encrypted"))
+
+
+def advertise_problems(host: Facts, wanted: str) -> Iterator[str]:
+    """Why the host cannot advertise an address or interface that the user has given, if any."""
+    name = wanted.partition(":")[0]
+    if name and not any(name in (address.addr, address.interface) for address in host.addresses):
+        known = ", ".join(f"{address.addr} ({address.interface})" for address in host.addresses)
+        yield f'--advertise-addr "{wanted}" is not one of its addresses or interfaces: {known}'
+
+
+def node_of(host: Facts, nodes: Sequence[Json]) -> Json | None:
+    """The host's node. While its daemon does not respond, that is the one with its hostname and address."""
+    for node in nodes:
+        is_alike = node["Description"]["Hostname"] == host.hostname and node["Status"]["Addr"] in host.addrs
+        if node["ID"] == host.node_id or (host.is_member and not host.swarm and is_alike):
+            return node
+    return None
+
+
+def is_resumable(swarm: Json, nodes: Sequence[Json], hosts: Sequence[Facts]) -> bool:
+    """Whether ``swarm create`` made this swarm, of none but these hosts."""
+    ids, addrs = {host.node_id for host in hosts}, {addr for host in hosts for addr in host.addrs}
+    # An interrupted join can leave a node that its host does not know.
+    are_named = all(node["ID"] in ids or node["Status"]["Addr"] in addrs for node in nodes)
+    return CREATED_LABEL in (swarm["Spec"].get("Labels") or {}) and are_named
+
+
+def why_unhealthy(node: Json) -> str:
+    """Why the managers do not consider a node healthy; empty if they do."""
+    status, manager = node["Status"], node.get("ManagerStatus") or {}
+    if status["State"] != "ready":
+        return f"the node is {status['State']}"
+    if status.get("Message"):
+        return str(status["Message"])
+    if manager.get("Locked"):
+        return "its manager is locked"
+    if node["Spec"]["Role"] == "manager" and manager.get("Reachability") != "reachable":
+        return "its manager is unreachable"
+    return ""
+
+
+def why_disconnected(swarm: Json) -> str:
+    """Why a host does not work in its swarm, by its own ``/info``; empty if it does."""
+    # Release 0.2 does not report its session.
+    if swarm["LocalNodeState"] == "active" and swarm.get("Connected", True):
+        return ""
+    return str(swarm.get("Error") or "it has no session with the managers")
+
+
+def why_unreached(check: Json, node_id: str) -> str:
+    """Which hosts a node does not reach, by a network check; for any node without ``node_id``.
+
+    Hosts that did not take part are left out, as they may have been down for long.
+    """
+    names = {node["NodeID"]: node["Hostname"] for node in check["Nodes"] if not node["Error"]}
+    for node in check["Nodes"]:
+        failed = [names[each["NodeID"]] for each in node["Reached"] if not each["Ok"] and each["NodeID"] in names]
+        if failed and node_id in ("", node["NodeID"]):
+            return f"containers on {node['Hostname']} cannot reach {abridged(sorted(failed))}"
+    return ""
+
+
+def hostnames(nodes: Sequence[Json]) -> str:
+    """The nodes' hostnames, for a message."""
+    return abridged(sorted(node["Description"]["Hostname"] for node in nodes))

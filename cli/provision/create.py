@@ -1,0 +1,217 @@
+"""``pyswarm swarm create``."""
+
+import shlex
+from collections.abc import Sequence
+from contextlib import closing
+from ipaddress import IPv4Network
+from typing import Any, NamedTuple
+
+import click
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.context_store import Context, all_contexts, check_context_name, create_context
+from pyswarm.cli.api.endpoint import Endpoint
+from pyswarm.cli.api.host import Host
+from pyswarm.cli.context import switch_to
+from pyswarm.cli.provision import plan, steps
+from pyswarm.cli.provision.checks import (
+    CREATED_LABEL,
+    Json,
+    advertise_problems,
+    encryption_problems,
+    is_encrypted,
+    is_resumable,
+    join_problems,
+)
+from pyswarm.cli.provision.facts import Facts
+from pyswarm.cli.provision.hosts import Hosts, report, resumable
+from pyswarm.cli.provision.metrics_token import TOKEN_FILE, new_token, read_token
+from pyswarm.cli.provision.release import own_release
+from pyswarm.cli.provision.ssh_host import SshHost
+from pyswarm.cli.shared.base import ParsedType, command
+from pyswarm.cli.shared.errors import CliError, UsageError
+from pyswarm.cli.shared.output import emit
+from pyswarm.cli.shared.units import parse_uint
+
+_SCAN_TIMEOUT_S = 3
+_POOLS = ParsedType(
+    "cidr", lambda text: [str(IPv4Network(part.strip(), strict=False)) for part in text.split(",")]
+)
+
+
+class _Options(NamedTuple):
+    advertise_addr: str
+    addr_pools: list[str]
+    encrypted: bool
+    managers: int
+    metrics_token: bool
+
+
+@command(
+    "create",
+    "pyswarm swarm create root@192.0.2.1 root@192.0.2.2 root@192.0.2.3\n"
+    "pyswarm swarm create --name lab --encrypted=false --advertise-addr eth1 admin@192.0.2.1:2222",
+)
+@click.argument("destinations", metavar="[USER@]HOST[:PORT]...", nargs=-1, required=True)
+@click.option(
+    "--advertise-addr",
+    metavar="ADDR",
+    default="",
+    help="Address or interface of the first host; the others advertise the address from which they reach it",
+)
+@click.option(
+    "--default-addr-pool", multiple=True, type=_POOLS, metavar="CIDR", help="Pool of subnets [10.0.0.0/8]"
+)
+@click.option("--encrypted", is_flag=True, default=None, help="Encrypt all networks (true|false) [true]")
+@click.option(
+    "--managers", type=ParsedType("uint", parse_uint), help="Number of managers [1; 3 from 3 hosts; 5 from 7]"
+)
+@click.option("--metrics-token", is_flag=True, default=None, help="Metrics need a token (true|false) [true]")
+@click.option("--name", default="", help="Name of the new context [swarm-HOSTNAME]")
+def create(destinations: tuple[str, ...], **given: Any) -> None:
+    """Install hosts over SSH, and create a swarm of them.
+
+    The hosts get this client's release. Users other than root need sudo. The first hosts become managers, and the
+    swarm becomes the current context. After an interruption, run the same command again.
+    """
+    options = _Options(
+        advertise_addr=given["advertise_addr"],
+        addr_pools=[pool for pools in given["default_addr_pool"] for pool in pools],
+        encrypted=given["encrypted"] is not False,
+        managers=plan.manager_count(len(destinations)) if given["managers"] is None else given["managers"],
+        metrics_token=given["metrics_token"] is not False,
+    )
+    if not 1 <= options.managers <= len(destinations):
+        raise UsageError(f"--managers must be from 1 to the number of hosts, {len(destinations)}")
+    if given["name"]:
+        check_context_name(given["name"])
+    release = own_release()
+    with closing(Hosts(destinations)) as hosts:
+        first = _check(hosts, options)
+        name = _context_name(given["name"], first, hosts.facts[first])
+        token = _metrics_token(first, hosts.facts[first]) if options.metrics_token else ""
+        doctor = steps.Doctor()
+
+        def prepare(host: SshHost) -> None:
+            steps.prepare(host, hosts.facts[host], release, token)
+            doctor.examine(host)
+
+        with resumable():
+            hosts.in_parallel([host for host in hosts.all if not hosts.facts[host].is_member], prepare)
+            hosts.stop_if_failed("the swarm was not formed")
+            _form(hosts, first, options)
+            _use_context(name, first.url)
+            # Only now can doctor check the paths to the managers.
+            hosts.in_parallel(hosts.all, doctor.examine)
+            hosts.stop_if_failed("the swarm does not work yet")
+            steps.check_overlay(first.client)
+        _print_summary(first.client, bool(token))
+
+
+def _check(hosts: Hosts, options: _Options) -> SshHost:
+    """Raises CliError unless all hosts can be in the swarm. Returns the host that is or becomes its manager."""
+    hosts.examine()
+    first, nodes = _resumed_swarm(hosts) or (hosts.all[0], [])
+    examined = list(hosts.facts.values())
+    for position, (host, facts) in enumerate(hosts.facts.items()):
+        hosts.fail(host, join_problems(facts, examined[:position], nodes))
+        if options.encrypted:
+            hosts.fail(host, encryption_problems(facts))
+        if host is first:
+            hosts.fail(host, advertise_problems(facts, options.advertise_addr))
+    hosts.stop_if_failed("nothing was changed")
+    return first
+
+
+def _resumed_swarm(hosts: Hosts) -> tuple[SshHost, list[Json]] | None:
+    """A manager and the nodes of the swarm that an earlier run has begun."""
+    for host, facts in hosts.facts.items():
+        if facts.swarm.get("ControlAvailable"):
+            try:
+                swarm, nodes = host.client.get("/swarm"), host.client.listed("nodes")
+            except CliError as exc:
+                raise CliError(
+                    f"nothing was changed, because {host.name} is in a swarm that fails: {exc}"
+                ) from exc
+            if is_resumable(swarm, nodes, list(hosts.facts.values())):
+                return host, nodes
+            # Its other nodes may be the hosts that could not be examined.
+            hosts.stop_if_failed("nothing was changed")
+    return None
+
+
+def _context_name(wanted: str, first: SshHost, facts: Facts) -> str:
+    existing = _context_urls()
+    if wanted and existing.get(wanted, first.url) != first.url:
+        raise CliError(f'context "{wanted}" already exists, for {existing[wanted]}: choose another --name')
+    return wanted or plan.context_name(facts.hostname, first.url, existing)
+
+
+def _context_urls() -> dict[str, str]:
+    return {context.endpoint.context: context.endpoint.url for context in all_contexts()[0]}
+
+
+def _metrics_token(first: SshHost, facts: Facts) -> str:
+    """A swarm that exists keeps its token, or its lack of one."""
+    return read_token(first, facts) or ("" if facts.is_member else new_token())
+
+
+def _form(hosts: Hosts, first: SshHost, options: _Options) -> None:
+    """Joins one host at a time, as each new manager changes the quorum."""
+    managers = plan.choose_managers(list(hosts.facts.values()), options.managers)
+
+    def enter(host: SshHost) -> None:
+        facts, role = hosts.facts[host], "manager" if host.name in managers else "worker"
+        if not facts.is_member and host is first:
+            _init(hosts, first, options)
+        elif not facts.is_member:
+            steps.join(host, facts, first.client, role)
+        steps.complete(host, first.client, role)
+
+    for host in sorted(hosts.all, key=lambda host: host is not first):
+        hosts.attempt(host, enter)
+        hosts.stop_if_failed("the swarm is not complete")
+
+
+def _init(hosts: Hosts, first: SshHost, options: _Options) -> None:
+    addr = options.advertise_addr or hosts.facts[first].configured_addr or _best_addr(hosts, first)
+    report(first, f"creating the swarm, at {addr}")
+    spec = {"Labels": {CREATED_LABEL: "true"}, "Pyswarm": {"Encrypted": options.encrypted}}
+    first.client.post("/swarm/init", {"AdvertiseAddr": addr, "DefaultAddrPool": options.addr_pools, "Spec": spec})
+
+
+def _best_addr(hosts: Hosts, first: SshHost) -> str:
+    others = [host for host in hosts.all if host is not first]
+    addrs = plan.own_addrs(hosts.facts[first], [hosts.facts[host] for host in others])
+    reached = set(addrs) if others else set()
+    for host in others:
+        if len(addrs) > 1 and reached:
+            reached = _reached(host, hosts.facts[first], sorted(reached))
+    return plan.choose_advertise_addr(addrs, reached)
+
+
+def _reached(host: SshHost, first: Facts, addrs: Sequence[str]) -> set[str]:
+    """The addresses at which the host finds the first one's SSH server.
+
+    The host key is the proof, as private networks of different providers use the same addresses.
+    """
+    _, lines = host.run(f"ssh-keyscan -T {_SCAN_TIMEOUT_S} -p {first.ssh_port} {shlex.join(addrs)} 2>/dev/null")
+    return plan.addrs_with_key(lines, first.host_keys)
+
+
+def _use_context(name: str, url: str) -> None:
+    endpoint = Endpoint(url, context=name)
+    # On a new connection and without sudo, as later commands connect.
+    with closing(Host(endpoint)) as host:
+        Client(host).get("/swarm")
+    if name not in _context_urls():
+        create_context(Context(endpoint))
+    switch_to(name)
+
+
+def _print_summary(manager: Client, has_token: bool) -> None:
+    swarm = manager.get("/info")["Swarm"]
+    emit(f"The swarm is ready. Nodes: {swarm['Nodes']}, managers: {swarm['Managers']}.")
+    emit(f"Traffic between containers is {'encrypted' if is_encrypted(swarm['Cluster']) else 'not encrypted'}.")
+    if has_token:
+        emit(f"Metrics need the token in {TOKEN_FILE} on the hosts.")

@@ -1,0 +1,119 @@
+"""What is known about a host before it is changed, and the script that reports it. Pure."""
+
+import base64
+import json
+import tomllib
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from typing import Any
+
+from pyswarm.common.host_addresses import HostAddress, candidates
+from pyswarm.common.text_files import text_of
+
+CONFIG_FILE = "/etc/pyswarm/pyswarmd.toml"
+#: Held while install.sh runs, which it continues to do when the client is interrupted.
+INSTALL_LOCK = "/run/lock/pyswarm-install"
+#: Changes nothing, and needs only what a minimal Debian has.
+PROBE = f"""
+set +e
+exec 2>/dev/null
+fact() {{ printf '%s=%s\\n' "$1" "$2"; }}
+if [ -e {INSTALL_LOCK} ] && ! flock -n {INSTALL_LOCK} true; then
+  echo "waiting for an installation that is still running"
+  flock {INSTALL_LOCK} true
+fi
+(. /etc/os-release && fact system "$ID" && fact system_version "$VERSION_ID")
+fact hostname "$(uname -n)"
+fact architecture "$(uname -m)"
+[ ! -d /run/systemd/system ] || fact systemd
+[ -d /sys/module/wireguard ] || modprobe -qn wireguard || [ -c /dev/net/tun ] && fact wireguard
+fact links "$(ip -j -4 addr show up)"
+fact docker_swarm "$(timeout 20 docker -H unix:///var/run/docker.sock info -f '{{{{.Swarm.LocalNodeState}}}}')"
+fact daemon_path "$(readlink /usr/local/bin/pyswarmd || ls /usr/local/bin/pyswarmd || command -v pyswarmd)"
+fact release "$(pyswarmd --version)"
+fact checksum "$(cat /opt/pyswarm/current/source)"
+[ ! -e /var/lib/pyswarm/node.msgpack ] || fact member
+fact info "$(timeout 60 pyswarm info --format '{{{{json .Swarm}}}}')"
+fact config "$(base64 -w0 {CONFIG_FILE})"
+fact ssh_port "$(sshd -T | sed -n 's/^port //p' | head -n 1)"
+fact host_keys "$(cut -d' ' -f2 /etc/ssh/ssh_host_*_key.pub | tr '\\n' ' ')"
+"""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Facts:
+    """``name`` is the host's SSH destination. Texts are empty for what the host does not have."""
+
+    name: str
+    hostname: str = ""
+    system: str = ""
+    system_version: str = ""
+    architecture: str = ""
+    has_systemd: bool = False
+    #: Whether the kernel has WireGuard, or what wireguard-go needs.
+    can_encrypt: bool = False
+    addresses: tuple[HostAddress, ...] = ()
+    host_keys: frozenset[str] = frozenset()
+    ssh_port: int = 22
+    docker_swarm_state: str = ""
+    #: Where the command pyswarmd is, or what it links to.
+    daemon_path: str = ""
+    release: str = ""
+    #: Of the source from which install.sh completed an installation.
+    checksum: str = ""
+    has_membership_file: bool = False
+    #: ``Swarm`` in the daemon's ``/info``; empty if it does not respond.
+    swarm: dict[str, Any] = field(default_factory=dict)
+    config: bytes = b""
+
+    @property
+    def node_id(self) -> str:
+        """The host's ID in its swarm."""
+        return str(self.swarm.get("NodeID", ""))
+
+    @property
+    def is_member(self) -> bool:
+        """Whether the host is in a swarm, also while its daemon is stopped."""
+        return self.swarm["LocalNodeState"] != "inactive" if self.swarm else self.has_membership_file
+
+    @property
+    def addrs(self) -> list[str]:
+        """The addresses without their interfaces."""
+        return [address.addr for address in self.addresses]
+
+    @property
+    def configured_addr(self) -> str:
+        """The address or interface that the daemon's configuration advertises."""
+        return str(self.settings().get("advertise-addr", ""))
+
+    def has(self, checksum: str) -> bool:
+        """Whether that source is installed, and still runs: an upgrade of Debian replaces its Python."""
+        return self.checksum == checksum and bool(self.release)
+
+    def settings(self) -> dict[str, Any]:
+        """The daemon's configuration. Raises ValueError."""
+        return tomllib.loads(text_of(self.config).replace("\r\n", "\n").replace("\r", "\n"))
+
+
+def parse_facts(name: str, lines: Iterable[str]) -> Facts:
+    """Reads the output of ``PROBE``."""
+    said = dict(line.partition("=")[::2] for line in lines)
+    return Facts(
+        name=name,
+        hostname=said.get("hostname", ""),
+        system=said.get("system", ""),
+        system_version=said.get("system_version", ""),
+        architecture=said.get("architecture", ""),
+        has_systemd="systemd" in said,
+        can_encrypt="wireguard" in said,
+        addresses=candidates(json.loads(said.get("links") or "[]")),
+        host_keys=frozenset(said.get("host_keys", "").split()),
+        ssh_port=int(said.get("ssh_port") or 22),
+        docker_swarm_state=said.get("docker_swarm", ""),
+        daemon_path=said.get("daemon_path", ""),
+        release=said.get("release", "").removeprefix("pyswarmd "),
+        checksum=said.get("checksum", ""),
+        has_membership_file="member" in said,
+        swarm=json.loads(said.get("info") or "{}"),
+        config=base64.b64decode(said.get("config", "")),
+    )

@@ -1,0 +1,100 @@
+"""The hosts of a command: logs in, works on them side by side, and reports on each."""
+
+import sys
+import threading
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+from pyswarm.cli.provision.facts import PROBE, Facts, parse_facts
+from pyswarm.cli.provision.ssh_host import SshHost
+from pyswarm.cli.shared.errors import CliError, Detached
+from pyswarm.common.text import abridged, escaped
+
+_MAX_PARALLEL = 10
+_printing = threading.Lock()
+
+
+def report(host: SshHost, text: str) -> None:
+    """Prints a line of a host's progress."""
+    with _printing:
+        print(escaped(f"{host.name}: {text}"), file=sys.stderr, flush=True)
+
+
+def examine(host: SshHost) -> Facts:
+    """The facts of a host that is logged in to."""
+
+    def show_waiting(line: str) -> None:
+        if line.startswith("waiting "):
+            report(host, line)
+
+    return parse_facts(host.name, host.run(PROBE, on_line=show_waiting).lines)
+
+
+class Hosts:
+    """Collects what is wrong with any host, so that one run names all of it. ``close`` logs out."""
+
+    def __init__(self, destinations: Iterable[str]) -> None:
+        self.all = [SshHost(destination) for destination in destinations]
+        self.facts: dict[SshHost, Facts] = {}
+        self._failed: dict[str, None] = {}
+
+    def close(self) -> None:
+        """Logs out of all hosts."""
+        for host in self.all:
+            host.close()
+
+    def examine(self) -> None:
+        """Fills ``facts``, in the hosts' order, for those that can be reached."""
+        reached = []
+        # One after the other, as ssh and sudo may ask questions.
+        for host in self.all:
+            report(host, "checking")
+            if self.attempt(host, SshHost.log_in):
+                reached.append(host)
+        found: dict[SshHost, Facts] = {}
+        self.in_parallel(reached, lambda host: found.update({host: examine(host)}))
+        self.facts = {host: found[host] for host in reached if host in found}
+
+    def fail(self, host: SshHost, problems: Iterable[str]) -> None:
+        """Reports a host's problems, if it has any."""
+        for problem in problems:
+            self._failed[host.name] = None
+            report(host, f"error: {problem}")
+
+    def attempt(self, host: SshHost, step: Callable[[SshHost], None]) -> bool:
+        """Whether the step succeeds. Its error is reported as the host's."""
+        try:
+            step(host)
+        except CliError as exc:
+            if not host.is_closed:
+                self.fail(host, [str(exc)])
+            return False
+        return True
+
+    def in_parallel(self, hosts: Sequence[SshHost], step: Callable[[SshHost], None]) -> None:
+        """Attempts a step on all these hosts."""
+        pool = ThreadPoolExecutor(_MAX_PARALLEL)
+        try:
+            list(pool.map(lambda host: self.attempt(host, step), hosts))
+        finally:
+            # After Ctrl-C, the threads end when their sessions are closed.
+            pool.shutdown(wait=False, cancel_futures=True)
+
+    def stop_if_failed(self, outcome: str) -> None:
+        """Raises CliError with the ``outcome`` if any host has failed."""
+        if self._failed:
+            raise CliError(f"{outcome}, because of {abridged(list(self._failed))}")
+
+
+@contextmanager
+def resumable() -> Iterator[None]:
+    """For the part of a command that changes hosts: says how to continue after an error or Ctrl-C."""
+    advice = "Run the same command again to continue"
+    try:
+        yield
+    except CliError as exc:
+        raise CliError(f"{str(exc).rstrip('.')}. {advice}") from exc
+    except KeyboardInterrupt:
+        print(f"\nInterrupted: installations that have begun will finish. {advice}", file=sys.stderr)
+        raise Detached from None

@@ -1,0 +1,46 @@
+"""The token that protects the metrics. All hosts get the same, so that one job of Prometheus reads them."""
+
+import secrets
+import shlex
+
+from pyswarm.cli.provision.facts import CONFIG_FILE, Facts
+from pyswarm.cli.provision.ssh_host import SshHost
+from pyswarm.common.text_files import text_of
+
+TOKEN_FILE = "/etc/pyswarm/metrics-token"  # noqa: S105 - a path
+_SETTING = "metrics-token-file"
+#: The token comes first, as the daemon does not start with the setting and without the file.
+_STORE = f"""
+mkdir -p "$(dirname {CONFIG_FILE})"
+install -m 600 token {TOKEN_FILE}.new
+[ ! -e {CONFIG_FILE} ] || chmod --reference={CONFIG_FILE} config
+cp -p config {CONFIG_FILE}.new
+sync {TOKEN_FILE}.new {CONFIG_FILE}.new
+mv {TOKEN_FILE}.new {TOKEN_FILE}
+mv {CONFIG_FILE}.new {CONFIG_FILE}
+"""
+
+
+def new_token() -> str:
+    """A random token."""
+    return secrets.token_hex(32)
+
+
+def read_token(host: SshHost, facts: Facts) -> str:
+    """The token that the host's metrics need; empty if they need none."""
+    path = facts.settings().get(_SETTING)
+    return "".join(host.check(f"cat -- {shlex.quote(str(path))}")).strip() if path else ""
+
+
+def config_with_token(facts: Facts) -> bytes | None:
+    """The host's configuration with the setting; None if it names a token file of the user's own."""
+    path = facts.settings().get(_SETTING)
+    if path is not None:
+        return facts.config if path == TOKEN_FILE else None
+    return f'{_SETTING} = "{TOKEN_FILE}"\n{text_of(facts.config)}'.encode()
+
+
+def store_token(host: SshHost, facts: Facts, token: str) -> None:
+    """Makes the host's metrics need the token, from the daemon's next start."""
+    if (config := config_with_token(facts)) is not None:
+        host.check(_STORE, {"token": f"{token}\n".encode(), "config": config})

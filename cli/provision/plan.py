@@ -1,0 +1,90 @@
+"""The roles, address and context of a new swarm, and the order of an upgrade. Pure."""
+
+import re
+from collections.abc import Collection, Mapping, Sequence
+from ipaddress import IPv4Address, IPv4Network
+
+from pyswarm.cli.provision.checks import Json, hostnames, why_unhealthy
+from pyswarm.cli.provision.facts import Facts
+
+_PRIVATE_NETWORKS = tuple(map(IPv4Network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16")))
+
+
+def manager_count(host_count: int) -> int:
+    """An odd number, as an even one tolerates no more failures than the one below it."""
+    return 1 if host_count < 3 else 3 if host_count < 7 else 5
+
+
+def choose_managers(hosts: Sequence[Facts], count: int) -> set[str]:
+    """The names of the hosts that are managers already, and of the first of the others."""
+    present = [host.name for host in hosts if host.swarm.get("ControlAvailable")]
+    others = [host.name for host in hosts if host.name not in present]
+    return {*present, *others[: max(0, count - len(present))]}
+
+
+def own_addrs(first: Facts, others: Sequence[Facts]) -> list[str]:
+    """The first host's addresses, without those that all virtual machines of a kind have, such as 10.0.2.15."""
+    shared = {addr for host in others for addr in host.addrs}
+    return [addr for addr in first.addrs if addr not in shared] or first.addrs
+
+
+def addrs_with_key(scan: Sequence[str], host_keys: Collection[str]) -> set[str]:
+    """The addresses that have one of these keys, in the lines of ``ssh-keyscan``."""
+    rows = (line.split() for line in scan)
+    # With a port, an address is written [192.0.2.1]:2222.
+    return {row[0].removeprefix("[").partition("]")[0] for row in rows if row[-1] in host_keys}
+
+
+def choose_advertise_addr(addrs: Sequence[str], reached: Collection[str]) -> str:
+    """Prefers a private address that all other hosts have ``reached``, then a public one.
+
+    Public addresses need no proof, as a firewall may only let the laptop connect to SSH.
+    """
+
+    def rank(addr: str) -> tuple[bool, bool, bool]:
+        ip = IPv4Address(addr)
+        is_private = any(ip in network for network in _PRIVATE_NETWORKS)
+        return is_private and addr in reached, addr in reached, not is_private
+
+    return max(addrs, key=rank)
+
+
+def context_name(hostname: str, url: str, existing: Mapping[str, str]) -> str:
+    """A name for the context of ``url``: one that it has among the ``existing`` URLs by name, or a free one."""
+    if known := [name for name, other in existing.items() if other == url]:
+        return known[0]
+    name = "swarm-" + re.sub(r"[^a-zA-Z0-9_-]", "", hostname.partition(".")[0])
+    names = (name, *(f"{name}-{number}" for number in range(2, len(existing) + 2)))
+    return next(each for each in names if each not in existing)
+
+
+def upgrade_order(nodes: Sequence[Json]) -> list[Json]:
+    """Unhealthy nodes come first, so that a repeated upgrade does not pass the host at which it stopped.
+
+    Workers follow, as a bad release does the least harm there. The leader is last, which takes one election.
+    """
+
+    def rank(node: Json) -> tuple[bool, bool, bool, str]:
+        manager = node.get("ManagerStatus") or {}
+        return not why_unhealthy(node), bool(manager), bool(manager.get("Leader")), node["Description"]["Hostname"]
+
+    return sorted(nodes, key=rank)
+
+
+def why_quorum_needs(node_id: str, nodes: Sequence[Json]) -> str:
+    """Why the node's daemon must not restart now; empty if it may.
+
+    One or two managers never have a quorum during a restart, so they only have to be reachable.
+    """
+    managers = [node for node in nodes if node.get("ManagerStatus")]
+    missing = [node for node in managers if not _votes(node)]
+    if not missing or not any(node["ID"] == node_id and _votes(node) for node in managers):
+        return ""
+    if (len(managers) - len(missing) - 1) * 2 > len(managers):
+        return ""
+    return f"its restart would lose the quorum: bring back or remove {hostnames(missing)} first"
+
+
+def _votes(node: Json) -> bool:
+    status = node["ManagerStatus"]
+    return status["Reachability"] == "reachable" and not status.get("Locked")

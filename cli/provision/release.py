@@ -1,0 +1,89 @@
+"""Packs the client's own release as a wheel, from its installed files.
+
+So hosts get exactly what runs here, and need no access to the clone, wheel or git URL that it came from.
+"""
+
+import base64
+import hashlib
+import io
+import zipfile
+from collections.abc import Iterator, Mapping
+from importlib import metadata
+from pathlib import Path
+from typing import NamedTuple
+
+from pyswarm.cli.shared.errors import CliError
+
+_DISTRIBUTION = "pyswarm-cluster"
+_SOURCE_SUFFIXES = (".py", ".pyi", ".proto")
+#: Where setup.py puts the files of ``deploy/``, by their suffix.
+_DATA_DIRECTORIES = {".service": "lib/systemd/system", ".timer": "lib/systemd/system", ".sh": "share/pyswarm"}
+_INSTALLER = "install.sh"
+_WHEEL_METADATA = b"Wheel-Version: 1.0\nGenerator: pyswarm\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
+
+
+class Release(NamedTuple):
+    """A wheel, and the script that installs it."""
+
+    wheel_name: str
+    wheel: bytes
+    installer: bytes
+
+    @property
+    def checksum(self) -> str:
+        """What the script records of an installation."""
+        return hashlib.sha256(self.wheel).hexdigest()
+
+
+def own_release() -> Release:
+    """The same files always give the same wheel, so that a host which has it is not installed again."""
+    try:
+        distribution = metadata.distribution(_DISTRIBUTION)
+        name = f"{_DISTRIBUTION.replace('-', '_')}-{distribution.version}"
+        root = Path(__file__).resolve().parents[2]
+        files = {f"pyswarm/{path.relative_to(root).as_posix()}": path.read_bytes() for path in _sources(root)}
+        data = {path: path.read_bytes() for path in _data_files(distribution, root)}
+    except (metadata.PackageNotFoundError, OSError) as exc:
+        raise CliError(f"cannot read this client's own files: {exc}. Install it again, with pipx") from exc
+    installer = next((content for path, content in data.items() if path.name == _INSTALLER), None)
+    if installer is None:
+        raise CliError(f"this client was installed without {_INSTALLER}: install it again, with pipx")
+    for path, content in data.items():
+        files[f"{name}.data/data/{_DATA_DIRECTORIES[path.suffix]}/{path.name}"] = content
+    for file in ("METADATA", "entry_points.txt", "licenses/LICENSE"):
+        files[f"{name}.dist-info/{file}"] = (distribution.read_text(file) or "").encode()
+    files[f"{name}.dist-info/WHEEL"] = _WHEEL_METADATA
+    return Release(f"{name}-py3-none-any.whl", _wheel(files, f"{name}.dist-info/RECORD"), installer)
+
+
+def _sources(root: Path) -> Iterator[Path]:
+    """The files of the packages. In a clone, other directories are beside them."""
+    for package in root.glob("*/__init__.py"):
+        yield from (path for path in package.parent.rglob("[!.]*") if path.suffix in _SOURCE_SUFFIXES)
+
+
+def _data_files(distribution: metadata.Distribution, root: Path) -> list[Path]:
+    """The units and the script. An editable installation leaves them in the clone."""
+    if (root / "setup.py").exists():
+        found = list((root / "deploy").iterdir())
+    else:
+        found = [Path(file.locate()) for file in distribution.files or ()]
+    return [path for path in found if path.suffix in (".service", ".timer") or path.name == _INSTALLER]
+
+
+def _wheel(files: Mapping[str, bytes], record_path: str) -> bytes:
+    """Without times and compression, which would differ between machines."""
+    entries = sorted(files.items())
+    record = [f"{path},sha256={_digest(content)},{len(content)}\n" for path, content in entries]
+    entries.append((record_path, "".join([*record, f"{record_path},,\n"]).encode()))
+    wheel = io.BytesIO()
+    with zipfile.ZipFile(wheel, "w") as archive:
+        for path, content in entries:
+            entry = zipfile.ZipInfo(path)
+            entry.external_attr = (0o100755 if path.endswith(_INSTALLER) else 0o100644) << 16
+            archive.writestr(entry, content)
+    return wheel.getvalue()
+
+
+def _digest(content: bytes) -> str:
+    return base64.urlsafe_b64encode(hashlib.sha256(content).digest()).rstrip(b"=").decode()

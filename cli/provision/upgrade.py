@@ -1,0 +1,136 @@
+"""``pyswarm swarm upgrade``."""
+
+import hmac
+from collections.abc import Sequence
+from contextlib import closing
+from functools import partial
+
+import click
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.provision import plan, steps
+from pyswarm.cli.provision.checks import Json, hostnames, install_problems, node_of
+from pyswarm.cli.provision.facts import Facts
+from pyswarm.cli.provision.hosts import Hosts, report, resumable
+from pyswarm.cli.provision.release import Release, own_release
+from pyswarm.cli.provision.ssh_host import SshHost
+from pyswarm.cli.shared.base import ParsedType, command, pass_client
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.output import emit, warn
+from pyswarm.cli.shared.units import parse_duration
+from pyswarm.cli.swarm.lock import read_unlock_key
+from pyswarm.common.version import VERSION
+
+_NANOSECONDS_PER_S = 1e9
+
+
+@command("upgrade", "pyswarm swarm upgrade\npyswarm swarm upgrade root@192.0.2.1 root@192.0.2.2")
+@click.argument("destinations", metavar="[[USER@]HOST[:PORT]...]", nargs=-1)
+@click.option(
+    "--timeout",
+    type=ParsedType("duration", parse_duration),
+    default=f"{steps.DEFAULT_TIMEOUT_S:g}s",
+    show_default=True,
+    help="How long to wait until a host is healthy again",
+)
+@pass_client
+def upgrade(client: Client, destinations: tuple[str, ...], timeout: int) -> None:
+    """Upgrade the swarm's hosts to this client's release, over SSH.
+
+    Upgrades one host at a time, and stops at the first that does not become healthy. Containers keep running.
+    Without arguments it upgrades all nodes, at the addresses with which they were added or last upgraded. For a
+    swarm with autolock, the unlock key is read from the terminal or from standard input.
+    """
+    timeout_s = timeout / _NANOSECONDS_PER_S
+    key = _unlock_key(client, timeout_s)
+    nodes = client.listed("nodes")
+    client.host.announce()
+    release = own_release()
+    with closing(Hosts(destinations or _known_destinations(nodes))) as hosts:
+        by_node = _check(hosts, nodes)
+        if sum(bool(node.get("ManagerStatus")) for node in nodes) < 3:
+            warn(None, ["with fewer than three managers, the swarm accepts no changes while one restarts"])
+        upgrader = _Upgrader(client, release, key, timeout_s)
+        with resumable():
+            for node in plan.upgrade_order([node for node in nodes if node["ID"] in by_node]):
+                host = by_node[node["ID"]]
+                hosts.attempt(host, partial(upgrader.upgrade, facts=hosts.facts[host], node_id=node["ID"]))
+                hosts.stop_if_failed("the upgrade has stopped")
+    emit(f"{len(by_node)} of {len(nodes)} nodes were checked, and run pyswarm {VERSION}.")
+
+
+def _unlock_key(client: Client, timeout_s: float) -> str:
+    """The key, if the swarm has autolock.
+
+    The managers know it too. Asking makes sure that the user can unlock them if this command is interrupted.
+    """
+    is_locked = client.get("/info")["Swarm"]["LocalNodeState"] == "locked"
+    if not is_locked and not client.get("/swarm")["Spec"]["EncryptionConfig"]["AutoLockManagers"]:
+        return ""
+    key = read_unlock_key()
+    if not key:
+        raise CliError("the swarm has autolock: enter its unlock key, or pass it on standard input")
+    if is_locked:
+        client.post("/swarm/unlock", {"UnlockKey": key})
+        steps.wait_while(lambda: client.get("/info")["Swarm"]["Error"], timeout_s)
+    elif not hmac.compare_digest(key.encode(), client.get("/swarm/unlockkey")["UnlockKey"].encode()):
+        raise CliError("nothing was changed, because that is not the swarm's unlock key")
+    return key
+
+
+def _known_destinations(nodes: Sequence[Json]) -> list[str]:
+    if unknown := [node for node in nodes if steps.SSH_LABEL not in (node["Spec"].get("Labels") or {})]:
+        raise CliError(
+            f"the SSH address of {hostnames(unknown)} is not known: name the hosts to upgrade, as in "
+            "'pyswarm swarm upgrade root@HOST...'"
+        )
+    return [node["Spec"]["Labels"][steps.SSH_LABEL] for node in nodes]
+
+
+def _check(hosts: Hosts, nodes: Sequence[Json]) -> dict[str, SshHost]:
+    """Raises CliError unless all hosts can be upgraded. Returns them by their nodes' IDs."""
+    hosts.examine()
+    by_node: dict[str, SshHost] = {}
+    for host, facts in hosts.facts.items():
+        node = node_of(facts, nodes)
+        if node is None:
+            hosts.fail(host, ["it is not a node of this swarm"])
+        elif node["ID"] in by_node:
+            hosts.fail(host, [f"it is the same host as {by_node[node['ID']].name}"])
+        else:
+            by_node[node["ID"]] = host
+            hosts.fail(host, install_problems(facts))
+    hosts.stop_if_failed("nothing was changed")
+    return by_node
+
+
+class _Upgrader:
+    """Upgrades one host at a time."""
+
+    def __init__(self, manager: Client, release: Release, unlock_key: str, timeout_s: float) -> None:
+        self._manager = manager
+        self._release = release
+        self._unlock_key = unlock_key
+        self._timeout_s = timeout_s
+
+    def upgrade(self, host: SshHost, facts: Facts, node_id: str) -> None:
+        """Returns once the host runs the release, and is healthy."""
+        is_current = facts.has(self._release.checksum)
+        if not is_current:
+            self._require_spare(node_id)
+            steps.install(host, self._release)
+        if self._unlock_key and host.client.get("/info")["Swarm"]["LocalNodeState"] == "locked":
+            report(host, "unlocking")
+            host.client.post("/swarm/unlock", {"UnlockKey": self._unlock_key})
+        if not is_current:
+            report(host, "waiting until it is healthy")
+        steps.wait_until_healthy(host, self._manager, node_id, self._timeout_s)
+        steps.label_node(self._manager, node_id, host)
+        report(host, "up to date" if is_current else f"upgraded from {facts.release or 'a broken installation'}")
+
+    def _require_spare(self, node_id: str) -> None:
+        def problem() -> str:
+            return plan.why_quorum_needs(node_id, self._manager.listed("nodes"))
+
+        if reason := steps.wait_while(problem, self._timeout_s):
+            raise CliError(reason)

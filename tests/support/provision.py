@@ -1,0 +1,43 @@
+"""Hosts and nodes as the commands that work over SSH see them."""
+
+from dataclasses import replace
+from typing import Any
+
+from pyswarm.cli.provision.facts import Facts
+from pyswarm.common.host_addresses import HostAddress
+
+
+def host(number: int, **changes: Any) -> Facts:
+    """A clean Debian host."""
+    clean = Facts(
+        name=f"root@h{number}",
+        hostname=f"h{number}",
+        system="debian",
+        system_version="12",
+        architecture="x86_64",
+        has_systemd=True,
+        addresses=(HostAddress("eth0", f"192.0.2.{number}"),),
+    )
+    return replace(clean, **changes)
+
+
+def member(number: int, *, manager: bool = False) -> Facts:
+    """The host of ``node(number)``."""
+    swarm = {"NodeID": f"id{number}", "LocalNodeState": "active", "ControlAvailable": manager}
+    return host(number, swarm=swarm, has_membership_file=True)
+
+
+def node(number: int, state: str = "ready", manager: str = "") -> dict[str, Any]:
+    """A worker, or a manager that is the leader, reachable, unreachable or locked."""
+    status = {
+        "Reachability": "unreachable" if manager == "unreachable" else "reachable",
+        "Leader": manager == "leader",
+        "Locked": manager == "locked",
+    }
+    return {
+        "ID": f"id{number}",
+        "Spec": {"Role": "manager" if manager else "worker"},
+        "Description": {"Hostname": f"h{number}"},
+        "Status": {"State": state, "Addr": f"192.0.2.{number}"},
+        **({"ManagerStatus": status} if manager else {}),
+    }
