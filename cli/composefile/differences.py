@@ -11,6 +11,7 @@ from pyswarm.cli.composefile import ports, words
 from pyswarm.cli.composefile.budget import Budget
 from pyswarm.cli.composefile.dotenv import EnvFiles
 from pyswarm.cli.composefile.matching import matching
+from pyswarm.cli.composefile.scalars import DATE_TAG
 from pyswarm.cli.composefile.value import Value, member
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.text import excerpt
@@ -80,7 +81,9 @@ def in_file(file: Value, environment: Mapping[str, str]) -> Iterator[str]:
 
 
 def _tags(value: Value, path: str) -> Iterator[_Finding]:
-    if value.tag:
+    if value.tag == DATE_TAG:
+        yield path, value, "Compose would reformat this date; put it in quotes"
+    elif value.tag:
         yield path, value, f"the tag {excerpt(value.tag)} changes nothing in stack files"
     for where, item in matching(value, "*", path):
         yield from _tags(item, where)

@@ -15,7 +15,7 @@ from yaml.nodes import MappingNode, Node, ScalarNode, SequenceNode
 from yaml.parser import Parser
 
 from pyswarm.cli.composefile.budget import Budget
-from pyswarm.cli.composefile.scalars import resolve
+from pyswarm.cli.composefile.scalars import DATE_TAG, go_time, resolve
 from pyswarm.cli.composefile.scanner import LenientScanner
 from pyswarm.cli.composefile.value import ComposeError, Value, member
 from pyswarm.cli.shared.errors import CliError
@@ -157,6 +157,8 @@ class _Values:
         if node.tag.startswith("!"):
             here = here._replace(tag=node.tag)
         if isinstance(node, ScalarNode):
+            if node.tag in (_PLAIN, _STANDARD + "timestamp") and go_time(node.value):
+                here = here._replace(tag=DATE_TAG)
             return here._replace(data=self._scalar(node, here, path))
         # An alias shares its members with its anchor's node.
         if id(node.value) in self._open:

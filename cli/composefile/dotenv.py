@@ -99,8 +99,7 @@ def _entries(text: str, path: str) -> Iterator[_Entry]:
         if _UNDECODED.search(value):
             raise ComposeError(here, name, "the value is not encoded in UTF-8; save the file as UTF-8")
         position = found.end()
-        if name:
-            yield _Entry(name, here._replace(data=value), literal=quote == "'")
+        yield _Entry(name, here._replace(data=value), literal=quote == "'")
 
 
 def _match(pattern: re.Pattern[str], text: str, position: int) -> re.Match[str]:

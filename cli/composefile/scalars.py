@@ -5,6 +5,7 @@
 
 import math
 import re
+from datetime import date, time
 from typing import Any
 
 from pyswarm.common.gotemplate.printf import float_text
@@ -15,6 +16,13 @@ _INT = re.compile(r"([-+]?)(?:0[xX]([0-9a-fA-F]+)|0[bB]([01]+)|0[oO]?([0-7]+)|(0
 _FLOAT = re.compile(r"[-+]?(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?[0-9]+)?")
 _INFINITE = re.compile(r"([-+]?)\.(?:inf|Inf|INF)")
 _NANS = frozenset({".nan", ".NaN", ".NAN"})
+_DATE = re.compile(
+    r"([0-9]{4})-([0-9]{1,2})-([0-9]{1,2})"
+    r"(?:(?:[Tt](?=.*[-+Z])| +(?!.*[-+Z]))([0-9]{1,2}):([0-9]{1,2}):([0-9]{1,2})"
+    r"(?:[.,](?P<fraction>[0-9]+))?(?P<zone>Z|[-+][0-9]{2}:[0-9]{2})?)?"
+)
+#: The tag of plain text that YAML takes for a date.
+DATE_TAG = "!!timestamp"
 _SWITCHES = {
     "y": True, "yes": True, "true": True, "on": True, "n": False, "no": False, "false": False, "off": False,
 }  # fmt: skip
@@ -44,6 +52,20 @@ def _number(text: str) -> Any:
     if match := _INFINITE.fullmatch(text):
         return -math.inf if match[1] == "-" else math.inf
     return math.nan if text in _NANS else text
+
+
+def go_time(text: str) -> str | None:
+    """What Compose makes of plain text that is a date, such as ``2024-01-31 00:00:00 +0000 UTC``; else None."""
+    if (match := _DATE.fullmatch(text)) is None:
+        return None
+    year, month, day, hour, minute, second = (int(number or 0) for number in match.groups()[:6])
+    try:
+        moment = f"{date(year, month, day)} {time(hour, minute, second)}"
+    except ValueError:
+        return None
+    fraction = f".{(match['fraction'] or '')[:9]}".rstrip("0").rstrip(".")
+    offset = (match["zone"] or "Z").replace(":", "")
+    return f"{moment}{fraction} " + ("+0000 UTC" if offset[1:] in ("", "0000") else f"{offset} {offset}")
 
 
 def cast_boolean(text: str) -> bool:

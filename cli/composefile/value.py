@@ -9,7 +9,7 @@ from pyswarm.common.text import MAX_EXCERPT_CHARS
 class Value(NamedTuple):
     """``data`` is None, a bool, a number, text, a list of values or a dict of text to values. ``line`` is that of
     its key or list item. ``substituted``: the text has values of variables, so it may also stand for a number.
-    ``tag`` is one that YAML itself does not define, such as Compose's ``!reset``."""
+    ``tag`` is one that YAML itself does not define, such as Compose's ``!reset``, or that of a date."""
 
     data: Any
     file: str

@@ -1,17 +1,25 @@
-"""What users write: requests, stack files, templates, the daemon's configuration and names."""
+"""What users write: requests, stack and Compose files, templates, the daemon's configuration and names."""
 
 import json
 import os
 from collections.abc import Callable
 
 import msgspec
+from support import compose_files
 
 from fuzz.of_certificates import cluster
-from fuzz.samples import OTHERS, SERVICE, STACK
+from fuzz.samples import OTHERS, PROJECT, SERVICE, STACK
 from fuzz.target import Target, objects, scratch, texts
 from pyswarm.cli.composefile import references, support
+from pyswarm.cli.composefile.budget import Budget
+from pyswarm.cli.composefile.cluster.translate import translate
 from pyswarm.cli.composefile.convert import convert
+from pyswarm.cli.composefile.document import documents
+from pyswarm.cli.composefile.dotenv import EnvFiles
 from pyswarm.cli.composefile.load import load
+from pyswarm.cli.composefile.project.load import load_project
+from pyswarm.cli.composefile.project.model import ProjectOptions
+from pyswarm.cli.composefile.project.printing import as_json_text, as_yaml_text
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.docker import templates
 from pyswarm.common.docker.image import is_image_reference
@@ -88,6 +96,41 @@ def deploy(data: bytes) -> None:
     json.dumps(convert("app", loaded.config, loaded.files).services)
 
 
+def compose(data: bytes) -> None:
+    """A Compose file up to what ``compose config`` prints and ``compose up`` sends."""
+    path = scratch(os.getpid())
+    path.write_bytes(data)
+    project = load_project(ProjectOptions(files=(str(path),), name="app"), compose_files.ENVIRONMENT)
+    json.dumps(translate(project).stack.services)
+    (as_json_text(project) + as_yaml_text(project)).encode()
+
+
+def read_yaml(data: bytes) -> None:
+    """The text of a stack or Compose file."""
+    documents(data, "f")
+
+
+def read_variables(data: bytes) -> None:
+    """An env file of Compose."""
+    path = scratch(os.getpid())
+    path.write_bytes(data)
+    files = EnvFiles(compose_files.ENVIRONMENT, Budget())
+    files.read(str(path))
+    "".join(files.variables.values()).encode()
+
+
+YAML = """---
+a: &a.1
+  - b
+    c # d
+  - !own [e?, :f, {g: 'h', "i":2024-01-31}]
+j: |+2
+    k
+!!merge <<: {l: *a.1}
+"""
+ENV_FILE = "# c\nexport A = a # c\nB=\"${A:-${N:+x}}\\n\\0101\nb\"\nC='$A\\''\nSET\nD: ${SET?no}\n"
+
+
 def configure(data: bytes) -> None:
     """The daemon's configuration file."""
     path = scratch(os.getpid())
@@ -116,6 +159,9 @@ TARGETS: dict[str, Target] = {
     "filters": Target(filter_lists, objects({"name": ["a"], "node": {"self": True}}), form="json"),
     "template": Target(fill_in, texts(*TEMPLATES), share=8),
     "stack": Target(deploy, objects(STACK), (CliError,), "json", share=1),
+    "compose": Target(compose, objects(PROJECT), (CliError,), "json", share=1),
+    "yaml": Target(read_yaml, texts(YAML), (CliError,), share=1),
+    "env-file": Target(read_variables, texts(ENV_FILE), (CliError,), share=2),
     "configuration": Target(configure, texts('advertise-addr = "eth1"\nmtu = 1400\ndns = ["192.0.2.53"]\n')),
     "words": Target(
         read_words,

@@ -100,6 +100,28 @@ STACK: dict[str, Any] = {
     "volumes": {"data": {}},
     "secrets": {"token": {"external": True}},
 }
+PROJECT: dict[str, Any] = {
+    **STACK,
+    "services": {
+        "db": {"image": "postgres", "restart": "no", "mem_limit": "1g", "ulimits": {"nofile": 5}},
+        "base": {"build": {"context": ".", "args": ["A=${SET:+$N}"]}, "cpus": 0.5},
+        "web": {
+            "extends": "base",
+            "container_name": "www",
+            "command": "sh -c 'x y'",
+            "ports": ["127.0.0.1:8081:80", "90-91:90-91/udp"],
+            "links": ["db:sql"],
+            "depends_on": {"db": {"condition": "service_completed_successfully"}},
+            "env_file": [{"path": "none.env", "required": False}],
+            "extra_hosts": ["a=10.0.0.1"],
+            "configs": [{"source": "inline", "target": "/c", "mode": "0440"}],
+            "volumes": ["data:/data:ro", "/srv:/srv:z", "/anonymous"],
+            "tmpfs": "/tmp:size=1m",
+        },
+        "app": STACK["services"]["web"] | {"volumes": []},
+    },
+    "configs": {"inline": {"content": "$SET"}},
+}
 
 #: An image's configuration file.
 IMAGE = json.dumps(

@@ -4,6 +4,7 @@ from safeguard import Mutant, safeguard
 
 _FILES = "unit/cli/test_input_files.py"
 _LINES = "unit/cli/test_forged_lines.py"
+_VARIABLES = "unit/cli/composefile/test_variables.py"
 _STACKS = "unit/cli/composefile/test_limits.py"
 
 MUTANTS: tuple[Mutant, ...] = (
@@ -30,6 +31,22 @@ MUTANTS: tuple[Mutant, ...] = (
         "        self._budget.spend_on_short_forms(file)\n",
         "",
         f"{_STACKS}::test_expansion_counts_towards_the_limits",
+    ),
+    safeguard(
+        "variables-nested-without-end",
+        "variables within variables have a limit",
+        "cli/composefile/interpolation.py",
+        "        if depth > MAX_NESTING:\n",
+        "        if False:\n",
+        f"{_VARIABLES}::test_variables_cannot_be_nested_without_end",
+    ),
+    safeguard(
+        "variables-double-without-end",
+        "the values of variables count towards the limits",
+        "cli/composefile/interpolation.py",
+        "        self._budget.spend(value, path, chars=len(text))\n",
+        "",
+        f"{_VARIABLES}::test_a_variable_counts_each_time_it_is_used",
     ),
     safeguard(
         "labels-make-lines",

@@ -10,7 +10,7 @@ from typing import Any
 from pyswarm.cli.composefile import ports, volumes, words
 from pyswarm.cli.composefile.budget import VALUES_OF_A_PORT, Budget
 from pyswarm.cli.composefile.project.patterns import RESET, Patterns, Rewrite, rewritten
-from pyswarm.cli.composefile.scalars import as_text
+from pyswarm.cli.composefile.scalars import DATE_TAG, as_text, go_time
 from pyswarm.cli.composefile.schema import NEWEST
 from pyswarm.cli.composefile.shapes import STRING, converted, kind_of
 from pyswarm.cli.composefile.value import ComposeError, Value, member
@@ -130,6 +130,14 @@ def _words(budget: Budget, warnings: list[str], value: Value, path: str) -> Valu
     return _from_text(split)(value, path)
 
 
+def _date(warnings: list[str], value: Value, path: str) -> Value:
+    if value.tag != DATE_TAG:
+        return value
+    text = go_time(value.data)
+    warnings.append(str(ComposeError(value, path, f'read as "{text}", as by Docker Compose; put it in quotes')))
+    return value._replace(data=text)
+
+
 def _under(key: str) -> Rewrite:
     return _from_text(lambda text: {key: text})
 
@@ -176,5 +184,6 @@ def in_long_form(document: Value, budget: Budget, warnings: list[str]) -> Value:
     growing: dict[str, Rewrite] = {
         "services.*.ports": partial(_ports, budget),
         **dict.fromkeys(COMMANDS, partial(_words, budget, warnings)),
+        **{f"{pairs}.*": partial(_date, warnings) for pairs in (*PAIRS, *ENVIRONMENTS)},
     }
     return rewritten(document, Patterns(_RULES | growing))

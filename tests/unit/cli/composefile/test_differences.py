@@ -63,6 +63,7 @@ def test_values_of_an_env_file_that_compose_would_change_are_named_once(folder: 
         ("entrypoint: 'a #b'", "s.yml:4: services.web.entrypoint: Compose would split this into other words"),
         ("environment: {HOME: '', B: ''}", "s.yml:4: services.web.environment.HOME: the empty value is replaced"),
         ("environment: [HOME=, B=]", "s.yml:4: services.web.environment.HOME: the empty value is replaced"),
+        ("labels: {a: 2024-01-31}", "s.yml:4: services.web.labels.a: Compose would reformat this date"),
         ("user: !secret name", "s.yml:4: services.web.user: the tag !secret changes nothing"),
         ("tty: true\n---\nservices: {other: {}}", "s.yml:6: stack commands ignore all documents of a file but"),
     ],

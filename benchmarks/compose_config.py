@@ -1,0 +1,70 @@
+"""Measures ``compose config`` beside Docker Compose's, on the same files. Needs no cluster; prints JSON."""
+
+import json
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy")]
+
+from support import conda_forge  # noqa: E402 - the folders above are not packages
+
+REPEAT = 15
+_SERVICE = """\
+  app{number}:
+    image: registry.example.org/app{number}:${{TAG:-latest}}
+    restart: unless-stopped
+    command: serve --port 80
+    env_file: .env
+    environment:
+      DATABASE_URL: postgres://app:${{PASSWORD}}@db/app{number}
+    ports: ["{port}:80"]
+    volumes: ["data{number}:/data"]
+    healthcheck: {{test: [CMD, curl, -f, localhost], interval: 10s}}
+"""
+
+
+def write_project(folder: Path, services: int) -> None:
+    """Writes a project with that many ordinary services."""
+    lines = ["services:\n", *(_SERVICE.format(number=n, port=8000 + n) for n in range(services))]
+    lines += ["volumes:\n", *(f"  data{n}:\n" for n in range(services))]
+    (folder / "compose.yaml").write_text("".join(lines))
+    (folder / ".env").write_text("TAG=1.0\nPASSWORD=secret\n")
+
+
+def bench_config(folder: Path) -> dict[str, float]:
+    """Runs both programs in turn, and checks that they print the same."""
+    programs = {
+        "pyswarm": [str(Path(sys.executable).with_name("pyswarm")), "compose"],
+        "compose": [str(conda_forge.program("docker-compose"))],
+    }
+    took_s: dict[str, list[float]] = {name: [] for name in programs}
+    for _ in range(REPEAT):
+        models = []
+        for name, program in programs.items():
+            argv, started = [*program, "-p", "bench", "config", "--format", "json"], time.monotonic()
+            done = subprocess.run(argv, cwd=folder, env={"HOME": str(folder)}, capture_output=True, check=True)
+            took_s[name].append(time.monotonic() - started)
+            models.append(json.loads(done.stdout))
+        if models[0] != models[1]:
+            raise SystemExit("the programs print different models")
+    ours, theirs = (statistics.median(samples) for samples in took_s.values())
+    return {"pyswarm_ms": round(1000 * ours), "compose_ms": round(1000 * theirs), "ratio": round(ours / theirs, 2)}
+
+
+def main() -> None:
+    """Measures a small, a usual and a large project."""
+    results = {}
+    with tempfile.TemporaryDirectory() as folder:
+        for services in (3, 20, 200):
+            write_project(Path(folder), services)
+            results[f"{services} services"] = bench_config(Path(folder))
+    print(json.dumps(results, indent=2))
+
+
+if __name__ == "__main__":
+    main()
