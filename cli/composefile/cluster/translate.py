@@ -9,6 +9,7 @@ from pyswarm.cli.composefile.cluster.keys import check_keys
 from pyswarm.cli.composefile.cluster.mounts.storage import Storage
 from pyswarm.cli.composefile.cluster.mounts.translate import add_mounts
 from pyswarm.cli.composefile.cluster.notices import Notices
+from pyswarm.cli.composefile.cluster.own_names import resolve_own_names
 from pyswarm.cli.composefile.cluster.ports import ports
 from pyswarm.cli.composefile.cluster.process import process
 from pyswarm.cli.composefile.cluster.resources import host_limits, resources
@@ -23,8 +24,7 @@ from pyswarm.common.docker.image import with_tag
 
 #: Marks the services that ``compose up`` made. With Compose's own labels, it would adopt the containers on a host.
 PROJECT_LABEL = "pyswarm.compose.project"
-_RESOLVE_IMAGE = {"": "changed", "missing": "changed", "always": "always",
-                  "never": "never", "build": "never"}  # fmt: skip
+_RESOLVE_IMAGE = {"": "changed", "missing": "changed", "always": "always", "never": "never", "build": "never"}
 
 
 class Translation(NamedTuple):
@@ -90,7 +90,7 @@ def _service(project: Project, name: str, jobs: set[str], linked: networks.Links
     mode = networks.network_mode(name, project.model, notices)
     deploy = scheduling.deploy(name, service, jobs, notices)
     deploy["labels"] = {**deploy.get("labels", {}), PROJECT_LABEL: project.name}
-    return {
+    translated = {
         **picked(service, ("restart",)),
         **process(name, service, notices),
         **host_limits(service),
@@ -103,6 +103,8 @@ def _service(project: Project, name: str, jobs: set[str], linked: networks.Links
         "networks": {} if mode else networks.attachments(name, services, linked, notices),
         "ports": ports(name, project.model, mode, notices),
     }
+    resolve_own_names(name, translated, notices)
+    return translated
 
 
 def _resolve_image(name: str, service: Config, notices: Notices) -> str:

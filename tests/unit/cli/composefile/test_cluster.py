@@ -99,6 +99,28 @@ def test_a_container_name_is_an_alias_on_all_networks_and_a_link_on_shared_ones(
     }
 
 
+@pytest.mark.parametrize(
+    ("keys", "hostname", "hosts"),
+    [
+        ("healthcheck: {test: 'curl http://web/'}", "web", ()),
+        ("healthcheck: {test: [CMD, pg_isready, -h, web]}", "web", ()),
+        ("environment: ['LISTENERS=A://web:9092']", "web", ()),
+        ("container_name: www, command: [serve, --bind, 'www:80']", "www", ()),
+        ("hostname: own, healthcheck: {test: 'ping --host=web'}", "own", ("127.0.0.1 web",)),
+        ("hostname: web, healthcheck: {test: 'curl web:80'}", "web", ()),
+        (
+            "environment: [USER=web, 'URL=sql://web:12@db', 'SITE=http://web.example'], command: [web, -U, web]",
+            "",
+            (),
+        ),
+        ("network_mode: host, healthcheck: {test: 'curl http://web/'}", "", ()),
+    ],
+)
+def test_a_task_reaches_itself_by_the_name_that_it_uses(keys: str, hostname: str, hosts: tuple[str, ...]) -> None:
+    container = web(keys).task_template.container_spec
+    assert (container.hostname, container.hosts) == (hostname, hosts)
+
+
 def test_a_bridge_becomes_an_overlay_with_what_that_can_do() -> None:
     made = translated(
         file_with("restart: always")

@@ -1,0 +1,42 @@
+"""Lets a task reach itself by its service's name. Pure.
+
+On one host that name is the container's own address. In a swarm it is a virtual IP, which a program cannot listen
+on, and which leads to healthy tasks only: a health check that uses it would never pass.
+"""
+
+import re
+
+from pyswarm.cli.composefile.cluster.notices import Notices
+from pyswarm.cli.composefile.merge import Config
+
+
+def resolve_own_names(name: str, service: Config, notices: Notices) -> None:
+    """Changes the translated service called ``name`` in place, if it uses one of its own names as a host."""
+    if not service["networks"]:
+        return
+    names = sorted({name, *(alias for each in service["networks"].values() for alias in each["aliases"])})
+    check = " ".join(service.get("healthcheck", {}).get("test", ()))
+    variables = (f"{variable}={value}" for variable, value in service["environment"].items())
+    settings = " ".join((*service.get("entrypoint", ()), *service.get("command", ()), *variables))
+    in_check = [each for each in names if _is_host_in(check, each)]
+    used = [each for each in names if _is_host_in(settings, each)] + in_check
+    if used and not service.get("hostname"):
+        # The engine writes the host name into /etc/hosts, with the container's own address.
+        service["hostname"] = used[0]
+        notices.add("gets the name by which it addresses itself as its hostname", name)
+    mapped = {service.get("hostname"), *(line.partition(":")[0] for line in service["extra_hosts"])}
+    for each in in_check:
+        if each not in mapped:
+            service["extra_hosts"].append(f"{each}:127.0.0.1")
+            notices.add(f"{each} is 127.0.0.1 in its own containers, so that the health check reaches them", name)
+
+
+def _is_host_in(text: str, name: str) -> bool:
+    """Whether the text has the name in a URL, before a port, or as the value of an option for a host."""
+    host = re.escape(name)
+    # In postgres://postgres:5secret@db, the name before the colon is a user's.
+    pattern = (
+        rf"(?:://|@|(?<!\S)-h ?|host(?:name)?[= ]){host}(?![\w.-])(?!:[^\s/@]*@)"
+        rf"|(?<![\w./-]){host}:[0-9]{{2,5}}(?![\w.@])"
+    )
+    return name in text and re.search(pattern, text, re.IGNORECASE) is not None
