@@ -22,6 +22,7 @@ import of_managers
 import of_nat
 import of_operations
 import of_orchestrator
+import of_projects
 import of_remote
 import of_replication
 import of_revocation
@@ -67,5 +68,6 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_backups.MUTANTS,
     *of_remote.MUTANTS,
     *of_client.MUTANTS,
+    *of_projects.MUTANTS,
     *of_compose_keys.MUTANTS,
 )

@@ -7,7 +7,7 @@ from typing import Any
 from pyswarm.cli.composefile.dump import as_yaml
 from pyswarm.cli.composefile.project.long_forms import COMMANDS, located
 from pyswarm.cli.composefile.project.merge import settled
-from pyswarm.cli.composefile.project.model import Project
+from pyswarm.cli.composefile.project.model import OBJECT_KINDS, Project
 from pyswarm.cli.composefile.project.patterns import RESET, Patterns, Rewrite, rewritten
 from pyswarm.cli.composefile.shapes import plain
 from pyswarm.cli.composefile.value import Value
@@ -19,8 +19,12 @@ def as_json_text(project: Project) -> str:
 
 
 def as_yaml_text(project: Project) -> str:
-    """The model as a Compose file."""
+    """The model as a Compose file, with the extensions (``x-...``) of services and objects, which JSON lacks."""
     model = plain(settled(rewritten(located(project.model, project.source), _FOR_YAML)))
+    for kind in ("services", *OBJECT_KINDS):
+        for name, definition in model.get(kind, {}).items():
+            written = project.source.get(kind, name)
+            definition |= {k: plain(v) for k, v in (written.items() if written else ()) if k.startswith("x-")}
     return _escaped(as_yaml({"name": project.name, "services": model["services"], **model}))
 
 

@@ -1,0 +1,34 @@
+"""Safeguards of the loader of Compose projects: small files cannot make it work without end."""
+
+from safeguard import Mutant, safeguard
+
+_MERGING = "unit/cli/composefile/project/test_project_merging.py"
+_HUGE = f"{_MERGING}::test_small_files_that_stand_for_a_huge_project_are_refused"
+_SOURCES = "cli/composefile/project/sources.py"
+
+MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "extends-uncounted",
+        "what a service inherits counts towards a project's limits",
+        _SOURCES,
+        "        self._budget.spend_on_copy(base, extends, key)\n",
+        "",
+        _HUGE,
+    ),
+    safeguard(
+        "repeated-include-uncounted",
+        "a file counts towards a project's limits each time that it is included",
+        _SOURCES,
+        "            if is_repeated:\n",
+        "            if False:\n",
+        _HUGE,
+    ),
+    safeguard(
+        "includes-without-number",
+        "the number of a project's files is limited",
+        _SOURCES,
+        "            if self._documents > MAX_DOCUMENTS:\n",
+        "            if False:\n",
+        _HUGE,
+    ),
+)
