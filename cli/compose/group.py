@@ -4,7 +4,13 @@ import click
 
 from pyswarm.cli.shared.base import Entry, LazyGroup
 
-_COMMANDS: dict[str, Entry] = {}
+_COMMANDS = {
+    "config": Entry("compose.config", "config", "Parse, resolve and print the project in canonical form"),
+    "diff": Entry("compose.diff", "diff", "Show what 'up' would change"),
+    "down": Entry("compose.down", "down", "Remove the project's services, networks, secrets and configs"),
+    "ps": Entry("compose.ps", "ps", "List the project's tasks"),
+    "up": Entry("compose.up", "up", "Create or update the services, and wait until they are healthy"),
+}
 
 
 @click.group(

@@ -37,6 +37,11 @@ class StackFile(NamedTuple):
         """The secret or config with the content in its spec."""
         return cls(kind, {**file.spec, "Data": base64.b64encode(content).decode()}, file.path)
 
+    @property
+    def key(self) -> tuple[str, str]:
+        """Its kind and name."""
+        return self.kind, self.spec["Name"]
+
 
 class Steps(NamedTuple):
     """What a deployment updates, removes and creates. ``gone`` are services as the daemon lists them."""
@@ -78,7 +83,7 @@ class Deployment:
         missing = self._missing_files(files)
         networks = self._missing_networks(wanted.networks)
         self._ask_leader(gone, networks, missing, wanted.services)
-        return Steps([file for file in files if file not in missing], missing, gone, networks, wanted.services)
+        return Steps([file for file in files if file.key in self._files], missing, gone, networks, wanted.services)
 
     def apply(self, steps: Steps, request_of: RequestOf) -> list[str]:
         """Carries out the steps; returns the ids of their services."""
@@ -126,7 +131,7 @@ class Deployment:
             if found is not None:
                 self._files[kind, spec["Name"]] = found
                 self._file_ids[kind, spec["Name"]] = found["ID"]
-        return [file for file in files if (file.kind, file.spec["Name"]) not in self._files]
+        return [file for file in files if file.key not in self._files]
 
     def _missing_networks(self, networks: list[dict[str, Any]]) -> list[dict[str, Any]]:
         """The networks that do not exist yet. Raises CliError for one that exists without its encryption."""
@@ -162,7 +167,7 @@ class Deployment:
     def _update_files(self, files: list[StackFile]) -> None:
         """Updates existing secrets and configs. This comes before any other change, as managers of an earlier
         release refuse changed content."""
-        existing = [(file, found) for file in files if (found := self._files.get((file.kind, file.spec["Name"])))]
+        existing = [(file, found) for file in files if (found := self._files.get(file.key))]
         # Those of other stacks first: they may be refused, and then nothing has changed yet.
         existing.sort(key=lambda pair: (pair[1]["Spec"].get("Labels") or {}).get(STACK_LABEL) == self._stack)
         for file, found in existing:

@@ -179,7 +179,7 @@ class FakeAgents(StoreLoop):
                 return None
             self.stop(task.id)
             return TaskState.SHUTDOWN
-        image = task.spec.container_spec.image
+        image = task.spec.container_spec.image.removesuffix(":latest")
         if image in self.missing:
             return TaskState.REJECTED
         if task.desired_state is TaskState.READY:

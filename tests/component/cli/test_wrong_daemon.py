@@ -60,6 +60,8 @@ def test_no_command_changes_a_plain_engine(
 ) -> None:
     for name in ("stack.yml", "production.yml", "tls.key", "nginx.conf", "site.conf.tmpl", "db.tar"):
         (tmp_path / name).write_text(STACK if name.endswith(".yml") else "c")
+    for name in ("compose.yaml", "production.yaml"):
+        (tmp_path / name).write_text(STACK)
     for name in ("root.crt", "root.key"):
         (tmp_path / name).write_text("-----BEGIN CERTIFICATE-----\n")
     (tmp_path / "backups").mkdir()
@@ -71,7 +73,7 @@ def test_no_command_changes_a_plain_engine(
     said = STACK if "stack.yml |" in example else "y\n"
     result = CliRunner().invoke(root, argv[1:], input=said)
     assert engine.changes == []
-    if argv[1:3] == ["stack", "config"] or argv[1] == "help":
+    if (argv[1] in ("stack", "compose") and "config" in argv) or argv[1] == "help":
         # This command sends no request.
         assert (result.exit_code, engine.seen) == (0, [])
     elif argv[1:3] == ["swarm", "restore"]:

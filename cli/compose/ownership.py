@@ -1,0 +1,24 @@
+"""Which services of a stack belong to a project. Pure."""
+
+from collections.abc import Collection, Mapping
+from typing import Any
+
+from pyswarm.cli.composefile.cluster.translate import PROJECT_LABEL
+
+#: Marks the services of ``compose run``.
+ONE_OFF_LABEL = "pyswarm.compose.oneoff"
+
+
+def is_foreign(services: Mapping[str, Any], wanted: Collection[str] = ()) -> bool:
+    """Whether ``compose up`` made none of a stack's ``services``, or not all of those that it would change."""
+    others = {name for name, service in services.items() if PROJECT_LABEL not in service["Spec"]["Labels"]}
+    return bool(others) and (others == services.keys() or not others.isdisjoint(wanted))
+
+
+def orphans(services: Mapping[str, Any], defined: Collection[str]) -> list[Any]:
+    """The services that the project's files no longer define. Those of ``compose run`` never were defined."""
+    return [
+        service
+        for name, service in sorted(services.items())
+        if name not in defined and ONE_OFF_LABEL not in service["Spec"]["Labels"]
+    ]

@@ -1,0 +1,186 @@
+"""Finds what ``up`` has to change, and changes it. ``diff`` shows the same plan."""
+
+from collections.abc import Iterator
+from typing import Any, Literal, NamedTuple
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.compose.contents import Contents, compare_contents
+from pyswarm.cli.compose.health import halted
+from pyswarm.cli.compose.ownership import is_foreign, orphans
+from pyswarm.cli.compose.snapshot import Snapshot, take_snapshot
+from pyswarm.cli.compose.spec_diff import Difference, differences, network_differences
+from pyswarm.cli.composefile.cluster.translate import Translation
+from pyswarm.cli.composefile.contents import read_contents
+from pyswarm.cli.composefile.host import check_policy
+from pyswarm.cli.composefile.names import service_name
+from pyswarm.cli.composefile.project.model import Project
+from pyswarm.cli.service.digests import ImageResolver
+from pyswarm.cli.service.options.mode import mode_of
+from pyswarm.cli.service.registry_auth import registry_auth
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.stack.deployment import Deployment, StackFile, Steps, allowed_by_policy
+from pyswarm.cli.stack.service_request import ServiceRequest, image_of, service_request
+from pyswarm.common.docker.image import with_tag
+
+Spec = dict[str, Any]
+
+
+class Choices(NamedTuple):
+    """The options of ``up`` that affect the plan. ``forced`` are names of services in the swarm, and
+    ``resolve_image`` replaces what their ``pull_policy`` says."""
+
+    forced: frozenset[str] = frozenset()
+    keep_existing: bool = False
+    remove_orphans: bool = False
+    take_over: bool = False
+    resolve_image: str | None = None
+    with_registry_auth: bool = False
+
+
+class ServiceChange(NamedTuple):
+    """``reasons`` are those for an update that are not in the spec. A service's mode cannot be updated, so it is
+    replaced for that."""
+
+    action: Literal["create", "update", "replace"]
+    request: ServiceRequest
+    differences: list[Difference]
+    reasons: list[str]
+
+
+class Plan(NamedTuple):
+    """``steps`` has only what changes, and has passed the leader's check. ``services`` explains its services."""
+
+    before: Snapshot
+    steps: Steps
+    services: dict[str, ServiceChange]
+    warnings: list[str]
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the swarm matches the files already."""
+        return not any(self.steps)
+
+
+class Planner:
+    """Compares a project with the swarm. Only ``apply`` changes anything. All methods raise CliError."""
+
+    def __init__(self, client: Client, project: Project, translation: Translation, choices: Choices) -> None:
+        self._client = client
+        self._project = project
+        self._stack = translation.stack
+        self._needs = translation.needs
+        self._choices = choices
+        self._files = [StackFile.of(*content) for content in read_contents(self._stack, [project.source])]
+        self._deployment = Deployment(client, project.name)
+        present = self._deployment.services
+        specs = {spec["Name"]: spec for spec in self._stack.services}
+        if is_foreign(present, specs) and not choices.take_over:
+            raise CliError(
+                f"the stack {project.name} exists, and was not made by 'compose up': choose another name with -p, "
+                "or use --take-over to update it from these files"
+            )
+        self._requests = dict(self._service_requests(specs, translation.resolve_image))
+
+    def plan(self) -> Plan:
+        """What has to change now."""
+        stack = self._project.name
+        before = take_snapshot(self._client, stack)
+        networks = self._client.listed("networks", {"scope": ["swarm"]})
+        network_names = {network["Id"]: network["Name"] for network in networks}
+        contents = compare_contents(
+            self._client, stack, self._files, self._requests.keys() & before.services.keys()
+        )
+        services = {
+            name: change
+            for name in self._requests
+            if (change := self._change(name, before, network_names, contents))
+        }
+        defined = {service_name(stack, key) for key in (*self._project.model["services"], *self._project.disabled)}
+        left = orphans(before.services, defined)
+        gone = [before.services[name] for name, change in services.items() if change.action == "replace"]
+        steps = self._steps(services, gone + (left if self._choices.remove_orphans else []), contents)
+        return Plan(before, steps, services, list(self._warnings(networks, left, contents.is_certain)))
+
+    def apply(self, plan: Plan) -> None:
+        """Carries out the plan."""
+        if not plan.is_empty:
+            self._deployment.apply(plan.steps, lambda spec, _present: plan.services[spec["Name"]].request)
+
+    def _steps(self, services: dict[str, ServiceChange], gone: list[Any], contents: Contents) -> Steps:
+        if not services and not gone and all(file.key in contents.same for file in self._files):
+            return Steps([], [], [], [], [])
+        self._require_free_names([name for name, change in services.items() if change.action == "create"])
+        needs = [need for need in self._needs if service_name(self._project.name, need.service) in services]
+        if needs and (allowed := allowed_by_policy(self._client)) is not None:
+            check_policy(needs, [self._project.source], allowed)
+        wanted = self._stack._replace(services=[change.request.spec for change in services.values()])
+        steps = self._deployment.check(wanted, self._files, gone)
+        # Services follow a new version by themselves, so those that are to stay as they are must get none.
+        updated = [] if self._choices.keep_existing else steps.present_files
+        return steps._replace(present_files=[file for file in updated if file.key not in contents.same])
+
+    def _service_requests(
+        self, specs: dict[str, Spec], policies: dict[str, str]
+    ) -> Iterator[tuple[str, ServiceRequest]]:
+        project, choices, resolver = self._project, self._choices, ImageResolver(self._client)
+        built = {
+            with_tag(image_of(specs[name]))
+            for key, service in project.model["services"].items()
+            if "build" in service and (name := service_name(project.name, key)) in specs
+        }
+        for name, spec in specs.items():
+            present = self._deployment.services.get(name, {}).get("Spec")
+            if present is not None and choices.keep_existing:
+                continue
+            policy = choices.resolve_image or policies[name]
+            if with_tag(image_of(spec)) in built:
+                # Without its labels, the digest from a time when the image was pulled is not kept.
+                policy, present = "never", present and {**present, "Labels": {}}
+            auth = registry_auth(image_of(spec)) if choices.with_registry_auth else ""
+            # The swarm keeps pyswarm's own options if an update lacks their key, but here the file decides.
+            spec = {"Pyswarm": {}, **spec, "TaskTemplate": {"Pyswarm": {}, **spec["TaskTemplate"]}}
+            yield name, service_request(spec, present, resolver, policy, auth)._replace(takes_new_build=True)
+
+    def _change(
+        self,
+        name: str,
+        before: Snapshot,
+        network_names: dict[str, str],
+        contents: Contents,
+    ) -> ServiceChange | None:
+        request, service = self._requests[name], before.services.get(name)
+        if service is None:
+            return ServiceChange("create", request, [], [])
+        found = differences(service["Spec"], request.spec, network_names)
+        if mode_of(service["Spec"]) != mode_of(request.spec):
+            return ServiceChange("replace", request, found, [])
+        reasons = [f"new content of {kind} {file}" for kind, file in contents.outdated_in(service["Spec"])]
+        if name in contents.rebuilt:
+            reasons.append(f"new build of {image_of(request.spec)}")
+        if self._choices.with_registry_auth:
+            reasons.append("registry credentials")
+        if why := "--force-recreate" if name in self._choices.forced else halted(service, before):
+            reasons.append(f"restart: {why}")
+            template = request.spec["TaskTemplate"]
+            forced = {**template, "ForceUpdate": template.get("ForceUpdate", 0) + 1}
+            request = request._replace(spec={**request.spec, "TaskTemplate": forced})
+        return ServiceChange("update", request, found, reasons) if found or reasons else None
+
+    def _require_free_names(self, names: list[str]) -> None:
+        """The leader's check would take a service outside the stack for one that is to be updated."""
+        for service in self._client.listed("services", {"name": [f"{self._project.name}_"]}) if names else ():
+            if (name := service["Spec"]["Name"]) in names:
+                raise CliError(
+                    f"the service {name} exists outside the project: remove it, or choose a name with -p"
+                )
+
+    def _warnings(self, networks: list[Any], left: list[Any], is_compared: bool) -> Iterator[str]:
+        if left and not self._choices.remove_orphans:
+            names = ", ".join(service["Spec"]["Name"] for service in left)
+            yield f"the files no longer define {names}; 'compose up --remove-orphans' removes such services"
+        present = {network["Name"]: network for network in networks}
+        for spec in self._stack.networks:
+            if spec["Name"] in present and (fields := network_differences(present[spec["Name"]], spec)):
+                yield f"network {spec['Name']} keeps its settings ({', '.join(fields)}) until 'compose down'"
+        if self._files and not is_compared:
+            yield "secrets and configs count as changed, as a manager of an earlier release cannot compare them"

@@ -1,0 +1,45 @@
+"""Brings a project up: the steps of ``up``, in their order."""
+
+from typing import Literal
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.compose.addresses import addresses_of, swarm_address
+from pyswarm.cli.compose.builds.images import build_images
+from pyswarm.cli.compose.plan import Choices, Plan, Planner
+from pyswarm.cli.compose.snapshot import Snapshot
+from pyswarm.cli.composefile.cluster.translate import Translation
+from pyswarm.cli.composefile.project.model import Project
+from pyswarm.cli.shared.output import emit, table, warn
+from pyswarm.common.text import escaped
+
+
+def deploy_project(
+    client: Client,
+    project: Project,
+    translation: Translation,
+    choices: Choices,
+    build: Literal["changed", "always", "never"] = "changed",
+    *,
+    quiet_build: bool = False,
+) -> Plan:
+    """Builds and deploys what has changed, without waiting for tasks. Returns the plan that was carried out."""
+    planner = Planner(client, project, translation, choices)
+    # Planned before the builds too, so that a refusal does not come after minutes.
+    plan = planner.plan()
+    if build != "never" and build_images(client, project, force=build == "always", quiet=quiet_build):
+        plan = planner.plan()
+    warn(None, [escaped(warning) for warning in plan.warnings])
+    if plan.is_empty:
+        emit(f"Project {project.name} is up to date")
+    planner.apply(plan)
+    return plan
+
+
+def print_addresses(client: Client, names: list[str], snapshot: Snapshot) -> None:
+    """Prints where those of the services are reached that publish ports."""
+    swarm = swarm_address(client.host.endpoint.url, snapshot)
+    rows = [
+        [name, address] for name in names for address in addresses_of(snapshot.services[name], snapshot, swarm)
+    ]
+    if rows:
+        emit("\n" + table([["SERVICE", "ADDRESS"], *rows]))
