@@ -9,6 +9,8 @@ from pyswarm.cli.compose.health import halted
 from pyswarm.cli.compose.ownership import is_foreign, orphans
 from pyswarm.cli.compose.snapshot import Snapshot, take_snapshot
 from pyswarm.cli.compose.spec_diff import Difference, differences, network_differences
+from pyswarm.cli.compose.storage.placement import Seed, place_data
+from pyswarm.cli.compose.storage.seeding import seed_volumes
 from pyswarm.cli.composefile.cluster.translate import Translation
 from pyswarm.cli.composefile.contents import read_contents
 from pyswarm.cli.composefile.host import check_policy
@@ -54,11 +56,12 @@ class Plan(NamedTuple):
     steps: Steps
     services: dict[str, ServiceChange]
     warnings: list[str]
+    seeds: list[Seed]
 
     @property
     def is_empty(self) -> bool:
         """Whether the swarm matches the files already."""
-        return not any(self.steps)
+        return not any(self.steps) and not self.seeds
 
 
 class Planner:
@@ -67,18 +70,20 @@ class Planner:
     def __init__(self, client: Client, project: Project, translation: Translation, choices: Choices) -> None:
         self._client = client
         self._project = project
-        self._stack = translation.stack
         self._needs = translation.needs
         self._choices = choices
-        self._files = [StackFile.of(*content) for content in read_contents(self._stack, [project.source])]
+        self._files = [StackFile.of(*content) for content in read_contents(translation.stack, [project.source])]
         self._deployment = Deployment(client, project.name)
         present = self._deployment.services
-        specs = {spec["Name"]: spec for spec in self._stack.services}
-        if is_foreign(present, specs) and not choices.take_over:
+        if is_foreign(present, {spec["Name"] for spec in translation.stack.services}) and not choices.take_over:
             raise CliError(
                 f"the stack {project.name} exists, and was not made by 'compose up': choose another name with -p, "
                 "or use --take-over to update it from these files"
             )
+        self._stack, self._seeds, self._notices = place_data(
+            client, translation.stack, translation.storage, present
+        )
+        specs = {spec["Name"]: spec for spec in self._stack.services}
         self._requests = dict(self._service_requests(specs, translation.resolve_image))
 
     def plan(self) -> Plan:
@@ -99,11 +104,13 @@ class Planner:
         left = orphans(before.services, defined)
         gone = [before.services[name] for name, change in services.items() if change.action == "replace"]
         steps = self._steps(services, gone + (left if self._choices.remove_orphans else []), contents)
-        return Plan(before, steps, services, list(self._warnings(networks, left, contents.is_certain)))
+        warnings = [*self._notices, *self._warnings(networks, left, contents.is_certain)]
+        return Plan(before, steps, services, warnings, self._seeds)
 
     def apply(self, plan: Plan) -> None:
         """Carries out the plan."""
-        if not plan.is_empty:
+        seed_volumes(self._client, self._project.name, plan.seeds)
+        if any(plan.steps):
             self._deployment.apply(plan.steps, lambda spec, _present: plan.services[spec["Name"]].request)
 
     def _steps(self, services: dict[str, ServiceChange], gone: list[Any], contents: Contents) -> Steps:

@@ -2,11 +2,13 @@
 
 import errno
 import os
+import random
 import stat
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 from support.agents import a_config, a_secret, a_task, an_agent, until, using
 from support.dispatcher import FakeDispatcher, agent_identity, gone
 from support.dockerd import Dockerd
@@ -17,9 +19,9 @@ from pyswarm.agent.agent import Agent
 from pyswarm.agent.engine import DockerEngine, EngineError, FileMount
 from pyswarm.agent.secrets_configs import remove_leftover_files
 from pyswarm.agent.tmpfs import TmpfsDirectories
-from pyswarm.common.docker.secret_archives import FileInMemory
+from pyswarm.common.docker.secret_archives import FileInMemory, pack, part_target
 from pyswarm.common.types import FileTarget, TaskState
-from pyswarm.common.types.container import Mount
+from pyswarm.common.types.container import HostOptions, Mount, TmpfsOptions
 
 pytestmark = pytest.mark.integration_docker
 
@@ -205,3 +207,42 @@ async def test_containers_read_their_files_across_restarts_of_agent_and_engine(
                 await each.stop()
     for path in (p for p in tmp_path.rglob("*") if p.is_file()):
         assert b"hunter2-in-memory" not in path.read_bytes(), path
+
+
+async def test_a_container_gets_an_archive_as_a_directory_and_a_tmpfs_with_its_owner(
+    dockerd: Dockerd, engine: DockerEngine, root: Path, tmp_path: Path
+) -> None:
+    pki = Pki()
+    identity = agent_identity(pki)
+    parts = pack(
+        [
+            FileInMemory("root", 0, 0, stat.S_IFDIR | 0o755, b""),
+            FileInMemory("root/empty", 7, 8, stat.S_IFREG | 0o640, b""),
+            FileInMemory("root/large", 0, 0, stat.S_IFREG | 0o644, random.Random(1).randbytes(600_000)),
+            FileInMemory("root/link", 0, 0, stat.S_IFLNK | 0o777, b"run"),
+            FileInMemory("root/run", 0, 0, stat.S_IFREG | 0o755, b"#!/bin/sh\necho ran\n"),
+            FileInMemory("root/tmp", 0, 0, stat.S_IFDIR | 0o755, b""),
+        ]
+    )
+    secrets = [a_secret(f"part{number}", part) for number, part in enumerate(parts)]
+    targets = [(secret, FileTarget(name=part_target("/app", number))) for number, secret in enumerate(secrets)]
+    tmpfs = Mount(type="tmpfs", target="/app/tmp", tmpfs_options=TmpfsOptions(options=(("uid", "7"),)))
+    task = a_task(identity.node_id, mounts=(tmpfs,), **using(*reversed(targets)))
+    task = replace(task, spec=replace(task.spec, pyswarm=HostOptions(secret_archives=("/app",))))
+    async with FakeDispatcher(pki) as leader:
+        leader.objects = {item.id: item for item in (*secrets, task)}
+        agent = an_agent(identity, [leader.addr], DockerEngine(dockerd.url), tmp_path)
+        await agent.start()
+        try:
+            await leader.until((task, S.RUNNING), timeout_s=60)
+            script = "cd /app; ./link; wc -c < large; stat -c '%u %g %a' empty tmp; touch new 2>&1; ls -A | wc -l"
+            assert dockerd.docker("exec", task.container_name, "sh", "-c", script).splitlines() == [
+                "ran", "600000", "7 8 640", "7 0 755", "touch: new: Read-only file system", "5",
+            ]  # fmt: skip
+            dockerd.docker("kill", task.container_name)
+            await until(lambda: not mounts_below(root), "its files to go")
+            await until((root / task.id / "archives/0/root").is_dir, "its placeholder")
+            dockerd.docker("cp", f"{task.container_name}:/etc/passwd", str(tmp_path / "passwd"))
+            await agent.leave([])
+        finally:
+            await agent.stop()

@@ -19,6 +19,7 @@ import of_isolation
 import of_limits
 import of_log
 import of_managers
+import of_mounts
 import of_nat
 import of_operations
 import of_orchestrator
@@ -68,6 +69,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_backups.MUTANTS,
     *of_remote.MUTANTS,
     *of_client.MUTANTS,
+    *of_mounts.MUTANTS,
     *of_projects.MUTANTS,
     *of_compose_keys.MUTANTS,
 )

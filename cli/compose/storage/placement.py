@@ -2,7 +2,7 @@
 
 import json
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
 from pyswarm.cli.api.client import Client
@@ -36,18 +36,16 @@ class Placed(NamedTuple):
     notices: list[str]
 
 
-def place_data(
-    client: Client, stack: Stack, storage: Storage, deployed: Mapping[str, Any], joined: Collection[str] = ()
-) -> Placed:
-    """``deployed`` are the stack's services in the swarm, by name. ``joined`` are the project's services whose
-    data a one-off task is going to use: they get a constraint in any case. Raises CliError."""
+def place_data(client: Client, stack: Stack, storage: Storage, deployed: Mapping[str, Any]) -> Placed:
+    """``deployed`` are the stack's services in the swarm, by name. Raises CliError."""
     if storage.missing:
         raise storage.missing[0]
     if not storage.groups and not storage.sent:
         return Placed(stack, [], [])
     volumes = [one for one in client.get("/pyswarm/volumes")["Volumes"] if _is_complete(one)]
-    placement = _Placement(stack, storage, deployed, volumes, joined)
+    placement = _Placement(stack, storage, deployed, volumes)
     placement.place(client)
+    _require_unmounted(placement.seeds, deployed)
     specs = [placement.specs[spec["Name"]] for spec in stack.services]
     notices = [*placement.notices, *_check_earlier(stack.name, storage, volumes, placement.seeds)]
     return Placed(stack._replace(services=specs), placement.seeds, notices)
@@ -58,18 +56,10 @@ def _is_complete(volume: Any) -> bool:
 
 
 class _Placement:
-    def __init__(
-        self,
-        stack: Stack,
-        storage: Storage,
-        deployed: Mapping[str, Any],
-        volumes: list[Any],
-        joined: Collection[str],
-    ) -> None:
+    def __init__(self, stack: Stack, storage: Storage, deployed: Mapping[str, Any], volumes: list[Any]) -> None:
         self._project = stack.name
         self._storage = storage
         self._deployed = deployed
-        self._joined = joined
         self._copies: dict[str, list[Copy]] = {}
         for volume in volumes:
             about = volume["Pyswarm"]
@@ -160,13 +150,11 @@ class _Placement:
         return bool(self._unseeded(group)) or any(name not in self._deployed for name in self._names(group))
 
     def _needs_constraint(self, group: Group) -> bool:
-        users = (name for copies in self._existing(group).values() for copy in copies for name in copy.services)
-        return (
-            group.is_shared
-            or any(group.paths.values())
-            or any(service in self._joined for service in group.services)
-            or not all(name.startswith(f"{self._project}_") for name in users)
-        )
+        users = {name for copies in self._existing(group).values() for copy in copies for name in copy.services}
+        own = {service_name(self._project, service) for service in group.services}
+        # The scheduler does not lead a new task to a volume that only other services use.
+        joins_others = bool(users - own) and (own.isdisjoint(users) or bool(self._kept(group)))
+        return group.is_shared or any(group.paths.values()) or joins_others
 
     def _needs_host(self, group: Group) -> bool:
         return self._needs_constraint(group) or bool(self._unseeded(group))
@@ -190,6 +178,18 @@ def _constrained(spec: Spec, constraint: str) -> Spec:
         "Labels": {**spec["Labels"], HOST_LABEL: constraint},
         "TaskTemplate": {**template, "Placement": {**placement, "Constraints": constraints}},
     }
+
+
+def _require_unmounted(seeds: list[Seed], deployed: Mapping[str, Any]) -> None:
+    """``stack deploy`` takes a relative path for the host's, so a stack that is taken over has its data there."""
+    for name, service in deployed.items():
+        for mount in service["Spec"]["TaskTemplate"]["ContainerSpec"].get("Mounts") or ():
+            for directory, _ in seeds if mount["Type"] == "bind" and not mount.get("ReadOnly") else ():
+                if is_within(mount["Source"], directory.path):
+                    raise CliError(
+                        f"{name} keeps data in {mount['Source']} on its host, and {directory.portable} would be "
+                        "filled from this machine instead: write the absolute path, or remove the service first"
+                    )
 
 
 def _check_earlier(project: str, storage: Storage, volumes: list[Any], seeds: list[Seed]) -> Iterator[str]:

@@ -310,7 +310,7 @@ def test_every_setting_of_a_task_changes_the_container_configuration() -> None:
         if name == "bandwidth":
             continue  # handled by the overlay, not the engine
         if name == "secret_archives":
-            continue  # the engine gets them as mounts: see test_secret_archives.py
+            continue  # the engine gets them as mounts: see test_agent_files.py
         if name == "disk_limit_bytes":
             continue  # added only on engines that have quotas: see test_disk_limit.py
         kind = type(getattr(HostOptions(), name))

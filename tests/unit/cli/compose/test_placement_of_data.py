@@ -158,6 +158,12 @@ def test_a_change_of_nested_directories_hides_no_data(swarm: Swarm) -> None:
     assert seeds(swarm.plan(a=["./data:/d", "./data/db:/db"])) == [("./data/db", "h1")]
 
 
+def test_a_stack_that_is_taken_over_keeps_the_directory_on_its_host(swarm: Swarm) -> None:
+    swarm.up(a=[f"{swarm.directory}/data:/d"])
+    with pytest.raises(CliError, match=r"p_a keeps data in .*/data on its host"):
+        swarm.plan(a=["./data:/d"])
+
+
 @pytest.mark.parametrize("read_only", [True, False])
 def test_a_path_that_must_exist_fails_up_and_not_config(swarm: Swarm, read_only: bool) -> None:
     mount = {"type": "bind", "source": "./x", "target": "/x", "read_only": read_only}

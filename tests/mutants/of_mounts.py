@@ -1,0 +1,77 @@
+"""Safeguards of a Compose project's mounts: no data is hidden or filled twice, and no archive leads outside."""
+
+from safeguard import Mutant, safeguard
+
+_CHOICE = "cli/compose/storage/choice.py"
+_PLACEMENT = "cli/compose/storage/placement.py"
+_PLACED = "unit/cli/compose/test_placement_of_data.py"
+_ARCHIVES = "unit/common/test_secret_archives.py::test_an_entry_that_leads_elsewhere_is_refused"
+
+MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "seeded-twice",
+        "a directory's volume is filled only once",
+        _PLACEMENT,
+        " if name in mounted and name not in self._copies)",
+        " if name in mounted)",
+        f"{_PLACED}::test_a_directory_is_seeded_once_also_after_down",
+    ),
+    safeguard(
+        "half-seeded-volume-used",
+        "a volume that was not filled to its end does not count as existing",
+        _PLACEMENT,
+        ' not in ("running", "failed")',
+        " not in ()",
+        f"{_PLACED}::test_a_volume_whose_seeding_was_interrupted_is_seeded_again",
+    ),
+    safeguard(
+        "started-away-from-data",
+        "no service is made while the host with its data is down",
+        _CHOICE,
+        "    if not available and facts.is_new:\n",
+        "    if False:\n",
+        f"{_PLACED}::test_nothing_starts_while_the_host_with_the_data_is_down",
+    ),
+    safeguard(
+        "silent-host-ignored",
+        "a written path is not created while a host that may have it does not answer",
+        _CHOICE,
+        "            _require_answers(who, path, hosts)\n",
+        "",
+        f"{_PLACED}::test_nothing_starts_while_the_host_with_the_data_is_down",
+    ),
+    safeguard(
+        "left-out-writer-forgotten",
+        "a directory is a volume even while the service that writes to it is not started",
+        "cli/composefile/cluster/mounts/translate.py",
+        ", **project.disabled}",
+        "}",
+        "unit/cli/composefile/cluster/test_mounts.py"
+        "::test_a_directory_stays_a_volume_when_its_writer_is_not_started",
+    ),
+    safeguard(
+        "archive-is-a-link",
+        "an archive cannot make the engine mount a path of the host",
+        "common/docker/secret_archives.py",
+        "        return not member.issym()\n",
+        "        return True\n",
+        _ARCHIVES,
+    ),
+    safeguard(
+        "archive-written-through-link",
+        "an archive writes nothing behind a link",
+        "common/docker/secret_archives.py",
+        " and stat.S_ISDIR(earlier[directory].mode)",
+        "",
+        _ARCHIVES,
+    ),
+    safeguard(
+        "paths-shown-to-operators",
+        "only those who may mount a host's path learn whether it exists",
+        "manager/control/actions/volumes/hosts.py",
+        "            require_bind(require_caller(view, ORIGIN.get()))\n",
+        "",
+        "component/manager/volumes/test_finding_hosts.py"
+        "::test_an_operator_learns_of_no_path_and_labels_no_volume_for_another_stack",
+    ),
+)
