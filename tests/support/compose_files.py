@@ -10,7 +10,8 @@ _SPELLINGS = {
     "annotations": ["[a=1, b]", "{a: 2, c: x}"],
     "attach": ["false", "'true'"],
     "build": [
-        ".", "./sub/../app", "{context: app, dockerfile: Other, target: t}", "{args: [A=1, SET, UNSET]}",
+        ".", "./sub/../app", "{dockerfile: $EMPTY}", "{context: app, dockerfile: Other, target: t}",
+        "{args: [A=1, SET, UNSET]}",
         "{args: {A: 2, SET: , B: true}, labels: [l=1], shm_size: 1g, tags: [t], cache_from: [c]}",
         "{context: ~/app, extra_hosts: ['a:10.0.0.1'], no_cache: $ON, additional_contexts: [base=../base]}",
         "{ulimits: {nofile: 5}, network: host, pull: true}",

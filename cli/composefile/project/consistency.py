@@ -6,6 +6,7 @@ from typing import Any
 
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.project.selection import references
+from pyswarm.cli.composefile.value import Value
 
 #: Keys of a value, and what is wrong with it.
 _Problem = tuple[tuple[str | int, ...], str]
@@ -61,11 +62,18 @@ def _of_objects(project: Project) -> Iterator[_Problem]:
                 yield (kind, name), f"must have {', '.join(sources)} or external"
 
 
+def _is_empty(value: Value | None) -> bool:
+    return value is not None and value.data == ""
+
+
 def _of_references(project: Project, service: dict[str, Any]) -> Iterator[_Problem]:
     services = project.model["services"]
     for kind, name, keys in references(service):
         if name not in project.model.get(kind, ()):
             yield keys, f'undefined {kind[:-1]} "{name}"; add it to the top-level {kind}'
+        elif _is_empty(project.source.get(kind, name, "name")):
+            # Mostly an unset variable. The default name would be that of another object than the one meant.
+            yield keys, f'the name of the {kind[:-1]} "{name}" is empty; set its variable, or leave name out'
     for name, dependency in service.get("depends_on", {}).items():
         if name not in services and name not in project.disabled:
             yield ("depends_on", name), f'undefined service "{name}"'

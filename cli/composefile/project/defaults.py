@@ -14,8 +14,11 @@ _NAMESPACES = ("network_mode", "ipc", "pid", "uts")
 def add_defaults(project: Project) -> None:
     """Changes the model in place. Raises ComposeError."""
     model = project.model
-    for service in model["services"].values():
+    for name, service in model["services"].items():
         _complete_service(service)
+        written = project.source.get("services", name, "build", "dockerfile") is not None
+        if "build" in service and "dockerfile_inline" not in service["build"] and not written:
+            service["build"]["dockerfile"] = "Dockerfile"
         if "default" in service.get("networks", ()):
             model.setdefault("networks", {}).setdefault("default", {})
     for kind in OBJECT_KINDS:
@@ -28,8 +31,6 @@ def add_defaults(project: Project) -> None:
 def _complete_service(service: dict[str, Any]) -> None:
     if not service.keys() & {"networks", "network_mode", "provider"}:
         service["networks"] = {"default": None}
-    if "build" in service and "dockerfile_inline" not in service["build"]:
-        service["build"].setdefault("dockerfile", "Dockerfile")
     for secret in service.get("secrets", ()):
         secret.setdefault("target", f"/run/secrets/{secret.get('source', '')}")
     for mount in service.get("volumes", ()):

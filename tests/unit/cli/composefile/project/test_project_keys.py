@@ -189,6 +189,7 @@ def test_a_wrong_key_is_named_with_file_and_line(lines: str) -> None:
         ("volumes: {a: {external: true, driver: b}}", "volumes.a.driver: an external volume can only have a name"),
         ("networks: {a: {name: b, external: {name: c}}}", "name and external.name conflict"),
         ("configs: {a: {file: b, content: c}}", "configs.a: file and content exclude each other"),
+        ("{services: {a: {image: a, volumes: ['db:/a']}}, volumes: {db: {name: $NONE}}}", 'volume "db" is empty'),
         ("secrets: {a: {}}", "secrets.a: must have file, environment or external"),
     ],
 )
