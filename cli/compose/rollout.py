@@ -5,6 +5,7 @@ from typing import Literal
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.compose.addresses import addresses_of, swarm_address
 from pyswarm.cli.compose.builds.images import build_images
+from pyswarm.cli.compose.generated_secrets import generate_secrets
 from pyswarm.cli.compose.plan import Choices, Plan, Planner
 from pyswarm.cli.compose.snapshot import Snapshot
 from pyswarm.cli.composefile.cluster.translate import Translation
@@ -23,6 +24,7 @@ def deploy_project(
     quiet_build: bool = False,
 ) -> Plan:
     """Builds and deploys what has changed, without waiting for tasks. Returns the plan that was carried out."""
+    generate_secrets(client, project)
     planner = Planner(client, project, translation, choices)
     # Planned before the builds too, so that a refusal does not come after minutes.
     plan = planner.plan()
