@@ -5,10 +5,14 @@ import click
 from pyswarm.cli.shared.base import Entry, LazyGroup
 
 _COMMANDS = {
+    "build": Entry("compose.build", "build", "Build the services' images on a manager"),
     "config": Entry("compose.config", "config", "Parse, resolve and print the project in canonical form"),
     "diff": Entry("compose.diff", "diff", "Show what 'up' would change"),
     "down": Entry("compose.down", "down", "Remove the project's services, networks, secrets and configs"),
+    "exec": Entry("compose.exec", "run", "Execute a command in a running task"),
+    "logs": Entry("compose.logs", "logs", "Show the output of the services"),
     "ps": Entry("compose.ps", "ps", "List the project's tasks"),
+    "run": Entry("compose.run", "run", "Run a one-off command as a job"),
     "up": Entry("compose.up", "up", "Create or update the services, and wait until they are healthy"),
 }
 

@@ -1,7 +1,5 @@
 """The builds that a project's services ask for. Pure."""
 
-from collections import ChainMap
-from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from pyswarm.cli.composefile.project.model import Project
@@ -58,8 +56,8 @@ def builds_of(project: Project) -> list[Build]:
 
 def build_of(project: Project, image: str) -> Build | None:
     """The build that makes an image, also that of a service which was not selected. Raises ComposeError."""
-    for key, service in _all_services(project).items():
-        if "build" in service and with_tag(image_of(project, key)) == with_tag(image):
+    for key, service in project.all_services.items():
+        if "build" in service and with_tag(project.image_of(key)) == with_tag(image):
             return Build(key, _tag(project, key), _options(project, key))
     return None
 
@@ -69,24 +67,15 @@ def is_remote(context: str) -> bool:
     return not context.startswith("/")
 
 
-def image_of(project: Project, key: str) -> str:
-    """A service's image as the file spells it, or else the name that Compose gives to its build."""
-    return str(_all_services(project)[key].get("image") or f"{project.name}-{key}".lower())
-
-
-def _all_services(project: Project) -> Mapping[str, Any]:
-    return ChainMap(project.model["services"], dict(project.disabled))
-
-
 def _tag(project: Project, key: str) -> str:
-    image = image_of(project, key)
+    image = project.image_of(key)
     if "@" in image or not is_image_reference(image):
         raise project.error("services", key, "image", message=f'a build cannot be tagged "{image[:200]}"')
     return with_tag(image)
 
 
 def _options(project: Project, key: str) -> dict[str, Any]:
-    service = _all_services(project)[key]
+    service = project.all_services[key]
     given = service["build"]
     options = {
         **given,
@@ -115,6 +104,6 @@ def _context(project: Project, key: str, context: str) -> str:
     if not context.startswith(_SERVICE_PREFIX):
         return context
     other = context.removeprefix(_SERVICE_PREFIX)
-    if other not in _all_services(project):
+    if other not in project.all_services:
         raise project.error("services", key, "build", "additional_contexts", message=f"no such service: {other}")
     return f"docker-image://{_tag(project, other)}"

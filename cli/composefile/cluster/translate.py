@@ -4,7 +4,7 @@ from typing import NamedTuple
 
 from pyswarm.cli.composefile.clashes import check_ports
 from pyswarm.cli.composefile.cluster import networks, scheduling, secrets_configs
-from pyswarm.cli.composefile.cluster.builds import builds_of, image_of
+from pyswarm.cli.composefile.cluster.builds import builds_of
 from pyswarm.cli.composefile.cluster.keys import check_keys
 from pyswarm.cli.composefile.cluster.mounts.storage import Storage
 from pyswarm.cli.composefile.cluster.mounts.translate import add_mounts
@@ -53,7 +53,7 @@ def translate(project: Project) -> Translation:
     built = {build.image for build in builds_of(project)}
     resolve_image = {
         service_name(project.name, name): (
-            "never" if with_tag(image_of(project, name)) in built else _resolve_image(name, service, notices)
+            "never" if with_tag(project.image_of(name)) in built else _resolve_image(name, service, notices)
         )
         for name, service in project.model["services"].items()
     }
@@ -96,7 +96,7 @@ def _service(project: Project, name: str, jobs: set[str], linked: networks.Links
         **host_limits(service),
         **secrets_configs.references(service),
         "name": service_name(project.name, name),
-        "image": image_of(project, name),
+        "image": project.image_of(name),
         "deploy": {**deploy, "resources": resources(name, service, notices)},
         "depends_on": scheduling.depends_on(name, services, notices),
         "network_mode": mode,

@@ -38,6 +38,11 @@ class Project(NamedTuple):
     written_binds: Mapping[str, str] = {}
     environments: Mapping[str, Mapping[str, str]] = {}
 
+    @property
+    def all_services(self) -> dict[str, Any]:
+        """The selected services, and then those that were left out."""
+        return {**self.model["services"], **self.disabled}
+
     def position(self, *keys: str | int) -> Value:
         """The value that is written under ``keys`` of the model, or else under as many of them as are written."""
         found = self.source
@@ -54,7 +59,7 @@ class Project(NamedTuple):
 
     def image_of(self, service: str) -> str:
         """The service's image; one that is only built is named after the project and the service."""
-        return str(self.model["services"][service].get("image") or f"{self.name}-{service}".lower())
+        return str(self.all_services[service].get("image") or f"{self.name}-{service}".lower())
 
     def variable_of(self, *keys: str) -> str | None:
         """The value of the variable that is named under ``keys``, such as a secret's ``environment``."""

@@ -61,7 +61,7 @@ def test_no_command_changes_a_plain_engine(
     for name in ("stack.yml", "production.yml", "tls.key", "nginx.conf", "site.conf.tmpl", "db.tar"):
         (tmp_path / name).write_text(STACK if name.endswith(".yml") else "c")
     for name in ("compose.yaml", "production.yaml"):
-        (tmp_path / name).write_text(STACK)
+        (tmp_path / name).write_text("services: {web: {build: {dockerfile_inline: FROM base}}, db: {image: db}}")
     for name in ("root.crt", "root.key"):
         (tmp_path / name).write_text("-----BEGIN CERTIFICATE-----\n")
     (tmp_path / "backups").mkdir()

@@ -12,6 +12,7 @@ from support.env import require_binary
 from support.gateway_fakes import Rig, run, running_gateway
 from support.virtual_clock import VirtualClock
 
+from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.log_frames import PART_BYTES, STDERR, STDOUT, SYSTEM, Cursor, StreamMark, frame
 from pyswarm.common.errors import NotFound, NotLeader, PermissionDenied, Unavailable
 from pyswarm.common.types import ContainerSpec, ReplicatedMode, Service, ServiceMode, ServiceSpec, TaskSpec
@@ -305,6 +306,28 @@ async def test_both_clients_explain_an_unknown_service_and_a_terminals_log(logs:
     assert (code, "tty service logs only supported with --raw" in err) == (1, True)
     logs.script([BEGAN, logs.chunk(1, (1, "$ \r\n"))])
     assert (await client(logs, program, "--raw", "web"))[:2] == (0, "$ \r\n")
+
+
+async def test_compose_logs_reads_all_services_of_a_project_in_one_stream(logs: Logs) -> None:
+    control, calls = logs.rig.control, []
+    for name, tty in (("db", False), ("web-test", True)):
+        template = TaskSpec(container_spec=ContainerSpec(image="busybox", tty=tty))
+        mode = ServiceMode(replicated=ReplicatedMode(replicas=1))
+        spec = ServiceSpec(name=f"shop_{name}", labels={STACK_LABEL: "shop"}, task_template=template, mode=mode)
+        service = await control.create_service(spec)
+        logs.tasks = {task.slot: task for task in control.tasks.values() if task.service_id == service.id}
+        calls.append([BEGAN, logs.chunk(1, (1, f"{name} is up\n"), stream=STDERR, details="")])
+
+    async def compose_logs(*argv: str) -> tuple[int, str, str]:
+        return await run("pyswarm", "compose", "-p", "shop", "logs", *argv, PYSWARM_HOST=logs.rig.host)
+
+    logs.script(calls[0], [*calls[1], pb.ReadLogsMessage(notice=NOTICE)])
+    assert await compose_logs() == (0, "db-1        | db is up\nweb-test-1  | web-test is up\n", f"{NOTICE}\n")
+    logs.script(calls[1])
+    assert (await compose_logs("-t", "web.test"))[1] == f"web.test-1  | {at(1).decode()} web-test is up\n"
+    assert await compose_logs("web") == (1, "", "Error: no such service: web. Project shop has db, web-test\n")
+    assert (await logs.get("/pyswarm/logs?stdout=1"))[0] == 400
+    assert (await logs.get("/pyswarm/logs?stdout=1&service=shop_db&service=nobody"))[0] == 404
 
 
 async def test_pyswarm_prints_a_notice_within_a_log_without_failing(logs: Logs) -> None:

@@ -1,0 +1,1 @@
+"""The job that ``compose run`` makes of a service."""
