@@ -2,6 +2,7 @@ services:
   db:
     build: db
     image: shop-db
+    restart: always
     secrets: [postgres_password]
     volumes: ["data:/var/lib/postgresql"]
     healthcheck:
@@ -24,6 +25,7 @@ services:
   worker:
     image: shop-app
     command: [python3, -m, shop.worker]
+    restart: always
     secrets: [db_login]
     depends_on:
       migrate: {condition: service_completed_successfully}
@@ -36,6 +38,7 @@ services:
 
   web:
     image: shop-app
+    restart: always
     ports: ["8080:8000"]
     secrets: [db_login]
     depends_on:
@@ -53,6 +56,7 @@ services:
 volumes:
   data: {}
 
+# "pyswarm compose up" creates these files with random passwords if they are missing.
 secrets:
-  postgres_password: {file: ./postgres_password.txt}
-  db_login: {file: ./db_login.txt}
+  postgres_password: {file: ./postgres_password.txt, x-pyswarm-generate: "{password}"}
+  db_login: {file: ./db_login.txt, x-pyswarm-generate: "shop_a:{password}"}

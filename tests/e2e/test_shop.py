@@ -1,5 +1,6 @@
 """The example shop, with gunicorn and PostgreSQL, keeps its orders through what happens to a real application."""
 
+import re
 from pathlib import Path
 
 import pytest
@@ -27,17 +28,22 @@ def test_the_shop_keeps_every_order_through_an_update_a_new_password_and_a_reboo
     hosts = cluster.managers
     laptop = Laptop(cluster.lab, tmp_path / "laptop")
     with tls_access(laptop, cluster, "--role=operator", "--stack=shop"), Shop(cluster, tmp_path) as shop:
-        with step("build, and deploy as an operator on another machine"):
-            shop.build()
-            shop.deploy(PLACEMENT, laptop=laptop)
+        with step("compose up, from a clean clone"):
+            shop.import_base_image()
+            (tmp_path / "compose.override.yaml").write_text(PLACEMENT)
+            shop.compose("up")
         assert sorted(task.node for task in cluster.running("shop_web")) == hosts
-        assert "Starting gunicorn" in laptop.run("pyswarm", "service", "logs", "shop_web").stderr
+        assert shop.compose("up").startswith("Project shop is up to date")
+        assert re.search(r"^web-h2 +\| .*Starting gunicorn", shop.compose("logs", laptop=laptop), re.MULTILINE)
+        count = ("psql", "shop", "--tuples-only", "--no-align", "--command=SELECT count(*) FROM migrations")
+        assert shop.compose("exec", "db", *count) == "1\n"
+        assert shop.compose("run", "worker", "cut", "-d:", "-f1", "/run/secrets/db_login") == "shop_a\n"
         database = cluster.starts_of("shop_db")
 
-        with step("rebuild and roll out"), shop.taking_orders(hosts) as orders:
+        with step("rebuild, and roll out as an operator on another machine"), shop.taking_orders(hosts) as orders:
             shop.set_version("2.0")
-            shop.build()
-            shop.deploy(PLACEMENT, laptop=laptop)
+            shop.compose("build")
+            shop.compose("up", "--no-build", laptop=laptop)
         assert (orders.failures, orders.versions) == ([], {"1.0", "2.0"})
 
         old_login = (tmp_path / "db_login.txt").read_text().strip()

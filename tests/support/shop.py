@@ -50,7 +50,7 @@ class Orders:
 
 
 class Shop:
-    """A copy of the example in ``directory``, with new passwords. Commands run on the host ``cluster.ask``.
+    """A copy of the example in ``directory``, without passwords. Commands run on the host ``cluster.ask``.
 
     As a context manager it removes the stack, its volumes and its images on leaving.
     """
@@ -60,8 +60,7 @@ class Shop:
         self.directory = directory
         self._loads: list[Orders] = []
         self._may_be_lost: list[tuple[float, float]] = []
-        shutil.copytree(EXAMPLE, directory, dirs_exist_ok=True)
-        self.run_documented(EXAMPLE / "README.md", "## Passwords")
+        shutil.copytree(EXAMPLE, directory, dirs_exist_ok=True, ignore=shutil.ignore_patterns("*.txt"))
 
     def __enter__(self) -> "Shop":
         return self
@@ -72,7 +71,8 @@ class Shop:
         self.run("pyswarm", "stack", "rm", STACK, check=False)
         self.run("pyswarm", "volume", "rm", "--force", "--all-nodes", f"{STACK}_data", check=False)
         for host in self.cluster.hosts:
-            lab.docker(host, "image", "rm", "--force", *IMAGES, debian_image.NAME, check=False)
+            tags = lab.docker(host, "image", "ls", "--format={{.Repository}}:{{.Tag}}", "shop-*", check=False)
+            lab.docker(host, "image", "rm", "--force", *tags.stdout.split(), debian_image.NAME, check=False)
             lab.docker(host, "image", "prune", "--force", check=False)
 
     def run(self, *argv: str, check: bool = True) -> str:
@@ -84,10 +84,21 @@ class Shop:
         """Runs the blocks of commands under a heading, so that the page is tested."""
         self.run("sh", "-e", "-c", "".join(blocks(section(page, heading))))
 
-    def build(self) -> None:
-        """Builds the images on one host, without a network."""
+    def import_base_image(self) -> None:
+        """Gives the host what the Dockerfiles start from, so that they build without a network."""
         if not self.run("docker", "image", "ls", "--quiet", debian_image.NAME):
             self.run("docker", "import", str(debian_image.root_file_system()), debian_image.NAME)
+
+    def compose(self, *argv: str, laptop: Laptop | None = None) -> str:
+        """Runs ``pyswarm compose``, on ``laptop`` if there is one, and returns its output."""
+        command = ("pyswarm", "compose", f"--project-name={STACK}", *argv)
+        if laptop is None:
+            return self.run(*command)
+        return laptop.run("env", f"--chdir={self.directory}", *command, timeout_s=_COMMAND_TIMEOUT_S).stdout
+
+    def build(self) -> None:
+        """Builds the images on one host, for ``deploy``."""
+        self.import_base_image()
         for image, context in IMAGES.items():
             self.run("docker", "build", "--network=none", "--tag", image, context)
 
@@ -95,18 +106,15 @@ class Shop:
         """Changes the application's source. The next build has this version."""
         (self.directory / "app/shop/__init__.py").write_text(f'VERSION = "{version}"\n')
 
-    def deploy(self, *overrides: str, laptop: Laptop | None = None) -> None:
-        """Deploys the stack, from ``laptop`` if there is one, and waits for it. ``overrides`` are the texts of
-        further Compose files."""
+    def deploy(self, *overrides: str) -> None:
+        """Deploys the shop as a stack, and waits for it. ``overrides`` are the texts of further Compose files."""
+        if not (self.directory / "db_login.txt").exists():
+            self.run_documented(EXAMPLE / "README.md", "## Passwords")
         files = ["--compose-file=compose.yaml"]
         for number, text in enumerate(overrides):
             (self.directory / f"override_{number}.yaml").write_text(text)
             files.append(f"--compose-file=override_{number}.yaml")
-        deploy = ("pyswarm", "stack", "deploy", "--detach=false", *files, STACK)
-        if laptop is None:
-            self.run(*deploy)
-        else:
-            laptop.run("env", f"--chdir={self.directory}", *deploy, timeout_s=_COMMAND_TIMEOUT_S)
+        self.run("pyswarm", "stack", "deploy", "--detach=false", *files, STACK)
 
     def change_password(self) -> None:
         """Switches from the user shop_a to shop_b, and disables the old password."""
