@@ -46,7 +46,7 @@ KEYS: dict[str, dict[str, Decision]] = {
     "services.*": {
         **_all(
             APPLIED,
-            "attach blkio_config build cap_add cap_drop command configs cpu_period cpu_quota cpu_shares cpus "
+            "blkio_config build cap_add cap_drop command configs cpu_period cpu_quota cpu_shares cpus "
             "cpuset depends_on deploy devices dns dns_opt dns_search entrypoint env_file environment extends "
             "extra_hosts group_add healthcheck hostname image init ipc label_file labels logging mem_limit "
             "mem_reservation mem_swappiness memswap_limit networks oom_score_adj pid pids_limit privileged "
@@ -57,7 +57,7 @@ KEYS: dict[str, dict[str, Decision]] = {
             ADAPTED,
             "container_name gpus links network_mode platform ports pull_policy restart volumes volumes_from",
         ),
-        **_all(NO_EFFECT, "cpu_count cpu_percent develop expose pull_refresh_after"),
+        **_all(NO_EFFECT, "attach cpu_count cpu_percent develop expose pull_refresh_after"),
         "annotations": Decision("ignored", "use labels"),
         "cgroup_parent": Decision("ignored", "tasks are in the engine's own cgroup"),
         "domainname": Decision("ignored", "write the full name as hostname"),

@@ -11,13 +11,15 @@ _RATES = ("device_read_bps", "device_write_bps", "device_read_iops", "device_wri
 _GPU_CAPABILITIES = {"gpu", "nvidia", "compute", "compat32", "graphics", "utility", "video", "display"}
 
 
-def host_limits(service: Config) -> Config:
-    """The limits that only the engine knows of, as keys of the service."""
+def host_limits(name: str, service: Config) -> Config:
+    """The limits that only the engine knows of, as keys of the service called ``name``; raises InvalidValue."""
     found = picked(service, ("cpu_shares", "cpuset", "mem_reservation"))
     blkio = service.get("blkio_config", {})
     if "weight" in blkio:
         found["blkio_weight"] = blkio["weight"]
     for key, rates in picked(blkio, _RATES).items():
+        if not all(rate.keys() >= {"Path", "Rate"} for rate in rates):
+            raise InvalidValue("each needs a path and a rate above 0", "services", name, "blkio_config", key)
         found[key] = [{"Path": rate["Path"], "Rate": int(rate["Rate"])} for rate in rates]
     return found
 

@@ -93,7 +93,7 @@ def _service(project: Project, name: str, jobs: set[str], linked: networks.Links
     translated = {
         **picked(service, ("restart",)),
         **process(name, service, notices),
-        **host_limits(service),
+        **host_limits(name, service),
         **secrets_configs.references(service),
         "name": service_name(project.name, name),
         "image": project.image_of(name),

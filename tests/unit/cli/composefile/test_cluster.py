@@ -280,6 +280,7 @@ def test_what_the_policy_forbids_names_the_command_that_allows_it() -> None:
         ("storage_opt: {inodes: 5}", "", "2: services.web.storage_opt.inodes: not supported"),
         ("platform: windows/amd64", "", '2: services.web.platform: "windows/amd64" is not'),
         ("memswap_limit: 1g", "", "2: services.web.memswap_limit: needs a mem_limit"),
+        ("blkio_config: {device_read_bps: [{rate: 1}]}", "", "2: services.web.blkio_config.device_read_bps: each"),
         ("restart: sometimes", "", "2: services.web.restart: invalid restart policy"),
         ("deploy: {mode: daily}", "", '2: services.web.deploy.mode: "daily" is none of'),
         ("ports: [80/sctp]", "", '2: services.web.ports.0: the protocol "sctp"'),

@@ -25,6 +25,7 @@ SAMPLES: dict[str, Any] = yaml.safe_load(
   models: {llm: {model: ai/small}}
 services.*:
   annotations: {a: b}
+  attach: true
   cap_add: [NET_ADMIN]
   cap_drop: [ALL]
   cgroup: host
