@@ -31,4 +31,12 @@ MUTANTS: tuple[Mutant, ...] = (
         "            if False:\n",
         _HUGE,
     ),
+    safeguard(
+        "saved-project-readable",
+        "a project saved with its variables is readable by its owner only",
+        "cli/compose/config.py",
+        "0o600",
+        "0o644",
+        "unit/cli/compose/test_compose_config.py::test_a_saved_file_is_private",
+    ),
 )

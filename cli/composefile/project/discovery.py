@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -37,7 +38,7 @@ def locate(options: ProjectOptions, environment: Mapping[str, str], budget: Budg
     start = _directory(options, files)
     # The variables come first, as they may name the files.
     variables, missing = with_env_files(
-        {"PWD": os.getcwd(), **environment}, dotenv_in(start) if has_default else named, budget
+        {"PWD": _working_directory(), **environment}, dotenv_in(start) if has_default else named, budget
     )
     if not files:
         given = variables.get("COMPOSE_FILE", "").split(variables.get("COMPOSE_PATH_SEPARATOR") or os.pathsep)
@@ -72,7 +73,7 @@ def listed(text: str) -> list[str]:
 
 def shown(path: str) -> str:
     """The path for messages: relative, if it is below the working directory."""
-    return path.removeprefix(os.getcwd().rstrip("/") + "/")
+    return path.removeprefix(_working_directory().rstrip("/") + "/")
 
 
 def _absolute(file: str) -> str:
@@ -80,13 +81,19 @@ def _absolute(file: str) -> str:
 
 
 def _from_working_directory(path: str) -> str:
+    return os.path.normpath(os.path.join(_working_directory(), path))
+
+
+def _working_directory() -> str:
     """As the shell names it: in a directory that was entered by a link, the project has the link's name."""
+    logical = os.environ.get("PWD", "")
+    with suppress(OSError):
+        if os.path.isabs(logical) and os.path.samefile(logical, "."):
+            return logical
     try:
-        logical = os.environ["PWD"]
-        is_current = os.path.isabs(logical) and os.path.samefile(logical, ".")
-    except (KeyError, OSError):
-        is_current = False
-    return os.path.normpath(os.path.join(logical if is_current else os.getcwd(), path))
+        return os.getcwd()
+    except FileNotFoundError as exc:
+        raise CliError("the working directory has been removed; change to the project's directory") from exc
 
 
 def _directory(options: ProjectOptions, files: list[str]) -> Path:

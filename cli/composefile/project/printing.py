@@ -9,6 +9,7 @@ from pyswarm.cli.composefile.project.long_forms import COMMANDS, located
 from pyswarm.cli.composefile.project.merge import settled
 from pyswarm.cli.composefile.project.model import OBJECT_KINDS, Project
 from pyswarm.cli.composefile.project.patterns import RESET, Patterns, Rewrite, rewritten
+from pyswarm.cli.composefile.project.schema import SERVICE
 from pyswarm.cli.composefile.shapes import plain
 from pyswarm.cli.composefile.value import Value
 
@@ -21,6 +22,8 @@ def as_json_text(project: Project) -> str:
 def as_yaml_text(project: Project) -> str:
     """The model as a Compose file, with the extensions (``x-...``) of services and objects, which JSON lacks."""
     model = plain(settled(rewritten(located(project.model, project.source), _FOR_YAML)))
+    for name, service in model["services"].items():
+        model["services"][name] = {key: service[key] for key in SERVICE.keys if key in service}
     for kind in ("services", *OBJECT_KINDS):
         for name, definition in model.get(kind, {}).items():
             written = project.source.get(kind, name)

@@ -1,6 +1,7 @@
 """Completes services' variables, build arguments and labels from their files and from the environment."""
 
 import os
+from collections import ChainMap
 from collections.abc import Mapping
 from typing import Any
 
@@ -14,8 +15,8 @@ def resolve_variables(project: Project, name: str, budget: Budget) -> set[str]:
     """Changes the service in place, and returns the variables that its files missed. Raises CliError."""
     service = project.model["services"][name]
     own = _inherited(project, name, service.get("environment", {}), budget)
-    # A file's values may refer to the service's own variables, too.
-    variables = EnvFiles({**_with_value(own), **project.environment}, budget)
+    # A file's values may refer to the service's own variables, too. Nothing writes to the ChainMap.
+    variables = EnvFiles(ChainMap(project.environment, _with_value(own)), budget)  # type: ignore[arg-type]
     for index, file in enumerate(service.pop("env_file", ())):
         path = file.get("path", "")
         if os.path.exists(path):

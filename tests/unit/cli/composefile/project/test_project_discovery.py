@@ -44,6 +44,11 @@ def test_missing_files_are_named() -> None:
     assert "cannot read the environment file a.env" in refusal({"compose.yaml": USER}, env_files=("a.env",))
 
 
+def test_a_removed_working_directory_is_named(shop: Path) -> None:
+    shop.rmdir()
+    assert "the working directory has been removed" in refusal({})
+
+
 def test_variables_name_the_files() -> None:
     files = {"a.yml": web("user: a"), "b.yml": web("user: b"), ".env": "COMPOSE_FILE=a.yml:b.yml"}
     assert user_of(files) == "b"
