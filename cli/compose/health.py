@@ -14,8 +14,9 @@ from pyswarm.cli.service.task_table import ENDED, extras_of, is_paused, slot_of
 from pyswarm.cli.shared.units import parse_time
 from pyswarm.common.stop_reasons import HELD, NOT_RESTARTED
 
-#: How long a task must have run, as with ``service create``.
+#: How long a task must have run, as with ``service create``, and how long once another one has failed.
 STABLE_S = 5.0
+STABLE_AFTER_FAILURE_S = 15.0
 #: Programs often exit until their database answers. So crashes count only once the other services have started,
 #: and for this long after that.
 CRASH_TIMEOUT_S = 20.0
@@ -175,8 +176,9 @@ class _ServiceHealth:
             for task in snapshot.tasks_of(service)
         )
         moving = Phase.RESTARTING if self._last_failed else Phase.STARTING
-        if done == wanted and not has_old:
-            if is_updating or min(ages_s, default=STABLE_S) < STABLE_S:
+        if len(serving) <= wanted <= done and not has_old:
+            stable_s = STABLE_AFTER_FAILURE_S if self._last_failed else STABLE_S
+            if is_updating or any(age_s < stable_s for age_s in ages_s):
                 return Status(moving, f"{count}, verifying")
             return Status(Phase.UP, count)
         waiting = [task for task in live if task not in serving]

@@ -10,7 +10,7 @@ from pyswarm.cli.compose.health import has_health_check
 from pyswarm.cli.compose.project import project_name
 from pyswarm.cli.compose.snapshot import Snapshot, named_services, take_snapshot
 from pyswarm.cli.service.options.ports import host_ports, published_ports
-from pyswarm.cli.service.progress.tasks import one_line, waits_for
+from pyswarm.cli.service.progress.tasks import one_line, reason_to_stay_ended, waits_for
 from pyswarm.cli.service.task_table import ENDED, extras_of, is_paused, short_image, shown_state, slot_of
 from pyswarm.cli.shared.base import command, pass_client
 from pyswarm.cli.shared.errors import UsageError
@@ -110,7 +110,9 @@ def _state(task: Any) -> str:
     """The task's state in the words that Compose has for containers."""
     status = task["Status"]
     if status["State"] in ENDED:
-        return "exited"
+        # A task that has failed is wanted until it is replaced, or until the restart policy gives up.
+        is_retried = status["State"] in ("failed", "rejected") and task["DesiredState"] in ("ready", "running")
+        return "restarting" if is_retried and not reason_to_stay_ended(task) else "exited"
     if status["State"] in ("starting", "running"):
         return "paused" if is_paused(status) else "running"
     return "restarting" if extras_of(task).get("Reason") == "restart" else "created"

@@ -65,7 +65,7 @@ async def compose_swarm(folder: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncI
     directory = folder / "app"
     directory.mkdir()
     monkeypatch.chdir(directory)
-    for name, value in (("STABLE_S", 0.0), ("CRASH_TIMEOUT_S", 0.1)):
+    for name, value in (("STABLE_S", 0.0), ("STABLE_AFTER_FAILURE_S", 0.0), ("CRASH_TIMEOUT_S", 0.1)):
         monkeypatch.setattr(f"pyswarm.cli.compose.health.{name}", value)
     monkeypatch.setattr("pyswarm.cli.compose.watch._POLL_S", 0.02)
     async with serving_users(folder) as api:

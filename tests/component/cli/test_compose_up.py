@@ -212,6 +212,7 @@ async def test_up_ends_with_the_reason_why_a_service_does_not_run(
     for _ in range(2):
         errors = (await swarm.compose("up", code=1)).partition("Error: service app_bad ")[2]
         assert reason in errors
+    assert ("app_bad" in await swarm.compose("ps")) == ("restart" not in broken and "no node" not in reason)
 
 
 @pytest.mark.parametrize(("action", "said"), [("rollback", "its update was rolled back"), ("pause", "is paused")])
