@@ -18,6 +18,8 @@ _TIMEOUT_S = 200.0
 #: Requests for these leave the swarm as it is, and the output of ``service exec`` is that of its process alone.
 _NOT_THE_SWARMS = ("/containers/", "/exec/", "/pyswarm/exec/")
 _TAR = "application/x-tar"
+#: Posts to these only ask about a stack.
+_QUESTIONS = "/pyswarm/stacks/"
 
 
 class Client:
@@ -70,6 +72,8 @@ class Client:
         self._make_sure()
         if not path.startswith(_NOT_THE_SWARMS):
             self.host.announce()
+        if path.startswith(_QUESTIONS):
+            return self._decoded(*self._exchange(method, url, data, headers))
         CHANGES.began()
         answer = self._exchange(method, url, data, headers)
         CHANGES.ended()

@@ -2,7 +2,7 @@
 
 #: Commands that change nothing, and can be stopped without a message. ``config`` is that of ``stack``.
 _READING = frozenset(
-    {"capture", "config", "inspect", "list", "logs", "ls", "ps", "services", "stats", "top", "why"}
+    {"capture", "config", "diff", "inspect", "list", "logs", "ls", "ps", "services", "stats", "top", "why"}
 )
 _READING_ALONE = frozenset({"events", "info", "version"})
 _FLAGS_WITH_VALUE = frozenset({"-H", "--host", "-c", "--context", "--tlscacert", "--tlscert", "--tlskey"})
