@@ -87,6 +87,7 @@ bench-network: setup
 
 bench-compose: setup
 	@$(PY) benchmarks/compose_config.py
+	@$(PY) benchmarks/compose_up.py
 
 bench-scheduler: setup
 	@$(PY) benchmarks/scheduler.py

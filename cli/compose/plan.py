@@ -28,10 +28,11 @@ Spec = dict[str, Any]
 
 
 class Choices(NamedTuple):
-    """The options of ``up`` that affect the plan. ``forced`` are names of services in the swarm, and
-    ``resolve_image`` replaces what their ``pull_policy`` says."""
+    """The options of ``up`` that affect the plan. ``forced`` and ``left_out`` are names of services in the
+    swarm, and ``resolve_image`` replaces what their ``pull_policy`` says."""
 
     forced: frozenset[str] = frozenset()
+    left_out: frozenset[str] = frozenset()
     keep_existing: bool = False
     remove_orphans: bool = False
     take_over: bool = False
@@ -137,7 +138,7 @@ class Planner:
         }
         for name, spec in specs.items():
             present = self._deployment.services.get(name, {}).get("Spec")
-            if present is not None and choices.keep_existing:
+            if name in choices.left_out or (present is not None and choices.keep_existing):
                 continue
             policy = choices.resolve_image or policies[name]
             if with_tag(image_of(spec)) in built:

@@ -47,7 +47,7 @@ plan_options = together(
 
 
 class Selection(NamedTuple):
-    """The translation has only the services to act on."""
+    """A project with the selected services and their dependencies."""
 
     project: "Project"
     translation: "Translation"
@@ -73,15 +73,13 @@ def selected(options: dict[str, Any]) -> Selection:
         click.echo(escaped(notice), err=True)
     everything = {spec["Name"] for spec in translation.stack.services}
     named = {service_name(project.name, service) for service in options["services"]} or everything
-    if options["no_deps"]:
-        specs = [spec for spec in translation.stack.services if spec["Name"] in named]
-        translation = translation._replace(stack=translation.stack._replace(services=specs))
     forced = set(named if options["force_recreate"] else ())
     if options["always_recreate_deps"]:
         forced |= everything - named
     from_variable = project.environment.get("COMPOSE_REMOVE_ORPHANS", "").lower() in ("1", "true")
     choices = Choices(
         forced=frozenset(forced),
+        left_out=frozenset(everything - named if options["no_deps"] else ()),
         keep_existing=options["no_recreate"],
         remove_orphans=options["remove_orphans"] or from_variable,
         take_over=options["take_over"],

@@ -59,6 +59,6 @@ def up(
         quiet_build=quiet_build,
     )
     if wait or not detach:
-        names = sorted(spec["Name"] for spec in translation.stack.services)
+        names = sorted({spec["Name"] for spec in translation.stack.services} - choices.left_out)
         snapshot = wait_until_up(client, project.name, names, plan, timeout_s=wait_timeout)
         print_addresses(client, names, snapshot)

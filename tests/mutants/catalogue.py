@@ -10,6 +10,7 @@ import of_calls
 import of_certificates
 import of_client
 import of_compose_keys
+import of_compose_up
 import of_daemon
 import of_data_path
 import of_elections
@@ -72,4 +73,5 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_mounts.MUTANTS,
     *of_projects.MUTANTS,
     *of_compose_keys.MUTANTS,
+    *of_compose_up.MUTANTS,
 )
