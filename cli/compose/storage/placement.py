@@ -40,7 +40,7 @@ def place_data(client: Client, stack: Stack, storage: Storage, deployed: Mapping
     """``deployed`` are the stack's services in the swarm, by name. Raises CliError."""
     if storage.missing:
         raise storage.missing[0]
-    if not storage.groups and not storage.sent:
+    if not storage.groups and not any(map(is_directory, storage.sent)):
         return Placed(stack, [], [])
     volumes = [one for one in client.get("/pyswarm/volumes")["Volumes"] if _is_complete(one)]
     placement = _Placement(stack, storage, deployed, volumes)
@@ -75,7 +75,7 @@ class _Placement:
         # Once a single task has its volumes, the managers keep it with them.
         groups = [
             group
-            for group in self._storage.groups
+            for group in filter(self._names, self._storage.groups)
             if self._needs_host(group) or group.paths or (self._is_new(group) and self._existing(group))
         ]
         if not groups:

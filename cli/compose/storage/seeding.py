@@ -125,7 +125,7 @@ def _reading(directory: Directory) -> Iterator[None]:
     try:
         yield
     except PermissionError as exc:
-        raise CliError(f"{what}: {exc.filename} cannot be read; run this command as root once") from exc
+        raise CliError(f"{what}: {exc.filename} cannot be read; run this command once with 'sudo -E'") from exc
     except OSError as exc:
         raise CliError(f"{what}: {exc.filename or directory.path}: {exc.strerror}") from exc
     except ValueError as exc:

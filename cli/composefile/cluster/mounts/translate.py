@@ -65,8 +65,9 @@ class _Mounts:
                 notices.add(text, name)
         if self._services[name].get("volumes_from"):
             notices.add("volumes_from gives the mounts that the file lists, but no VOLUME of an image", name)
-        service["volumes"] = [mount for mount, _ in self._attached(name)]
-        for mount, one in self._attached(name):
+        attached = list(self._attached(name))
+        service["volumes"] = [mount for mount, _ in attached]
+        for mount, one in attached:
             if sharing.is_spread(self._services[name]) and SOURCE_LABEL in self._labels(mount):
                 raise one.error(
                     f"{self._labels(mount)[SOURCE_LABEL]} is written to, so it is on one host, but {name} runs "
@@ -82,12 +83,11 @@ class _Mounts:
             if not sharing.is_spread(service)
         )
         enabled = self._project.model["services"]
-        groups = merged(group for group in singles if group.volumes or group.paths)
         sent = [one for name, one in self._all if name in enabled and self._is_sent(one)]
         return Storage(
             self._paths,
             {directory.volume: directory for directory in self._directories.values()},
-            [group for group in groups if not enabled.keys().isdisjoint(group.services)],
+            merged(group for group in singles if group.volumes or group.paths),
             sorted({one.mount["source"] for one in sent}),
             [error for one in sent if (error := missing(self._project, one))],
         )
@@ -177,7 +177,7 @@ class _Mounts:
             yield f"the propagation {propagation} of {shown} is ignored: it needs an absolute path of the host"
         if path in self._directories:
             volume = self._directories[path].volume
-            yield f"{shown} is written to, so it becomes the volume {volume}, which is filled from it only once"
+            yield f"{shown} is writable, so it becomes the volume {volume}; later changes to it are not sent"
         elif not os.path.exists(path):
             yield f"{shown} does not exist, and is mounted as an empty directory"
         elif one.is_writable:
