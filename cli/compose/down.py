@@ -8,8 +8,8 @@ from urllib.parse import quote
 import click
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.compose.deployed import deployed_services
 from pyswarm.cli.compose.project import project_name
-from pyswarm.cli.compose.snapshot import named_services
 from pyswarm.cli.shared.base import command, pass_client, refused
 from pyswarm.cli.shared.errors import CliError, DaemonError, UsageError
 from pyswarm.cli.shared.output import emit_lines, fail_with
@@ -41,7 +41,7 @@ def down(client: Client, services: tuple[str, ...], volumes: bool) -> None:
     if is_foreign(present):
         raise CliError(f"the stack {name} was not made by 'compose up': remove it with 'pyswarm stack rm {name}'")
     if services:
-        fail_with(remove_services(client, named_services(present, name, services)))
+        fail_with(remove_services(client, list(deployed_services(client, name, services).values())))
         return
     fail_with(remove_stack(client, name, wait=True))
     if volumes:

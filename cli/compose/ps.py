@@ -6,9 +6,10 @@ from typing import Any
 import click
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.compose.deployed import deployed_services
 from pyswarm.cli.compose.health import has_health_check
 from pyswarm.cli.compose.project import project_name
-from pyswarm.cli.compose.snapshot import Snapshot, named_services, take_snapshot
+from pyswarm.cli.compose.snapshot import Snapshot, take_snapshot
 from pyswarm.cli.service.options.ports import host_ports, published_ports
 from pyswarm.cli.service.progress.tasks import one_line, reason_to_stay_ended, waits_for
 from pyswarm.cli.service.task_table import ENDED, extras_of, is_paused, short_image, shown_state, slot_of
@@ -55,9 +56,10 @@ def ps(
         raise UsageError(f"invalid filter: the only one is status, with the values {', '.join(_STATES)}")
     project = project_name()
     snapshot = take_snapshot(client, project)
+    shown = deployed_services(client, project, services) if services else snapshot.services
     rows = [
         _row(project, service, task, snapshot, no_trunc)
-        for service in named_services(snapshot.services, project, services) or snapshot.services.values()
+        for service in shown.values()
         for task in _latest(snapshot.tasks_of(service))
     ]
     rows = [row for row in rows if (row["State"] in wanted if wanted else every or row["State"] != "exited")]

@@ -1,12 +1,9 @@
 """The services and tasks of a project at one moment."""
 
 from collections import defaultdict
-from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.composefile.names import service_name
-from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.units import parse_time
 from pyswarm.cli.stack.objects import filters_of, listed
 
@@ -51,14 +48,6 @@ def take_snapshot(client: Client, stack: str) -> Snapshot:
     # Read after the tasks: once a rollback has made the old tasks up to date again, its status is seen too.
     services = {service["Spec"]["Name"]: service for service in listed(client, "services", stack)}
     return Snapshot(services, dict(tasks), up_to_date, {node["ID"]: node for node in client.listed("nodes")})
-
-
-def named_services(services: dict[str, Any], project: str, names: Sequence[str]) -> list[Any]:
-    """Those of a project's ``services`` that have these names in its files. Raises CliError for a missing one."""
-    for name in names:
-        if service_name(project, name) not in services:
-            raise CliError(f"no such service: {name}")
-    return [services[service_name(project, name)] for name in dict.fromkeys(names)]
 
 
 def _run_of(obj: Any) -> int:

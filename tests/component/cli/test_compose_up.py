@@ -260,7 +260,7 @@ async def test_ps_lists_tasks_and_down_removes_everything(swarm: ComposeSwarm) -
         ("app_web.1", "running", "*:8080->80/tcp"),
         ("app_web.2", "running", "*:8080->80/tcp"),
     ]
-    assert await swarm.compose("-p", "app", "ps", "db", code=1) == "no such service: db"
+    assert "no such service: db" in await swarm.compose("-p", "app", "ps", "db", code=1)
     assert await swarm.compose("-p", "app", "down", "migrate") == "Removing service app_migrate\n"
     await swarm.compose("-p", "app", "down")
     view = swarm.store.view
