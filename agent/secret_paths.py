@@ -5,8 +5,9 @@ from collections.abc import Collection
 
 import msgspec
 
+from pyswarm.common.docker.file_limits import SECRETS_FOLDER
 from pyswarm.common.docker.secret_archives import ROOT, archive_of
-from pyswarm.common.docker.secrets_configs import SECRETS_FOLDER, FileKey, file_uses
+from pyswarm.common.docker.secrets_configs import FileKey, file_uses
 from pyswarm.common.types import ContainerSpec
 
 _SECRETS = "secrets"

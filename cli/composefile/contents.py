@@ -1,17 +1,21 @@
 """Reads the contents of a stack's secrets and configs."""
 
 from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
 from pyswarm.cli.composefile.convert import FileObject, Stack
 from pyswarm.cli.composefile.value import ComposeError, Value, position_of
 from pyswarm.cli.shared.input_files import MIB, TooLarge, read_file
-from pyswarm.common.docker.secrets_configs import FileKind, max_bytes, wrong_size
+from pyswarm.common.docker.file_limits import max_bytes, wrong_size
+
+if TYPE_CHECKING:  # the swarm's types take long to import
+    from pyswarm.common.docker.secrets_configs import FileKind
 
 #: All are in memory at once, and thousands may name the same file.
 MAX_CONTENTS_BYTES = 128 * MIB
 
 
-def read_contents(stack: Stack, files: list[Value]) -> Iterator[tuple[FileKind, FileObject, bytes]]:
+def read_contents(stack: Stack, files: list[Value]) -> Iterator[tuple["FileKind", FileObject, bytes]]:
     """Each secret and config with its content; ``files`` are the stack's. Raises ComposeError."""
     objects: dict[FileKind, list[FileObject]] = {"secret": stack.secrets, "config": stack.configs}
     total_bytes = 0
@@ -30,7 +34,7 @@ def read_contents(stack: Stack, files: list[Value]) -> Iterator[tuple[FileKind, 
             yield kind, one, data
 
 
-def _read(kind: FileKind, path: str) -> bytes:
+def _read(kind: str, path: str) -> bytes:
     try:
         data = read_file(path, max_bytes(kind))
     except TooLarge as exc:
@@ -42,7 +46,7 @@ def _read(kind: FileKind, path: str) -> bytes:
     return data
 
 
-def _given(kind: FileKind, data: bytes) -> bytes:
+def _given(kind: str, data: bytes) -> bytes:
     if not data:
         raise ValueError(f"a {kind} cannot be empty: set its variable in the environment or in .env")
     if len(data) > max_bytes(kind):

@@ -38,8 +38,10 @@ class LenientScanner(Reader, Scanner):
         return found[0] if found else ""
 
     def _take(self, pattern: re.Pattern[str]) -> str:
+        """Skips what the pattern matches, which has no line break. PyYAML would step through each character."""
         text = self._ahead(pattern)
-        self.forward(len(text))
+        self.index = self.pointer = self.index + len(text)
+        self.column += len(text)
         return text
 
     def _error(self, problem: str) -> ScannerError:
@@ -49,8 +51,7 @@ class LenientScanner(Reader, Scanner):
         """Skips blanks, comments and line breaks. A tab is a blank unless it could be indentation."""
         while True:
             self._take(_EMPTY_LINE)
-            while self.peek() == " " or (self.peek() == "\t" and (self.flow_level or not self.allow_simple_key)):
-                self.forward()
+            self._take(_BLANKS if self.flow_level or not self.allow_simple_key else _SPACES)
             if not self.scan_line_break():  # type: ignore[no-untyped-call]
                 return
             if not self.flow_level:

@@ -16,19 +16,16 @@ from pyswarm.cli.shared.key_values import pairs
 from pyswarm.cli.shared.output import Row, each, emit, emit_lines, list_rows, natural, parse_filters
 from pyswarm.cli.shared.output import inspect as print_inspected
 from pyswarm.cli.shared.units import ago, shown_time
+from pyswarm.common.docker.file_limits import max_bytes, wrong_size
 
 
 def content(kind: str, path: str) -> bytes:
     """The content for a secret or config from a file, or from standard input."""
-    # Imported here, as the commands that list do not need the swarm's types.
-    from pyswarm.common.docker.secrets_configs import FileKind, max_bytes, wrong_size
-
-    file_kind: FileKind = "secret" if kind == "secret" else "config"
     where = "STDIN" if path == "-" else path
     try:
-        data = read_input(path, max_bytes(file_kind))
+        data = read_input(path, max_bytes(kind))
     except OSError as exc:
-        cause = wrong_size(file_kind) if isinstance(exc, TooLarge) else exc.strerror
+        cause = wrong_size(kind) if isinstance(exc, TooLarge) else exc.strerror
         raise CliError(f"cannot read from {where}: {cause}") from exc
     if not data:
         raise CliError(f"cannot read from {where}: data is empty")

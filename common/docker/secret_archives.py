@@ -15,7 +15,7 @@ import zlib
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from pyswarm.common.docker.secrets_configs import MAX_OWNER, MAX_SECRET_BYTES
+from pyswarm.common.docker.file_limits import MAX_OWNER, MAX_SECRET_BYTES
 from pyswarm.common.errors import InvalidArgument
 
 #: The limits for all archives of a task, which has their files in memory.

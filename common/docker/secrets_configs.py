@@ -5,30 +5,12 @@ from typing import Literal
 
 import msgspec
 
+from pyswarm.common.docker.file_limits import MAX_NAME_BYTES, MAX_PATH_BYTES, SECRETS_FOLDER
 from pyswarm.common.types import Config, ContainerSpec, FileTarget, Secret
-
-SECRETS_FOLDER = "/run/secrets"
-MAX_SECRET_BYTES = 500 * 1024
-MAX_CONFIG_BYTES = 1000 * 1024
-#: The kernel's limits for a path and for one name in it.
-MAX_PATH_BYTES = 4095
-MAX_NAME_BYTES = 255
-#: The highest number of 32 bits stands for "no owner" in the kernel.
-MAX_OWNER = 2**32 - 2
 
 FileKind = Literal["secret", "config"]
 #: Kind and id of a secret or config.
 FileKey = tuple[FileKind, str]
-
-
-def max_bytes(kind: FileKind) -> int:
-    """The size of the largest content."""
-    return MAX_SECRET_BYTES if kind == "secret" else MAX_CONFIG_BYTES
-
-
-def wrong_size(kind: FileKind) -> str:
-    """The message for a content that is empty or too large."""
-    return f"{kind} data must be larger than 0 and at most {max_bytes(kind)} bytes"
 
 
 def key_of(obj: Secret | Config) -> FileKey:

@@ -1,6 +1,10 @@
 """What volume drivers do with their options. Pure."""
 
-from pyswarm.common.types.container import Driver, Mount
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:  # the types take the client long to import
+    from pyswarm.common.types.container import Driver, Mount
 
 #: File system types, as the driver ``local`` passes them to mount(8), that are not on a disk of the host.
 _NOT_OF_A_HOST = frozenset(
@@ -8,15 +12,18 @@ _NOT_OF_A_HOST = frozenset(
 )
 
 
-def lies_elsewhere(driver: Driver | None) -> bool:
+def lies_elsewhere(driver: "Driver | None") -> bool:
     """Whether a volume's data is not on the disks of the task's host, but on a server, in memory, or wherever a
     driver other than ``local`` puts it."""
-    if driver is None:
-        return False
-    return driver.name not in ("", "local") or driver.options.get("type", "").lower() in _NOT_OF_A_HOST
+    return driver is not None and not uses_host_disk(driver.name, driver.options)
 
 
-def local_options(mount: Mount) -> dict[str, str]:
+def uses_host_disk(driver: str, options: Mapping[str, str]) -> bool:
+    """Whether the driver of this name keeps a volume with these options on a disk of the host."""
+    return driver in ("", "local") and options.get("type", "").lower() not in _NOT_OF_A_HOST
+
+
+def local_options(mount: "Mount") -> dict[str, str]:
     """A mount's options for a volume of the driver ``local``; empty for any other mount."""
     driver = mount.volume_options.driver_config if mount.volume_options is not None else None
     return driver.options if mount.type == "volume" and driver is not None and driver.name in ("", "local") else {}

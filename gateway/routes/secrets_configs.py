@@ -2,9 +2,10 @@
 
 from aiohttp import web
 
+from pyswarm.common.docker.file_limits import wrong_size
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.secret_versions import split_name
-from pyswarm.common.docker.secrets_configs import FileKind, wrong_size
+from pyswarm.common.docker.secrets_configs import FileKind
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.types import Config, ConfigSpec, FileHistory, Secret, SecretSpec
 from pyswarm.gateway.backend import BACKEND, Route, flag, json_response, version_of

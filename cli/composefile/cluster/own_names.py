@@ -9,6 +9,10 @@ import re
 from pyswarm.cli.composefile.cluster.notices import Notices
 from pyswarm.cli.composefile.merge import Config
 
+# In postgres://postgres:5secret@db, the name before the colon is a user's.
+_AFTER_PREFIX = re.compile(r"(?:://|@|(?<!\S)-h ?|host(?:name)?[= ])(?=([\w.-]+)(?![\w.-])(?!:[^\s/@]*@))")
+_BEFORE_PORT = re.compile(r"(?<![\w./-])([\w.-]+)(?=:[0-9]{2,5}(?![\w.@]))")
+
 
 def resolve_own_names(name: str, service: Config, notices: Notices) -> None:
     """Changes the translated service called ``name`` in place, if it uses one of its own names as a host."""
@@ -18,8 +22,8 @@ def resolve_own_names(name: str, service: Config, notices: Notices) -> None:
     check = " ".join(service.get("healthcheck", {}).get("test", ()))
     variables = (f"{variable}={value}" for variable, value in service["environment"].items())
     settings = " ".join((*service.get("entrypoint", ()), *service.get("command", ()), *variables))
-    in_check = [each for each in names if _is_host_in(check, each)]
-    used = [each for each in names if _is_host_in(settings, each)] + in_check
+    in_check = _hosts_in(check, names)
+    used = _hosts_in(settings, names) + in_check
     if used and not service.get("hostname"):
         # The engine writes the host name into /etc/hosts, with the container's own address.
         service["hostname"] = used[0]
@@ -31,12 +35,8 @@ def resolve_own_names(name: str, service: Config, notices: Notices) -> None:
             notices.add(f"{each} is 127.0.0.1 in its own containers, so that the health check reaches them", name)
 
 
-def _is_host_in(text: str, name: str) -> bool:
-    """Whether the text has the name in a URL, before a port, or as the value of an option for a host."""
-    host = re.escape(name)
-    # In postgres://postgres:5secret@db, the name before the colon is a user's.
-    pattern = (
-        rf"(?:://|@|(?<!\S)-h ?|host(?:name)?[= ]){host}(?![\w.-])(?!:[^\s/@]*@)"
-        rf"|(?<![\w./-]){host}:[0-9]{{2,5}}(?![\w.@])"
-    )
-    return name in text and re.search(pattern, text, re.IGNORECASE) is not None
+def _hosts_in(text: str, names: list[str]) -> list[str]:
+    """Those of the names that the text has in a URL, before a port, or as the value of an option for a host."""
+    lower = text.lower()
+    hosts = {*_AFTER_PREFIX.findall(lower), *_BEFORE_PORT.findall(lower)}
+    return [name for name in names if name.lower() in hosts]

@@ -6,8 +6,9 @@ from itertools import pairwise
 
 from msgspec.structs import replace
 
+from pyswarm.common.docker.file_limits import MAX_OWNER, max_bytes, wrong_size
 from pyswarm.common.docker.object_names import check_file_name
-from pyswarm.common.docker.secrets_configs import MAX_OWNER, FileKind, FileUse, file_uses, max_bytes, wrong_size
+from pyswarm.common.docker.secrets_configs import FileKind, FileUse, file_uses
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import ConfigSpec, ContainerSpec, Driver, SecretSpec

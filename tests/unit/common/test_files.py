@@ -2,7 +2,8 @@
 
 import pytest
 
-from pyswarm.common.docker.secrets_configs import MAX_NAME_BYTES, FileKind, container_path, file_keys, file_uses
+from pyswarm.common.docker.file_limits import MAX_NAME_BYTES
+from pyswarm.common.docker.secrets_configs import FileKind, container_path, file_keys, file_uses
 from pyswarm.common.types import ConfigReference, ContainerSpec, FileTarget, SecretReference
 
 

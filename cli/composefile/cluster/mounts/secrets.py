@@ -9,8 +9,8 @@ from pyswarm.cli.composefile.cluster.mounts.paths import derived_name
 from pyswarm.cli.composefile.cluster.mounts.walk import Found, walk
 from pyswarm.cli.composefile.contents import MAX_CONTENTS_BYTES
 from pyswarm.cli.composefile.merge import Config
+from pyswarm.common.docker.file_limits import MAX_SECRET_BYTES
 from pyswarm.common.docker.secret_archives import ROOT, FileInMemory, check_size, pack, part_target
-from pyswarm.common.docker.secrets_configs import MAX_SECRET_BYTES
 from pyswarm.common.errors import InvalidArgument
 
 #: A secret's name has up to 64 characters, and that of a part ends with its number.

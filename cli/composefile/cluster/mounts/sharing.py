@@ -6,8 +6,7 @@ from collections.abc import Iterable, Mapping
 from pyswarm.cli.composefile.cluster.mounts.storage import Group
 from pyswarm.cli.composefile.merge import Config
 from pyswarm.common.docker.engine_socket import ENGINE_SOCKETS
-from pyswarm.common.docker.volume_drivers import lies_elsewhere
-from pyswarm.common.types import Driver
+from pyswarm.common.docker.volume_drivers import uses_host_disk
 
 #: In the name of a volume that each replica has for itself.
 SLOT = "{{.Task.Slot}}"
@@ -32,11 +31,11 @@ def group_of(name: str, service: Config, mounts: Iterable[Config], volumes: Mapp
         if mount["type"] == "volume":
             volume = volumes[mount["source"]]
             options = volume.get("driver_opts", {})
-            driver = Driver(name=volume.get("driver", ""), options=options)
+            is_on_host = options.get("type") == "tmpfs" or uses_host_disk(volume.get("driver", ""), options)
             volume_name = volume["name"].replace(SLOT, "1") if is_single else volume["name"]
             if "bind" in options.get("o", "").split(","):
                 path = options.get("device", "")
-            elif "{{" not in volume_name and (options.get("type") == "tmpfs" or not lies_elsewhere(driver)):
+            elif "{{" not in volume_name and is_on_host:
                 names.append(volume_name)
         if path.startswith("/") and "{{" not in path and (path := posixpath.normpath(path)) not in _SYSTEM_PATHS:
             paths[path] = paths.get(path, False) or not mount.get("read_only")

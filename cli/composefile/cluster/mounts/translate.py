@@ -21,7 +21,7 @@ from pyswarm.cli.composefile.cluster.notices import Notices
 from pyswarm.cli.composefile.merge import Config
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.value import InvalidValue
-from pyswarm.common.docker.secrets_configs import SECRETS_FOLDER
+from pyswarm.common.docker.file_limits import SECRETS_FOLDER
 
 
 def add_mounts(project: Project, config: Config, notices: Notices) -> Storage:

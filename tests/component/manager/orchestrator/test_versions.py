@@ -7,8 +7,8 @@ from msgspec.structs import replace
 from support.secret_owner import AT_ONCE, Owner, secret_owner
 from support.swarm import SETTLE_S, WATCHED_S, Swarm, service_spec
 
+from pyswarm.common.docker.file_limits import MAX_CONFIG_BYTES
 from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.docker.secrets_configs import MAX_CONFIG_BYTES
 from pyswarm.common.errors import InUse, InvalidArgument, UpdateOutOfSequence
 from pyswarm.common.types import (
     SECOND_NS,

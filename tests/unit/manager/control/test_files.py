@@ -5,7 +5,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from pyswarm.common.docker.secrets_configs import MAX_CONFIG_BYTES, MAX_SECRET_BYTES
+from pyswarm.common.docker.file_limits import MAX_CONFIG_BYTES, MAX_SECRET_BYTES
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.types import (
     Config,
