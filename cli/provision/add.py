@@ -13,9 +13,10 @@ from pyswarm.cli.provision.checks import (
     is_encrypted,
     is_newer,
     join_problems,
+    ssh_destination,
 )
 from pyswarm.cli.provision.hosts import Hosts, examine, resumable
-from pyswarm.cli.provision.metrics_token import TOKEN_FILE, new_token, read_token
+from pyswarm.cli.provision.metrics_token import TOKEN_FILE, new_token, read_local_token, read_token
 from pyswarm.cli.provision.release import own_release
 from pyswarm.cli.provision.ssh_host import SshHost
 from pyswarm.cli.shared.base import command, pass_client
@@ -102,11 +103,16 @@ def _metrics_token(client: Client, is_wanted: bool | None) -> str:
 
 
 def _managers_token(client: Client) -> str:
-    url = client.host.endpoint.url
-    labels = found_node(client, "self")["Spec"].get("Labels") or {}
-    destination = url if url.startswith("ssh://") else labels.get(steps.SSH_LABEL)
+    endpoint = client.host.endpoint
+    if not endpoint.is_remote:
+        return read_local_token()
+    node = found_node(client, "self")
+    destination = endpoint.url if endpoint.url.startswith("ssh://") else ssh_destination(node)
     if not destination:
-        raise CliError("it is not reached over SSH")
+        raise CliError("its SSH address is not known")
     with closing(SshHost(destination)) as manager:
         manager.log_in()
-        return read_token(manager, examine(manager))
+        facts = examine(manager)
+        if facts.node_id != node["ID"]:
+            raise CliError(f"{manager.name} is not that manager")
+        return read_token(manager, facts)

@@ -13,6 +13,8 @@ Json = Mapping[str, Any]
 
 #: On the swarm: tells a repeated ``swarm create`` from one that names a host of another swarm by mistake.
 CREATED_LABEL = "pyswarm.created-over-ssh"
+#: On a node: how it was reached, for ``swarm upgrade``.
+SSH_LABEL = "pyswarm.ssh"
 #: The first versions that have Python 3.11.
 _OLDEST_SYSTEMS = {"debian": (12,), "ubuntu": (24, 4)}
 _ARCHITECTURES = ("x86_64", "aarch64")
@@ -159,6 +161,11 @@ def why_unreached(check: Json, node_id: str) -> str:
         if failed and node_id in ("", node["NodeID"]):
             return f"containers on {node['Hostname']} cannot reach {abridged(sorted(failed))}"
     return ""
+
+
+def ssh_destination(node: Json) -> str:
+    """Where the node was last reached over SSH; empty if it was installed by hand."""
+    return str((node["Spec"].get("Labels") or {}).get(SSH_LABEL, ""))
 
 
 def hostnames(nodes: Sequence[Json]) -> str:

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
+from pyswarm.cli.shared.input_files import with_line_feeds
 from pyswarm.common.host_addresses import HostAddress, candidates
 from pyswarm.common.text_files import text_of
 
@@ -92,7 +93,12 @@ class Facts:
 
     def settings(self) -> dict[str, Any]:
         """The daemon's configuration. Raises ValueError."""
-        return tomllib.loads(text_of(self.config).replace("\r\n", "\n").replace("\r", "\n"))
+        return parse_config(self.config)
+
+
+def parse_config(content: bytes) -> dict[str, Any]:
+    """Reads a configuration file as the daemon does. Raises ValueError."""
+    return tomllib.loads(with_line_feeds(text_of(content)))
 
 
 def parse_facts(name: str, lines: Iterable[str]) -> Facts:

@@ -2,9 +2,11 @@
 
 import secrets
 import shlex
+from pathlib import Path
 
-from pyswarm.cli.provision.facts import CONFIG_FILE, Facts
+from pyswarm.cli.provision.facts import CONFIG_FILE, Facts, parse_config
 from pyswarm.cli.provision.ssh_host import SshHost
+from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.text_files import text_of
 
 TOKEN_FILE = "/etc/pyswarm/metrics-token"  # noqa: S105 - a path
@@ -30,6 +32,16 @@ def read_token(host: SshHost, facts: Facts) -> str:
     """The token that the host's metrics need; empty if they need none."""
     path = facts.settings().get(_SETTING)
     return "".join(host.check(f"cat -- {shlex.quote(str(path))}")).strip() if path else ""
+
+
+def read_local_token() -> str:
+    """The same for the host on which the client runs."""
+    config = Path(CONFIG_FILE)
+    try:
+        path = parse_config(config.read_bytes()).get(_SETTING) if config.exists() else None
+        return Path(path).read_text().strip() if path else ""
+    except (OSError, ValueError) as exc:
+        raise CliError(str(exc)) from exc
 
 
 def config_with_token(facts: Facts) -> bytes | None:

@@ -8,7 +8,7 @@ from typing import Any
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.node.update import change_node
-from pyswarm.cli.provision.checks import Json, why_disconnected, why_unhealthy, why_unreached
+from pyswarm.cli.provision.checks import SSH_LABEL, Json, why_disconnected, why_unhealthy, why_unreached
 from pyswarm.cli.provision.facts import INSTALL_LOCK, Facts
 from pyswarm.cli.provision.hosts import report
 from pyswarm.cli.provision.metrics_token import store_token
@@ -17,8 +17,6 @@ from pyswarm.cli.provision.ssh_host import SshHost
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon
 from pyswarm.common.version import VERSION
 
-#: On a node: how it was reached, for ``swarm upgrade``.
-SSH_LABEL = "pyswarm.ssh"
 DEFAULT_TIMEOUT_S = 120.0
 _OVERLAY_TIMEOUT_S = 30.0
 _POLL_S = 0.5
@@ -111,12 +109,12 @@ def complete(host: SshHost, manager: Client, role: str) -> None:
 def label_node(manager: Client, node_id: str, host: SshHost, *, promote: bool = False) -> None:
     """Records the host's SSH destination on its node."""
 
-    def change(spec: Any) -> bool:
-        wanted = {"Labels": {**(spec.get("Labels") or {}), SSH_LABEL: host.name}}
-        changed = {**spec, **wanted, **({"Role": "manager"} if promote else {})}
-        differs: bool = changed != spec
-        spec.update(changed)
-        return differs
+    def change(spec: dict[str, Any]) -> bool:
+        before = dict(spec)
+        spec["Labels"] = {**(spec.get("Labels") or {}), SSH_LABEL: host.name}
+        if promote:
+            spec["Role"] = "manager"
+        return spec != before
 
     change_node(manager, node_id, change)
 

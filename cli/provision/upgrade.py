@@ -9,7 +9,7 @@ import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.provision import plan, steps
-from pyswarm.cli.provision.checks import Json, hostnames, install_problems, node_of
+from pyswarm.cli.provision.checks import Json, hostnames, install_problems, node_of, ssh_destination
 from pyswarm.cli.provision.facts import Facts
 from pyswarm.cli.provision.hosts import Hosts, report, resumable
 from pyswarm.cli.provision.release import Release, own_release
@@ -51,12 +51,13 @@ def upgrade(client: Client, destinations: tuple[str, ...], timeout: int) -> None
         if sum(bool(node.get("ManagerStatus")) for node in nodes) < 3:
             warn(None, ["with fewer than three managers, the swarm accepts no changes while one restarts"])
         upgrader = _Upgrader(client, release, key, timeout_s)
+        chosen = plan.upgrade_order([node for node in nodes if node["ID"] in by_node])
         with resumable():
-            for node in plan.upgrade_order([node for node in nodes if node["ID"] in by_node]):
+            for node in chosen:
                 host = by_node[node["ID"]]
                 hosts.attempt(host, partial(upgrader.upgrade, facts=hosts.facts[host], node_id=node["ID"]))
                 hosts.stop_if_failed("the upgrade has stopped")
-    emit(f"{len(by_node)} of {len(nodes)} nodes were checked, and run pyswarm {VERSION}.")
+    emit(f"pyswarm {VERSION} runs on {hostnames(chosen)}.")
 
 
 def _unlock_key(client: Client, timeout_s: float) -> str:
@@ -79,12 +80,12 @@ def _unlock_key(client: Client, timeout_s: float) -> str:
 
 
 def _known_destinations(nodes: Sequence[Json]) -> list[str]:
-    if unknown := [node for node in nodes if steps.SSH_LABEL not in (node["Spec"].get("Labels") or {})]:
+    if unknown := [node for node in nodes if not ssh_destination(node)]:
         raise CliError(
             f"the SSH address of {hostnames(unknown)} is not known: name the hosts to upgrade, as in "
             "'pyswarm swarm upgrade root@HOST...'"
         )
-    return [node["Spec"]["Labels"][steps.SSH_LABEL] for node in nodes]
+    return [ssh_destination(node) for node in nodes]
 
 
 def _check(hosts: Hosts, nodes: Sequence[Json]) -> dict[str, SshHost]:

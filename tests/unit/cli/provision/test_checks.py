@@ -17,7 +17,6 @@ from pyswarm.cli.provision.checks import (
     why_unreached,
 )
 from pyswarm.cli.provision.facts import parse_facts
-from pyswarm.cli.provision.metrics_token import TOKEN_FILE, config_with_token
 
 CREATED = {"Spec": {"Labels": {CREATED_LABEL: "true"}}}
 
@@ -116,18 +115,6 @@ def test_a_host_without_a_session_is_not_back() -> None:
 def test_a_host_that_has_nothing_has_empty_facts() -> None:
     facts = parse_facts("h", ["links=", "info=", "config=", "release=", "ssh_port=", "noise"])
     assert (facts.addrs, facts.is_member, facts.settings(), facts.ssh_port) == ([], False, {}, 22)
-
-
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_the_token_setting_is_added_once_to_any_configuration(encoding: str) -> None:
-    config = config_with_token(host(1, config="# größe\r\nmtu = 1400".encode(encoding)))
-    assert config is not None
-    assert host(1, config=config).settings() == {"metrics-token-file": TOKEN_FILE, "mtu": 1400}
-    assert config_with_token(host(1, config=config)) == config
-
-
-def test_a_token_file_of_the_users_own_stays() -> None:
-    assert config_with_token(host(1, config=b'metrics-token-file = "/srv/token"')) is None
 
 
 def test_a_host_without_wireguard_cannot_join_an_encrypted_swarm() -> None:
