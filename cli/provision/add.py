@@ -70,6 +70,7 @@ def add(client: Client, destination: str, advertise_addr: str, metrics_token: bo
             if not facts.is_member:
                 steps.prepare(host, facts, release, _metrics_token(client, metrics_token))
                 doctor.examine(host)
+            if not steps.has_joined(host):
                 steps.join(host, facts, client, role, advertise_addr)
             steps.complete(host, client, role)
             doctor.examine(host)

@@ -33,6 +33,7 @@ from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.output import emit
 from pyswarm.cli.shared.units import parse_uint
 
+_LEADER_TIMEOUT_S = 30.0
 _SCAN_TIMEOUT_S = 3
 _POOLS = ParsedType(
     "cidr", lambda text: [str(IPv4Network(part.strip(), strict=False)) for part in text.split(",")]
@@ -127,17 +128,24 @@ def _resumed_swarm(hosts: Hosts) -> tuple[SshHost, list[Json]] | None:
     """A manager and the nodes of the swarm that an earlier run has begun."""
     for host, facts in hosts.facts.items():
         if facts.swarm.get("ControlAvailable"):
-            try:
-                swarm, nodes = host.client.get("/swarm"), host.client.listed("nodes")
-            except CliError as exc:
-                raise CliError(
-                    f"nothing was changed, because {host.name} is in a swarm that fails: {exc}"
-                ) from exc
+            swarm, nodes = _swarm_of(host)
             if is_resumable(swarm, nodes, list(hosts.facts.values())):
                 return host, nodes
             # Its other nodes may be the hosts that could not be examined.
             hosts.stop_if_failed("nothing was changed")
     return None
+
+
+def _swarm_of(manager: SshHost) -> tuple[Json, list[Json]]:
+    """Waits for a leader, as the interrupted run may just have started a manager."""
+
+    def problem() -> str:
+        manager.client.get("/swarm")
+        return ""
+
+    if reason := steps.wait_while(problem, _LEADER_TIMEOUT_S):
+        raise CliError(f"nothing was changed, because {manager.name} is in a swarm that fails: {reason}")
+    return manager.client.get("/swarm"), manager.client.listed("nodes")
 
 
 def _context_name(wanted: str, first: SshHost, facts: Facts) -> str:
@@ -162,10 +170,11 @@ def _form(hosts: Hosts, first: SshHost, options: _Options) -> None:
 
     def enter(host: SshHost) -> None:
         facts, role = hosts.facts[host], "manager" if host.name in managers else "worker"
-        if not facts.is_member and host is first:
-            _init(hosts, first, options)
-        elif not facts.is_member:
-            steps.join(host, facts, first.client, role)
+        if not steps.has_joined(host):
+            if host is first:
+                _init(hosts, first, options)
+            else:
+                steps.join(host, facts, first.client, role)
         steps.complete(host, first.client, role)
 
     for host in sorted(hosts.all, key=lambda host: host is not first):

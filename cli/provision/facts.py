@@ -34,7 +34,11 @@ fact daemon_path "$(readlink /usr/local/bin/pyswarmd || ls /usr/local/bin/pyswar
 fact release "$(pyswarmd --version)"
 fact checksum "$(cat /opt/pyswarm/current/source)"
 [ ! -e /var/lib/pyswarm/node.msgpack ] || fact member
-fact info "$(timeout 60 pyswarm info --format '{{{{json .Swarm}}}}')"
+for attempt in $(seq 20); do
+  info=$(timeout 60 pyswarm info --format '{{{{json .Swarm}}}}')
+  case $info in *'"pending"'*) sleep 1 ;; *) break ;; esac
+done
+fact info "$info"
 fact config "$(base64 -w0 {CONFIG_FILE})"
 fact ssh_port "$(sshd -T | sed -n 's/^port //p' | head -n 1)"
 fact host_keys "$(cut -d' ' -f2 /etc/ssh/ssh_host_*_key.pub | tr '\\n' ' ')"

@@ -19,7 +19,7 @@ install -m 600 token {TOKEN_FILE}.new
 cp -p config {CONFIG_FILE}.new
 sync {TOKEN_FILE}.new {CONFIG_FILE}.new
 mv {TOKEN_FILE}.new {TOKEN_FILE}
-mv {CONFIG_FILE}.new {CONFIG_FILE}
+if cmp -s config {CONFIG_FILE}; then rm {CONFIG_FILE}.new; else mv {CONFIG_FILE}.new {CONFIG_FILE}; fi
 """
 
 

@@ -9,7 +9,7 @@ from typing import Any
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.node.update import change_node
 from pyswarm.cli.provision.checks import SSH_LABEL, Json, why_disconnected, why_unhealthy, why_unreached
-from pyswarm.cli.provision.facts import INSTALL_LOCK, Facts
+from pyswarm.cli.provision.facts import CONFIG_FILE, INSTALL_LOCK, Facts
 from pyswarm.cli.provision.hosts import report
 from pyswarm.cli.provision.metrics_token import store_token
 from pyswarm.cli.provision.release import Release
@@ -22,6 +22,11 @@ _OVERLAY_TIMEOUT_S = 30.0
 _POLL_S = 0.5
 _INSTALL_LOG = "/var/log/pyswarm-install.log"
 _SHOWN_LOG_LINES = 15
+#: Restarts the daemon only for a new configuration, as it may be busy with the request of an interrupted run.
+_START = f"""
+[ ! -e {CONFIG_FILE} ] || [ /run/pyswarm/pyswarmd.pid -nt {CONFIG_FILE} ] || systemctl restart pyswarmd
+systemctl start pyswarmd
+"""
 
 
 def install(host: SshHost, release: Release) -> None:
@@ -52,7 +57,7 @@ def prepare(host: SshHost, facts: Facts, release: Release, metrics_token: str) -
         store_token(host, facts, metrics_token)
     if facts.has(release.checksum):
         report(host, f"pyswarm {VERSION} is installed already")
-        host.check("systemctl restart pyswarmd")  # for the configuration
+        host.check(_START)
     else:
         install(host, release)
 
@@ -75,6 +80,11 @@ class Doctor:
                 report(host, line)
         if code:
             raise CliError("doctor found something broken" if findings else " ".join(lines[-2:]))
+
+
+def has_joined(host: SshHost) -> bool:
+    """Whether the host is in a swarm by now: its daemon completes the request of an interrupted run."""
+    return bool(host.client.get("/info")["Swarm"]["NodeID"])
 
 
 def join(host: SshHost, facts: Facts, manager: Client, role: str, advertise_addr: str = "") -> None:
