@@ -25,6 +25,7 @@ import of_nat
 import of_operations
 import of_orchestrator
 import of_projects
+import of_provision
 import of_remote
 import of_replication
 import of_revocation
@@ -69,6 +70,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_standbys.MUTANTS,
     *of_backups.MUTANTS,
     *of_remote.MUTANTS,
+    *of_provision.MUTANTS,
     *of_client.MUTANTS,
     *of_mounts.MUTANTS,
     *of_projects.MUTANTS,

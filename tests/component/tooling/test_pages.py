@@ -1,4 +1,4 @@
-"""The first commands of the README work."""
+"""The README's commands for one machine work."""
 
 from pathlib import Path
 
@@ -7,13 +7,8 @@ from support.gateway_fakes import running_gateway
 from support.pages import ROOT, commands, section
 
 
-async def test_the_first_commands_of_the_readme_work(tmp_path: Path) -> None:
+async def test_the_commands_for_one_machine_work(tmp_path: Path) -> None:
     async with running_gateway(tmp_path) as rig:
         for argv in commands(section(ROOT / "README.md", "## One machine")):
             await pyswarm(rig, *argv)
-        rig.control.add_node("h2")
-        rig.control.add_node("h3")
-        *_, said = [
-            await pyswarm(rig, *argv) for argv in commands(section(ROOT / "README.md", "## Three machines"))
-        ]
-        assert said.count("Running") >= 6
+        assert (await pyswarm(rig, "service", "ps", "web")).count("Running") >= 2

@@ -1,0 +1,40 @@
+"""Safeguards of the commands that install hosts over SSH: they change no other swarm, and keep the quorum."""
+
+from safeguard import Mutant, safeguard
+
+_CHECKS, _PLAN = "unit/cli/provision/test_checks.py", "unit/cli/provision/test_plan.py"
+
+MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "create-extends-any-swarm",
+        "swarm create does not add hosts to a swarm that has others",
+        "cli/provision/checks.py",
+        " or {}) and are_named",
+        " or {})",
+        f"{_CHECKS}::test_create_resumes_only_its_own_swarm_of_the_named_hosts",
+    ),
+    safeguard(
+        "restarted-host-counts-as-back",
+        "an upgrade continues only when the restarted host has a session",
+        "cli/provision/checks.py",
+        ' and swarm.get("Connected", True):',
+        ":",
+        f"{_CHECKS}::test_a_host_without_a_session_is_not_back",
+    ),
+    safeguard(
+        "upgrade-loses-the-quorum",
+        "no manager is restarted while the quorum needs it",
+        "cli/provision/plan.py",
+        "(len(managers) - len(missing) - 1) * 2",
+        "(len(managers) - len(missing)) * 2",
+        f"{_PLAN}::test_no_manager_restarts_while_the_quorum_needs_it",
+    ),
+    safeguard(
+        "any-machine-proves-an-address",
+        "a private address is advertised only if the host itself responds there",
+        "cli/provision/plan.py",
+        " if row[-1] in host_keys}",
+        "}",
+        f"{_PLAN}::test_an_address_at_which_another_machine_responds_is_not_reached",
+    ),
+)
