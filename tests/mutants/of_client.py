@@ -56,4 +56,12 @@ MUTANTS: tuple[Mutant, ...] = (
         "lines",
         f"{_LINES}::test_text_stays_on_its_line",
     ),
+    safeguard(
+        "deployed-password-generated-again",
+        "a clone that lacks a password's file does not replace the swarm's",
+        "cli/compose/generated_secrets.py",
+        'if secret["name"] in deployed:',
+        "if False:",
+        "unit/cli/compose/test_generated_secrets.py::test_another_clone_does_not_replace_a_deployed_password",
+    ),
 )

@@ -68,6 +68,8 @@ def _wait_for(client: Client, name: str, is_reached: Callable[[str], bool]) -> A
             if status.get("Err", said) != said:
                 said = status["Err"]
                 _say(f"Waiting: {said}")
+        else:
+            client.one("services", name)  # fails if somebody has removed the job
         time.sleep(_POLL_S)
 
 

@@ -68,6 +68,9 @@ def test_commands_in_the_documentation_are_valid(page: Path) -> None:
         command: click.Command = root
         rest = argv
         while isinstance(command, click.Group):
+            # A group's own options, as in `compose -f FILE up`, all take a value.
+            while any(rest[0] in param.opts for param in command.params):
+                rest = rest[2:]
             found = command.get_command(click.Context(command), rest[0])
             assert found is not None, argv
             command, rest = found, rest[1:]
