@@ -6,7 +6,7 @@ import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.node.commands import found_node
-from pyswarm.cli.provision import steps
+from pyswarm.cli.provision import health, installation, joining
 from pyswarm.cli.provision.checks import (
     advertise_problems,
     encryption_problems,
@@ -52,7 +52,7 @@ def add(client: Client, destination: str, advertise_addr: str, metrics_token: bo
     """
     with closing(Hosts([destination])) as hosts:
         swarm = client.get("/swarm")
-        _check_release(client)
+        _check_manager(client)
         client.host.announce()
         release = own_release()
         (host,) = hosts.all
@@ -64,17 +64,17 @@ def add(client: Client, destination: str, advertise_addr: str, metrics_token: bo
         if is_encrypted(swarm):
             hosts.fail(host, encryption_problems(facts))
         hosts.stop_if_failed("nothing was changed")
-        doctor = steps.Doctor()
+        doctor = health.Doctor()
 
         def enter(host: SshHost) -> None:
             if not facts.is_member:
-                steps.prepare(host, facts, release, _metrics_token(client, metrics_token))
+                installation.prepare(host, facts, release, _metrics_token(client, metrics_token))
                 doctor.examine(host)
-            if not steps.has_joined(host):
-                steps.join(host, facts, client, role, advertise_addr)
-            steps.complete(host, client, role)
+            if not joining.has_joined(host):
+                joining.join(host, facts, client, role, advertise_addr)
+            joining.complete(host, client, role)
             doctor.examine(host)
-            steps.check_overlay(client, host.client.get("/info")["Swarm"]["NodeID"])
+            health.check_overlay(client, host.client.get("/info")["Swarm"]["NodeID"])
 
         with resumable():
             hosts.attempt(host, enter)
@@ -84,8 +84,10 @@ def add(client: Client, destination: str, advertise_addr: str, metrics_token: bo
         warn(None, [f"{count} managers tolerate no more failures than {count - 1}: add another"])
 
 
-def _check_release(client: Client) -> None:
-    release = steps.running_release(client)
+def _check_manager(client: Client) -> None:
+    if client.get("/info")["Swarm"]["NodeAddr"].startswith("127."):
+        raise CliError("other hosts cannot reach this manager: run 'pyswarm swarm advertise ADDRESS' first")
+    release = next(part["Version"] for part in client.get("/version")["Components"] if part["Name"] == "pyswarm")
     if is_newer(release):
         raise CliError(f"the swarm runs pyswarm {release}, and this client is {VERSION}: upgrade the client")
     if release != VERSION:

@@ -13,7 +13,7 @@ from pyswarm.cli.api.context_store import Context, all_contexts, check_context_n
 from pyswarm.cli.api.endpoint import Endpoint
 from pyswarm.cli.api.host import Host
 from pyswarm.cli.context import switch_to
-from pyswarm.cli.provision import plan, steps
+from pyswarm.cli.provision import health, installation, joining, plan
 from pyswarm.cli.provision.checks import (
     CREATED_LABEL,
     Json,
@@ -91,10 +91,10 @@ def create(destinations: tuple[str, ...], **given: Any) -> None:
         first = _check(hosts, options)
         name = _context_name(given["name"], first, hosts.facts[first])
         token = _metrics_token(first, hosts.facts[first]) if options.metrics_token else ""
-        doctor = steps.Doctor()
+        doctor = health.Doctor()
 
         def prepare(host: SshHost) -> None:
-            steps.prepare(host, hosts.facts[host], release, token)
+            installation.prepare(host, hosts.facts[host], release, token)
             doctor.examine(host)
 
         with resumable():
@@ -105,7 +105,7 @@ def create(destinations: tuple[str, ...], **given: Any) -> None:
             # Only now can doctor check the paths to the managers.
             hosts.in_parallel(hosts.all, doctor.examine)
             hosts.stop_if_failed("the swarm does not work yet")
-            steps.check_overlay(first.client)
+            health.check_overlay(first.client)
         _print_summary(first.client, bool(token))
 
 
@@ -143,7 +143,7 @@ def _swarm_of(manager: SshHost) -> tuple[Json, list[Json]]:
         manager.client.get("/swarm")
         return ""
 
-    if reason := steps.wait_while(problem, _LEADER_TIMEOUT_S):
+    if reason := health.wait_while(problem, _LEADER_TIMEOUT_S):
         raise CliError(f"nothing was changed, because {manager.name} is in a swarm that fails: {reason}")
     return manager.client.get("/swarm"), manager.client.listed("nodes")
 
@@ -170,12 +170,12 @@ def _form(hosts: Hosts, first: SshHost, options: _Options) -> None:
 
     def enter(host: SshHost) -> None:
         facts, role = hosts.facts[host], "manager" if host.name in managers else "worker"
-        if not steps.has_joined(host):
+        if not joining.has_joined(host):
             if host is first:
                 _init(hosts, first, options)
             else:
-                steps.join(host, facts, first.client, role)
-        steps.complete(host, first.client, role)
+                joining.join(host, facts, first.client, role)
+        joining.complete(host, first.client, role)
 
     for host in sorted(hosts.all, key=lambda host: host is not first):
         hosts.attempt(host, enter)

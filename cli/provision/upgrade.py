@@ -8,7 +8,7 @@ from functools import partial
 import click
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.provision import plan, steps
+from pyswarm.cli.provision import health, installation, joining, plan
 from pyswarm.cli.provision.checks import Json, hostnames, install_problems, node_of, ssh_destination
 from pyswarm.cli.provision.facts import Facts
 from pyswarm.cli.provision.hosts import Hosts, report, resumable
@@ -29,7 +29,7 @@ _NANOSECONDS_PER_S = 1e9
 @click.option(
     "--timeout",
     type=ParsedType("duration", parse_duration),
-    default=f"{steps.DEFAULT_TIMEOUT_S:g}s",
+    default=f"{health.DEFAULT_TIMEOUT_S:g}s",
     show_default=True,
     help="How long to wait until a host is healthy again",
 )
@@ -73,7 +73,7 @@ def _unlock_key(client: Client, timeout_s: float) -> str:
         raise CliError("the swarm has autolock: enter its unlock key, or pass it on standard input")
     if is_locked:
         client.post("/swarm/unlock", {"UnlockKey": key})
-        steps.wait_while(lambda: client.get("/info")["Swarm"]["Error"], timeout_s)
+        health.wait_while(lambda: client.get("/info")["Swarm"]["Error"], timeout_s)
     elif not hmac.compare_digest(key.encode(), client.get("/swarm/unlockkey")["UnlockKey"].encode()):
         raise CliError("nothing was changed, because that is not the swarm's unlock key")
     return key
@@ -119,19 +119,19 @@ class _Upgrader:
         is_current = facts.has(self._release.checksum)
         if not is_current:
             self._require_spare(node_id)
-            steps.install(host, self._release)
+            installation.install(host, self._release)
         if self._unlock_key and host.client.get("/info")["Swarm"]["LocalNodeState"] == "locked":
             report(host, "unlocking")
             host.client.post("/swarm/unlock", {"UnlockKey": self._unlock_key})
         if not is_current:
             report(host, "waiting until it is healthy")
-        steps.wait_until_healthy(host, self._manager, node_id, self._timeout_s)
-        steps.label_node(self._manager, node_id, host)
+        health.wait_until_healthy(host, self._manager, node_id, self._timeout_s)
+        joining.label_node(self._manager, node_id, host)
         report(host, "up to date" if is_current else f"upgraded from {facts.release or 'a broken installation'}")
 
     def _require_spare(self, node_id: str) -> None:
         def problem() -> str:
             return plan.why_quorum_needs(node_id, self._manager.listed("nodes"))
 
-        if reason := steps.wait_while(problem, self._timeout_s):
+        if reason := health.wait_while(problem, self._timeout_s):
             raise CliError(reason)

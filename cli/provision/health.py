@@ -1,0 +1,74 @@
+"""Checks that a host works, and waits until it does."""
+
+import time
+from collections.abc import Callable
+from typing import Any
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.provision.checks import Json, why_disconnected, why_unhealthy, why_unreached
+from pyswarm.cli.provision.hosts import report
+from pyswarm.cli.provision.ssh_host import SshHost
+from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon
+
+DEFAULT_TIMEOUT_S = 120.0
+_OVERLAY_TIMEOUT_S = 30.0
+_POLL_S = 0.5
+
+
+class Doctor:
+    """Runs ``pyswarm doctor``, and prints each finding of a host once."""
+
+    def __init__(self) -> None:
+        self._shown: set[tuple[str, str]] = set()
+
+    def examine(self, host: SshHost) -> None:
+        """Fails if something is broken."""
+        report(host, "running doctor")
+        code, lines = host.run("pyswarm doctor")
+        findings = [line for line in lines if line.startswith(("broken: ", "warning: "))]
+        for line in findings:
+            # The commands choose among several addresses themselves.
+            if (host.name, line) not in self._shown and "--advertise-addr" not in line:
+                self._shown.add((host.name, line))
+                report(host, line)
+        if code:
+            raise CliError("doctor found something broken" if findings else " ".join(lines[-2:]))
+
+
+def wait_until_healthy(host: SshHost, manager: Client, node_id: str, timeout_s: float) -> Json:
+    """Waits until both the host and the managers say so. Returns the node."""
+    node: dict[str, Any] = {}
+
+    def problem() -> str:
+        if reason := why_disconnected(host.client.get("/info")["Swarm"]):
+            return reason
+        node.update(manager.one("nodes", node_id))
+        return why_unhealthy(node)
+
+    if reason := wait_while(problem, timeout_s):
+        raise CliError(f"not healthy after {timeout_s:g} s: {reason}")
+    return node
+
+
+def wait_while(problem: Callable[[], str], timeout_s: float) -> str:
+    """Waits until there is no problem, which includes daemons that restart. Returns the one that remains."""
+    deadline = time.monotonic() + timeout_s
+    while True:
+        try:
+            reason = problem()
+        except (DaemonError, NoDaemon) as exc:
+            reason = str(exc)
+        if not reason or time.monotonic() >= deadline:
+            return reason
+        time.sleep(_POLL_S)
+
+
+def check_overlay(manager: Client, node_id: str = "") -> None:
+    """Fails unless containers' traffic gets from a node, or from all, to the others. Joining proves only TCP."""
+
+    def problem() -> str:
+        return why_unreached(manager.get("/pyswarm/networks/check"), node_id)
+
+    if reason := wait_while(problem, _OVERLAY_TIMEOUT_S):
+        port = manager.get("/swarm")["DataPathPort"]
+        raise CliError(f"{reason}: open the UDP ports {port} and {port + 1} between the hosts")

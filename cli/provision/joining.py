@@ -1,0 +1,70 @@
+"""Makes an installed host a node. Each step can be repeated, and raises CliError."""
+
+import json
+import shlex
+from typing import Any
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.node.update import change_node
+from pyswarm.cli.provision.checks import SSH_LABEL
+from pyswarm.cli.provision.facts import Facts
+from pyswarm.cli.provision.health import DEFAULT_TIMEOUT_S, wait_until_healthy
+from pyswarm.cli.provision.hosts import report
+from pyswarm.cli.provision.ssh_host import SshHost
+from pyswarm.cli.shared.errors import CliError
+
+
+def has_joined(host: SshHost) -> bool:
+    """Whether the host is in a swarm by now: its daemon completes the request of an interrupted run."""
+    return bool(host.client.get("/info")["Swarm"]["NodeID"])
+
+
+def join(host: SshHost, facts: Facts, manager: Client, role: str, advertise_addr: str = "") -> None:
+    """Joins the manager's swarm. By default, the host advertises the address from which it reaches the manager."""
+    swarm = manager.get("/info")["Swarm"]
+    addrs = [each["Addr"] for each in swarm["RemoteManagers"]]
+    addrs.sort(key=lambda addr: addr.rpartition(":")[0] != swarm["NodeAddr"])
+    advertise_addr = advertise_addr or facts.configured_addr or _source_addr(host, addrs[0])
+    report(host, f"joining as a {role}, at {advertise_addr}")
+    token = manager.get("/swarm")["JoinTokens"][role.capitalize()]
+    host.client.post("/swarm/join", {"RemoteAddrs": addrs, "JoinToken": token, "AdvertiseAddr": advertise_addr})
+
+
+def _source_addr(host: SshHost, manager_addr: str) -> str:
+    addr = manager_addr.rpartition(":")[0]
+    code, lines = host.run(f"ip -j route get {shlex.quote(addr)}")
+    if code:
+        raise CliError(f"it has no route to the manager at {addr}")
+    return str(json.loads(lines[0])[0].get("prefsrc", ""))
+
+
+def complete(host: SshHost, manager: Client, role: str) -> None:
+    """Labels a host that has joined, promotes it if need be, and waits until it is healthy."""
+    node_id = host.client.get("/info")["Swarm"]["NodeID"]
+    label_node(manager, node_id, host, promote=role == "manager")
+    node = wait_until_healthy(host, manager, node_id, DEFAULT_TIMEOUT_S)
+    if role == "manager":
+        _grant_access(host)
+    report(host, f"ready, as the {node['Spec']['Role']} {node['Description']['Hostname']}")
+
+
+def label_node(manager: Client, node_id: str, host: SshHost, *, promote: bool = False) -> None:
+    """Records the host's SSH destination on its node."""
+
+    def change(spec: dict[str, Any]) -> bool:
+        before = dict(spec)
+        spec["Labels"] = {**(spec.get("Labels") or {}), SSH_LABEL: host.name}
+        if promote:
+            spec["Role"] = "manager"
+        return spec != before
+
+    change_node(manager, node_id, change)
+
+
+def _grant_access(host: SshHost) -> None:
+    """Lets a user who is not root use the daemon's socket, as a context cannot use sudo."""
+    user = shlex.quote(host.sudo_user)
+    if host.sudo_user and "docker" not in host.check(f"id -nG -- {user}")[0].split():
+        report(host, f"adding {host.sudo_user} to the group docker, whose members are effectively root")
+        host.check(f"usermod -aG docker -- {user}")
+        host.stop_sharing()
