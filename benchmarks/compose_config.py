@@ -13,7 +13,7 @@ sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy")]
 
 from support import conda_forge  # noqa: E402 - the folders above are not packages
 
-REPEAT = 15
+REPEAT = 9
 _SERVICE = """\
   app{number}:
     image: registry.example.org/app{number}:${{TAG:-latest}}
@@ -60,7 +60,7 @@ def main() -> None:
     """Measures a small, a usual and a large project."""
     results = {}
     with tempfile.TemporaryDirectory() as folder:
-        for services in (3, 20, 200):
+        for services in (3, 20, 100):
             write_project(Path(folder), services)
             results[f"{services} services"] = bench_config(Path(folder))
     print(json.dumps(results, indent=2))
