@@ -231,7 +231,7 @@ async def test_a_container_gets_an_archive_as_a_directory_and_a_tmpfs_with_its_o
     task = replace(task, spec=replace(task.spec, pyswarm=HostOptions(secret_archives=("/app",))))
     async with FakeDispatcher(pki) as leader:
         leader.objects = {item.id: item for item in (*secrets, task)}
-        agent = an_agent(identity, [leader.addr], DockerEngine(dockerd.url), tmp_path)
+        agent = an_agent(identity, [leader.addr], engine, tmp_path)
         await agent.start()
         try:
             await leader.until((task, S.RUNNING), timeout_s=60)
