@@ -136,14 +136,18 @@ def channel(manager: WholeManager, identity: TLSIdentity | None) -> grpc.aio.Cha
 async def outcome(connection: grpc.aio.Channel, method: str, limit_s: float) -> str:
     """``refused``, or ``let in`` if the call got to the service. An empty message is a valid request of each
     but etcd's."""
-    call = connection.stream_stream(method)(iter([OF_ETCD.get(method, b"")]), timeout=limit_s)
+    call = connection.stream_stream(method)(iter([OF_ETCD.get(method, b"")]))
     try:
-        await call.read()
+        # Not a deadline of the call: gRPC reports one that passes while it sends the request as an internal error.
+        async with asyncio.timeout(limit_s):
+            await call.read()
+    except TimeoutError:
+        pass
     except grpc.aio.AioRpcError as exc:
         trailing: Any = exc.trailing_metadata() or ()
         answered = any(key == ERROR_KEY for key, _ in trailing) and exc.code() is not DENIED
         answered = answered or exc.details() == "this manager runs no etcd"
-        return "let in" if answered or exc.code() is grpc.StatusCode.DEADLINE_EXCEEDED else "refused"
+        return "let in" if answered else "refused"
     finally:
         call.cancel()
     return "let in"
