@@ -4,7 +4,7 @@ PY := .venv/bin/python
 # modules again: half of what a start takes.
 unexport PYTHONDONTWRITEBYTECODE
 COMPONENTS := cli gateway manager agent overlay daemon proto common
-.PHONY: demo demo-down test test-long test-quick test-explore test-systemd test-vm test-names test-upgrade fuzz sim mutants chaos check bench bench-compose bench-growth bench-network bench-scheduler bench-services bench-store bench-volumes proto setup format
+.PHONY: demo demo-down test test-long test-quick test-explore test-systemd test-ssh test-vm test-names test-upgrade fuzz sim mutants chaos check bench bench-compose bench-growth bench-network bench-scheduler bench-services bench-store bench-volumes proto setup format
 
 setup:
 	@deploy/setup.sh
@@ -24,7 +24,7 @@ test: setup
 # systemd and the virtual machines follow, one after the other because each needs a quiet machine.
 test-long: setup
 	@$(PY) -m pytest $(or $(PART),tests) -m long -n $(WORKERS) --dist loadgroup
-	@$(if $(PART),,$(MAKE) --no-print-directory -j1 test-upgrade test-systemd test-vm)
+	@$(if $(PART),,$(MAKE) --no-print-directory -j1 test-upgrade test-systemd test-ssh test-vm)
 
 # Those that need neither root nor a server.
 test-quick:
@@ -40,6 +40,11 @@ test-explore:
 test-systemd:
 	@deploy/setup.sh systemd
 	@$(PY) tests/systemd/run.py
+
+# From a laptop: three clean hosts with systemd are installed over SSH, run examples/shop, and are upgraded.
+test-ssh:
+	@deploy/setup.sh systemd
+	@$(PY) tests/systemd/over_ssh.py
 
 # The same on two virtual machines; their processors are emulated, so it takes long.
 test-vm:
