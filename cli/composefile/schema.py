@@ -5,7 +5,7 @@ Their order is that in which ``stack config`` prints them.
 
 from pyswarm.cli.composefile import ports, volumes
 from pyswarm.cli.composefile.host import CONDITIONS
-from pyswarm.cli.composefile.scalars import as_text
+from pyswarm.cli.composefile.scalars import as_text, cast_boolean
 from pyswarm.cli.composefile.shapes import (
     BOOLEAN,
     INTEGER,
@@ -185,6 +185,8 @@ _ULIMIT = Either(
     Fields({"soft": INTEGER, "hard": INTEGER}),
 )
 
+#: Docker does not check a key of Compose, so files have it as ``yes`` or in quotes, too.
+_SWITCH = Scalar("boolean", "string", convert=lambda given: cast_boolean(as_text(given)))
 _VOLUME_OF_SERVICE = Either(
     ConvertedShape(STRING, volumes.from_short),
     Fields(
@@ -196,7 +198,7 @@ _VOLUME_OF_SERVICE = Either(
             "consistency": Field(STRING, since=2),
             # Docker ignores other keys here, such as Compose's selinux.
             "bind": Field(
-                Fields({"propagation": STRING, "create_host_path": BOOLEAN}, any_other=True), since=2, keep=True
+                Fields({"propagation": STRING, "create_host_path": _SWITCH}, any_other=True), since=2, keep=True
             ),
             "volume": Field(Fields({"nocopy": BOOLEAN, "subpath": STRING}), since=2, keep=True),
             "tmpfs": Field(Fields({"size": COUNT}, any_other=True), since=6, keep=True),

@@ -92,6 +92,7 @@ def test_mount_options_are_converted_or_ignored_with_a_warning() -> None:
     (mount,) = service(bind % "create_host_path: true")["TaskTemplate"]["ContainerSpec"]["Mounts"]
     assert (mount["Source"], mount["Target"]) == ("/a", "/b")
     assert mount["BindOptions"]["CreateMountpoint"] is True
+    assert service(bind % "create_host_path: yes") == service(bind % "create_host_path: true")
     ignored = "Ignoring unsupported options: nonsense\n"
     assert warnings(bind % "create_host_path: true, nonsense: 1, propagation: shared") == [ignored]
     assert warnings(bind % "selinux: z") == ["Ignoring unsupported options: selinux\n"]
