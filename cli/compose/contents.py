@@ -29,13 +29,18 @@ class Contents(NamedTuple):
 
     def outdated_in(self, spec: dict[str, Any]) -> list[FileKey]:
         """The secrets and configs of which a service with this spec has another version."""
-        container = spec["TaskTemplate"]["ContainerSpec"]
-        used = {
-            (kind, reference[f"{kind.capitalize()}Name"]): newest_version(reference)
-            for kind, field in _KEYS.items()
-            for reference in container.get(field, ())
-        }
+        used = {key: newest_version(reference) for key, reference in file_references(spec).items()}
         return sorted(key for key, version in used.items() if self.versions.get(key, version) != version)
+
+
+def file_references(spec: dict[str, Any]) -> dict[FileKey, Any]:
+    """A service's references to secrets and configs."""
+    container = spec["TaskTemplate"]["ContainerSpec"]
+    return {
+        (kind, reference[f"{kind.capitalize()}Name"]): reference
+        for kind, field in _KEYS.items()
+        for reference in container.get(field, ())
+    }
 
 
 def compare_contents(client: Client, stack: str, files: list[StackFile], services: Collection[str]) -> Contents:

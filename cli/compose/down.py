@@ -43,9 +43,21 @@ def down(client: Client, services: tuple[str, ...], volumes: bool) -> None:
     if services:
         fail_with(remove_services(client, list(deployed_services(client, name, services).values())))
         return
-    fail_with(remove_stack(client, name, wait=True))
+    if volumes:
+        _require_admin(client)
+    fail_with(remove_stack(client, name, wait=True, keep_used=True))
     if volumes:
         fail_with(_remove_volumes(client, name))
+
+
+def _require_admin(client: Client) -> None:
+    """Refuses before the services are gone. Only admins read the swarm's settings, as only they remove volumes."""
+    try:
+        client.get("/swarm")
+    except DaemonError as exc:
+        if exc.status != 403:
+            raise
+        raise CliError("only an admin can remove volumes: run 'compose down' without --volumes") from exc
 
 
 def _remove_volumes(client: Client, stack: str) -> list[str]:

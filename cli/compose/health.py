@@ -90,6 +90,12 @@ def halted(service: Any, snapshot: Snapshot) -> str:
     return f"{_name(task, snapshot)} has failed" if task else ""
 
 
+def is_complete_job(service: Any, snapshot: Snapshot) -> bool:
+    """Whether the service is a job whose present run has completed."""
+    completed = _completed_slots(service, snapshot)
+    return is_job(mode_of(service["Spec"])) and len(completed) >= _wanted_count(service, snapshot, completed)
+
+
 def has_health_check(task: Any) -> bool:
     """Whether the task's spec has one. That of its image is not known here."""
     return bool(task["Spec"]["ContainerSpec"].get("Healthcheck", {}).get("Test", ["NONE"]) != ["NONE"])
@@ -161,7 +167,7 @@ class _ServiceHealth:
     def _progress(self, service: Any, snapshot: Snapshot, now: datetime) -> Status:
         current, job = snapshot.current_tasks(service), is_job(mode_of(service["Spec"]))
         live = [task for task in current if _is_live(task) and not snapshot.is_lost(task)]
-        completed = {slot_of(task) for task in current if _has_completed(task, service)}
+        completed = _completed_slots(service, snapshot)
         serving = (
             [] if job else [task for task in live if _state(task) == "running" and not is_paused(task["Status"])]
         )
@@ -193,6 +199,10 @@ class _ServiceHealth:
             return Status(moving, f"{count}, updating")
         reasons = filter(None, (held, *map(_obstacle, waiting)))
         return Status(Phase.BLOCKED, f"{count}, {next(reasons, 'waiting')}")
+
+
+def _completed_slots(service: Any, snapshot: Snapshot) -> set[str]:
+    return {slot_of(task) for task in snapshot.current_tasks(service) if _has_completed(task, service)}
 
 
 def _wanted_count(service: Any, snapshot: Snapshot, completed: set[str]) -> int:

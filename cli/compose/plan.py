@@ -1,11 +1,11 @@
 """Finds what ``up`` has to change, and changes it. ``diff`` shows the same plan."""
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Any, Literal, NamedTuple
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.compose.contents import Contents, compare_contents
-from pyswarm.cli.compose.health import halted
+from pyswarm.cli.compose.contents import Contents, compare_contents, file_references
+from pyswarm.cli.compose.health import halted, is_complete_job
 from pyswarm.cli.compose.ownership import is_foreign, orphans
 from pyswarm.cli.compose.snapshot import Snapshot, take_snapshot
 from pyswarm.cli.compose.spec_diff import Difference, differences, network_differences
@@ -23,6 +23,7 @@ from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.stack.deployment import Deployment, StackFile, Steps, allowed_by_policy
 from pyswarm.cli.stack.service_request import ServiceRequest, image_of, service_request
 from pyswarm.common.docker.image import with_tag
+from pyswarm.common.docker.labels import STACK_LABEL
 
 Spec = dict[str, Any]
 
@@ -73,7 +74,8 @@ class Planner:
         self._project = project
         self._needs = translation.needs
         self._choices = choices
-        self._files = [StackFile.of(*content) for content in read_contents(translation.stack, [project.source])]
+        files = [StackFile.of(*content) for content in read_contents(translation.stack, [project.source])]
+        self._files = _needed(files, translation.stack.services, choices.left_out)
         self._deployment = Deployment(client, project.name)
         present = self._deployment.services
         if is_foreign(present, {spec["Name"] for spec in translation.stack.services}) and not choices.take_over:
@@ -104,8 +106,21 @@ class Planner:
         defined = {service_name(stack, key) for key in (*self._project.model["services"], *self._project.disabled)}
         left = orphans(before.services, defined)
         gone = [before.services[name] for name, change in services.items() if change.action == "replace"]
-        steps = self._steps(services, gone + (left if self._choices.remove_orphans else []), contents)
-        warnings = [*self._notices, *self._warnings(networks, left, contents.is_certain)]
+        self._require_free_names(
+            [name for name, change in services.items() if change.action == "create"], networks
+        )
+        try:
+            steps = self._steps(services, gone + (left if self._choices.remove_orphans else []), contents)
+        except CliError as exc:
+            # A service that was renamed in the files still holds its ports.
+            if any(f"'{service['Spec']['Name']}'" in str(exc) for service in left):
+                raise CliError(f"{exc}; the files no longer define it, and --remove-orphans removes it") from exc
+            raise
+        warnings = [
+            *self._notices,
+            *self._unresolved(services),
+            *self._warnings(networks, left, contents.is_certain),
+        ]
         return Plan(before, steps, services, warnings, self._seeds)
 
     def apply(self, plan: Plan) -> None:
@@ -117,7 +132,6 @@ class Planner:
     def _steps(self, services: dict[str, ServiceChange], gone: list[Any], contents: Contents) -> Steps:
         if not services and not gone and all(file.key in contents.same for file in self._files):
             return Steps([], [], [], [], [])
-        self._require_free_names([name for name, change in services.items() if change.action == "create"])
         needs = [need for need in self._needs if service_name(self._project.name, need.service) in services]
         if needs and (allowed := allowed_by_policy(self._client)) is not None:
             check_policy(needs, [self._project.source], allowed)
@@ -125,6 +139,12 @@ class Planner:
         steps = self._deployment.check(wanted, self._files, gone)
         # Services follow a new version by themselves, so those that are to stay as they are must get none.
         updated = [] if self._choices.keep_existing else steps.present_files
+        for file in () if self._choices.take_over else updated:
+            if not self._deployment.owns(file):
+                raise CliError(
+                    f"the {file.kind} {file.spec['Name']} exists outside the project: declare it with "
+                    "external: true, or use --take-over to replace its content"
+                )
         return steps._replace(present_files=[file for file in updated if file.key not in contents.same])
 
     def _service_requests(
@@ -136,6 +156,7 @@ class Planner:
             for key, service in project.model["services"].items()
             if "build" in service and (name := service_name(project.name, key)) in specs
         }
+        absent = choices.left_out - self._deployment.services.keys()
         for name, spec in specs.items():
             present = self._deployment.services.get(name, {}).get("Spec")
             if name in choices.left_out or (present is not None and choices.keep_existing):
@@ -147,6 +168,9 @@ class Planner:
             auth = registry_auth(image_of(spec)) if choices.with_registry_auth else ""
             # The swarm keeps pyswarm's own options if an update lacks their key, but here the file decides.
             spec = {"Pyswarm": {}, **spec, "TaskTemplate": {"Pyswarm": {}, **spec["TaskTemplate"]}}
+            if dependencies := spec["Pyswarm"].get("DependsOn"):
+                awaited = [each for each in dependencies if each["Service"] not in absent]
+                spec["Pyswarm"] = {**spec["Pyswarm"], "DependsOn": awaited}
             yield name, service_request(spec, present, resolver, policy, auth)._replace(takes_new_build=True)
 
     def _change(
@@ -165,7 +189,8 @@ class Planner:
         reasons = [f"new content of {kind} {file}" for kind, file in contents.outdated_in(service["Spec"])]
         if name in contents.rebuilt:
             reasons.append(f"new build of {image_of(request.spec)}")
-        if self._choices.with_registry_auth:
+        # Any update makes a job run again. It gets the credentials with its next change.
+        if self._choices.with_registry_auth and not is_complete_job(service, before):
             reasons.append("registry credentials")
         if why := "--force-recreate" if name in self._choices.forced else halted(service, before):
             reasons.append(f"restart: {why}")
@@ -174,13 +199,27 @@ class Planner:
             request = request._replace(spec={**request.spec, "TaskTemplate": forced})
         return ServiceChange("update", request, found, reasons) if found or reasons else None
 
-    def _require_free_names(self, names: list[str]) -> None:
-        """The leader's check would take a service outside the stack for one that is to be updated."""
+    def _require_free_names(self, names: list[str], networks: list[Any]) -> None:
+        """The leader's check would take a service outside the stack for one that is to be updated, and has no
+        advice for a network that two projects declare."""
+        wanted = {spec["Name"] for spec in self._stack.networks}
+        for network in networks:
+            if network["Name"] in wanted and (network["Labels"] or {}).get(STACK_LABEL) != self._project.name:
+                raise CliError(
+                    f"the network {network['Name']} exists outside the project: declare it with external: true"
+                )
         for service in self._client.listed("services", {"name": [f"{self._project.name}_"]}) if names else ():
             if (name := service["Spec"]["Name"]) in names:
                 raise CliError(
                     f"the service {name} exists outside the project: remove it, or choose a name with -p"
                 )
+
+    def _unresolved(self, changed: Collection[str]) -> Iterator[str]:
+        """The warnings about services that stay as they are although their registry did not answer. An image
+        without a digest never came from one."""
+        for name, request in self._requests.items():
+            if name not in changed and "@" in image_of(request.spec):
+                yield from request.unresolved
 
     def _warnings(self, networks: list[Any], left: list[Any], is_compared: bool) -> Iterator[str]:
         if left and not self._choices.remove_orphans:
@@ -192,3 +231,9 @@ class Planner:
                 yield f"network {spec['Name']} keeps its settings ({', '.join(fields)}) until 'compose down'"
         if self._files and not is_compared:
             yield "secrets and configs count as changed, as a manager of an earlier release cannot compare them"
+
+
+def _needed(files: list[StackFile], specs: list[Spec], left_out: Collection[str]) -> list[StackFile]:
+    """Without the secrets and configs of services that are left out, which a new version would restart."""
+    used = {key for spec in specs if spec["Name"] not in left_out for key in file_references(spec)}
+    return [file for file in files if file.key in used]

@@ -3,7 +3,6 @@
 import base64
 import shlex
 from collections.abc import Callable
-from graphlib import TopologicalSorter
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 from urllib.parse import quote
 
@@ -13,6 +12,7 @@ from pyswarm.cli.service.digests import unless_spread
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit, fail_with, warn
 from pyswarm.cli.stack.objects import failed, listed, remove_services
+from pyswarm.cli.stack.order import in_order
 from pyswarm.cli.stack.service_request import ServiceRequest
 from pyswarm.common.docker.encrypted_option import asks_encryption
 from pyswarm.common.docker.labels import STACK_LABEL
@@ -97,7 +97,11 @@ class Deployment:
         # ended.
         self.services = self._listed_services()
         # An update waits for a job that runs again, and must find it in that state.
-        return [self._put_service(spec, request_of) for spec in _in_order(steps.services)]
+        return [self._put_service(spec, request_of) for spec in in_order(steps.services, self.services)]
+
+    def owns(self, file: StackFile) -> bool:
+        """Whether a secret or config that ``check`` found to exist belongs to the stack."""
+        return bool((self._files[file.key]["Spec"].get("Labels") or {}).get(STACK_LABEL) == self._stack)
 
     def _check_external(self, networks: list[str], files: list[tuple[str, str]]) -> None:
         """Raises CliError for missing external objects; ``files`` has kinds and names of secrets and configs."""
@@ -154,7 +158,7 @@ class Deployment:
         stack = {
             "Removed": [service["Spec"]["Name"] for service in gone],
             "Networks": networks,
-            "Services": [self._with_file_ids(spec, made) for spec in _in_order(services)],
+            "Services": [self._with_file_ids(spec, made) for spec in in_order(services, self.services)],
         }
         try:
             refused = self._client.post("/pyswarm/stacks/check", stack)
@@ -167,11 +171,9 @@ class Deployment:
     def _update_files(self, files: list[StackFile]) -> None:
         """Updates existing secrets and configs. This comes before any other change, as managers of an earlier
         release refuse changed content."""
-        existing = [(file, found) for file in files if (found := self._files.get(file.key))]
         # Those of other stacks first: they may be refused, and then nothing has changed yet.
-        existing.sort(key=lambda pair: (pair[1]["Spec"].get("Labels") or {}).get(STACK_LABEL) == self._stack)
-        for file, found in existing:
-            kind, spec = file.kind, file.spec
+        for file in sorted(files, key=self.owns):
+            kind, spec, found = file.kind, file.spec, self._files[file.key]
             version = str(found["Version"]["Index"])
             try:
                 self._client.post(f"/{kind}s/{found['ID']}/update", spec, version=version)
@@ -249,17 +251,6 @@ class Deployment:
             raise failed(f"failed to {step} service {name}", exc) from exc
         warn(answer, unless_spread(answer, request.unresolved))
         return str((present or answer)["ID"])
-
-
-def _in_order(specs: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    """The services, sorted so that dependencies come first."""
-    by_name = {spec["Name"]: spec for spec in specs}
-    first = {
-        name: [dependency["Service"] for dependency in spec.get("Pyswarm", {}).get("DependsOn", ())]
-        for name, spec in by_name.items()
-    }
-    # Dependencies that are not in these files may be deployed separately, before or after.
-    return [by_name[name] for name in TopologicalSorter(first).static_order() if name in by_name]
 
 
 def _differs(file: StackFile, stored: dict[str, Any]) -> str:

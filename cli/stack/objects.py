@@ -3,9 +3,10 @@
 from typing import Any
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.shared.errors import CliError
-from pyswarm.cli.shared.output import emit
+from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.cli.shared.output import emit, warn
 from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.errors import InUse
 
 
 class StepFailed(CliError):
@@ -42,13 +43,17 @@ def remove_services(client: Client, services: list[Any]) -> list[str]:
     return remove(client, "service", [(service["ID"], service["Spec"]["Name"]) for service in services])
 
 
-def remove(client: Client, kind: str, objects: list[tuple[str, str]]) -> list[str]:
-    """Removes objects, given as id and name, with one line of output each; returns the errors."""
+def remove(client: Client, kind: str, objects: list[tuple[str, str]], *, keep_used: bool = False) -> list[str]:
+    """Removes objects, given as id and name, with one line of output each; returns the errors. With
+    ``keep_used``, one that is in use is only a warning."""
     errors = []
     for object_id, name in objects:
         emit(f"Removing {kind} {name}")
         try:
             client.delete(f"/{kind}s/{object_id}")
         except CliError as exc:
-            errors.append(f"Failed to remove {kind} {name}: {exc.prefix}{exc}")
+            if keep_used and isinstance(exc, DaemonError) and exc.code == InUse.code:
+                warn(None, [f"{kind} {name} stays: {exc}"])
+            else:
+                errors.append(f"Failed to remove {kind} {name}: {exc.prefix}{exc}")
     return errors

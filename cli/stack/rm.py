@@ -31,28 +31,30 @@ def rm(client: Client, stacks: tuple[str, ...], detach: bool | None) -> None:
     fail_with([error for stack in stacks for error in remove_stack(client, stack, wait=detach is False)])
 
 
-def remove_stack(client: Client, stack: str, *, wait: bool) -> list[str]:
-    """Removes all of a stack but its volumes, and returns the errors. With ``wait``, its tasks have ended then."""
+def remove_stack(client: Client, stack: str, *, wait: bool, keep_used: bool = False) -> list[str]:
+    """Removes all of a stack but its volumes, and returns the errors. With ``wait``, its tasks have ended then.
+    With ``keep_used``, it is no error that networks, secrets and configs stay because others use them."""
     found = {kind: listed(client, kind, stack) for kind in ("services", "secrets", "configs", "networks")}
     if not any(found.values()):
         click.echo(escaped(f"Nothing found in stack: {stack}"), err=True)
-    elif failed := _remove(client, stack, found):
+    elif failed := _remove(client, stack, found, keep_used):
         return [*failed, f"failed to remove some resources from stack: {stack}"]
     elif wait:
         _wait_for_tasks(client, stack, None)
     return []
 
 
-def _remove(client: Client, stack: str, found: dict[str, list[Any]]) -> list[str]:
+def _remove(client: Client, stack: str, found: dict[str, list[Any]], keep_used: bool) -> list[str]:
     failed = remove_services(client, found["services"])
     for kind in ("secrets", "configs"):
-        failed += remove(client, kind.removesuffix("s"), [(obj["ID"], obj["Spec"]["Name"]) for obj in found[kind]])
+        files = [(obj["ID"], obj["Spec"]["Name"]) for obj in found[kind]]
+        failed += remove(client, kind.removesuffix("s"), files, keep_used=keep_used)
     networks = [(network["Id"], network["Name"]) for network in found["networks"]]
     if networks and not failed:
         # A network can be removed once no task has an address in it. The manager waits for that too, but not as
         # long as a service's grace period may be.
         _wait_for_tasks(client, stack, _stop_timeout_s(found["services"]))
-    return failed + remove(client, "network", networks)
+    return failed + remove(client, "network", networks, keep_used=keep_used)
 
 
 def _stop_timeout_s(services: list[Any]) -> float:

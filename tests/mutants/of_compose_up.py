@@ -15,6 +15,14 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{_UP}::test_a_stack_or_service_that_up_did_not_make_is_left_alone",
     ),
     safeguard(
+        "up-takes-over-a-secret",
+        "compose up does not replace the content of a secret outside the project",
+        "cli/compose/plan.py",
+        "if not self._deployment.owns(file):",
+        "if False:",
+        f"{_UP}::test_projects_share_a_secret_or_network_only_if_it_is_external",
+    ),
+    safeguard(
         "secret-compared-across-stacks",
         "an operator learns nothing about the content of another stack's secret",
         "manager/control/actions/stack_compare.py",

@@ -11,6 +11,7 @@ import pytest
 from support.compose_swarm import ComposeSwarm, compose_swarm
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.service.digests import ImageResolver
 from pyswarm.cli.shared.errors import DaemonError
 
 UP_TO_DATE = "Project app is up to date"
@@ -141,6 +142,89 @@ async def test_named_services_are_started_with_their_dependencies_and_forced_wit
     assert "WARNING" not in await swarm.compose("up", "--force-recreate", "web")
     assert {name for name, task in swarm.running().items() if before[name] != task} == {"app_web.1"}
     assert "app_db" not in await swarm.compose("up", "--no-deps", "web")
+
+
+@pytest.mark.long
+async def test_no_deps_neither_waits_for_a_missing_dependency_nor_updates_its_secret(swarm: ComposeSwarm) -> None:
+    swarm.write({"web": service(depends_on=["db"]), "db": service(secrets=["token"])}, secrets=SECRET)
+    await swarm.compose("up", "--no-deps", "web")
+    web = swarm.running()
+    assert web.keys() == {"app_web.1"}
+    await swarm.compose("up")
+    assert swarm.running().items() > web.items()
+    (swarm.directory / "token.txt").write_text("second-password")
+    assert UP_TO_DATE in await swarm.compose("up", "--no-deps", "web")
+
+
+@pytest.mark.long
+async def test_credentials_do_not_run_a_completed_job_again(
+    swarm: ComposeSwarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("DOCKER_CONFIG", str(swarm.directory))
+    swarm.write({"web": service(depends_on=AFTER_MIGRATION), "migrate": {"image": "once"}})
+    await swarm.compose("up")
+    output = await swarm.compose("up", "-d", "--with-registry-auth")
+    assert "Updating service app_web" in output
+    assert "app_migrate" not in output
+
+
+@pytest.mark.long
+async def test_a_registry_that_does_not_answer_is_named(
+    swarm: ComposeSwarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    answers = {"web:latest": {"Descriptor": {"digest": f"sha256:{'1' * 64}"}}}
+    monkeypatch.setattr(ImageResolver, "_asked", lambda _self, image, _auth: answers.get(image))
+    swarm.write({"web": service(pull_policy="missing"), "local": service("local")})
+    await swarm.compose("up", "-d")
+    answers.clear()
+    output = await swarm.compose("up", "-d", "--pull", "always")
+    assert "WARNING: image web:latest could not be accessed on a registry" in output
+    assert "local:latest" not in output
+
+
+@pytest.mark.long
+async def test_a_port_moves_to_another_service(swarm: ComposeSwarm) -> None:
+    swarm.write({"web": service(ports=["8080:80"])})
+    await swarm.compose("up", "-d")
+    swarm.write({"proxy": service(ports=["8080:80"]), "web": service()})
+    await swarm.compose("up", "-d")
+    swarm.write({"renamed": service(ports=["8080:80"]), "web": service()})
+    assert "--remove-orphans removes it" in await swarm.compose("up", "-d", code=1)
+    await swarm.compose("up", "-d", "--remove-orphans")
+
+
+@pytest.mark.long
+async def test_projects_share_a_secret_or_network_only_if_it_is_external(swarm: ComposeSwarm) -> None:
+    def write(network: dict[str, Any], secret: dict[str, Any]) -> None:
+        networks, secrets = {"default": {"name": "proxy", **network}}, {"token": {"name": "tls", **secret}}
+        swarm.write({"web": service(secrets=["token"])}, networks=networks, secrets=secrets)
+
+    external = {"external": True}
+    write({}, SECRET["token"])
+    await swarm.compose("up", "-d")
+    (swarm.directory / "token.txt").write_text("second-password")
+    assert "network proxy exists outside" in await swarm.compose("-p", "other", "up", "-d", code=1)
+    write(external, SECRET["token"])
+    assert "secret tls exists outside" in await swarm.compose("-p", "other", "up", "-d", code=1)
+    assert [each.spec.data for each in swarm.store.view.secrets.values()] == [b"first-password"]
+    write(external, external)
+    await swarm.compose("-p", "other", "up", "-d")
+    output = await swarm.compose("down")
+    assert "WARNING: secret tls stays: " in output
+    assert "WARNING: network proxy stays: " in output
+
+
+@pytest.mark.long
+async def test_an_operator_who_cannot_remove_volumes_removes_nothing(swarm: ComposeSwarm) -> None:
+    swarm.write({"web": service()})
+    await swarm.compose("up", "-d")
+    files = await swarm.api.new_user("ann", "operator", "--stack", "app")
+    as_ann = (
+        *("-H", f"tcp://127.0.0.1:{swarm.api.port}", "--tlsverify", "--tlscacert", str(files / "ca.pem")),
+        *("--tlscert", str(files / "cert.pem"), "--tlskey", str(files / "key.pem"), "compose", "down"),
+    )
+    assert "only an admin" in await swarm.pyswarm(*as_ann, "-v", code=1)
+    assert "Removing service app_web" in await swarm.pyswarm(*as_ann)
 
 
 @pytest.mark.long
