@@ -109,6 +109,8 @@ def _may_attach(client: Client, with_input: bool) -> bool:
 def _create(client: Client, project: Project, job: "Job", options: dict[str, Any], *, is_attached: bool) -> None:
     """Creates the job and what it lacks of the project, and waits for its dependencies. Existing services stay as
     they are."""
+    from pyswarm.cli.compose.generated_secrets import generate_secrets
+    from pyswarm.cli.compose.one_off.copies import with_copies
     from pyswarm.cli.compose.one_off.job import finish_spec, with_job
     from pyswarm.cli.compose.plan import Choices
     from pyswarm.cli.compose.rollout import deploy_project
@@ -118,6 +120,8 @@ def _create(client: Client, project: Project, job: "Job", options: dict[str, Any
     project, name = with_job(project, job), service_name(project.name, job.key)
     translation = translate(project)
     finish_spec(translation, name, project.model["services"][job.key], is_attached=is_attached)
+    generate_secrets(client, project)
+    translation = translation._replace(stack=with_copies(client, project, translation.stack, name))
     plan = deploy_project(
         client,
         project,
@@ -133,6 +137,7 @@ def _create(client: Client, project: Project, job: "Job", options: dict[str, Any
 @contextmanager
 def _removed_afterwards(client: Client, name: str) -> Iterator[None]:
     """Removes the job in any case, which stops a command that still runs."""
+    from pyswarm.cli.compose.one_off.copies import remove_copies
 
     def interrupt(number: int, _frame: object) -> None:
         raise RemoteExit(128 + number)
@@ -152,3 +157,4 @@ def _removed_afterwards(client: Client, name: str) -> Iterator[None]:
         except DaemonError as exc:
             if exc.status != 404:
                 raise
+        remove_copies(client, name)
