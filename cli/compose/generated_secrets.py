@@ -1,12 +1,14 @@
 """Creates the missing files of secrets that have ``x-pyswarm-generate``, so that a project needs no default
 password."""
 
+import json
 import os
 import secrets
 import sys
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.composefile.project.model import Project
+from pyswarm.cli.stack.objects import filters_of, listed
 from pyswarm.common.text import escaped
 
 _KEY = "x-pyswarm-generate"
@@ -15,8 +17,8 @@ _PASSWORD_BYTES = 16
 
 
 def generate_secrets(client: Client, project: Project) -> None:
-    """Raises ComposeError, before any file is written, if the swarm has such a secret already: a new password
-    would lock the services out of what the old one protects."""
+    """Raises ComposeError, before any file is written, if the swarm has such a secret already, or the data
+    of a project that is down: a new password would lock the services out of what the old one protects."""
     missing = {
         key: secret
         for key, secret in project.model.get("secrets", {}).items()
@@ -33,6 +35,13 @@ def generate_secrets(client: Client, project: Project) -> None:
         if secret["name"] in deployed:
             message = f"{secret['file']} is missing, and the swarm has this secret: get a copy of the file"
             raise project.error("secrets", key, "file", message=message)
+    if volume := _volume_left(client, project.name):
+        key, secret = next(iter(missing.items()))
+        message = (
+            f"{secret['file']} is missing, and the data in the volume {volume} may need its password: get a copy "
+            "of the file, write a new one, or delete the data with 'pyswarm compose down -v'"
+        )
+        raise project.error("secrets", key, "file", message=message)
     for key, secret in missing.items():
         try:
             _write(secret["file"], templates[key].replace(_PLACEHOLDER, secrets.token_hex(_PASSWORD_BYTES)))
@@ -40,6 +49,14 @@ def generate_secrets(client: Client, project: Project) -> None:
             message = f"cannot create {secret['file']}: {exc.strerror}"
             raise project.error("secrets", key, "file", message=message) from exc
         print(escaped(f"Generated {secret['file']}: keep it, and do not commit it"), file=sys.stderr)
+
+
+def _volume_left(client: Client, project: str) -> str:
+    """One that ``down`` has kept, while it removed the secrets; empty if there is none."""
+    if listed(client, "services", project):
+        return ""
+    volumes = client.get("/pyswarm/volumes", filters=json.dumps(filters_of(project)))["Volumes"]
+    return next((str(volume["Name"]) for volume in volumes), "")
 
 
 def _write(path: str, text: str) -> None:

@@ -20,10 +20,13 @@ secrets:
 """
 
 
-def generate(directory: Path, *deployed: str, text: str = PROJECT) -> dict[str, str]:
+def generate(directory: Path, *deployed: str, text: str = PROJECT, has_volume: bool = False) -> dict[str, str]:
     class Daemon:
-        def listed(self, _kind: str) -> list[Any]:
+        def listed(self, _kind: str, _filters: object = None) -> list[Any]:
             return [{"Spec": {"Name": name}} for name in deployed]
+
+        def get(self, _path: str, filters: str) -> Any:
+            return {"Volumes": [{"Name": "shop_data"}] if has_volume and "=shop" in filters else []}
 
     (directory / "compose.yaml").write_text(text)
     daemon: Any = Daemon()
@@ -46,6 +49,13 @@ def test_another_clone_does_not_replace_a_deployed_password(tmp_path: Path) -> N
     ):
         generate(tmp_path, "shop_login")
     assert not list(tmp_path.rglob("*.txt"))
+
+
+def test_the_data_of_a_project_that_is_down_keeps_its_password(tmp_path: Path) -> None:
+    with pytest.raises(CliError, match=r"\.txt is missing, and the data in the volume shop_data may need"):
+        generate(tmp_path, has_volume=True)
+    assert not list(tmp_path.rglob("*.txt"))
+    assert generate(tmp_path, "shop_db", has_volume=True), "a running project can get another secret"
 
 
 def test_a_text_without_a_password_is_refused(tmp_path: Path) -> None:
