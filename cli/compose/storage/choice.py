@@ -48,6 +48,7 @@ class Choice(NamedTuple):
 
     host: Host
     lacks_elsewhere: bool
+    notices: list[str]
 
 
 def constraint_of(node_id: str, hostname: str, hostnames: Sequence[str]) -> str:
@@ -55,6 +56,23 @@ def constraint_of(node_id: str, hostname: str, hostnames: Sequence[str]) -> str:
     is_unique = [name.lower() for name in hostnames].count(hostname.lower()) == 1
     is_usable = is_unique and _PLAIN_HOSTNAME.fullmatch(hostname)
     return f"node.hostname=={hostname}" if is_usable else f"node.id=={node_id}"
+
+
+def require_kept_host(group: Group, kept: str, hosts: Sequence[Host], fitting: Sequence[Host]) -> None:
+    """Raises CliError if the group would leave the host of the constraint ``kept``, and what it wrote there."""
+    written = [path for path, is_written in group.paths.items() if is_written]
+    if not kept or not written:
+        return
+    who, remedy = ", ".join(group.services), "or run 'pyswarm compose down' first to start without that data"
+    host = next((host for host in hosts if host.constraint == kept), None)
+    if host is None:
+        where = kept.partition("==")[2]
+        raise CliError(f"{who}: the data is on {where}, which has left the swarm: let it join again, {remedy}")
+    for path in written if fitting and host not in fitting else ():
+        if host.paths.get(path, "data") == "data" and all(other.paths.get(path) != "data" for other in fitting):
+            raise CliError(
+                f"{who}: {path} is on {host.name}, but constraints allow only {_names(fitting)}: copy it, {remedy}"
+            )
 
 
 def choose(group: Group, facts: Facts, load: Counter[str]) -> Choice:
@@ -72,12 +90,13 @@ def choose(group: Group, facts: Facts, load: Counter[str]) -> Choice:
             f"that you do not need with 'pyswarm volume rm', or {_CHOOSE}"
         )
     with_data = [path for path in group.paths if any(host.paths.get(path) == "data" for host in facts.hosts)]
+    undecided = [] if is_settled else [path for path, is_written in group.paths.items() if is_written]
+    for path in undecided:
+        _require_answers(who, path, hosts)
     for path in with_data:
         hosts = _with_path(who, path, hosts, facts.hosts, is_settled=is_settled)
-    if not is_settled:
-        for path in (path for path, is_written in group.paths.items() if is_written and path not in with_data):
-            _require_answers(who, path, hosts)
-            hosts = [host for host in hosts if host.paths.get(path) == "empty"] or hosts
+    for path in undecided:
+        hosts = [host for host in hosts if host.paths.get(path) == "empty"] or hosts
     available = [host for host in hosts if not host.state]
     if not available and facts.is_new:
         raise CliError(
@@ -87,7 +106,12 @@ def choose(group: Group, facts: Facts, load: Counter[str]) -> Choice:
     # Of several hosts with data, it has to be the same one after 'down'.
     host = min(available or hosts, key=lambda host: 0 if with_data else load[host.id])
     lacks = any(other.paths.get(path, "data") != "data" for path in with_data for other in facts.hosts)
-    return Choice(host, lacks)
+    notices = [
+        f"{who}: {path} has data on {_names(hosts)}, and that on {host.name} is used; otherwise {_CHOOSE}"
+        for path in undecided
+        if path in with_data and len(hosts) > 1
+    ]
+    return Choice(host, lacks, notices)
 
 
 def _with_volumes(who: str, facts: Facts) -> list[Host]:

@@ -1,19 +1,17 @@
 """Finds out where a project's data is, and keeps its services there. Changes nothing."""
 
-import json
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.compose.storage.choice import Copy, Facts, Host, choose, constraint_of
+from pyswarm.cli.compose.storage import shadowing
+from pyswarm.cli.compose.storage.choice import Copy, Facts, Host, choose, constraint_of, require_kept_host
 from pyswarm.cli.composefile.cluster.mounts.directories import is_directory
-from pyswarm.cli.composefile.cluster.mounts.paths import is_below, is_within
-from pyswarm.cli.composefile.cluster.mounts.storage import INNER_LABEL, SOURCE_LABEL, Directory, Group, Storage
+from pyswarm.cli.composefile.cluster.mounts.storage import Directory, Group, Storage
 from pyswarm.cli.composefile.convert import Stack
 from pyswarm.cli.composefile.names import service_name
 from pyswarm.cli.shared.errors import CliError, DaemonError
-from pyswarm.common.docker.labels import STACK_LABEL
 
 #: On a service, the constraint that ``up`` has added.
 HOST_LABEL = "pyswarm.compose.host"
@@ -40,14 +38,17 @@ def place_data(client: Client, stack: Stack, storage: Storage, deployed: Mapping
     """``deployed`` are the stack's services in the swarm, by name. Raises CliError."""
     if storage.missing:
         raise storage.missing[0]
+    shadowing.require_sent_files(stack, storage, deployed)
     if not storage.groups and not any(map(is_directory, storage.sent)):
         return Placed(stack, [], [])
     volumes = [one for one in client.get("/pyswarm/volumes")["Volumes"] if _is_complete(one)]
     placement = _Placement(stack, storage, deployed, volumes)
     placement.place(client)
-    _require_unmounted(placement.seeds, deployed)
+    seeded = [seed.directory for seed in placement.seeds]
+    shadowing.require_unmounted(seeded, deployed)
     specs = [placement.specs[spec["Name"]] for spec in stack.services]
-    notices = [*placement.notices, *_check_earlier(stack.name, storage, volumes, placement.seeds)]
+    notices = [*placement.notices, *shadowing.check_earlier(stack.name, storage, volumes, seeded)]
+    shadowing.require_same_volumes(stack, storage, seeded, deployed)
     return Placed(stack._replace(services=specs), placement.seeds, notices)
 
 
@@ -94,15 +95,16 @@ class _Placement:
         hostnames = [node.get("Hostname", "") for node in nodes]
         hosts = [_host(node, paths, hostnames) for node in nodes]
         for index, group in enumerate(groups):
-            self._require_kept_host(group, hosts)
             fitting = [host for host, node in zip(hosts, nodes, strict=True) if node["Fits"][index]]
+            require_kept_host(group, self._kept(group), hosts, fitting)
             if fitting or self._needs_host(group):
                 self._place(group, fitting)
 
     def _place(self, group: Group, hosts: list[Host]) -> None:
         kept = self._kept(group)
         facts = Facts(hosts, self._existing(group), kept, self._is_new(group), self._needs_host(group))
-        host, lacks_elsewhere = choose(group, facts, self._load)
+        host, lacks_elsewhere, notices = choose(group, facts, self._load)
+        self.notices += notices
         self._load[host.id] += 1
         for directory in self._unseeded(group):
             if directory.missing is not None:
@@ -115,14 +117,6 @@ class _Placement:
             data = [directories[v].portable if v in directories else f"volume {v}" for v in group.volumes]
             who = ", ".join(one for one in group.services if service_name(self._project, one) in self.specs)
             self.notices.append(f"{who}: kept on {host.name}, with {', '.join([*data, *group.paths])}")
-
-    def _require_kept_host(self, group: Group, hosts: list[Host]) -> None:
-        kept = self._kept(group)
-        if kept and any(group.paths.values()) and all(host.constraint != kept for host in hosts):
-            raise CliError(
-                f"{', '.join(group.services)}: the data is on {kept.partition('==')[2]}, which has left the "
-                "swarm: let it join again, or run 'pyswarm compose down' first to start without that data"
-            )
 
     def _names(self, group: Group) -> list[str]:
         return [name for service in group.services if (name := service_name(self._project, service)) in self.specs]
@@ -178,43 +172,3 @@ def _constrained(spec: Spec, constraint: str) -> Spec:
         "Labels": {**spec["Labels"], HOST_LABEL: constraint},
         "TaskTemplate": {**template, "Placement": {**placement, "Constraints": constraints}},
     }
-
-
-def _require_unmounted(seeds: list[Seed], deployed: Mapping[str, Any]) -> None:
-    """``stack deploy`` takes a relative path for the host's, so a stack that is taken over has its data there."""
-    for name, service in deployed.items():
-        for mount in service["Spec"]["TaskTemplate"]["ContainerSpec"].get("Mounts") or ():
-            for directory, _ in seeds if mount["Type"] == "bind" and not mount.get("ReadOnly") else ():
-                if is_within(mount["Source"], directory.path):
-                    raise CliError(
-                        f"{name} keeps data in {mount['Source']} on its host, and {directory.portable} would be "
-                        "filled from this machine instead: write the absolute path, or remove the service first"
-                    )
-
-
-def _check_earlier(project: str, storage: Storage, volumes: list[Any], seeds: list[Seed]) -> Iterator[str]:
-    """Compares the mounts with the volumes of earlier versions of the file. Raises CliError where a directory
-    would hide their data, and yields a notice where the file asks for the client's files instead."""
-    for volume in volumes:
-        labels = volume["Labels"] or {}
-        if labels.get(STACK_LABEL) != project or SOURCE_LABEL not in labels:
-            continue
-        source, ref = labels[SOURCE_LABEL], f"{volume['Pyswarm']['Hostname']}/{volume['Name']}"
-        path, remedy = storage.paths.absolute(source), f"or give the data up with 'pyswarm volume rm {ref}'"
-        left_out = [f"{path}/{name}" for name in json.loads(labels.get(INNER_LABEL, "[]"))]
-        for directory, _ in seeds:
-            if is_below(directory.path, path) and not any(is_within(directory.path, one) for one in left_out):
-                raise CliError(
-                    f"{directory.portable} would become a new volume, but its data is in that of {source}: "
-                    f"mount {source} instead, {remedy}"
-                )
-        if volume["Name"] in storage.directories:
-            continue
-        for directory in storage.directories.values():
-            if is_below(path, directory.path):
-                raise CliError(
-                    f"{directory.portable} would lack {source}, whose data is in a volume of its own: "
-                    f"keep mounting {source} in some service, {remedy}"
-                )
-        if any(is_within(path, sent) or is_within(sent, path) for sent in storage.sent if is_directory(sent)):
-            yield f"{source} is no longer written to, so it is sent from this machine; its volume {ref} is unused"

@@ -13,8 +13,8 @@ from pyswarm.common.docker.file_limits import MAX_SECRET_BYTES
 from pyswarm.common.docker.secret_archives import ROOT, FileInMemory, check_size, pack, part_target
 from pyswarm.common.errors import InvalidArgument
 
-#: A secret's name has up to 64 characters, and that of a part ends with its number.
-_MAX_NAME_CHARS = 60
+#: A secret's name has up to 64 characters, and that of a part ends with two numbers.
+_MAX_NAME_CHARS = 58
 
 
 class Sent(NamedTuple):
@@ -48,6 +48,8 @@ class SentPaths:
     def send(self, path: str, portable: str, mount_points: Mapping[str, int], earlier: list[Sent]) -> Sent:
         """``earlier`` is what the same service gets already. Raises ValueError."""
         unique = repr(sorted(mount_points.items())) if mount_points else ""
+        # Tells ``up`` whether a service has an empty directory already, or would lose its files.
+        unique += "" if os.path.exists(path) else "missing"
         name = derived_name(self._project, portable, max_chars=_MAX_NAME_CHARS, unique=unique)
         try:
             if name not in self._sent:
@@ -90,5 +92,7 @@ def _secrets(name: str, entries: list[FileInMemory]) -> Sent:
     top, size_bytes = entries[0], sum(len(entry.data) for entry in entries)
     if 0 < len(top.data) <= MAX_SECRET_BYTES and not top.mode & 0o111:
         return Sent({name: top.data}, 1, size_bytes, top)
-    # Not under the file's own name: running services follow that secret, and would get the archive as the file.
-    return Sent({f"{name}.{at}": part for at, part in enumerate(pack(entries))}, len(entries), size_bytes)
+    # Services that are not updated still follow their secrets. So the file's own name must not get an archive, and
+    # the names of an archive's parts no archive with more or fewer parts.
+    parts = pack(entries)
+    return Sent({f"{name}.{len(parts)}.{at}": part for at, part in enumerate(parts)}, len(entries), size_bytes)

@@ -42,6 +42,14 @@ class Group(NamedTuple):
         )
 
 
+class Absent(NamedTuple):
+    """A service's mount of a path that the client does not have."""
+
+    service: str
+    target: str
+    portable: str
+
+
 class Storage(NamedTuple):
     """``directories`` are by their volumes' names, and include those of services that are left out. ``sent`` are
     the paths that travel as secrets, ``missing`` the errors for those that must exist and do not."""
@@ -51,6 +59,7 @@ class Storage(NamedTuple):
     groups: list[Group]
     sent: list[str]
     missing: list[ComposeError]
+    absent: list[Absent]
 
 
 def merged(singles: Iterable[Group]) -> list[Group]:

@@ -15,7 +15,7 @@ from pyswarm.cli.composefile.cluster.mounts.directories import (
 )
 from pyswarm.cli.composefile.cluster.mounts.paths import ClientPaths, derived_name, is_below, is_within
 from pyswarm.cli.composefile.cluster.mounts.secrets import Sent, SentPaths
-from pyswarm.cli.composefile.cluster.mounts.storage import SOURCE_LABEL, Directory, Storage, merged
+from pyswarm.cli.composefile.cluster.mounts.storage import SOURCE_LABEL, Absent, Directory, Storage, merged
 from pyswarm.cli.composefile.cluster.mounts.walk import DIRECTORY_MODE, FILE_MODE
 from pyswarm.cli.composefile.cluster.notices import Notices
 from pyswarm.cli.composefile.merge import Config
@@ -90,6 +90,11 @@ class _Mounts:
             merged(group for group in singles if group.volumes or group.paths),
             sorted({one.mount["source"] for one in sent}),
             [error for one in sent if (error := missing(self._project, one))],
+            [
+                Absent(name, one.target, self._paths.portable(path))
+                for name, one in self._all
+                if (path := client_path(one, self._paths)) and not os.path.exists(path)
+            ],
         )
 
     def _is_sent(self, one: Declared) -> bool:

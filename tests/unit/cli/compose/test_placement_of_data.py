@@ -1,11 +1,12 @@
 """``up`` finds a project's data on the hosts, and never starts a service without it."""
 
 import json
+import shutil
 from pathlib import Path
 from typing import Any, cast
 
 import pytest
-from support.mounted_project import template_of, translated
+from support.mounted_project import files, template_of, translated
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.compose.storage.placement import Placed, place_data
@@ -138,6 +139,44 @@ def test_data_that_a_service_could_not_reach_is_named(swarm: Swarm) -> None:
     del swarm.paths["h2"]
     with pytest.raises(CliError, match="the data is on h2, which has left the swarm"):
         swarm.plan(b=["/srv:/s"])
+
+
+def test_a_new_constraint_waits_until_the_written_path_is_copied(swarm: Swarm) -> None:
+    swarm.up(a=on("h2", "/srv:/s"))
+    swarm.paths["h2"]["/srv"] = "data"
+    with pytest.raises(CliError, match="/srv is on h2, but constraints allow only h1: copy it"):
+        swarm.plan(a=on("h1", "/srv:/s"))
+    swarm.paths["h1"]["/srv"] = "data"
+    assert constraints(swarm.plan(a=on("h1", "/srv:/s"))) == ["node.hostname==h1"]
+
+
+def test_another_copy_of_a_written_path_is_named_and_does_not_stand_in(swarm: Swarm) -> None:
+    swarm.paths = {"h1": {"/srv": "data"}, "h2": {"/srv": "data"}}
+    assert "/srv has data on h1, h2, and that on h1 is used" in swarm.up(a=["/srv:/s"]).notices[0]
+    assert swarm.plan(a=["/srv:/s"]).notices == ["a: kept on h1, with /srv"]
+    swarm.deployed, swarm.down = {}, {"h1"}
+    with pytest.raises(CliError, match="h1 may have /srv"):
+        swarm.plan(a=["/srv:/s"])
+
+
+@pytest.mark.parametrize("mount", ["./keys/tls.key:/k", "./keys/tls.key:/k:ro", "./keys:/k:ro"])
+def test_a_clone_without_a_sent_path_does_not_empty_it(swarm: Swarm, mount: str) -> None:
+    files(swarm.directory, {"keys/tls.key": "key"})
+    swarm.up(a=[mount])
+    shutil.rmtree(swarm.directory / "keys")
+    with pytest.raises(CliError, match="does not exist, and an empty directory would replace what p_a has at /k"):
+        swarm.plan(a=[mount])
+    swarm.deployed = {}
+    first = swarm.up(a=[mount]).stack
+    assert swarm.plan(a=[mount]).stack == first, "a path that never existed stays empty"
+
+
+def test_another_name_for_a_written_directory_does_not_replace_its_volume(swarm: Swarm) -> None:
+    swarm.up(a=["./data:/d"])
+    for source in ("./db", f"{swarm.directory}/data"):
+        with pytest.raises(CliError, match=rf"p_a keeps the data of \./data in the volume .* on {source}: "):
+            swarm.plan(a=[f"{source}:/d"])
+    assert seeds(swarm.plan(a=["./data:/old", "./db:/d"])) == [("./db", "h1")]
 
 
 def test_two_copies_of_a_shared_volume_are_not_chosen_from(swarm: Swarm) -> None:

@@ -89,6 +89,15 @@ def test_another_clone_gives_the_same_stack_and_a_change_keeps_the_names(tmp_pat
     assert stacks[0].services == stacks[2].services
 
 
+def test_an_archive_with_more_parts_updates_none_that_a_service_follows(project: Path) -> None:
+    names = []
+    for size_bytes in (10, 600_000):
+        files(project, {"html/file": random.Random(1).randbytes(size_bytes)})
+        names.append({secret.spec["Name"] for secret in translated(project, a=["./html:/h:ro"]).stack.secrets})
+    assert [len(found) for found in names] == [1, 2]
+    assert names[0].isdisjoint(names[1])
+
+
 def test_the_names_of_volumes_never_change(project: Path) -> None:
     found = container(translated(project, a=["./data/:/d", "~/data:/h", "/cache"]))["Mounts"]
     assert [mount["Source"] for mount in found] == [
