@@ -53,7 +53,7 @@ def remove(client: Client, kind: str, objects: list[tuple[str, str]], *, keep_us
             client.delete(f"/{kind}s/{object_id}")
         except CliError as exc:
             if keep_used and isinstance(exc, DaemonError) and exc.code == InUse.code:
-                warn(None, [f"{kind} {name} stays: {exc}"])
+                warn(None, [f"not removed: {exc}"])
             else:
                 errors.append(f"Failed to remove {kind} {name}: {exc.prefix}{exc}")
     return errors

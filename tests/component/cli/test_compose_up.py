@@ -210,8 +210,8 @@ async def test_projects_share_a_secret_or_network_only_if_it_is_external(swarm: 
     write(external, external)
     await swarm.compose("-p", "other", "up", "-d")
     output = await swarm.compose("down")
-    assert "WARNING: secret tls stays: " in output
-    assert "WARNING: network proxy stays: " in output
+    assert "WARNING: not removed: secret 'tls' is in use" in output
+    assert "WARNING: not removed: network proxy is in use" in output
 
 
 @pytest.mark.long
