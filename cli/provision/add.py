@@ -6,14 +6,16 @@ import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.node.commands import found_node
-from pyswarm.cli.provision import health, installation, joining
+from pyswarm.cli.provision import health, installation, joining, plan
 from pyswarm.cli.provision.checks import (
     advertise_problems,
+    config_problems,
     encryption_problems,
     is_encrypted,
     is_newer,
     join_problems,
     ssh_destination,
+    unhealthy_manager_addrs,
 )
 from pyswarm.cli.provision.hosts import Hosts, examine, resumable
 from pyswarm.cli.provision.metrics_token import TOKEN_FILE, new_token, read_local_token, read_token
@@ -73,15 +75,15 @@ def add(client: Client, destination: str, advertise_addr: str, metrics_token: bo
             if not joining.has_joined(host):
                 joining.join(host, facts, client, role, advertise_addr)
             joining.complete(host, client, role)
-            doctor.examine(host)
+            doctor.examine(host, unhealthy_manager_addrs(client.listed("nodes")))
             health.check_overlay(client, host.client.get("/info")["Swarm"]["NodeID"])
 
         with resumable():
             hosts.attempt(host, enter)
             hosts.stop_if_failed("the node is not ready")
     emit(facts.hostname)
-    if role == "manager" and (count := client.get("/info")["Swarm"]["Managers"]) % 2 == 0:
-        warn(None, [f"{count} managers tolerate no more failures than {count - 1}: add another"])
+    if role == "manager":
+        warn(None, plan.manager_count_warnings(client.get("/info")["Swarm"]["Managers"]))
 
 
 def _check_manager(client: Client) -> None:
@@ -118,4 +120,6 @@ def _managers_token(client: Client) -> str:
         facts = examine(manager)
         if facts.node_id != node["ID"]:
             raise CliError(f"{manager.name} is not that manager")
+        if problem := next(config_problems(facts), ""):
+            raise CliError(problem)
         return read_token(manager, facts)

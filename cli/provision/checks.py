@@ -47,6 +47,11 @@ def install_problems(host: Facts) -> Iterator[str]:
         yield f"{host.daemon_path} was not installed by install.sh: uninstall it first, with pip or pipx"
     if is_newer(host.release):
         yield f"it has pyswarm {host.release}, and this client is {VERSION}: upgrade the client"
+    yield from config_problems(host)
+
+
+def config_problems(host: Facts) -> Iterator[str]:
+    """Why the daemon's configuration cannot be read."""
     try:
         host.settings()
     except ValueError as exc:
@@ -55,7 +60,9 @@ def install_problems(host: Facts) -> Iterator[str]:
 
 def join_problems(host: Facts, others: Sequence[Facts], nodes: Sequence[Json]) -> Iterator[str]:
     """Why the host cannot be in the swarm that has ``nodes``, together with the ``others``."""
-    if host.node_id not in {node["ID"] for node in nodes}:
+    if host.node_id in {node["ID"] for node in nodes}:
+        yield from config_problems(host)
+    else:
         yield from _newcomer_problems(host, nodes)
     for other in others:
         if other.hostname == host.hostname and other.addresses == host.addresses:
@@ -140,6 +147,11 @@ def why_unhealthy(node: Json) -> str:
     if node["Spec"]["Role"] == "manager" and manager.get("Reachability") != "reachable":
         return "its manager is unreachable"
     return ""
+
+
+def unhealthy_manager_addrs(nodes: Sequence[Json]) -> list[str]:
+    """The ``IP:PORT`` of each manager that the swarm knows to be down or locked."""
+    return [node["ManagerStatus"]["Addr"] for node in nodes if node.get("ManagerStatus") and why_unhealthy(node)]
 
 
 def why_disconnected(swarm: Json) -> str:

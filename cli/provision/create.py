@@ -4,7 +4,7 @@ import shlex
 from collections.abc import Sequence
 from contextlib import closing
 from ipaddress import IPv4Network
-from typing import Any, NamedTuple
+from typing import Any
 
 import click
 
@@ -18,6 +18,7 @@ from pyswarm.cli.provision.checks import (
     CREATED_LABEL,
     Json,
     advertise_problems,
+    config_problems,
     encryption_problems,
     is_encrypted,
     is_resumable,
@@ -30,7 +31,7 @@ from pyswarm.cli.provision.release import own_release
 from pyswarm.cli.provision.ssh_host import SshHost
 from pyswarm.cli.shared.base import ParsedType, command
 from pyswarm.cli.shared.errors import CliError, UsageError
-from pyswarm.cli.shared.output import emit
+from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.shared.units import parse_uint
 
 _LEADER_TIMEOUT_S = 30.0
@@ -38,14 +39,6 @@ _SCAN_TIMEOUT_S = 3
 _POOLS = ParsedType(
     "cidr", lambda text: [str(IPv4Network(part.strip(), strict=False)) for part in text.split(",")]
 )
-
-
-class _Options(NamedTuple):
-    advertise_addr: str
-    addr_pools: list[str]
-    encrypted: bool
-    managers: int
-    metrics_token: bool
 
 
 @command(
@@ -75,12 +68,12 @@ def create(destinations: tuple[str, ...], **given: Any) -> None:
     The hosts get this client's release. Users other than root need sudo. The first hosts become managers, and the
     swarm becomes the current context. After an interruption, run the same command again.
     """
-    options = _Options(
+    options = plan.Options(
         advertise_addr=given["advertise_addr"],
         addr_pools=[pool for pools in given["default_addr_pool"] for pool in pools],
-        encrypted=given["encrypted"] is not False,
+        encrypted=given["encrypted"],
         managers=plan.manager_count(len(destinations)) if given["managers"] is None else given["managers"],
-        metrics_token=given["metrics_token"] is not False,
+        metrics_token=given["metrics_token"],
     )
     if not 1 <= options.managers <= len(destinations):
         raise UsageError(f"--managers must be from 1 to the number of hosts, {len(destinations)}")
@@ -90,7 +83,7 @@ def create(destinations: tuple[str, ...], **given: Any) -> None:
     with closing(Hosts(destinations)) as hosts:
         first = _check(hosts, options)
         name = _context_name(given["name"], first, hosts.facts[first])
-        token = _metrics_token(first, hosts.facts[first]) if options.metrics_token else ""
+        token = "" if options.metrics_token is False else _metrics_token(first, hosts.facts[first])
         doctor = health.Doctor()
 
         def prepare(host: SshHost) -> None:
@@ -109,30 +102,34 @@ def create(destinations: tuple[str, ...], **given: Any) -> None:
         _print_summary(first.client, bool(token))
 
 
-def _check(hosts: Hosts, options: _Options) -> SshHost:
+def _check(hosts: Hosts, options: plan.Options) -> SshHost:
     """Raises CliError unless all hosts can be in the swarm. Returns the host that is or becomes its manager."""
     hosts.examine()
-    first, nodes = _resumed_swarm(hosts) or (hosts.all[0], [])
+    first, swarm, nodes = _resumed_swarm(hosts) or (hosts.all[0], {}, [])
+    encrypted = is_encrypted(swarm) if swarm else options.encrypted is not False
     examined = list(hosts.facts.values())
     for position, (host, facts) in enumerate(hosts.facts.items()):
         hosts.fail(host, join_problems(facts, examined[:position], nodes))
-        if options.encrypted:
+        if encrypted:
             hosts.fail(host, encryption_problems(facts))
         if host is first:
             hosts.fail(host, advertise_problems(facts, options.advertise_addr))
+    if swarm and not any(config_problems(hosts.facts[first])):
+        hosts.fail(first, plan.resume_problems(options, swarm, hosts.facts[first]))
     hosts.stop_if_failed("nothing was changed")
     return first
 
 
-def _resumed_swarm(hosts: Hosts) -> tuple[SshHost, list[Json]] | None:
-    """A manager and the nodes of the swarm that an earlier run has begun."""
+def _resumed_swarm(hosts: Hosts) -> tuple[SshHost, Json, list[Json]] | None:
+    """The swarm that an earlier run has begun: a manager, the swarm and its nodes."""
     for host, facts in hosts.facts.items():
         if facts.swarm.get("ControlAvailable"):
             swarm, nodes = _swarm_of(host)
             if is_resumable(swarm, nodes, list(hosts.facts.values())):
-                return host, nodes
-            # Its other nodes may be the hosts that could not be examined.
-            hosts.stop_if_failed("nothing was changed")
+                return host, swarm, nodes
+    if any(facts.is_member for facts in hosts.facts.values()):
+        # The rest of their swarm may be the hosts that could not be examined: nobody is told to leave it.
+        hosts.stop_if_failed("nothing was changed")
     return None
 
 
@@ -164,7 +161,7 @@ def _metrics_token(first: SshHost, facts: Facts) -> str:
     return read_token(first, facts) or ("" if facts.is_member else new_token())
 
 
-def _form(hosts: Hosts, first: SshHost, options: _Options) -> None:
+def _form(hosts: Hosts, first: SshHost, options: plan.Options) -> None:
     """Joins one host at a time, as each new manager changes the quorum."""
     managers = plan.choose_managers(list(hosts.facts.values()), options.managers)
 
@@ -182,10 +179,10 @@ def _form(hosts: Hosts, first: SshHost, options: _Options) -> None:
         hosts.stop_if_failed("the swarm is not complete")
 
 
-def _init(hosts: Hosts, first: SshHost, options: _Options) -> None:
+def _init(hosts: Hosts, first: SshHost, options: plan.Options) -> None:
     addr = options.advertise_addr or hosts.facts[first].configured_addr or _best_addr(hosts, first)
     report(first, f"creating the swarm, at {addr}")
-    spec = {"Labels": {CREATED_LABEL: "true"}, "Pyswarm": {"Encrypted": options.encrypted}}
+    spec = {"Labels": {CREATED_LABEL: "true"}, "Pyswarm": {"Encrypted": options.encrypted is not False}}
     first.client.post("/swarm/init", {"AdvertiseAddr": addr, "DefaultAddrPool": options.addr_pools, "Spec": spec})
 
 
@@ -224,3 +221,4 @@ def _print_summary(manager: Client, has_token: bool) -> None:
     emit(f"Traffic between containers is {'encrypted' if is_encrypted(swarm['Cluster']) else 'not encrypted'}.")
     if has_token:
         emit(f"Metrics need the token in {TOKEN_FILE} on the hosts.")
+    warn(None, plan.manager_count_warnings(swarm["Managers"]))

@@ -12,6 +12,7 @@ from pyswarm.common.host_addresses import HostAddress, candidates
 from pyswarm.common.text_files import text_of
 
 CONFIG_FILE = "/etc/pyswarm/pyswarmd.toml"
+METRICS_TOKEN_SETTING = "metrics-token-file"  # noqa: S105 - a name
 #: Held while install.sh runs, which it continues to do when the client is interrupted.
 INSTALL_LOCK = "/run/lock/pyswarm-install"
 #: Changes nothing, and needs only what a minimal Debian has.
@@ -90,6 +91,11 @@ class Facts:
     def configured_addr(self) -> str:
         """The address or interface that the daemon's configuration advertises."""
         return str(self.settings().get("advertise-addr", ""))
+
+    @property
+    def metrics_token_file(self) -> str:
+        """The file with the token that the host's metrics need."""
+        return str(self.settings().get(METRICS_TOKEN_SETTING, ""))
 
     def has(self, checksum: str) -> bool:
         """Whether that source is installed, and still runs: an upgrade of Debian replaces its Python."""

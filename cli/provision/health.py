@@ -1,11 +1,11 @@
 """Checks that a host works, and waits until it does."""
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.provision.checks import Json, why_disconnected, why_unhealthy, why_unreached
+from pyswarm.cli.provision.checks import Json, is_encrypted, why_disconnected, why_unhealthy, why_unreached
 from pyswarm.cli.provision.hosts import report
 from pyswarm.cli.provision.ssh_host import SshHost
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon
@@ -21,18 +21,22 @@ class Doctor:
     def __init__(self) -> None:
         self._shown: set[tuple[str, str]] = set()
 
-    def examine(self, host: SshHost) -> None:
-        """Fails if something is broken."""
+    def examine(self, host: SshHost, down_addrs: Sequence[str] = ()) -> None:
+        """Fails if something is broken, other than the managers at ``down_addrs``."""
         report(host, "running doctor")
         code, lines = host.run("pyswarm doctor")
         findings = [line for line in lines if line.startswith(("broken: ", "warning: "))]
         for line in findings:
             # The commands choose among several addresses themselves.
-            if (host.name, line) not in self._shown and "--advertise-addr" not in line:
+            is_solved = line.startswith("warning: ") and "--advertise-addr" in line
+            if (host.name, line) not in self._shown and not is_solved:
                 self._shown.add((host.name, line))
                 report(host, line)
-        if code:
-            raise CliError("doctor found something broken" if findings else " ".join(lines[-2:]))
+        broken = [line for line in findings if line.startswith("broken: ")]
+        if code and not broken:
+            raise CliError(" ".join(lines[-2:]))
+        if not all(any(f" at {addr} " in line for addr in down_addrs) for line in broken):
+            raise CliError("doctor found something broken")
 
 
 def wait_until_healthy(host: SshHost, manager: Client, node_id: str, timeout_s: float) -> Json:
@@ -70,5 +74,7 @@ def check_overlay(manager: Client, node_id: str = "") -> None:
         return why_unreached(manager.get("/pyswarm/networks/check"), node_id)
 
     if reason := wait_while(problem, _OVERLAY_TIMEOUT_S):
-        port = manager.get("/swarm")["DataPathPort"]
-        raise CliError(f"{reason}: open the UDP ports {port} and {port + 1} between the hosts")
+        swarm = manager.get("/swarm")
+        port = swarm["DataPathPort"]
+        ports = f"ports {port} and {port + 1}" if is_encrypted(swarm) else f"port {port}"
+        raise CliError(f"{reason}: open the UDP {ports} between the hosts")

@@ -50,7 +50,7 @@ class Hosts:
         # One after the other, as ssh and sudo may ask questions.
         for host in self.all:
             report(host, "checking")
-            if self.attempt(host, SshHost.log_in):
+            if self.attempt(host, lambda host: host.log_in()):
                 reached.append(host)
         found: dict[SshHost, Facts] = {}
         self.in_parallel(reached, lambda host: found.update({host: examine(host)}))

@@ -43,8 +43,7 @@ def install(host: SshHost, release: Release) -> None:
 
 def prepare(host: SshHost, facts: Facts, release: Release, metrics_token: str) -> None:
     """Makes a host that is in no swarm ready to join one."""
-    if metrics_token:
-        store_token(host, facts, metrics_token)
+    store_token(host, facts, metrics_token)
     if facts.has(release.checksum):
         report(host, f"pyswarm {VERSION} is installed already")
         host.check(_START)

@@ -4,13 +4,13 @@ import secrets
 import shlex
 from pathlib import Path
 
-from pyswarm.cli.provision.facts import CONFIG_FILE, Facts, parse_config
+from pyswarm.cli.provision.facts import CONFIG_FILE, METRICS_TOKEN_SETTING, Facts, parse_config
+from pyswarm.cli.provision.hosts import report
 from pyswarm.cli.provision.ssh_host import SshHost
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.text_files import text_of
 
 TOKEN_FILE = "/etc/pyswarm/metrics-token"  # noqa: S105 - a path
-_SETTING = "metrics-token-file"
 #: The token comes first, as the daemon does not start with the setting and without the file.
 _STORE = f"""
 mkdir -p "$(dirname {CONFIG_FILE})"
@@ -30,15 +30,15 @@ def new_token() -> str:
 
 def read_token(host: SshHost, facts: Facts) -> str:
     """The token that the host's metrics need; empty if they need none."""
-    path = facts.settings().get(_SETTING)
-    return "".join(host.check(f"cat -- {shlex.quote(str(path))}")).strip() if path else ""
+    path = facts.metrics_token_file
+    return "".join(host.check(f"cat -- {shlex.quote(path)}")).strip() if path else ""
 
 
 def read_local_token() -> str:
     """The same for the host on which the client runs."""
     config = Path(CONFIG_FILE)
     try:
-        path = parse_config(config.read_bytes()).get(_SETTING) if config.exists() else None
+        path = parse_config(config.read_bytes()).get(METRICS_TOKEN_SETTING) if config.exists() else None
         return Path(path).read_text().strip() if path else ""
     except (OSError, ValueError) as exc:
         raise CliError(str(exc)) from exc
@@ -46,13 +46,14 @@ def read_local_token() -> str:
 
 def config_with_token(facts: Facts) -> bytes | None:
     """The host's configuration with the setting; None if it names a token file of the user's own."""
-    path = facts.settings().get(_SETTING)
-    if path is not None:
-        return facts.config if path == TOKEN_FILE else None
-    return f'{_SETTING} = "{TOKEN_FILE}"\n{text_of(facts.config)}'.encode()
+    if METRICS_TOKEN_SETTING in facts.settings():
+        return facts.config if facts.metrics_token_file == TOKEN_FILE else None
+    return f'{METRICS_TOKEN_SETTING} = "{TOKEN_FILE}"\n{text_of(facts.config)}'.encode()
 
 
 def store_token(host: SshHost, facts: Facts, token: str) -> None:
-    """Makes the host's metrics need the token, from the daemon's next start."""
-    if (config := config_with_token(facts)) is not None:
+    """Makes the host's metrics need the token, from the daemon's next start. No setting is ever removed."""
+    if token and (config := config_with_token(facts)) is not None:
         host.check(_STORE, {"token": f"{token}\n".encode(), "config": config})
+    elif token or facts.metrics_token_file:
+        report(host, f'warning: it keeps {METRICS_TOKEN_SETTING} = "{facts.metrics_token_file}" in {CONFIG_FILE}')

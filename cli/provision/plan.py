@@ -1,18 +1,52 @@
-"""The roles, address and context of a new swarm, and the order of an upgrade. Pure."""
+"""The options, roles, address and context of a new swarm, and the order of an upgrade. Pure."""
 
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from ipaddress import IPv4Address, IPv4Network
+from typing import NamedTuple
 
-from pyswarm.cli.provision.checks import Json, hostnames, why_unhealthy
+from pyswarm.cli.provision.checks import Json, hostnames, is_encrypted, why_unhealthy
 from pyswarm.cli.provision.facts import Facts
 
 _PRIVATE_NETWORKS = tuple(map(IPv4Network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16")))
 
 
+class Options(NamedTuple):
+    """The options of ``swarm create``. Those that were not given are empty or None."""
+
+    advertise_addr: str
+    addr_pools: list[str]
+    encrypted: bool | None
+    managers: int
+    metrics_token: bool | None
+
+
+def resume_problems(options: Options, swarm: Json, manager: Facts) -> Iterator[str]:
+    """The options that contradict the swarm which an earlier run has created."""
+    addr = manager.swarm["NodeAddr"]
+    names = {"", addr, *(each.interface for each in manager.addresses if each.addr == addr)}
+    pools, has_token = swarm["DefaultAddrPool"], bool(manager.metrics_token_file)
+    for option, value, agrees in (
+        ("--advertise-addr", addr, options.advertise_addr.partition(":")[0] in names),
+        ("--default-addr-pool", ",".join(pools), options.addr_pools in ([], pools)),
+        ("--encrypted", str(is_encrypted(swarm)).lower(), options.encrypted in (None, is_encrypted(swarm))),
+        ("--metrics-token", str(has_token).lower(), options.metrics_token in (None, has_token)),
+    ):
+        if not agrees:
+            yield (
+                f"the swarm exists already, with {option}={value}: omit the option, or run "
+                "'pyswarm swarm leave --force' on its nodes to start again"
+            )
+
+
 def manager_count(host_count: int) -> int:
     """An odd number, as an even one tolerates no more failures than the one below it."""
     return 1 if host_count < 3 else 3 if host_count < 7 else 5
+
+
+def manager_count_warnings(count: int) -> list[str]:
+    """A warning for an even number of managers."""
+    return [] if count % 2 else [f"{count} managers tolerate no more failures than {count - 1}: add another"]
 
 
 def choose_managers(hosts: Sequence[Facts], count: int) -> set[str]:

@@ -41,8 +41,8 @@ def own_release() -> Release:
         distribution = metadata.distribution(_DISTRIBUTION)
         name = f"{_DISTRIBUTION.replace('-', '_')}-{distribution.version}"
         root = Path(__file__).resolve().parents[2]
-        files = {f"pyswarm/{path.relative_to(root).as_posix()}": path.read_bytes() for path in _sources(root)}
-        data = {path: path.read_bytes() for path in _data_files(distribution, root)}
+        files = {f"pyswarm/{path.relative_to(root).as_posix()}": _read(path) for path in _sources(root)}
+        data = {path: _read(path) for path in _data_files(distribution, root)}
     except (metadata.PackageNotFoundError, OSError) as exc:
         raise CliError(f"cannot read this client's own files: {exc}. Install it again, with pipx") from exc
     installer = next((content for path, content in data.items() if path.name == _INSTALLER), None)
@@ -54,6 +54,11 @@ def own_release() -> Release:
         files[f"{name}.dist-info/{file}"] = (distribution.read_text(file) or "").encode()
     files[f"{name}.dist-info/WHEEL"] = _WHEEL_METADATA
     return Release(f"{name}-py3-none-any.whl", _wheel(files, f"{name}.dist-info/RECORD"), installer)
+
+
+def _read(path: Path) -> bytes:
+    """Git for Windows checks files out with CRLF, with which Bash cannot run the script."""
+    return path.read_bytes().replace(b"\r\n", b"\n")
 
 
 def _sources(root: Path) -> Iterator[Path]:

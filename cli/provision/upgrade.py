@@ -119,15 +119,29 @@ class _Upgrader:
         is_current = facts.has(self._release.checksum)
         if not is_current:
             self._require_spare(node_id)
-            installation.install(host, self._release)
-        if self._unlock_key and host.client.get("/info")["Swarm"]["LocalNodeState"] == "locked":
-            report(host, "unlocking")
-            host.client.post("/swarm/unlock", {"UnlockKey": self._unlock_key})
+            self._install(host)
+        self._unlock(host)
         if not is_current:
             report(host, "waiting until it is healthy")
         health.wait_until_healthy(host, self._manager, node_id, self._timeout_s)
         joining.label_node(self._manager, node_id, host)
         report(host, "up to date" if is_current else f"upgraded from {facts.release or 'a broken installation'}")
+
+    def _install(self, host: SshHost) -> None:
+        try:
+            installation.install(host, self._release)
+        except CliError:
+            # The script may have restarted the earlier release, which locks its manager.
+            try:
+                self._unlock(host)
+            except CliError as exc:
+                report(host, f"warning: run 'pyswarm swarm unlock' there if it is locked: {exc}")
+            raise
+
+    def _unlock(self, host: SshHost) -> None:
+        if self._unlock_key and host.client.get("/info")["Swarm"]["LocalNodeState"] == "locked":
+            report(host, "unlocking")
+            host.client.post("/swarm/unlock", {"UnlockKey": self._unlock_key})
 
     def _require_spare(self, node_id: str) -> None:
         def problem() -> str:

@@ -3,6 +3,7 @@
 from safeguard import Mutant, safeguard
 
 _CHECKS, _PLAN = "unit/cli/provision/test_checks.py", "unit/cli/provision/test_plan.py"
+_COMMANDS = "unit/cli/provision/test_commands.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -36,5 +37,21 @@ MUTANTS: tuple[Mutant, ...] = (
         " if row[-1] in host_keys}",
         "}",
         f"{_PLAN}::test_an_address_at_which_another_machine_responds_is_not_reached",
+    ),
+    safeguard(
+        "failed-upgrade-leaves-a-manager-locked",
+        "a manager is unlocked after its earlier release was restored",
+        "cli/provision/upgrade.py",
+        "            self._install(host)\n",
+        "            installation.install(host, self._release)\n",
+        f"{_COMMANDS}::test_a_manager_is_unlocked_after_its_upgrade_has_failed",
+    ),
+    safeguard(
+        "repeated-create-ignores-options",
+        "a repeated swarm create refuses options that contradict the swarm",
+        "cli/provision/plan.py",
+        "        if not agrees:",
+        "        if False:",
+        f"{_COMMANDS}::test_a_repeated_create_refuses_options_that_contradict_the_swarm",
     ),
 )

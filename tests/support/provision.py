@@ -33,6 +33,7 @@ def node(number: int, state: str = "ready", manager: str = "") -> dict[str, Any]
         "Reachability": "unreachable" if manager == "unreachable" else "reachable",
         "Leader": manager == "leader",
         "Locked": manager == "locked",
+        "Addr": f"192.0.2.{number}:2377",
     }
     return {
         "ID": f"id{number}",

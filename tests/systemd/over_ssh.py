@@ -110,7 +110,7 @@ class Story:
         return next(pair for pair in zip(self.servers[1:], self.hosts[1:], strict=True) if not database(pair[0]))
 
     def add_host(self) -> None:
-        """A host of another swarm is refused, and is added once it has left that."""
+        """A host of another swarm is refused. Once it has left that, it is added as a worker, and promoted."""
         spare, host = self.spare()
         spare.sh("pyswarm swarm leave --force 2>&1 && rm -r /etc/pyswarm")
         self.laptop.sh(f"pyswarm node rm --force {spare.name}")
@@ -118,6 +118,10 @@ class Story:
         for command in (self.create, f"pyswarm node add {host}"):
             assert f"{host}: error: it is in another swarm" in self.laptop.sh(command, code=1)
         spare.sh("pyswarm swarm leave --force 2>&1")
+        said = self.laptop.sh(f"pyswarm node add {host}")
+        print(said, flush=True)
+        assert f"ready, as the worker {spare.name}" in said, said
+        assert "Managers: 2" in self.laptop.sh("pyswarm info")
         print(self.laptop.sh(f"pyswarm node add --role manager {host}"), flush=True)
         assert "Managers: 3" in self.laptop.sh("pyswarm info")
         self.check_metrics()

@@ -61,6 +61,12 @@ def test_the_client_sends_hosts_the_files_of_the_wheel(built: Path) -> None:
     assert release.installer == (ROOT / "deploy/install.sh").read_bytes()
 
 
+def test_a_clone_with_crlf_gives_the_same_release(monkeypatch: pytest.MonkeyPatch) -> None:
+    checksum, read = own_release().checksum, Path.read_bytes
+    monkeypatch.setattr(Path, "read_bytes", lambda path: read(path).replace(b"\n", b"\r\n"))
+    assert own_release().checksum == checksum
+
+
 def test_the_source_archive_contains_all_that_the_readme_links_to(built: Path) -> None:
     with tarfile.open(next(built.glob("*.tar.gz"))) as archive:
         names = {name.partition("/")[2] for name in archive.getnames()}

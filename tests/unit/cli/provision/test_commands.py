@@ -1,0 +1,138 @@
+"""What ``swarm create``, ``node add`` and ``swarm upgrade`` do to which host. ``make test-ssh`` has real hosts."""
+
+from dataclasses import replace
+from pathlib import Path
+
+import click
+import pytest
+from support.fake_ssh_hosts import FakeHost, FakeSwarm
+from support.provision import node
+
+from pyswarm.cli.provision import add, create, upgrade
+from pyswarm.cli.provision.release import Release
+from pyswarm.cli.shared.errors import CliError
+
+Capture = pytest.CaptureFixture[str]
+
+
+@pytest.fixture
+def swarm() -> FakeSwarm:
+    return FakeSwarm()
+
+
+@pytest.fixture
+def hosts(swarm: FakeSwarm, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[FakeHost]:
+    """Five clean hosts. The first is the current context."""
+    hosts = [FakeHost(number, swarm) for number in range(1, 6)]
+    monkeypatch.setenv("PATH", "")  # so that no ssh can run
+    monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
+    monkeypatch.setattr("pyswarm.cli.provision.hosts.SshHost", {each.name: each for each in hosts}.get)
+    monkeypatch.setattr("pyswarm.cli.provision.hosts.examine", FakeHost.examine)
+    monkeypatch.setattr("pyswarm.cli.api.client.Client", lambda _host: hosts[0])
+    monkeypatch.setattr(create, "_use_context", lambda _name, _url: None)
+    monkeypatch.setattr(add, "read_local_token", lambda: hosts[0].token)
+    monkeypatch.setattr(upgrade, "read_unlock_key", lambda: "key")
+    for module in (add, create, upgrade):
+        monkeypatch.setattr(module, "own_release", lambda: Release("pyswarm.whl", b"", b""))
+    return hosts
+
+
+def run(command: click.Command, hosts: list[FakeHost], *options: str) -> None:
+    command.main([*options, *(each.name for each in hosts)], standalone_mode=False)
+
+
+@pytest.mark.parametrize(("options", "managers"), [((), 3), (("--managers", "1"), 1), (("--managers", "2"), 2)])
+def test_the_first_hosts_become_managers_and_the_others_workers(
+    options: tuple[str, ...], managers: int, hosts: list[FakeHost], swarm: FakeSwarm, capsys: Capture
+) -> None:
+    run(create.create, hosts, *options)
+    assert [each.role for each in hosts] == ["manager"] * managers + ["worker"] * (5 - managers)
+    assert swarm.spec["Pyswarm"]["Encrypted"] is True
+    assert [each.token for each in hosts] == [hosts[0].token] * 5 != [""] * 5
+    assert ("tolerate no more failures" in capsys.readouterr().err) == (managers == 2)
+
+
+def test_opting_out_holds_for_hosts_that_come_later(hosts: list[FakeHost], swarm: FakeSwarm) -> None:
+    for each in hosts:
+        each.facts = replace(each.facts, can_encrypt=False)
+    run(create.create, hosts[:1], "--encrypted=false", "--metrics-token=false")
+    run(create.create, hosts[:2])
+    run(add.add, hosts[2:3])
+    assert swarm.spec["Pyswarm"]["Encrypted"] is False
+    assert [(each.role, each.token) for each in hosts[:3]] == [("manager", ""), ("worker", ""), ("worker", "")]
+
+
+@pytest.mark.parametrize(
+    ("option", "present"),
+    [
+        ("--encrypted=false", "--encrypted=true"),
+        ("--metrics-token=false", "--metrics-token=true"),
+        ("--advertise-addr=eth1", "--advertise-addr=192.0.2.1"),
+        ("--default-addr-pool=10.9.0.0/16", "--default-addr-pool=10.0.0.0/8"),
+    ],
+)
+def test_a_repeated_create_refuses_options_that_contradict_the_swarm(
+    option: str, present: str, hosts: list[FakeHost], capsys: Capture
+) -> None:
+    run(create.create, hosts[:1])
+    with pytest.raises(CliError, match="nothing was changed"):
+        run(create.create, hosts[:2], option)
+    assert f"the swarm exists already, with {present}:" in capsys.readouterr().err
+    assert hosts[1].installations == 0
+    run(create.create, hosts[:2], present, "--advertise-addr=eth0")
+    assert hosts[1].role == "worker"
+
+
+def test_a_worker_whose_manager_is_unreachable_is_not_told_to_leave(
+    hosts: list[FakeHost], capsys: Capture
+) -> None:
+    run(create.create, hosts[:2])
+    hosts[0].is_reachable = False
+    with pytest.raises(CliError, match=r"because of root@h1$"):
+        run(create.create, hosts[:2])
+    assert "swarm leave" not in capsys.readouterr().err
+
+
+def test_an_invalid_configuration_of_a_member_is_named(hosts: list[FakeHost], capsys: Capture) -> None:
+    run(create.create, hosts[:1])
+    hosts[0].facts = replace(hosts[0].facts, config=b"mtu = ")
+    with pytest.raises(CliError, match="nothing was changed"):
+        run(create.create, hosts[:2])
+    assert "pyswarmd.toml is invalid" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("option", ["--metrics-token=true", "--metrics-token=false"])
+def test_a_host_that_keeps_its_token_file_is_named(option: str, hosts: list[FakeHost], capsys: Capture) -> None:
+    hosts[1].facts = replace(hosts[1].facts, config=b'metrics-token-file = "/srv/token"')
+    run(create.create, hosts[:2], option)
+    assert 'root@h2: warning: it keeps metrics-token-file = "/srv/token"' in capsys.readouterr().err
+
+
+def test_a_host_is_added_as_a_worker_and_promoted_without_another_installation(hosts: list[FakeHost]) -> None:
+    run(create.create, hosts[:1])
+    run(add.add, hosts[1:2])
+    assert (hosts[1].role, hosts[1].token) == ("worker", hosts[0].token)
+    run(add.add, hosts[1:2], "--role=manager")
+    assert (hosts[1].role, hosts[1].installations) == ("manager", 1)
+
+
+def test_a_host_is_added_while_a_manager_is_down_but_not_if_only_it_cannot_reach_one(
+    hosts: list[FakeHost], swarm: FakeSwarm
+) -> None:
+    run(create.create, hosts[:3])
+    hosts[3].findings = ["broken: the manager at 192.0.2.3:2377 does not answer (timeout): is it up?"]
+    with pytest.raises(CliError, match="the node is not ready"):
+        run(add.add, hosts[3:4])
+    swarm.nodes["id3"] = node(3, "down", "unreachable")
+    run(add.add, hosts[3:4])
+    assert hosts[3].role == "worker"
+
+
+def test_a_manager_is_unlocked_after_its_upgrade_has_failed(hosts: list[FakeHost], swarm: FakeSwarm) -> None:
+    run(create.create, hosts[:4])
+    swarm.spec["EncryptionConfig"]["AutoLockManagers"] = True
+    hosts[1].installation_fails = True
+    with pytest.raises(CliError, match="the upgrade has stopped, because of root@h2"):
+        run(upgrade.upgrade, [])
+    assert [each.installations for each in hosts] == [2, 2, 1, 2, 0]
+    assert not any(each.is_locked for each in hosts)
