@@ -28,6 +28,8 @@ class Host(Object, frozen=True):
     hostname: str = ""
     #: Why it takes no tasks, such as ``down`` or ``drained``.
     state: str = ""
+    #: Its release cannot fill a volume, or unpack secrets.
+    outdated: bool = False
     fits: tuple[bool, ...] = ()
     paths: tuple[PathState, ...] = ()
     #: Why ``paths`` is not known.

@@ -21,6 +21,7 @@ class Host(NamedTuple):
     state: str
     paths: Mapping[str, str]
     error: str
+    is_outdated: bool
 
 
 class Copy(NamedTuple):
@@ -76,7 +77,7 @@ def require_kept_host(group: Group, kept: str, hosts: Sequence[Host], fitting: S
 
 
 def choose(group: Group, facts: Facts, load: Counter[str]) -> Choice:
-    """Without any data, it is the host with the least ``load``. Raises CliError."""
+    """Without any data, it is the upgraded host with the least ``load``. Raises CliError."""
     who = ", ".join(group.services)
     if not facts.hosts:
         raise CliError(f"{who}: no host meets all placement constraints, and the data needs one")
@@ -104,7 +105,7 @@ def choose(group: Group, facts: Facts, load: Counter[str]) -> Choice:
             "'pyswarm node ls'"
         )
     # Of several hosts with data, it has to be the same one after 'down'.
-    host = min(available or hosts, key=lambda host: 0 if with_data else load[host.id])
+    host = min(available or hosts, key=lambda host: (False, 0) if with_data else (host.is_outdated, load[host.id]))
     lacks = any(other.paths.get(path, "data") != "data" for path in with_data for other in facts.hosts)
     notices = [
         f"{who}: {path} has data on {_names(hosts)}, and that on {host.name} is used; otherwise {_CHOOSE}"

@@ -109,6 +109,11 @@ class _Placement:
         for directory in self._unseeded(group):
             if directory.missing is not None:
                 raise directory.missing
+            if host.is_outdated:
+                raise CliError(
+                    f"{directory.portable} belongs on {host.name}, which runs an earlier release of pyswarm: "
+                    "upgrade it first"
+                )
             self.seeds.append(Seed(directory, host))
         if self._needs_constraint(group) or lacks_elsewhere or (group.paths and kept == host.constraint):
             for name in self._names(group):
@@ -158,9 +163,8 @@ def _host(node: Any, paths: list[str], hostnames: list[str]) -> Host:
     hostname = node.get("Hostname", "")
     constraint = constraint_of(node["ID"], hostname, hostnames)
     states = dict(zip(paths, node.get("Paths", ()), strict=False))
-    return Host(
-        node["ID"], hostname or node["ID"], constraint, node.get("State", ""), states, node.get("Error", "")
-    )
+    state, error = node.get("State", ""), node.get("Error", "")
+    return Host(node["ID"], hostname or node["ID"], constraint, state, states, error, node.get("Outdated", False))
 
 
 def _constrained(spec: Spec, constraint: str) -> Spec:

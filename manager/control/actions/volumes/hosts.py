@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.node_formats import read_by
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import Node
@@ -14,6 +15,7 @@ from pyswarm.common.types.hosts import Host, HostsQuery, PathState
 from pyswarm.manager.access import require_bind, require_caller
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.nodequery import Answers, QueryBroker
+from pyswarm.manager.operations.steps import JOBS_FORMAT
 from pyswarm.manager.scheduler import constraints
 from pyswarm.manager.scheduler.filters import is_platform
 from pyswarm.manager.state import Store
@@ -58,7 +60,13 @@ class HostSearch:
 
 
 def _host(node: Node, fits: list[bool], answers: Answers | None, asked: int) -> Host:
-    host = Host(id=node.id, hostname=node.description.hostname, state=why_closed(node), fits=tuple(fits))
+    host = Host(
+        id=node.id,
+        hostname=node.description.hostname,
+        state=why_closed(node),
+        outdated=read_by(node.description) < JOBS_FORMAT,
+        fits=tuple(fits),
+    )
     if answers is None:
         return host
     if node.id in answers.failed:

@@ -22,6 +22,7 @@ class Swarm:
         self.directory = directory
         self.paths: dict[str, dict[str, str]] = {"h1": {}, "h2": {}}
         self.down: set[str] = set()
+        self.outdated: set[str] = set()
         self.volumes: list[Any] = []
         self.deployed: dict[str, Any] = {}
 
@@ -33,6 +34,7 @@ class Swarm:
             {
                 "ID": f"id-{name}",
                 "Hostname": name,
+                "Outdated": name in self.outdated,
                 "Fits": [all(c.endswith(name) for c in one["Constraints"]) for one in query["Placements"]],
                 **(
                     {"State": "down", "Error": "no answer"}
@@ -89,6 +91,13 @@ def test_a_directory_is_seeded_once_also_after_down(swarm: Swarm) -> None:
 def test_a_volume_whose_seeding_was_interrupted_is_seeded_again(swarm: Swarm, state: str) -> None:
     swarm.has("h1", swarm.plan(a=["./data:/d"]).seeds[0].directory.volume, Restore=state)
     assert seeds(swarm.plan(a=["./data:/d"])) == [("./data", "h1")]
+
+
+def test_new_data_avoids_a_host_of_an_earlier_release(swarm: Swarm) -> None:
+    swarm.outdated = {"h1"}
+    assert seeds(swarm.plan(a=["./one:/1"], b=["./two:/2"])) == [("./one", "h2"), ("./two", "h2")]
+    with pytest.raises(CliError, match=r"\./two belongs on h1, which runs an earlier release"):
+        swarm.plan(a=["./one:/1"], b=on("h1", "./two:/2"))
 
 
 def test_services_that_share_data_get_the_host_that_suits_all(swarm: Swarm) -> None:
