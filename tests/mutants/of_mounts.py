@@ -65,6 +65,14 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{_PLACED}::test_another_name_for_a_written_directory_does_not_replace_its_volume",
     ),
     safeguard(
+        "kept-data-gets-new-password",
+        "no password is generated for the volumes that down has kept",
+        "cli/compose/generated_secrets.py",
+        "    if volume := _volume_left(client, project.name):\n",
+        '    if volume := "":\n',
+        "unit/cli/compose/test_generated_secrets.py::test_the_data_of_a_project_that_is_down_keeps_its_password",
+    ),
+    safeguard(
         "left-out-writer-forgotten",
         "a directory is a volume even while the service that writes to it is not started",
         "cli/composefile/cluster/mounts/translate.py",
