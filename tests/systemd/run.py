@@ -17,10 +17,11 @@ from support.steps import step
 from systemd.hosts import Container, Host, VirtualMachine, switch
 
 ADDRESSES = {"m1": "192.168.56.11", "w1": "192.168.56.101"}
-ASK = (
-    "import sys, urllib.request as u; "
-    "print(u.urlopen('http://' + sys.argv[1] + ':8080/', timeout=5).read().decode(), end='')"
-)
+#: Prints a line for each response. It makes many requests, as Python is slow to start on an emulated processor.
+ASK = """
+import sys, urllib.request as u
+for _ in range(20): print(*u.urlopen('http://' + sys.argv[1] + ':8080/', timeout=5).read().decode().split())
+"""
 VOLUME_DIRECTORY = "/var/lib/pyswarm-volumes"
 MOUNT = "source=data,target=/data,volume-opt=size=256M"
 #: Where pyswarm leaves something on a host while it is installed.
@@ -122,12 +123,12 @@ def in_db(host: Host, command: str) -> str:
 
 def wait_until_all_answer(*hosts: Host) -> None:
     """Waits until the port on each host reaches the front ends on both, and these the back ends on both."""
-    every = {f"front on {front}\nback on {back}\n" for front, back in product(ADDRESSES, repeat=2)}
+    every = {f"front on {front} back on {back}" for front, back in product(ADDRESSES, repeat=2)}
     for host, address in product(hosts, ADDRESSES.values()):
         answers: set[str] = set()
 
         def all_seen(host: Host = host, address: str = address, answers: set[str] = answers) -> bool:
-            answers.add(host.sh(f'python3 -c "{ASK}" {address}', check=False))
+            answers.update(host.sh(f'python3 -c "{ASK}" {address}', check=False).splitlines())
             return answers >= every
 
         wait_until(all_seen, host.limit_s, f"{address}, asked on {host.name}, leads to everybody: {answers}")
