@@ -2,12 +2,8 @@
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TypeVar
 
-from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.docker.secrets_configs import FileKind
-from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.formats import decode_spec
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import (
@@ -26,7 +22,6 @@ from pyswarm.common.types import (
     VolumeInfo,
     timestamp,
 )
-from pyswarm.common.types.hosts import HostsQuery
 from pyswarm.common.types.operation import Progress
 from pyswarm.manager.access import UserActions, callers_view
 from pyswarm.manager.audit import Auditor, AuditTrail
@@ -58,22 +53,21 @@ from pyswarm.manager.control.handler_table import Context
 from pyswarm.manager.control.handler_table import handles as _handles
 from pyswarm.manager.control.reads import Reads
 from pyswarm.manager.control.replies import encoded
+from pyswarm.manager.control.requests import decoded
+from pyswarm.manager.control.stack_handlers import StackHandlers
 from pyswarm.manager.enginelinks import EngineSockets
 from pyswarm.manager.images import ImageCopies
-from pyswarm.manager.leading.forward import UNREADABLE, LeaderCalls
+from pyswarm.manager.leading.forward import LeaderCalls
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.nodequery import QueryBroker
 from pyswarm.manager.registries import RegistryActions
 from pyswarm.manager.standby.status import with_standbys
 from pyswarm.manager.state import Store
-from pyswarm.manager.state.entry import SCHEMA
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
-S = TypeVar("S", bound=Object)
 
-
-class Handlers(BackupHandlers):
+class Handlers(BackupHandlers, StackHandlers):
     """Decodes each request, has it carried out, and encodes the reply."""
 
     def __init__(
@@ -141,7 +135,7 @@ class Handlers(BackupHandlers):
     @_handles(calls.CREATE_SERVICE)
     async def _create_service(self, request: pb.CreateRequest, context: Context) -> pb.ObjectReply:
         """Creates a service."""
-        spec = _decode(request.spec, ServiceSpec)
+        spec = decoded(request.spec, ServiceSpec)
         await self._mounted.require(spec, None)
         spec, warnings = await self._copies.settle(spec, None, context.forwarded_by or self._node_id)
         stored = await self._services.create(spec, request.registry_auth)
@@ -153,7 +147,7 @@ class Handlers(BackupHandlers):
         target, auth = (request.ref, request.version), (request.registry_auth, request.registry_auth_from)
         if request.rollback:
             return _service(await self._services.rollback(*target, *auth))
-        spec = _decode(request.spec, ServiceSpec)
+        spec = decoded(request.spec, ServiceSpec)
         present = callers_view(self._store.view).services.find(request.ref)
         await self._mounted.require(spec, present)
         origin_node = context.forwarded_by or self._node_id
@@ -176,7 +170,7 @@ class Handlers(BackupHandlers):
     @_handles(calls.CREATE_NETWORK)
     async def _create_network(self, request: pb.CreateRequest, _context: Context) -> pb.ObjectReply:
         """Creates a network, with its subnet and VNI."""
-        return _object(await self._actions.create_network(_decode(request.spec, NetworkSpec)))
+        return _object(await self._actions.create_network(decoded(request.spec, NetworkSpec)))
 
     @_handles(calls.REMOVE_NETWORK)
     async def _remove_network(self, request: pb.RemoveRequest, context: Context) -> pb.Empty:
@@ -184,36 +178,10 @@ class Handlers(BackupHandlers):
         await self._actions.remove_network(request.ref, context.timeout_s)
         return pb.Empty()
 
-    @_handles(calls.CHECK_STACK)
-    async def _check_stack(self, request: pb.CheckStackRequest, _context: Context) -> pb.CheckStackReply:
-        """Finds the first part of a stack that would be refused."""
-        refusal = await self._stacks.check(
-            request.removed,
-            [_decode(spec, NetworkSpec) for spec in request.networks],
-            [_decode(spec, ServiceSpec) for spec in request.services],
-        )
-        return pb.CheckStackReply(**refusal._asdict() if refusal is not None else {})
-
-    @_handles(calls.FIND_HOSTS)
-    async def _find_hosts(self, request: pb.FindHostsRequest, _context: Context) -> pb.ListReply:
-        """Says which nodes fit placements, and have the sources of bind mounts."""
-        hosts = await self._hosts.find(_decode(request.query, HostsQuery))
-        return pb.ListReply(objects=[encoded(host) for host in hosts])
-
-    @_handles(calls.COMPARE_STACK)
-    async def _compare_stack(self, request: pb.CompareStackRequest, context: Context) -> pb.CompareStackReply:
-        """Finds the secrets and configs with another content, and the services whose image has a new build."""
-        changed = self._comparison.changed_files
-        return pb.CompareStackReply(
-            secrets=await changed("secret", [_decode(spec, SecretSpec) for spec in request.secrets]),
-            configs=await changed("config", [_decode(spec, ConfigSpec) for spec in request.configs]),
-            services=await self._comparison.rebuilt(request.services, context.forwarded_by or self._node_id),
-        )
-
     @_handles(calls.UPDATE_NODE)
     async def _update_node(self, request: pb.UpdateRequest, _context: Context) -> pb.ObjectReply:
         """Changes a node's availability, labels or role."""
-        spec = _decode(request.spec, NodeSpec)
+        spec = decoded(request.spec, NodeSpec)
         return _object(await self._nodes.update(request.ref, request.version, spec))
 
     @_handles(calls.REMOVE_NODE)
@@ -231,7 +199,7 @@ class Handlers(BackupHandlers):
         """Changes the cluster's settings, join tokens and unlock key, or its root certificate."""
         cluster = await self._actions.update_cluster(
             request.version,
-            _decode(request.spec, ClusterSpec) if request.spec else None,
+            decoded(request.spec, ClusterSpec) if request.spec else None,
             rotate_worker_token=request.rotate_worker_token,
             rotate_manager_token=request.rotate_manager_token,
             rotate_unlock_key=request.rotate_unlock_key,
@@ -248,23 +216,23 @@ class Handlers(BackupHandlers):
     @_handles(calls.CREATE_SECRET)
     async def _create_secret(self, request: pb.CreateRequest, _context: Context) -> pb.ObjectReply:
         """Creates a secret."""
-        return _object(await self._files.create(_decode(request.spec, SecretSpec)))
+        return _object(await self._files.create(decoded(request.spec, SecretSpec)))
 
     @_handles(calls.CREATE_CONFIG)
     async def _create_config(self, request: pb.CreateRequest, _context: Context) -> pb.ObjectReply:
         """Creates a config."""
-        return _object(await self._files.create(_decode(request.spec, ConfigSpec)))
+        return _object(await self._files.create(decoded(request.spec, ConfigSpec)))
 
     @_handles(calls.UPDATE_SECRET)
     async def _update_secret(self, request: pb.UpdateRequest, _context: Context) -> pb.ObjectReply:
         """Changes a secret's labels or content."""
-        spec = _decode(request.spec, SecretSpec)
+        spec = decoded(request.spec, SecretSpec)
         return _object(await self._files.update("secret", request.ref, request.version, spec, request.stack))
 
     @_handles(calls.UPDATE_CONFIG)
     async def _update_config(self, request: pb.UpdateRequest, _context: Context) -> pb.ObjectReply:
         """Changes a config's labels or content."""
-        spec = _decode(request.spec, ConfigSpec)
+        spec = decoded(request.spec, ConfigSpec)
         return _object(await self._files.update("config", request.ref, request.version, spec, request.stack))
 
     @_handles(calls.REMOVE_SECRET)
@@ -345,12 +313,12 @@ class Handlers(BackupHandlers):
     @_handles(calls.CREATE_USER)
     async def _create_user(self, request: pb.UserRequest, _context: Context) -> pb.ObjectReply:
         """Creates a user of the API over TCP."""
-        return _object(await self._users.create(_decode(request.spec, User), request.csr_pem))
+        return _object(await self._users.create(decoded(request.spec, User), request.csr_pem))
 
     @_handles(calls.UPDATE_USER)
     async def _update_user(self, request: pb.UserRequest, _context: Context) -> pb.ObjectReply:
         """Changes a user's rights, and renews the certificate if a request for it is given."""
-        return _object(await self._users.update(_decode(request.spec, User), request.csr_pem))
+        return _object(await self._users.update(decoded(request.spec, User), request.csr_pem))
 
     @_handles(calls.REMOVE_USER)
     async def _remove_user(self, request: pb.RemoveRequest, _context: Context) -> pb.Empty:
@@ -367,7 +335,7 @@ class Handlers(BackupHandlers):
     @_handles(calls.AUDIT_REFUSAL)
     async def _audit_refusal(self, request: pb.AuditRefusalRequest, context: Context) -> pb.Empty:
         """Notes a request that a gateway has refused."""
-        self.auditor.refused(_decode(request.event, ClusterEvent), context.grpc, entered=context.forwarded_by)
+        self.auditor.refused(decoded(request.event, ClusterEvent), context.grpc, entered=context.forwarded_by)
         return pb.Empty()
 
     @_handles(calls.CERTIFY_SERVER, local=lambda _request: True)
@@ -512,10 +480,3 @@ def _pushed(push: ImagePush) -> pb.PushImageReply:
 
 def _service(stored: StoredService, warnings: Sequence[str] = ()) -> pb.ObjectReply:
     return pb.ObjectReply(object=encoded(stored.service), warnings=[*stored.warnings, *warnings])
-
-
-def _decode(data: bytes, kind: type[S]) -> S:
-    try:
-        return decode_spec(data, kind, SCHEMA)
-    except UNREADABLE_DATA as exc:
-        raise InvalidArgument(f"{UNREADABLE}: {exc}") from exc

@@ -1,0 +1,20 @@
+"""Decodes the objects in clients' requests."""
+
+from typing import TypeVar
+
+from pyswarm.common.decoding import UNREADABLE_DATA
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.formats import decode_spec
+from pyswarm.common.types import Object
+from pyswarm.manager.leading.forward import UNREADABLE
+from pyswarm.manager.state.entry import SCHEMA
+
+S = TypeVar("S", bound=Object)
+
+
+def decoded(data: bytes, kind: type[S]) -> S:
+    """Raises InvalidArgument for data that this release cannot read."""
+    try:
+        return decode_spec(data, kind, SCHEMA)
+    except UNREADABLE_DATA as exc:
+        raise InvalidArgument(f"{UNREADABLE}: {exc}") from exc
