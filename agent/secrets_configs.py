@@ -163,7 +163,7 @@ def _planned(task: Task) -> list[PlacedFile | PlacedArchive]:
 def _filled(
     task: Task, specs: Mapping[FileKey, SecretSpec | ConfigSpec], node: NodeDescription
 ) -> list[FileInMemory]:
-    """Everything in the task's folder."""
+    """Everything in the task's directory."""
 
     def content(file: PlacedFile) -> bytes:
         if file.key not in specs:

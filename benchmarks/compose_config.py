@@ -11,7 +11,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy")]
 
-from support import conda_forge  # noqa: E402 - the folders above are not packages
+from support import conda_forge  # noqa: E402 - the directories above are not packages
 
 REPEAT = 9
 _SERVICE = """\
@@ -28,15 +28,15 @@ _SERVICE = """\
 """
 
 
-def write_project(folder: Path, services: int) -> None:
+def write_project(directory: Path, services: int) -> None:
     """Writes a project with that many ordinary services."""
     lines = ["services:\n", *(_SERVICE.format(number=n, port=8000 + n) for n in range(services))]
     lines += ["volumes:\n", *(f"  data{n}:\n" for n in range(services))]
-    (folder / "compose.yaml").write_text("".join(lines))
-    (folder / ".env").write_text("TAG=1.0\nPASSWORD=secret\n")
+    (directory / "compose.yaml").write_text("".join(lines))
+    (directory / ".env").write_text("TAG=1.0\nPASSWORD=secret\n")
 
 
-def bench_config(folder: Path) -> dict[str, float]:
+def bench_config(directory: Path) -> dict[str, float]:
     """Runs both programs in turn, and checks that they print the same."""
     programs = {
         "pyswarm": [str(Path(sys.executable).with_name("pyswarm")), "compose"],
@@ -47,7 +47,9 @@ def bench_config(folder: Path) -> dict[str, float]:
         models = []
         for name, program in programs.items():
             argv, started = [*program, "-p", "bench", "config", "--format", "json"], time.monotonic()
-            done = subprocess.run(argv, cwd=folder, env={"HOME": str(folder)}, capture_output=True, check=True)
+            done = subprocess.run(
+                argv, cwd=directory, env={"HOME": str(directory)}, capture_output=True, check=True
+            )
             took_s[name].append(time.monotonic() - started)
             models.append(json.loads(done.stdout))
         if models[0] != models[1]:
@@ -59,10 +61,10 @@ def bench_config(folder: Path) -> dict[str, float]:
 def main() -> None:
     """Measures a small, a usual and a large project."""
     results = {}
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as directory:
         for services in (3, 20, 100):
-            write_project(Path(folder), services)
-            results[f"{services} services"] = bench_config(Path(folder))
+            write_project(Path(directory), services)
+            results[f"{services} services"] = bench_config(Path(directory))
     print(json.dumps(results, indent=2))
 
 

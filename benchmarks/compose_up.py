@@ -10,14 +10,14 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy")]
 
-from support.cluster import Cluster  # noqa: E402 - the folders above are not packages
+from support.cluster import Cluster  # noqa: E402 - the directories above are not packages
 from support.laptop import Laptop, ssh_access  # noqa: E402
 
 SERVICES = 20
 REPEAT = 9
 
 
-def write_project(folder: Path) -> Path:
+def write_project(directory: Path) -> Path:
     """Writes a project whose services have a secret and a published port each, and returns its file."""
     services = {
         f"app{number}": {
@@ -30,8 +30,8 @@ def write_project(folder: Path) -> Path:
         }
         for number in range(SERVICES)
     }
-    (folder / "password").write_text("secret")
-    file = folder / "compose.yaml"
+    (directory / "password").write_text("secret")
+    file = directory / "compose.yaml"
     secrets = {name: {"file": "password"} for name in services}
     file.write_text(json.dumps({"name": "bench", "services": services, "secrets": secrets}))
     return file
@@ -54,9 +54,9 @@ def unchanged_ms(laptop: Laptop, host: str, file: Path) -> int:
 def main() -> None:
     """Measures on a lab of its own, with one manager and one worker."""
     with tempfile.TemporaryDirectory() as name, Cluster.on_a_new_lab("bench", 2, 1) as cluster:
-        folder, socket = Path(name), cluster.socket("h1")
-        laptop, file = Laptop(cluster.lab, folder / "home"), write_project(folder)
-        with ssh_access(laptop, "h1", folder / "sshd"):
+        directory, socket = Path(name), cluster.socket("h1")
+        laptop, file = Laptop(cluster.lab, directory / "home"), write_project(directory)
+        with ssh_access(laptop, "h1", directory / "sshd"):
             hosts = {"socket_ms": f"unix://{socket}", "ssh_ms": f"ssh://root@manager{socket}"}
             results = {way: unchanged_ms(laptop, host, file) for way, host in hosts.items()}
     print(json.dumps({"services": SERVICES, **results}, indent=2))

@@ -21,11 +21,11 @@ _MAX_NAMES = 5
 _Finding = tuple[str, Value, str]
 
 
-def unread_dotenv(folder: Path, unset: Collection[str], environment: Mapping[str, str]) -> str | None:
-    """Names those of the ``unset`` variables to which the ``.env`` in ``folder`` gives a value."""
+def unread_dotenv(directory: Path, unset: Collection[str], environment: Mapping[str, str]) -> str | None:
+    """Names those of the ``unset`` variables to which the ``.env`` in ``directory`` gives a value."""
     if not unset:
         return None
-    path = folder / ".env"
+    path = directory / ".env"
     variables = _as_compose(path, environment, Budget()) or {}
     if not (names := [name for name in unset if variables.get(name)]):
         return None

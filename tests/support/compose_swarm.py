@@ -60,15 +60,15 @@ class ComposeSwarm:
 
 
 @asynccontextmanager
-async def compose_swarm(folder: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[ComposeSwarm]:
+async def compose_swarm(parent: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[ComposeSwarm]:
     """Has the nodes h1 and h2. The client's timeouts are shortened."""
-    directory = folder / "app"
+    directory = parent / "app"
     directory.mkdir()
     monkeypatch.chdir(directory)
     for name, value in (("STABLE_S", 0.0), ("STABLE_AFTER_FAILURE_S", 0.0), ("CRASH_TIMEOUT_S", 0.1)):
         monkeypatch.setattr(f"pyswarm.cli.compose.health.{name}", value)
     monkeypatch.setattr("pyswarm.cli.compose.watch._POLL_S", 0.02)
-    async with serving_users(folder) as api:
+    async with serving_users(parent) as api:
         store, clock = api.cluster.store, SystemClock()
         (manager,) = store.view.nodes.values()
         await store.update(lambda tx: tx.update(replace(manager, status=NodeStatus(state=NodeState.DOWN))))

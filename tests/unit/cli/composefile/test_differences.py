@@ -13,7 +13,7 @@ UNREAD = "but stack commands do not read it: export them, or use 'pyswarm compos
 
 
 @pytest.fixture(autouse=True)
-def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+def directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.chdir(tmp_path)
     return tmp_path
 
@@ -23,20 +23,20 @@ def read(keys: str, **environment: str) -> LoadedConfig:
     return load(("s.yml",), environment)
 
 
-def test_variables_that_only_dotenv_sets_are_named_without_their_values(folder: Path) -> None:
+def test_variables_that_only_dotenv_sets_are_named_without_their_values(directory: Path) -> None:
     Path(".env").write_text("PASSWORD=secret\nTOKEN=secret\nEXPORTED=1\nUNUSED=1\nEMPTY=\n")
     loaded = read("environment: ['A=${PASSWORD:-default}', TOKEN, B=$EXPORTED, 'C=${EMPTY:-c}']", EXPORTED="2")
     assert loaded.config["services"]["web"]["environment"] == {"A": "default", "B": "2", "C": "c", "TOKEN": None}
-    assert loaded.warnings == [f"{folder}/.env sets PASSWORD, TOKEN, {UNREAD}"]
+    assert loaded.warnings == [f"{directory}/.env sets PASSWORD, TOKEN, {UNREAD}"]
 
 
 @pytest.mark.parametrize("keys", ["user: ${DATA:?}", "volumes: ['${DATA}:/data']"])
-def test_an_error_that_dotenv_would_prevent_names_it(folder: Path, keys: str) -> None:
+def test_an_error_that_dotenv_would_prevent_names_it(directory: Path, keys: str) -> None:
     Path(".env").write_text("DATA=/srv\n")
     with pytest.raises(CliError) as caught:
         read(keys)
     assert str(caught.value).startswith("s.yml:4: services.web.")
-    assert str(caught.value).endswith(f"({folder}/.env sets DATA, {UNREAD})")
+    assert str(caught.value).endswith(f"({directory}/.env sets DATA, {UNREAD})")
 
 
 def test_a_dotenv_that_is_broken_or_a_directory_does_not_matter() -> None:
@@ -47,12 +47,12 @@ def test_a_dotenv_that_is_broken_or_a_directory_does_not_matter() -> None:
     assert read("user: ${A:-a}").warnings == []
 
 
-def test_values_of_an_env_file_that_compose_would_change_are_named_once(folder: Path) -> None:
+def test_values_of_an_env_file_that_compose_would_change_are_named_once(directory: Path) -> None:
     Path("v.env").write_text("QUOTED='a'\nCOMMENT=a # b\nVARIABLE=${PLAIN}\nPLAIN=a#b\n")
     loaded = read("env_file: [v.env, ./v.env]")
     assert loaded.config["services"]["web"]["environment"]["COMMENT"] == "a # b"
     assert [text.partition(": stack")[0] for text in loaded.warnings] == [
-        f"{folder}/v.env: COMMENT, QUOTED, VARIABLE"
+        f"{directory}/v.env: COMMENT, QUOTED, VARIABLE"
     ]
 
 
