@@ -219,10 +219,9 @@ async def took_s(make: Callable[[int], Awaitable[Any]], size: int, tries: int) -
 async def test_ten_times_as_much_takes_about_ten_times_as_long(
     make: Callable[[int], Awaitable[Any]], usual: int
 ) -> None:
-    few_s, many_s = await took_s(make, usual, tries=3), float("inf")
-    # Where other processes empty the processor's caches, the larger one may take much longer once.
+    # Both are measured in each round, as the load from other processes changes the processor's speed.
     for _ in range(3):
-        many_s = min(many_s, await took_s(make, 10 * usual, tries=1))
+        few_s, many_s = await took_s(make, usual, tries=2), await took_s(make, 10 * usual, tries=1)
         print(f"{make.__name__}: {few_s * 1000:.1f} ms, {many_s * 1000:.1f} ms for 10 times as much")
         if many_s < MOST * max(few_s, 0.0005):
             return
