@@ -33,7 +33,7 @@ from pyswarm.common.types import (
     PortConfig,
     RaftSettings,
 )
-from pyswarm.manager.control import handlers
+from pyswarm.manager.control import requests
 from pyswarm.manager.leading import forward
 from pyswarm.manager.leading.forward import LeaderCalls
 from pyswarm.proto.control.calls import CREATE_SERVICE, GET, LIST_OPERATIONS
@@ -350,7 +350,7 @@ async def test_a_leader_of_the_first_release_gets_no_spec_that_it_cannot_read_co
 ) -> None:
     """It decodes specs without looking for anything newer."""
     monkeypatch.setattr(
-        handlers, "decode_spec", lambda data, kind, _newest: msgspec.msgpack.decode(data, type=kind)
+        requests, "decode_spec", lambda data, kind, _newest: msgspec.msgpack.decode(data, type=kind)
     )
     client = three.client(manager=1)
     plain = ConfigSpec(name="conf", data=b"x")
