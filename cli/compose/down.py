@@ -13,7 +13,7 @@ from pyswarm.cli.compose.project import project_name
 from pyswarm.cli.shared.base import command, pass_client, refused
 from pyswarm.cli.shared.errors import CliError, DaemonError, UsageError
 from pyswarm.cli.shared.output import emit_lines, fail_with
-from pyswarm.cli.stack.objects import filters_of, listed, remove_services
+from pyswarm.cli.stack.objects import filters_of, listed, remove_services, swarm_if_admin
 from pyswarm.cli.stack.rm import remove_stack
 from pyswarm.common.errors import InUse
 
@@ -43,21 +43,12 @@ def down(client: Client, services: tuple[str, ...], volumes: bool) -> None:
     if services:
         fail_with(remove_services(client, list(deployed_services(client, name, services).values())))
         return
-    if volumes:
-        _require_admin(client)
+    # Refused before the services are gone.
+    if volumes and swarm_if_admin(client) is None:
+        raise CliError("only an admin can remove volumes: run 'compose down' without --volumes")
     fail_with(remove_stack(client, name, wait=True, keep_used=True))
     if volumes:
         fail_with(_remove_volumes(client, name))
-
-
-def _require_admin(client: Client) -> None:
-    """Refuses before the services are gone. Only admins read the swarm's settings, as only they remove volumes."""
-    try:
-        client.get("/swarm")
-    except DaemonError as exc:
-        if exc.status != 403:
-            raise
-        raise CliError("only an admin can remove volumes: run 'compose down' without --volumes") from exc
 
 
 def _remove_volumes(client: Client, stack: str) -> list[str]:

@@ -17,6 +17,7 @@ from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.shared.base import command, pass_client, refused
 from pyswarm.cli.shared.errors import CliError, DaemonError, RemoteExit, UsageError
 from pyswarm.cli.shared.output import emit
+from pyswarm.cli.stack.objects import swarm_if_admin
 
 if TYPE_CHECKING:
     from pyswarm.cli.compose.one_off.job import Job
@@ -95,15 +96,10 @@ def _overrides(project: Project, words: tuple[str, ...], options: dict[str, Any]
 
 def _may_attach(client: Client, with_input: bool) -> bool:
     """Only admins attach to containers. Raises CliError for others, unless their command gets no input."""
-    try:
-        client.get("/swarm")
-    except DaemonError as exc:
-        if exc.status != 403:
-            raise
-        if with_input:
-            raise CliError("passing input to a job needs the role admin: add --interactive=false") from exc
-        return False
-    return True
+    is_admin = swarm_if_admin(client) is not None
+    if with_input and not is_admin:
+        raise CliError("passing input to a job needs the role admin: add --interactive=false")
+    return is_admin
 
 
 def _create(client: Client, project: Project, job: "Job", options: dict[str, Any], *, is_attached: bool) -> None:

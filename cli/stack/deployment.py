@@ -11,7 +11,7 @@ from pyswarm.cli.secret_config.commands import newest_version
 from pyswarm.cli.service.digests import unless_spread
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit, fail_with, warn
-from pyswarm.cli.stack.objects import failed, listed, remove_services
+from pyswarm.cli.stack.objects import failed, listed, remove_services, swarm_if_admin
 from pyswarm.cli.stack.order import in_order
 from pyswarm.cli.stack.service_request import ServiceRequest
 from pyswarm.common.docker.encrypted_option import asks_encryption
@@ -55,12 +55,8 @@ class Steps(NamedTuple):
 
 def allowed_by_policy(client: Client) -> list[str] | None:
     """What the swarm's policy allows; None if that is not known. The managers' check applies it in any case."""
-    try:
-        policy = (client.get("/swarm")["Spec"].get("Pyswarm") or {}).get("Policy")
-    except DaemonError as exc:
-        if exc.status != 403:
-            raise
-        return None  # only admins read the policy
+    swarm = swarm_if_admin(client)
+    policy = None if swarm is None else (swarm["Spec"].get("Pyswarm") or {}).get("Policy")
     return None if policy is None else list(policy.get("Allowed") or ())
 
 

@@ -57,3 +57,13 @@ def remove(client: Client, kind: str, objects: list[tuple[str, str]], *, keep_us
             else:
                 errors.append(f"Failed to remove {kind} {name}: {exc.prefix}{exc}")
     return errors
+
+
+def swarm_if_admin(client: Client) -> Any:
+    """The swarm's object; None for users other than admins, who may not read it."""
+    try:
+        return client.get("/swarm")
+    except DaemonError as exc:
+        if exc.status != 403:
+            raise
+        return None
