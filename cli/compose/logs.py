@@ -10,7 +10,7 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.compose.deployed import deployed_services
 from pyswarm.cli.compose.project import project_name
-from pyswarm.cli.service.log_stream import MOMENT, LogLines, Origin, received
+from pyswarm.cli.service.log_stream import MOMENT, LogLines, Origin, log_options, received
 from pyswarm.cli.service.running_tasks import node_names
 from pyswarm.cli.service.task_table import slot_of
 from pyswarm.cli.shared.base import command, pass_client, refused
@@ -28,13 +28,7 @@ _COLORS = ("cyan", "yellow", "green", "magenta", "blue")
 @click.option("-f", "--follow", is_flag=True, help="Follow log output")
 @click.option("--no-color", is_flag=True, help="Produce monochrome output")
 @click.option("--no-log-prefix", is_flag=True, help="Do not print the task's name before each line")
-@click.option(
-    "--since", type=MOMENT, help="Show logs since a time (2013-01-02T13:23:37Z) or relative to now (42m)"
-)
-@click.option(
-    "-n", "--tail", default="all", metavar="NUMBER", help="Lines to show from the end of each task's log"
-)
-@click.option("-t", "--timestamps", is_flag=True, help="Show timestamps")
+@log_options
 @click.option("--until", type=MOMENT, help="Show logs before a time, or relative to now")
 @pass_client
 def logs(

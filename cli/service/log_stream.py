@@ -7,15 +7,27 @@ from operator import itemgetter
 from typing import NamedTuple
 from urllib.parse import unquote_plus
 
+import click
+
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.http import Reply
-from pyswarm.cli.shared.base import ParsedType
+from pyswarm.cli.shared.base import ParsedType, together
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.docker.log_frames import HEADER_BYTES, SYSTEM
 from pyswarm.common.moments import parse_moment
 from pyswarm.common.text import escaped
 
 MOMENT = ParsedType("time", lambda text: parse_moment(text, time.time()))
+#: The options that ``service logs`` and ``compose logs`` share.
+log_options = together(
+    click.option(
+        "--since", type=MOMENT, help="Show logs since a time (2013-01-02T13:23:37Z) or relative to now (42m)"
+    ),
+    click.option(
+        "-n", "--tail", default="all", metavar="NUMBER", help="Lines to show from the end of each task's log"
+    ),
+    click.option("-t", "--timestamps", is_flag=True, help="Show timestamps"),
+)
 _NODE, _SERVICE, _TASK = "com.docker.swarm.node.id", "com.docker.swarm.service.id", "com.docker.swarm.task.id"
 _SAID = "Error grabbing logs: "
 #: Begins a message about missing lines; any other is an error.

@@ -7,7 +7,7 @@ from urllib.parse import quote
 import click
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.service.log_stream import MOMENT, LogLines, Origin, received
+from pyswarm.cli.service.log_stream import LogLines, Origin, log_options, received
 from pyswarm.cli.service.options.mode import completions_of, mode_of
 from pyswarm.cli.service.running_tasks import service_or_task
 from pyswarm.cli.service.task_table import slot_of
@@ -26,13 +26,7 @@ from pyswarm.common.text import escaped, is_number
 @click.option("--no-task-ids", is_flag=True, help="Do not include task IDs in output")
 @click.option("--no-trunc", is_flag=True, help="Do not truncate output")
 @click.option("--raw", is_flag=True, help="Do not neatly format logs")
-@click.option(
-    "--since", type=MOMENT, help="Show logs since a time (2013-01-02T13:23:37Z) or relative to now (42m)"
-)
-@click.option(
-    "-n", "--tail", default="all", metavar="NUMBER", help="Lines to show from the end of each task's log"
-)
-@click.option("-t", "--timestamps", is_flag=True, help="Show timestamps")
+@log_options
 @pass_client
 def logs(
     client: Client,
