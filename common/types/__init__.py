@@ -44,6 +44,10 @@ from pyswarm.common.types.container import (
     Ulimit,
     VolumeOptions,
 )
+from pyswarm.common.types.domain import (
+    Domain,
+    HttpsSettings,
+)
 from pyswarm.common.types.event import (
     ClusterEvent,
 )
@@ -194,6 +198,7 @@ __all__ = [
     "DeviceMapping",
     "DeviceRate",
     "DiscreteGenericResource",
+    "Domain",
     "Driver",
     "Endpoint",
     "EndpointSpec",
@@ -211,6 +216,7 @@ __all__ = [
     "HealthConfig",
     "HostOptions",
     "HostRoute",
+    "HttpsSettings",
     "IPAMConfig",
     "ImageArrival",
     "ImageCopy",

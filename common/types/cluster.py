@@ -8,6 +8,7 @@ from pyswarm.common.types.backup_store import BackupStores
 from pyswarm.common.types.base import EPOCH, Object, Since, Version
 from pyswarm.common.types.ca import CASettings, RootRotation
 from pyswarm.common.types.container import Driver
+from pyswarm.common.types.domain import HttpsSettings
 from pyswarm.common.types.registry import RegistryLogin
 from pyswarm.common.types.service import SECOND_NS
 from pyswarm.common.types.user import Access
@@ -37,6 +38,7 @@ class ClusterExtras(Object, frozen=True):
     """Settings that Docker's swarms do not have. In the API's JSON they are under ``Pyswarm``."""
 
     policy: Policy = Policy()
+    https: Annotated[HttpsSettings, Since(3)] = HttpsSettings()
 
 
 class RaftSettings(Object, frozen=True):

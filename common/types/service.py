@@ -7,6 +7,7 @@ import msgspec
 
 from pyswarm.common.types.base import EPOCH, Object, Since, Version
 from pyswarm.common.types.container import ContainerSpec, Driver, HostOptions
+from pyswarm.common.types.domain import Domain
 from pyswarm.common.types.node import Platform, Resources
 
 SECOND_NS = 1_000_000_000
@@ -210,8 +211,14 @@ class Endpoint(Object, frozen=True):
 
     ports: tuple[PortConfig, ...] = ()
     virtual_ips: tuple[VirtualIP, ...] = ()
-    #: The network on which its ingress ports reach the tasks; empty without such ports.
+    #: The network on which its ingress ports and its domains reach the tasks; empty without either.
     mesh_network_id: str = ""
+    #: What the proxy routes to it, from the labels that ``common.domains`` reads.
+    domains: Annotated[tuple[Domain, ...], Since(3)] = ()
+    #: The port on which new tasks serve HTTP; 0 means the image's.
+    domain_port: Annotated[int, Since(3)] = 0
+    #: The id of the secret with the user's own certificate; empty if the swarm provides one.
+    domain_certificate: Annotated[str, Since(3)] = ""
 
     @property
     def published(self) -> tuple[tuple[PortConfig, ...], str]:

@@ -29,6 +29,8 @@ class User(Object, frozen=True):
     expires_at: datetime = EPOCH
     #: With ``stacks``: the sum of the sizes up to which the user may create and grow their volumes.
     volume_allowance_bytes: Annotated[int, Since(3)] = 10 * 1024**3
+    #: With ``stacks``: the names that the user's services may have; ``*.NAME`` stands for all below NAME.
+    domains: Annotated[tuple[str, ...], Since(3)] = ()
 
 
 class UserCertificate(Object, frozen=True):

@@ -1,8 +1,10 @@
-"""Gives a service its ports and virtual IPs, in the transaction that stores its spec. Pure."""
+"""Gives a service its ports, domains and virtual IPs, in the transaction that stores its spec. Pure."""
 
 from msgspec.structs import replace
 
+from pyswarm.common.domains import read_spec
 from pyswarm.common.types import Endpoint, Service
+from pyswarm.manager.allocator.ingress import mesh_network
 from pyswarm.manager.allocator.ports import allocate_ports
 from pyswarm.manager.allocator.vips import virtual_ips
 from pyswarm.manager.state.view import View
@@ -12,6 +14,16 @@ def allocate_endpoint(view: View, service: Service, visible: View | None = None)
     """The service with the endpoint that its spec calls for. It keeps what it already has, where that is allowed.
     ``view`` may hold an older state of the service. Raises PyswarmError when a port or an address cannot be
     allocated; it names only services in ``visible``, if that is given."""
-    ports, mesh_network_id = allocate_ports(view, service, visible or view)
-    vips = virtual_ips(view, service, mesh_network_id)
-    return replace(service, endpoint=Endpoint(ports=ports, virtual_ips=vips, mesh_network_id=mesh_network_id))
+    visible = visible or view
+    ports = allocate_ports(view, service, visible)
+    labels = read_spec(service.spec)
+    mesh_network_id = mesh_network(view, service.spec)
+    endpoint = Endpoint(
+        ports=ports,
+        virtual_ips=virtual_ips(view, service, mesh_network_id),
+        mesh_network_id=mesh_network_id,
+        domains=labels.domains,
+        domain_port=labels.port,
+        domain_certificate=visible.secrets.find(labels.certificate).id if labels.certificate else "",
+    )
+    return replace(service, endpoint=endpoint)

@@ -1,7 +1,9 @@
-"""The ingress network, on which published ports reach services that have no network of their own."""
+"""The ingress network, on which published ports and domains reach services that have no network of their own."""
 
 from typing import Final
 
+from pyswarm.common.domains import read_spec
+from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Network, NetworkSpec, PortConfig, ServiceSpec
 from pyswarm.manager.allocator.subnets import allocate_network
 from pyswarm.manager.state.transaction import Transaction
@@ -21,8 +23,25 @@ def ingress_ports(spec: ServiceSpec) -> list[PortConfig]:
     return [port for port in ports if port.publish_mode == "ingress"]
 
 
+def uses_mesh(spec: ServiceSpec) -> bool:
+    """Whether hosts reach the service's tasks through the routing mesh."""
+    return bool(ingress_ports(spec) or read_spec(spec).domains)
+
+
+def mesh_network(view: View, spec: ServiceSpec) -> str:
+    """The id of the network on which the routing mesh reaches the tasks; empty if it does not."""
+    if not uses_mesh(spec):
+        return ""
+    if attached := spec.task_template.networks:
+        return attached[0].target
+    network = ingress_network(view)
+    if network is None:
+        raise FailedPrecondition("service needs ingress network, but no ingress network is present")
+    return network.id
+
+
 def ensure_ingress(tx: Transaction, spec: ServiceSpec, network_id: str) -> None:
     """Creates the ingress network, with ``network_id``, if a service of this spec needs it and there is none. A
     user may have removed it."""
-    if ingress_ports(spec) and not spec.task_template.networks and ingress_network(tx.view) is None:
+    if uses_mesh(spec) and not spec.task_template.networks and ingress_network(tx.view) is None:
         tx.create(allocate_network(tx.view, Network(id=network_id, spec=INGRESS)))

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.types import Node, PortConfig, Service, Task
-from pyswarm.manager.allocator.ingress import ingress_network, ingress_ports
 from pyswarm.manager.allocator.transports import uses_wireguard, wireguard_port
 from pyswarm.manager.state.view import View
 
@@ -32,15 +31,15 @@ _OWN: Final = {
 }
 
 
-def allocate_ports(view: View, service: Service, visible: View) -> tuple[tuple[PortConfig, ...], str]:
-    """The ports of a service, and the id of the network on which those of mode ``ingress`` reach its tasks.
+def allocate_ports(view: View, service: Service, visible: View) -> tuple[PortConfig, ...]:
+    """The ports of a service.
 
     Ports that the service has already are kept without a check: hosts may listen on them because of the service.
     Raises InvalidArgument for a port that is taken or reserved, FailedPrecondition when none is left to choose
     from. Errors name only services in ``visible``."""
     spec = service.spec.endpoint_spec
     if spec is None or not spec.ports:
-        return (), ""
+        return ()
     before = view.services.get(service.id)
     held = before.endpoint.ports if before is not None else ()
     known = {(_key(port), port.publish_mode) for port in held}
@@ -58,18 +57,7 @@ def allocate_ports(view: View, service: Service, visible: View) -> tuple[tuple[P
             _check_free(port, holders.get(_key(port), ()), listeners, own, visible)
             _check_not_lent(port, lent, visible)
     taken = {_key(port) for other in others for port in other.endpoint.ports} | own.keys()
-    return _choose(spec.ports, held, taken, nodes), _mesh_network(view, service)
-
-
-def _mesh_network(view: View, service: Service) -> str:
-    if not ingress_ports(service.spec):
-        return ""
-    if attached := service.spec.task_template.networks:
-        return attached[0].target
-    network = ingress_network(view)
-    if network is None:
-        raise FailedPrecondition("service needs ingress network, but no ingress network is present")
-    return network.id
+    return _choose(spec.ports, held, taken, nodes)
 
 
 def _holders(services: Iterable[Service]) -> dict[PortKey, list[tuple[Service, PortConfig]]]:
