@@ -5,8 +5,6 @@ directory can be removed as soon as its task has ended, and until then it outliv
 creation was interrupted lacks the mark of a complete one, and is recreated.
 """
 
-import ctypes
-import errno
 import os
 import shutil
 import stat
@@ -15,16 +13,13 @@ from contextlib import suppress
 from pathlib import Path
 
 from pyswarm.common.docker.secret_archives import FileInMemory
+from pyswarm.common.system.tmpfs import mount_tmpfs, unmount
 
-_MS_NOSUID, _MS_NODEV, _MS_NOEXEC = 0x2, 0x4, 0x8
-_MNT_DETACH, _UMOUNT_NOFOLLOW = 0x2, 0x8
 _COMPLETE = "complete"
 #: Pages and inodes beyond those of the files themselves.
 _SPARE = 8
 #: An interrupted removal can leave several mounts on one folder. This bounds the loop that removes them.
 _MAX_STACKED = 16
-
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 class TmpfsDirectories:
@@ -50,7 +45,7 @@ class TmpfsDirectories:
         folder = self.path(name)
         folder.mkdir(mode=0o700)
         try:
-            _mount(folder, files, _MS_NOSUID | _MS_NODEV | (0 if can_execute else _MS_NOEXEC))
+            mount_tmpfs(folder, _mount_options(files), can_execute=can_execute)
             for file in files:
                 _write(folder, file)
             (folder / _COMPLETE).touch(mode=0o400)
@@ -85,7 +80,7 @@ class TmpfsDirectories:
             if not folder.is_dir():
                 return
             _empty(folder)
-            if not _unmount(folder):
+            if not unmount(folder):
                 break
         folder.rmdir()
 
@@ -97,34 +92,11 @@ class TmpfsDirectories:
             return []
 
 
-def _mount(folder: Path, files: Sequence[FileInMemory], flags: int) -> None:
+def _mount_options(files: Sequence[FileInMemory]) -> str:
     page = os.sysconf("SC_PAGE_SIZE")
     pages = sum(-(-len(file.data) // page) for file in files) + _SPARE
     inodes = sum(len(Path(file.path).parts) for file in files) + _SPARE
-    options = f"mode=0700,size={pages * page},nr_inodes={inodes}"
-    try:
-        _mount_tmpfs(folder, flags, f"{options},noswap")
-    except OSError as exc:
-        # Kernels before 6.4 do not have the option that keeps a tmpfs out of swap.
-        if exc.errno != errno.EINVAL:
-            raise
-        _mount_tmpfs(folder, flags, options)
-
-
-def _mount_tmpfs(folder: Path, flags: int, options: str) -> None:
-    if _libc.mount(b"pyswarm", os.fsencode(folder), b"tmpfs", ctypes.c_ulong(flags), options.encode()) != 0:
-        number = ctypes.get_errno()
-        raise OSError(number, f"cannot mount a tmpfs: {os.strerror(number)}", str(folder))
-
-
-def _unmount(folder: Path) -> bool:
-    """Unmounts the folder; returns whether it was mounted."""
-    if _libc.umount2(os.fsencode(folder), _MNT_DETACH | _UMOUNT_NOFOLLOW) == 0:
-        return True
-    number = ctypes.get_errno()
-    if number not in (errno.EINVAL, errno.ENOENT):
-        raise OSError(number, f"cannot unmount: {os.strerror(number)}", str(folder))
-    return False
+    return f"mode=0700,size={pages * page},nr_inodes={inodes}"
 
 
 def _write(folder: Path, file: FileInMemory) -> None:

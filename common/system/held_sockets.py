@@ -3,7 +3,7 @@
 import socket
 import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from pyswarm.common.system.listener import bind_socket
@@ -32,14 +32,18 @@ def start_holder(script: Path, held: Sequence[socket.socket], control_path: Path
         return start_detached([sys.executable, "-I", "-S", str(script), *map(str, fds), *arguments], fds).pid
 
 
-def start_detached(command: Sequence[str], fds: Sequence[int]) -> subprocess.Popen[bytes]:
-    """Starts a program with these descriptors in a session of its own, so that it stays when the daemon ends."""
+def start_detached(
+    command: Sequence[str], fds: Sequence[int], environment: Mapping[str, str] | None = None
+) -> subprocess.Popen[bytes]:
+    """Starts a program with these descriptors in a session of its own, so that it stays when the daemon ends.
+    ``environment`` replaces that of the daemon."""
     return subprocess.Popen(
         command,
         stdin=subprocess.DEVNULL,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
         cwd="/",
+        env=environment,
         pass_fds=fds,
         start_new_session=True,
     )

@@ -1,0 +1,22 @@
+"""What the leader sends to the hosts that run the HTTPS proxy. They keep it in memory only."""
+
+from pyswarm.common.types.base import Object
+
+
+class ProxySettings(Object, frozen=True):
+    """A host that is sent these runs the proxy. ``acme_thumbprint`` is that of the ACME account's key, with which
+    the proxy answers challenges; empty without an account."""
+
+    trusted_proxies: tuple[str, ...] = ()
+    access_log: bool = False
+    acme_thumbprint: str = ""
+
+
+class ProxyCertificate(Object, frozen=True):
+    """The certificate for one domain name. ``pem`` has the chain and the private key."""
+
+    name: str
+    pem: str
+
+    def __repr__(self) -> str:
+        return f"ProxyCertificate(name={self.name!r})"  # keeps the key out of logs

@@ -1,0 +1,19 @@
+"""What haproxy's configuration and its process agree on. Pure.
+
+Paths are relative to the proxy's directory, which is haproxy's working directory.
+"""
+
+#: The user and group of all the proxy's processes. Debian and systemd give this number to no account, so no other
+#: program can read the keys, as it could if both ran as ``nobody`` or ``haproxy``.
+PROXY_UID = 65530
+
+CONFIG_FILE = "haproxy.cfg"
+#: The only directory that haproxy can write to.
+SOCKETS_DIR = "sockets"
+ADMIN_SOCKET = f"{SOCKETS_DIR}/admin"
+MASTER_SOCKET = f"{SOCKETS_DIR}/master"
+
+#: Environment variables that list the descriptors of the listening sockets, such as ``fd@3,fd@4``.
+HTTP_VARIABLE, HTTPS_VARIABLE = "PYSWARM_HTTP", "PYSWARM_HTTPS"
+#: The addresses for ``bind``.
+HTTP_BIND, HTTPS_BIND = f'"${HTTP_VARIABLE}"', f'"${HTTPS_VARIABLE}"'

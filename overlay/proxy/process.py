@@ -1,0 +1,252 @@
+"""The life of haproxy on this host: its directory in memory, its ports, start, reload and stop.
+
+haproxy and its supervisor (``supervisor.py``) outlive the daemon, and the next daemon finds them by the directory.
+"""
+
+import asyncio
+import errno
+import fcntl
+import os
+import re
+import signal
+import socket
+import stat
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.system.held_sockets import start_detached
+from pyswarm.common.system.programs import ProgramMissing, command
+from pyswarm.common.system.tmpfs import mount_tmpfs, unmount
+from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.proxy import names, supervisor
+
+#: Reading many thousand certificates on a busy host takes this long.
+_LOAD_TIMEOUT_S = 60.0
+_ANSWER_TIMEOUT_S = 5.0
+_POLL_S = 0.01
+#: The kernel lowers this to ``net.core.somaxconn``.
+_BACKLOG = 65535
+_MAX_REASON_CHARS = 300
+#: Has the supervisor's process id, and is locked for as long as that runs.
+_PID_FILE = "supervisor.pid"
+_ALERTS_FILE = "alerts"
+_MASTER = re.compile(r"^(\d+) +master +(\d+) +\[failed: (\d+)\]", re.MULTILINE)
+_WORKER = re.compile(r"^(\d+) +worker ", re.MULTILINE)
+_ALERT_PREFIX = re.compile(r"^\[ALERT\] +\(\d+\) : (config : )?")
+
+
+class Workers(NamedTuple):
+    """Process ids: the worker that accepts connections, and those from before reloads that still have some."""
+
+    current: int
+    old: tuple[int, ...]
+
+
+class _Status(NamedTuple):
+    master: int
+    reloads: int
+    last_reload_failed: bool
+    workers: Workers
+
+
+class HaproxyProcess:
+    """The haproxy of the daemon with this run directory. It listens on ``address``, or else on all addresses."""
+
+    def __init__(
+        self, run_dir: Path, clock: Clock, *, address: str = "", http_port: int = 80, https_port: int = 443
+    ) -> None:
+        self.directory = run_dir / "proxy"
+        self.master_socket = self.directory / names.MASTER_SOCKET
+        self.admin_socket = self.directory / names.ADMIN_SOCKET
+        self._clock = clock
+        self._address = address
+        self._ports = {names.HTTP_VARIABLE: http_port, names.HTTPS_VARIABLE: https_port}
+
+    def write(self, name: str, text: str) -> None:
+        """Replaces a file that haproxy can read, at once. Raises OverlayError."""
+        path = self.directory / name
+        with _translated(f"cannot write the proxy's file {name}"):
+            self._mount()
+            if not path.parent.exists():
+                path.parent.mkdir()
+                path.parent.chmod(0o2750)
+            aside = self.directory / ".new"
+            aside.write_text(text, encoding="utf-8")
+            aside.chmod(0o640)
+            aside.rename(path)
+
+    def read(self, name: str) -> str | None:
+        """The text of a file; None if there is none."""
+        try:
+            return (self.directory / name).read_text(encoding="utf-8", errors="replace")
+        except FileNotFoundError:
+            return None
+
+    def delete(self, name: str) -> None:
+        """Removes a file, if it exists."""
+        (self.directory / name).unlink(missing_ok=True)
+
+    def names(self, subdirectory: str) -> list[str]:
+        """The names of the files in a subdirectory, without its own."""
+        return sorted(path.name for path in (self.directory / subdirectory).glob("*"))
+
+    @property
+    def running(self) -> bool:
+        """Whether the supervisor runs, and so holds the ports. An earlier daemon may have started it."""
+        with suppress(FileNotFoundError), (self.directory / _PID_FILE).open() as pid_file:
+            try:
+                fcntl.flock(pid_file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            except BlockingIOError:
+                return True
+        return False
+
+    async def start(self) -> None:
+        """Starts haproxy with the files that were written, unless it runs. Returns once it serves. Raises
+        OverlayError, and then holds no port."""
+        if self.running:
+            return
+        with _translated("cannot start haproxy"):
+            self._start_supervisor()
+        try:
+            await self._status(fail_on_alert=True)
+        except OverlayError:
+            await self._end_supervisor()
+            raise
+
+    async def reload(self) -> None:
+        """Has a new worker read the files, and returns once it serves. Raises OverlayError if haproxy refuses
+        them: the worker from before then goes on."""
+        before = await self._status()
+        os.truncate(self.directory / _ALERTS_FILE, 0)
+        await self._ask_master("reload")
+        after = await self._status(until=lambda now: (now.master, now.reloads) != (before.master, before.reloads))
+        if after.last_reload_failed:
+            raise OverlayError(f"haproxy refused its configuration: {self._alerts() or 'it gave no reason'}")
+
+    async def workers(self) -> Workers:
+        """The workers. Waits for a haproxy that is being restarted. Raises OverlayError if none runs."""
+        return (await self._status()).workers
+
+    async def stop(self) -> None:
+        """Ends haproxy after a few seconds for requests in flight, and removes its files. Raises OverlayError."""
+        await self._end_supervisor()
+        with _translated("cannot remove the proxy's files"), suppress(FileNotFoundError):
+            unmount(self.directory)
+            self.directory.rmdir()
+
+    def _mount(self) -> None:
+        if not os.path.ismount(self.directory):
+            self.directory.mkdir(parents=True, exist_ok=True)
+            # The directory gives its group to new files: haproxy reads them, and cannot change them.
+            mount_tmpfs(self.directory, f"mode=2750,gid={names.PROXY_UID}")
+
+    def _start_supervisor(self) -> None:
+        try:
+            haproxy = command(
+                "haproxy", "-W", "-S", f"unix@{names.MASTER_SOCKET},mode,600", "-f", names.CONFIG_FILE
+            )
+        except ProgramMissing as exc:
+            raise OverlayError(str(exc)) from exc
+        haproxy.insert(1, "--no-new-privs")
+        for parent in self.directory.resolve().parents:
+            if not parent.stat().st_mode & stat.S_IXOTH:
+                raise OverlayError(f"the proxy's user cannot enter {parent}: run 'chmod o+x' on it")
+        self._mount()
+        self.master_socket.parent.mkdir(mode=0o700, exist_ok=True)
+        os.chown(self.master_socket.parent, names.PROXY_UID, names.PROXY_UID)
+        with ExitStack() as opened:
+            fds = {
+                variable: [opened.enter_context(each).fileno() for each in _listeners(self._address, port)]
+                for variable, port in self._ports.items()
+            }
+            sockets = [fd for some in fds.values() for fd in some]
+            files = [
+                opened.enter_context((self.directory / name).open("wb")).fileno()
+                for name in (_PID_FILE, _ALERTS_FILE)
+            ]
+            fcntl.flock(files[0], fcntl.LOCK_EX)
+            arguments = [names.PROXY_UID, self.directory, *files, ",".join(map(str, sockets))]
+            start_detached(
+                [sys.executable, "-I", "-S", supervisor.__file__, *map(str, arguments), *haproxy],
+                [*files, *sockets],
+                environment={variable: ",".join(f"fd@{fd}" for fd in some) for variable, some in fds.items()},
+            )
+
+    async def _end_supervisor(self) -> None:
+        kill_at_s = self._clock.monotonic() + supervisor.GRACE_S + _ANSWER_TIMEOUT_S
+        terminated = False
+        while self.running:
+            is_late = self._clock.monotonic() > kill_at_s
+            # A supervisor that is starting has not written its id yet.
+            if (is_late or not terminated) and (pid := self.read(_PID_FILE)):
+                with suppress(ProcessLookupError):
+                    os.kill(int(pid), signal.SIGKILL if is_late else signal.SIGTERM)
+                terminated = True
+            await self._clock.sleep(_POLL_S)
+
+    async def _status(
+        self, until: Callable[[_Status], bool] = lambda _: True, *, fail_on_alert: bool = False
+    ) -> _Status:
+        """Asks the master until it answers with a status for which ``until`` holds."""
+        deadline_s = self._clock.monotonic() + _LOAD_TIMEOUT_S
+        while True:
+            status = _parse_status(await self._ask_master("show proc"))
+            if status is not None and until(status):
+                return status
+            if not self.running or (fail_on_alert and self._alerts()) or self._clock.monotonic() > deadline_s:
+                raise OverlayError(f"haproxy does not run: {self._alerts() or 'it gave no reason'}")
+            await self._clock.sleep(_POLL_S)
+
+    async def _ask_master(self, line: str) -> str:
+        """The master's answer; empty while it starts or reloads."""
+        with suppress(OSError), socket.socket(socket.AF_UNIX) as connection:
+            connection.setblocking(False)
+            loop = asyncio.get_running_loop()
+            async with asyncio.timeout(_ANSWER_TIMEOUT_S):
+                await loop.sock_connect(connection, str(self.master_socket))
+                await loop.sock_sendall(connection, f"{line}\n".encode())
+                connection.shutdown(socket.SHUT_WR)
+                answer = b""
+                while received := await loop.sock_recv(connection, 65536):
+                    answer += received
+                return answer.decode(errors="replace")
+        return ""
+
+    def _alerts(self) -> str:
+        """haproxy's first alert since the last start or reload; empty without one."""
+        first = (self.read(_ALERTS_FILE) or "").partition("\n")[0]
+        return _ALERT_PREFIX.sub("", first)[:_MAX_REASON_CHARS].rstrip(". ")
+
+
+def _parse_status(text: str) -> _Status | None:
+    """Reads the answer to ``show proc``; None unless it shows a master and a current worker."""
+    current, _, old = text.partition("# old workers")
+    master, worker = _MASTER.search(current), _WORKER.search(current)
+    if master is None or worker is None:
+        return None
+    workers = Workers(int(worker[1]), tuple(map(int, _WORKER.findall(old))))
+    return _Status(int(master[1]), int(master[2]), int(master[3]) > 0, workers)
+
+
+def _listeners(address: str, port: int) -> Iterator[socket.socket]:
+    """A socket for each address family of the host: a shared one would show IPv4 clients as ``::ffff:a.b.c.d``."""
+    for family in (socket.AF_INET,) if address else (socket.AF_INET, socket.AF_INET6):
+        try:
+            yield socket.create_server((address, port), family=family, backlog=_BACKLOG)
+        except OSError as exc:
+            if exc.errno == errno.EADDRINUSE:
+                raise OverlayError(f"port {port} is in use by another program") from exc
+            if family != socket.AF_INET6 or exc.errno not in (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL):
+                raise
+
+
+@contextmanager
+def _translated(what: str) -> Iterator[None]:
+    try:
+        yield
+    except OSError as exc:
+        raise OverlayError(f"{what}: {exc.strerror or exc}") from exc

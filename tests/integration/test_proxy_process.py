@@ -1,0 +1,176 @@
+"""The life of a real haproxy on loopback: start, reload, crashes, the next daemon, and the end."""
+
+import asyncio
+import os
+import signal
+import socket
+import tempfile
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+from support.agents import until
+from support.env import require_root
+from support.etcd_lab import free_port
+
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.proxy.names import CONFIG_FILE, HTTP_BIND, HTTPS_BIND, PROXY_UID
+from pyswarm.overlay.proxy.process import HaproxyProcess
+
+pytestmark = pytest.mark.integration_netns
+
+LOOPBACK = "127.0.0.1"
+
+
+class Host:
+    """A run directory and two ports. ``proxy`` is what the present daemon has."""
+
+    def __init__(self, run_dir: Path) -> None:
+        self.run_dir = run_dir
+        self.http_port, self.https_port = free_port(LOOPBACK), free_port(LOOPBACK)
+        self.restart_daemon()
+
+    def restart_daemon(self) -> None:
+        self.proxy = HaproxyProcess(
+            self.run_dir, SystemClock(), address=LOOPBACK, http_port=self.http_port, https_port=self.https_port
+        )
+
+    def configure(self, answer: str, more: str = "") -> None:
+        self.proxy.write("answers/text", answer)
+        self.proxy.write(
+            CONFIG_FILE,
+            "global\n fd-hard-limit 1000\ndefaults\n mode http\n timeout client 60s\n"
+            f"frontend web\n bind {HTTP_BIND}\n bind {HTTPS_BIND}\n {more}\n"
+            " http-request return status 200 content-type text/plain file answers/text\n",
+        )
+
+    async def get(self, port: int = 0) -> str:
+        reader, writer = await asyncio.open_connection(LOOPBACK, port or self.http_port)
+        writer.write(b"GET / HTTP/1.0\r\n\r\n")
+        answer = await asyncio.wait_for(reader.read(), 30)
+        writer.close()
+        return answer.decode().partition("\r\n\r\n")[2]
+
+    async def pids(self) -> dict[str, int]:
+        worker = (await self.proxy.workers()).current
+        master = int(status(worker)["PPid"])
+        return {"worker": worker, "master": master, "supervisor": int(status(master)["PPid"])}
+
+
+def status(pid: int) -> dict[str, str]:
+    lines = Path(f"/proc/{pid}/status").read_text().splitlines()
+    return {key: value.strip() for key, _, value in (line.partition(":") for line in lines)}
+
+
+def has_ended(pid: int) -> bool:
+    try:
+        return status(pid)["State"].startswith("Z")
+    except (FileNotFoundError, ProcessLookupError):
+        return True
+
+
+@pytest.fixture
+async def host() -> AsyncIterator[Host]:
+    require_root()
+    with tempfile.TemporaryDirectory(prefix="r ü") as run_dir:  # the proxy's user cannot enter tmp_path
+        Path(run_dir).chmod(0o711)
+        made = Host(Path(run_dir))
+        made.configure("one")
+        yield made
+        await made.proxy.stop()
+
+
+async def test_no_process_is_privileged_and_the_files_are_in_memory(host: Host) -> None:
+    await host.proxy.start()
+
+    assert [await host.get(), await host.get(host.https_port)] == ["one", "one"]
+    for role, pid in (await host.pids()).items():
+        found = status(pid)
+        assert {*found["Uid"].split(), *found["Gid"].split(), *found["Groups"].split()} == {str(PROXY_UID)}, role
+        assert int(found["CapPrm"], 16) == 0, role
+        assert role == "supervisor" or found["NoNewPrivs"] == "1"
+        assert "Max core file size 0 0" in " ".join(Path(f"/proc/{pid}/limits").read_text().split())
+    assert os.path.ismount(host.proxy.directory)
+    file = (host.proxy.directory / "answers/text").stat()
+    assert (file.st_uid, file.st_gid, file.st_mode & 0o777) == (0, PROXY_UID, 0o640)
+
+
+async def test_the_next_daemon_takes_the_proxy_over_and_can_end_it(host: Host) -> None:
+    await host.proxy.start()
+    pids = await host.pids()
+
+    host.restart_daemon()
+    await host.proxy.start()
+
+    assert await host.pids() == pids
+    assert host.proxy.names("answers") == ["text"]
+    await host.proxy.stop()
+    assert not host.proxy.running
+    assert not host.proxy.directory.exists()
+    assert all(map(has_ended, pids.values()))
+    with pytest.raises(ConnectionRefusedError):
+        await host.get()
+
+
+async def test_a_refused_reload_names_the_cause_and_a_later_one_works(host: Host) -> None:
+    await host.proxy.start()
+    host.configure("two", "no-such-keyword")
+
+    with pytest.raises(OverlayError, match=r"haproxy refused its configuration: parsing .*no-such-keyword"):
+        await host.proxy.reload()
+
+    assert await host.get() == "one"
+    host.configure("three")
+    await host.proxy.reload()
+    assert await host.get() == "three"
+
+
+@pytest.mark.parametrize(
+    ("role", "number"), [("worker", signal.SIGKILL), ("worker", signal.SIGTERM), ("master", signal.SIGKILL)]
+)
+async def test_haproxy_is_restarted_without_a_daemon_and_no_connection_is_refused(
+    host: Host, role: str, number: int
+) -> None:
+    await host.proxy.start()
+    with socket.create_connection((LOOPBACK, host.http_port)):  # keeps the first worker as an old one
+        await host.get()
+        await host.proxy.reload()
+        assert len((await host.proxy.workers()).old) == 1
+        pids = await host.pids()
+        host.configure("two")
+
+        os.kill(pids[role], number)
+        await until(lambda: has_ended(pids["worker"]), "the worker has ended")
+
+        assert await host.get() == "two"
+
+
+async def test_haproxy_ends_with_a_killed_supervisor_and_can_be_started_again(host: Host) -> None:
+    await host.proxy.start()
+    pids = await host.pids()
+
+    os.kill(pids["supervisor"], signal.SIGKILL)
+
+    await until(lambda: all(map(has_ended, pids.values())), "all have ended")
+    assert not host.proxy.running
+    await host.proxy.start()
+    assert await host.get() == "one"
+
+
+async def test_a_start_that_fails_names_the_cause_and_holds_no_port(host: Host) -> None:
+    with (
+        socket.create_server((LOOPBACK, host.https_port)),
+        pytest.raises(OverlayError, match=f"port {host.https_port} is in use"),
+    ):
+        await host.proxy.start()
+    host.configure("one", "no-such-keyword")
+    with pytest.raises(OverlayError, match=r"haproxy does not run: parsing .*no-such-keyword"):
+        await host.proxy.start()
+    host.run_dir.chmod(0o700)
+    with pytest.raises(OverlayError, match=f"cannot enter {host.run_dir}"):
+        await host.proxy.start()
+
+    assert not host.proxy.running
+    with pytest.raises(ConnectionRefusedError):
+        await host.get()
