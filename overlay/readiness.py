@@ -8,13 +8,13 @@ from pyswarm.overlay.etcd.model import OverlayState
 def same_paths(state: OverlayState, before: OverlayState) -> bool:
     """Whether forwarding entries and published ports are the same in both states.
 
-    A task has its entries before it is ready. Published ports lead to ready tasks only.
+    A task has its entries before it is ready. Published ports and the proxy lead to ready tasks only.
     """
     if (state.nodes, state.networks, state.services) != (before.nodes, before.networks, before.services):
         return False
     if state.endpoints.keys() != before.endpoints.keys():
         return False
-    published = {service.service_id for service in state.services.values() if service.ports}
+    published = {service.service_id for service in state.services.values() if service.uses_mesh}
     for key, endpoint in state.endpoints.items():
         known = before.endpoints[key]
         # States share the entries that did not change.
@@ -26,5 +26,5 @@ def same_paths(state: OverlayState, before: OverlayState) -> bool:
 
 
 def publishes(state: OverlayState | None) -> bool:
-    """Whether any service publishes a port."""
-    return state is not None and any(service.ports for service in state.services.values())
+    """Whether any service publishes a port or has a domain."""
+    return state is not None and any(service.uses_mesh for service in state.services.values())

@@ -60,6 +60,7 @@ def service_entry(service: Service, isolated: Collection[str] = ()) -> ServiceEn
         mesh_network_id=service.endpoint.mesh_network_id,
         prefer_local=True if service.spec.labels.get(PREFER_LOCAL_LABEL) == "true" else msgspec.UNSET,
         isolated_stack=_stack_among(isolated, service.spec.labels),
+        domains=service.endpoint.domains or msgspec.UNSET,
     )
 
 

@@ -7,7 +7,7 @@ field needs a default, because hosts of two versions read the same keys during a
 import msgspec
 
 from pyswarm.common.fence import Fence
-from pyswarm.common.types import NetworkTransport
+from pyswarm.common.types import Domain, NetworkTransport
 
 MAX_MESH_INDEX = 4094
 """Hosts are numbered from 1 in the routing mesh; the number has twelve bits in packets' marks."""
@@ -89,6 +89,9 @@ class EndpointEntry(msgspec.Struct, frozen=True):
     started: bool | msgspec.UnsetType = msgspec.UNSET
     #: As ``ServiceEntry.isolated_stack``. A task keeps its names for a while after its service is removed.
     isolated_stack: str | msgspec.UnsetType = msgspec.UNSET
+    #: The port to which proxies send requests, if they reach the task on this network. Written only while its
+    #: service has domains, and from when the port is known.
+    http_port: int | msgspec.UnsetType = msgspec.UNSET
 
 
 def endpoint_name(endpoint: EndpointEntry) -> str:
@@ -122,6 +125,13 @@ class ServiceEntry(msgspec.Struct, frozen=True):
     #: Its stack, if a limited operator may have chosen its names, which then rank last for other stacks. Written
     #: only then.
     isolated_stack: str | msgspec.UnsetType = msgspec.UNSET
+    #: Written only if it has any.
+    domains: tuple[Domain, ...] | msgspec.UnsetType = msgspec.UNSET
+
+    @property
+    def uses_mesh(self) -> bool:
+        """Whether published ports or the proxy lead to its tasks."""
+        return bool(self.ports or self.domains)
 
 
 EndpointKey = tuple[str, str]

@@ -50,8 +50,11 @@ ENCRYPTED_ORIGIN_PRIORITY: Final = 104
 NO_ORIGIN_PRIORITY: Final = 105
 FIRST_ORIGIN_PRIORITY: Final = 110
 END_PRIORITY: Final = 4500
+#: The first of three.
+PROXY_PRIORITY: Final = 4510
 #: After the rules of routed networks.
 BLACKHOLE_PRIORITY: Final = 4900
+MAIN_TABLE: Final = 254
 #: The routing table with a route to each task. The one with the route back to host N has this number plus N.
 TASKS_TABLE: Final = 4_095_000
 #: The table with a blackhole for each encrypted task elsewhere. The one with the encrypted route back to host N
@@ -60,6 +63,7 @@ BLACKHOLE_TABLE: Final = 4_090_000
 
 #: All addresses of hosts on each device.
 ADDRS: Final = {DEVICE: "169.254.224.0/20", ENCRYPTED_DEVICE: "169.254.240.0/20"}
+ALL_ADDRS: Final = "169.254.224.0/19"
 _FIRST_ADDRS: Final = {device: IPv4Address(addrs.partition("/")[0]) for device, addrs in ADDRS.items()}
 
 

@@ -59,8 +59,11 @@ def plan_mesh(want: Mesh, have: KernelMesh, transport: Transport) -> tuple[list[
 
 def only_tasks_differ(one: Mesh, other: Mesh) -> bool:
     """Whether both have the same hosts and networks, so that `plan_tasks` leads from one to the other."""
-    bare = msgspec.structs.replace(one, routes=frozenset(), table=None, publications=())
-    return bare == msgspec.structs.replace(other, routes=frozenset(), table=None, publications=())
+    return _without_tasks(one) == _without_tasks(other)
+
+
+def _without_tasks(mesh: Mesh) -> Mesh:
+    return msgspec.structs.replace(mesh, routes=frozenset(), table=None, publications=(), proxy_routes=())
 
 
 def plan_tasks(

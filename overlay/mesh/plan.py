@@ -31,6 +31,7 @@ from pyswarm.overlay.etcd.model import (
 )
 from pyswarm.overlay.mesh import names
 from pyswarm.overlay.mesh.guard import guard_table
+from pyswarm.overlay.mesh.proxy import PROXY_RULES, proxy_routes
 from pyswarm.overlay.mesh.ruleset import Encryption, mesh_table
 from pyswarm.overlay.transport.base import Transport
 from pyswarm.overlay.types.addresses import normal_addr, normal_host
@@ -49,7 +50,6 @@ from pyswarm.overlay.types.network import (
     Underlay,
 )
 
-_MAIN_TABLE = 254
 _ANYWHERE = "0.0.0.0"  # noqa: S104 - a destination, not an address to listen on
 
 #: The other hosts on a device: their number -> (node, destination).
@@ -71,8 +71,8 @@ class MeshHost(msgspec.Struct, frozen=True):
 
 
 def desired_mesh(state: OverlayState, here: MeshHost) -> Mesh:
-    """Returns the desired state of this host. While no service publishes a port, that is the guard, and the routes
-    to the other hosts, which are needed for probing them."""
+    """Returns the desired state of this host. While no service has a published port or a domain, that is the
+    guard, and the routes to the other hosts, which are needed for probing them."""
     data_path_addrs = [node.underlay_addr for node in state.nodes.values()]
     advertised = [node.advertise_addr for node in state.nodes.values() if node.advertise_addr]
     networks = {n.vni: n.internal is True for n in sorted(state.networks.values(), key=lambda n: n.vni)}
@@ -97,10 +97,14 @@ def _valid_hosts(addrs: Iterable[str]) -> list[str]:
 
 def _published(state: OverlayState, here: MeshHost, members: list[str]) -> Mesh:
     node_id = here.node_id
-    services = {s.service_id: s for s in state.services.values() if s.ports and s.mesh_network_id}
+    services = {s.service_id: s for s in state.services.values() if s.uses_mesh and s.mesh_network_id}
     transports = _transports(state, here)
     peers = {device: _peers(state, here, transport) for device, transport in transports.items()}
     between = _between_hosts(state, here, transports, peers)
+    proxied = [service for service in services.values() if service.domains]
+    # With encryption also after the last domain, as connections of the proxy may outlast it.
+    if proxied or names.ENCRYPTED_DEVICE in transports:
+        between = msgspec.structs.replace(between, rules=PROXY_RULES)
     secret = _encrypted_tasks(state, node_id)
     secret_here = [e for e in state.endpoints.values() if e.node_id == node_id and e.endpoint_id in secret]
     if not services and not secret_here:
@@ -120,6 +124,7 @@ def _published(state: OverlayState, here: MeshHost, members: list[str]) -> Mesh:
     }
     publications = _publications(services, holders, local)
     targets = {(addr, p.protocol, p.target) for addr in local for p in holders[addr].ports}
+    targets |= {(addr, "tcp", port) for addr in local if (port := holders[addr].task.http_port)}
     encryption = None
     if secret or names.ENCRYPTED_DEVICE in transports:
         addrs = {addr for addr, (task, _) in holders.items() if task.endpoint_id in secret}
@@ -143,13 +148,16 @@ def _published(state: OverlayState, here: MeshHost, members: list[str]) -> Mesh:
     rules = _rules(peers.get(names.DEVICE, ())) if transports else frozenset()
     if encryption is not None:
         rules |= _encryption_rules(peers.get(names.ENCRYPTED_DEVICE, ()), only=names.DEVICE not in transports)
+    own_addrs = {each.link.device.name: each.link.addr for each in (between, between.encrypted) if each.link}
+    sources = {addr: own_addrs[device] for addr, (device, _) in remote.items()}
     return msgspec.structs.replace(
         between,
-        rules=rules,
+        rules=between.rules | rules,
         routes=between.routes | _routes(peers, remote),
         policies=_policies(state, secret_here, here.egress_subnets),
         table=table,
         publications=publications,
+        proxy_routes=proxy_routes(proxied, {addr: task for addr, (task, _) in holders.items()}, local, sources),
     )
 
 
@@ -202,7 +210,7 @@ def _between_hosts(
             fdb={names.mesh_mac(index): host for index, (_, host) in peers[name].items()},
             neighbours={names.mesh_addr(index, name): names.mesh_mac(index) for index in peers[name]},
         )
-        routes += [MeshRoute(_MAIN_TABLE, there, src=addr, device=name) for there in devices[name].neighbours]
+        routes += [MeshRoute(names.MAIN_TABLE, there, src=addr, device=name) for there in devices[name].neighbours]
     clear, encrypted = devices.values()
     return Mesh(clear.link, clear.fdb, clear.neighbours, encrypted, routes=frozenset(routes))
 
@@ -284,7 +292,8 @@ def _holders(
     one."""
     holders: dict[str, _Holder] = {}
     for endpoint in state.endpoints.values():
-        if not (ports := _ports_of(endpoint, services)) or not reachable(endpoint):
+        ports = _ports_of(endpoint, services)
+        if not (ports or endpoint.http_port) or not reachable(endpoint):
             continue
         addr = normal_addr(endpoint.addr)
         if addr is None or ":" in addr:

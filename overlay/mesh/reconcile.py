@@ -26,6 +26,7 @@ from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.types.findings import MISSING, mesh_findings
 from pyswarm.overlay.types.mesh import Mesh, MeshOp, Publication, SetSetting
 from pyswarm.overlay.types.network import Entries, Underlay
+from pyswarm.overlay.types.proxy import ProxyRoute
 
 
 class MeshOutcome(msgspec.Struct):
@@ -185,6 +186,11 @@ class MeshReconciler:
     def publications(self) -> tuple[Publication, ...]:
         """The published ports that are in place."""
         return self._applied.publications if self._applied is not None else ()
+
+    @property
+    def proxy_routes(self) -> tuple[ProxyRoute, ...] | None:
+        """What the proxy can reach with what is in place; None if that is not known."""
+        return self._applied.proxy_routes if self._applied is not None else None
 
     def watched(self) -> dict[int, Entries]:
         """Returns the entries that each device of the mesh shall have, by its index."""

@@ -27,10 +27,10 @@ _RTA_DST, _RTA_OIF, _RTA_GATEWAY, _RTA_PREFSRC, _RTA_TABLE = 1, 4, 5, 7, 15
 _RTA_MULTIPATH, _RTA_VIA = 9, 18
 _NEXT_HOP = struct.Struct("=HBBi")  # length, flags, hops, ifindex
 _FRA_IIFNAME, _FRA_GOTO, _FRA_PRIORITY, _FRA_FWMARK, _FRA_TABLE = 3, 4, 6, 10, 15
-_FRA_FWMASK, _FRA_PROTOCOL = 16, 21
+_FRA_DST, _FRA_SRC, _FRA_FWMASK, _FRA_PROTOCOL = 1, 2, 16, 21
 _SCOPE_UNIVERSE, _SCOPE_LINK, _UNICAST, _ONLINK, _INVERT = 0, 253, 1, 4, 2
 _BLACKHOLE = 6
-_ACTIONS = {"lookup": 1, "goto": 2, "nop": 3, "blackhole": _BLACKHOLE}
+_ACTIONS = {"lookup": 1, "goto": 2, "nop": 3, "blackhole": _BLACKHOLE, "unreachable": 7}
 _ACTION_NAMES = {number: name for name, number in _ACTIONS.items()}
 _U32 = struct.Struct("=I")
 _ANYWHERE = "0.0.0.0"  # noqa: S104 - a destination, not an address to listen on
@@ -56,7 +56,7 @@ def is_our_route(data: bytes) -> bool:
 
 
 def _rule(data: bytes) -> MeshRule:
-    action, flags = _RULE.unpack_from(data)[7:9]
+    _, dst_bits, src_bits, *_, action, flags = _RULE.unpack_from(data)
     attrs = rtnetlink.parse_attrs(data, _RULE.size, len(data))
     name = _ACTION_NAMES.get(action, f"?{action}")
     target = attrs.get({"lookup": _FRA_TABLE, "goto": _FRA_GOTO}.get(name, 0))
@@ -68,6 +68,8 @@ def _rule(data: bytes) -> MeshRule:
         mask=_number(attrs.get(_FRA_FWMASK)),
         invert=bool(flags & _INVERT),
         device=attrs.get(_FRA_IIFNAME, b"").rstrip(b"\0").decode(errors="replace"),
+        src=f"{_addr(attrs.get(_FRA_SRC))}/{src_bits}" if src_bits else "",
+        dst=f"{_addr(attrs.get(_FRA_DST))}/{dst_bits}" if dst_bits else "",
     )
 
 
@@ -148,7 +150,11 @@ def _message(op: RoutingOp, indexes: Mapping[str, int]) -> bytes:
 
 def _rule_body(rule: MeshRule) -> bytes:
     flags = _INVERT if rule.invert else 0
-    body = _RULE.pack(socket.AF_INET, 0, 0, 0, 0, 0, 0, _ACTIONS[rule.action], flags)
+    dst, src = (IPv4Network(subnet or f"{_ANYWHERE}/0") for subnet in (rule.dst, rule.src))
+    body = _RULE.pack(socket.AF_INET, dst.prefixlen, src.prefixlen, 0, 0, 0, 0, _ACTIONS[rule.action], flags)
+    for kind, subnet in ((_FRA_DST, dst), (_FRA_SRC, src)):
+        if subnet.prefixlen:
+            body += rtnetlink.attr(kind, subnet.network_address.packed)
     body += rtnetlink.attr(_FRA_PRIORITY, _U32.pack(rule.priority))
     if rule.action == "lookup":
         body += rtnetlink.attr(_FRA_TABLE, _U32.pack(rule.target))

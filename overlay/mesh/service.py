@@ -6,6 +6,7 @@ from pyswarm.overlay.etcd.model import OverlayState
 from pyswarm.overlay.mesh.reconcile import MeshOutcome, MeshReconciler
 from pyswarm.overlay.types.mesh import Publication
 from pyswarm.overlay.types.network import Entries
+from pyswarm.overlay.types.proxy import ProxyRoute
 
 
 class MeshService:
@@ -74,6 +75,11 @@ class MeshService:
     def publications(self) -> tuple[Publication, ...]:
         """The published ports that are in place."""
         return self._reconciler.publications if self._reconciler is not None else ()
+
+    @property
+    def proxy_routes(self) -> tuple[ProxyRoute, ...] | None:
+        """See `MeshReconciler.proxy_routes`."""
+        return self._reconciler.proxy_routes if self._reconciler is not None else None
 
     def watched(self) -> dict[int, Entries]:
         """Returns the entries that each device of the mesh shall have, by its index."""

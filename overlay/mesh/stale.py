@@ -41,12 +41,14 @@ def searches(known: Mesh | None, want: Mesh, here: Collection[str], *, damaged: 
 
 
 def kept_flows(mesh: Mesh) -> set[tuple[str, int, str, int]]:
-    """Returns which flows to tasks may go on: protocol, published port, and the task's address and port.
+    """Returns which flows to tasks may go on: protocol, the port that the client used, and the task's address and
+    port.
 
     TCP connections to a task that still runs may finish. UDP flows have no end, so a client that keeps its source
     port is forwarded to another task as soon as its own is not ready any more.
     """
-    return {
+    proxied = {("tcp", s.port, s.addr, s.port) for route in mesh.proxy_routes for s in route.servers}
+    return proxied | {
         (p.protocol, p.published, addr, backend.port)
         for p in mesh.publications
         for backend in (p.backends if p.protocol == "tcp" else p.ready)
@@ -109,5 +111,5 @@ def _served_udp_ports(mesh: Mesh) -> frozenset[int]:
     return frozenset(p.published for p in mesh.publications if p.protocol == "udp" and p.ready)
 
 
-def _egress_addrs(mesh: Mesh) -> dict[str, str]:
-    return {b.addr: b.egress_addr for p in mesh.publications for b in p.backends if b.egress_addr}
+def _egress_addrs(mesh: Mesh) -> Mapping[str, str]:
+    return mesh.table.sets["ways_in"].elements if mesh.table is not None else {}

@@ -15,13 +15,14 @@ from pyswarm.overlay.types.network import (
     VxlanLink,
 )
 from pyswarm.overlay.types.nftables import NftTable
+from pyswarm.overlay.types.proxy import ProxyRoute
 
 MESH_DEVICE = "pswin"
 
 
 class MeshRule(msgspec.Struct, frozen=True):
-    """A routing rule. ``action``: ``lookup`` in table ``target``, ``goto`` priority ``target``, ``blackhole`` or
-    ``nop``."""
+    """A routing rule. ``action``: ``lookup`` in table ``target``, ``goto`` priority ``target``, ``blackhole``,
+    ``unreachable`` or ``nop``. ``src`` and ``dst`` are subnets."""
 
     priority: int
     action: str
@@ -30,6 +31,8 @@ class MeshRule(msgspec.Struct, frozen=True):
     mask: int = 0
     invert: bool = False
     device: str = ""
+    src: str = ""
+    dst: str = ""
 
 
 class MeshRoute(msgspec.Struct, frozen=True):
@@ -109,6 +112,7 @@ class Mesh(MeshDevice, frozen=True):
     table: NftTable | None = None
     publications: tuple[Publication, ...] = ()
     guard: NftTable | None = None
+    proxy_routes: tuple[ProxyRoute, ...] = ()
 
 
 class KernelDevice(msgspec.Struct, frozen=True):

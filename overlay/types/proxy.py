@@ -1,0 +1,32 @@
+"""What this host's proxy routes: the services that have domains, and how it reaches their tasks. Pure."""
+
+from typing import Final
+
+import msgspec
+
+from pyswarm.common.types import Domain
+
+#: The user and group that the proxy runs as. No other user may connect to tasks through the mesh.
+PROXY_UID: Final = 65530
+
+
+class ProxyServer(msgspec.Struct, frozen=True):
+    """A task that may still run, at the address and port to which this host connects. Connections must come from
+    ``source_addr``, which routes them through the mesh; it is empty for a task of this host. A task that is not
+    ``ready`` gets no new requests, but finishes those it has."""
+
+    task_id: str
+    addr: str
+    port: int
+    source_addr: str = ""
+    ready: bool = True
+
+
+class ProxyRoute(msgspec.Struct, frozen=True):
+    """A service with domains, and its tasks, ordered by id. All fields of a server but its ``task_id`` can change
+    while the task runs."""
+
+    service_id: str
+    service_name: str
+    domains: tuple[Domain, ...]
+    servers: tuple[ProxyServer, ...] = ()
