@@ -24,6 +24,8 @@ class TaskDriver:
         self._changed = asyncio.Event()
         #: The MAC addresses the engine gave the container, by network id, as last seen.
         self._macs: dict[str, str] = {}
+        #: See ``TaskStatus.image_port``.
+        self._image_port = 0
 
     @property
     def task(self) -> Task:
@@ -39,7 +41,8 @@ class TaskDriver:
     def report(self) -> Report:
         """What to tell the managers."""
         known = {attached.network_id: attached.mac for attached in self.task.networks}
-        return Report(self.record.status, {id_: mac for id_, mac in self._macs.items() if known.get(id_) != mac})
+        status = msgspec.structs.replace(self.record.status, image_port=self._image_port)
+        return Report(status, {id_: mac for id_, mac in self._macs.items() if known.get(id_) != mac})
 
     @property
     def given_up(self) -> bool:

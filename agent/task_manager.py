@@ -35,6 +35,7 @@ ATTACH_TRIES = 4
 #: How long the managers have to end an unhealthy task. They need at most 2 s, and a few more without a leader;
 #: after this time it ends without them.
 DEFER_S = 10.0
+DEFAULT_HTTP_PORT = 80
 
 
 class TaskManager(TaskDriver):
@@ -65,6 +66,12 @@ class TaskManager(TaskDriver):
     def uses_networks(self) -> bool:
         """Whether the task has, or may have, a container on its networks."""
         return TaskState.PREPARING.rank <= self.state.rank and not self.state.ended
+
+    def assign(self, task: Task) -> None:
+        """Takes the managers' newest version of the task. Its service may have got a domain."""
+        super().assign(task)
+        if self._needs_image_port:
+            self.request_inspection()
 
     def request_inspection(self) -> None:
         """Makes the loop inspect the container, which may have changed."""
@@ -241,6 +248,17 @@ class TaskManager(TaskDriver):
             )
         self._made, self._must_inspect = container, False
         self._enter(TaskState.READY, container)
+        await self._report_image_port()
+
+    @property
+    def _needs_image_port(self) -> bool:
+        return self.task.domain_port == 0 and not self._image_port
+
+    async def _report_image_port(self) -> None:
+        if self._needs_image_port:
+            ports = await self._context.engine.image_ports(self.task.container_name)
+            self._image_port = ports[0] if len(ports) == 1 else DEFAULT_HTTP_PORT
+            self._context.on_status(self.task.id)
 
     def _note(self, remark: str) -> None:
         self._set(transitions.noted(self.record.status, remark))
@@ -292,6 +310,7 @@ class TaskManager(TaskDriver):
         if container is not None and container.running:
             self._context.networks.introduce(self.task, container)
             await self._context.networks.limit(self.task, container)
+            await self._report_image_port()
         status = await self._status_of(container)
         if container is not None and status.state is TaskState.RUNNING and self.state is TaskState.STARTING:
             # Before anybody hears that the task runs.

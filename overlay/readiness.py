@@ -25,6 +25,17 @@ def same_paths(state: OverlayState, before: OverlayState) -> bool:
     return True
 
 
+def lists_task(state: OverlayState | None, task_id: str) -> bool:
+    """Whether the state has the task, with its HTTP port if its service has domains."""
+    if state is None:
+        return False
+    return any(
+        endpoint.http_port or (service := state.services.get(endpoint.service_id)) is None or not service.domains
+        for endpoint in state.endpoints.values()
+        if endpoint.endpoint_id == task_id
+    )
+
+
 def publishes(state: OverlayState | None) -> bool:
     """Whether any service publishes a port or has a domain."""
     return state is not None and any(service.uses_mesh for service in state.services.values())

@@ -162,6 +162,10 @@ class Engine(Protocol):
         """Says what stopped a container that has ended; empty if it ended by itself. Raises NoSuchContainer."""
         ...
 
+    async def image_ports(self, name: str) -> Sequence[int]:
+        """The TCP ports that a container's image exposes. Raises NoSuchContainer."""
+        ...
+
     async def disk_usage(self, name: str) -> int:
         """The bytes in a container's writable layer."""
         ...

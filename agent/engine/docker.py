@@ -261,6 +261,10 @@ class DockerEngine:
         """Says what stopped a container that has ended; empty if it ended by itself."""
         return await self._interruptions.of(await self._show(name))
 
+    async def image_ports(self, name: str) -> Sequence[int]:
+        """The TCP ports that a container's image exposes. Those of the container include its published ones."""
+        return await self._images.tcp_ports(str((await self._show(name))["Image"]))
+
     async def disk_usage(self, name: str) -> int:
         """The bytes in a container's writable layer."""
         async with self._measuring:

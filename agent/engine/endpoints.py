@@ -1,6 +1,7 @@
 """A container's networks, published ports and name servers in the engine's terms. Pure."""
 
-from collections.abc import Mapping, Sequence
+import re
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from pyswarm.agent.engine.api import Attachment
@@ -19,6 +20,7 @@ EGRESS = "docker_gwbridge"
 
 #: How the engine writes that a port is published on all addresses.
 _ANY = ("0.0.0.0", "::")  # noqa: S104 - compared, not bound
+_TCP_PORT = re.compile("([0-9]{1,5})(?:/tcp)?", re.IGNORECASE)
 
 
 def endpoint(attachment: Attachment, api: tuple[int, int]) -> dict[str, Any]:
@@ -48,6 +50,12 @@ def port_bindings(task: Task) -> dict[str, list[dict[str, str]]]:
             binding = {"HostPort": number, **({"HostIp": port.host_ip} if port.host_ip else {})}
             bindings.setdefault(f"{port.target_port}/{port.protocol}", []).append(binding)
     return bindings
+
+
+def exposed_tcp_ports(exposed: Iterable[str]) -> list[int]:
+    """The TCP ports among an image's ``ExposedPorts``. The image's author may have written anything there."""
+    numbers = {int(found[1]) for key in exposed if (found := _TCP_PORT.fullmatch(key))}
+    return sorted(number for number in numbers if 0 < number < 2**16)
 
 
 def host_ports(shown: Mapping[str, Any]) -> tuple[PortConfig, ...]:

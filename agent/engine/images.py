@@ -11,6 +11,7 @@ from contextlib import aclosing
 import aiohttp
 
 from pyswarm.agent.engine.client import CONNECT_TIMEOUT_S, EngineClient, EngineRefusal, cannot_connect, error_text
+from pyswarm.agent.engine.endpoints import exposed_tcp_ports
 from pyswarm.agent.engine.errors import EngineUnavailable, NoSuchImage, PullQueued
 from pyswarm.agent.engine.imagestore import Otherwise
 from pyswarm.agent.engine.pulls import Pull, Pulls, PullTimeouts, parsed
@@ -56,6 +57,17 @@ class EngineImages:
     async def lost(self, image: str) -> bool:
         """Whether the image was removed from this host since it was last seen."""
         return image in self._seen and not await self._has(image)
+
+    async def tcp_ports(self, image_id: str) -> list[int]:
+        """The TCP ports that an image exposes; none if it was removed by force."""
+        try:
+            async with self._client.call("image_inspect"):
+                shown = await self._client.docker.images.inspect(image_id)
+        except EngineRefusal as exc:
+            if exc.status == 404:
+                return []
+            raise
+        return exposed_tcp_ports((shown.get("Config") or {}).get("ExposedPorts") or ())
 
     async def _has(self, image: str) -> bool:
         self._seen.discard(image)

@@ -86,6 +86,8 @@ class TaskStatus(Object, frozen=True):
     ended_at: datetime | None = None
     #: Its container ran and was then found unhealthy. This is final: it gets no more traffic, and has to end.
     unhealthy: bool = False
+    #: The only TCP port that its image exposes, or else 80. Reported only if the task's ``domain_port`` is 0.
+    image_port: Annotated[int, Since(3)] = 0
 
     @property
     def is_paused(self) -> bool:
@@ -144,7 +146,7 @@ class Task(Object, frozen=True):
     networks: tuple[TaskNetwork, ...] = ()
     #: The service's published ports when the task was created.
     ports: tuple[PortConfig, ...] = ()
-    #: The network on which ports of mode ``ingress`` reach the task; empty without such ports.
+    #: The network on which the routing mesh reached its service when the task was created, if any.
     mesh_network_id: str = ""
     reason: str = ""
     stop_reason: str = ""
@@ -168,6 +170,8 @@ class Task(Object, frozen=True):
     replaces: Annotated[str, Since(3)] = ""
     #: Those of its volumes that have a ``uid``, as they were when the task was placed.
     volumes: Annotated[tuple[TaskVolume, ...], Since(3)] = ()
+    #: The port on which it serves its service's domains; 0 means the image's. None without domains.
+    domain_port: Annotated[int | None, Since(3)] = None
 
     @property
     def is_wanted(self) -> bool:
@@ -232,9 +236,9 @@ class Task(Object, frozen=True):
         return self.node_id if self.number is None else str(self.number)
 
     @property
-    def published(self) -> tuple[tuple[PortConfig, ...], str]:
-        """The value of its service's ``Endpoint.published`` when the task was created."""
-        return self.ports, self.mesh_network_id
+    def http_port(self) -> int:
+        """The port to which the proxy sends requests; 0 without domains, and until the image's is reported."""
+        return 0 if self.domain_port is None else self.domain_port or self.status.image_port
 
     @property
     def network_ids(self) -> tuple[str, ...]:

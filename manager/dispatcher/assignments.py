@@ -33,7 +33,7 @@ class AssignmentChange:
 
 def relevant(task: Task) -> tuple[object, ...]:
     """Returns the parts of a task that an agent acts on."""
-    return (task.desired_state, task.networks, task.spec)
+    return (task.desired_state, task.networks, task.spec, task.domain_port)
 
 
 def needed_files(task: Task) -> frozenset[FileKey]:

@@ -50,6 +50,8 @@ def next_status(task: Task, reported: TaskStatus, at: datetime) -> TaskStatus | 
     if since is None and reported.state is TaskState.RUNNING:
         since = at
     ended = (known.ended_at or at) if reported.state.ended or reported.unhealthy else None
+    # An agent that has restarted reports before it has inspected the image again.
+    reported = replace(reported, image_port=reported.image_port or known.image_port)
     status = replace(reported, running_since=since, ended_at=ended)
     unchanged = replace(status, timestamp=known.timestamp, running_since=known.running_since) == known
     return None if unchanged else status

@@ -220,6 +220,8 @@ def decode_status(data: bytes, now: datetime) -> TaskStatus:
     if given.container_status is not None:
         _check_container(given.container_status)
     _check_port_status(given.port_status)
+    if not 0 <= given.image_port < 2**16:
+        raise InvalidArgument("the status has an impossible port of the image")
     return replace(
         given,
         timestamp=_plausible(given.timestamp, now),

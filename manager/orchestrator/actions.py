@@ -73,6 +73,13 @@ class WaitFor(msgspec.Struct, frozen=True):
     text: str
 
 
+class SetDomainPort(msgspec.Struct, frozen=True):
+    """Changes a task's ``domain_port``."""
+
+    task: Task
+    port: int | None
+
+
 class DeleteTask(msgspec.Struct, frozen=True):
     """Deletes the record of a task that has ended."""
 
@@ -111,7 +118,7 @@ class MeetDependencies(msgspec.Struct, frozen=True):
     """Records that everything the service depends on is there, so that its tasks are no longer held."""
 
 
-TaskAction = ChangeTask | WaitFor | DeleteTask | OrphanTask
+TaskAction = ChangeTask | WaitFor | SetDomainPort | DeleteTask | OrphanTask
 ServiceAction = SetUpdateStatus | RollBack | NoteVersion | MeetDependencies
 Action = CreateTask | TaskAction | ServiceAction
 

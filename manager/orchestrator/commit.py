@@ -20,10 +20,12 @@ from pyswarm.manager.orchestrator.actions import (
     OrphanTask,
     RollBack,
     ServiceAction,
+    SetDomainPort,
     Step,
     TaskAction,
     WaitFor,
 )
+from pyswarm.manager.orchestrator.plan_domain_port import domain_port_of
 from pyswarm.manager.orchestrator.rollback import note_version, roll_back
 from pyswarm.manager.state import MAX_CHANGES, Store, Transaction, View
 from pyswarm.manager.state.taskhistory import HELD, MADE, RELEASED, STOPPED, given_up, noted
@@ -121,6 +123,8 @@ def _change_task(tx: Transaction, action: TaskAction) -> None:
         tx.delete(task)
     elif isinstance(action, OrphanTask):
         tx.update(given_up(task, tx.now, action.message))
+    elif isinstance(action, SetDomainPort):
+        tx.update(replace(task, domain_port=action.port))
     elif isinstance(action, WaitFor):
         if not task.waiting_for:
             task = noted(task, TaskEvent(at=tx.now, event=HELD, why=action.text))
@@ -159,6 +163,7 @@ def _new_task(tx: Transaction, service: Service, action: CreateTask) -> Task:
         desired_state=action.desired,
         ports=service.endpoint.ports,
         mesh_network_id=service.endpoint.mesh_network_id,
+        domain_port=domain_port_of(service),
         reason=action.reason,
         log_driver=cluster.spec.log_driver if (cluster := tx.view.cluster) is not None else None,
         spec_version=service.spec_version,

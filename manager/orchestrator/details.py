@@ -5,7 +5,7 @@ import msgspec
 from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.common.types.base import docker_name
 from pyswarm.manager.orchestrator import actions as act
-from pyswarm.manager.orchestrator.dirty import has_other_build
+from pyswarm.manager.orchestrator.dirty import has_other_build, has_other_ports
 
 #: Details are stored with every task, so they are kept short.
 MAX_DETAIL_CHARS = 200
@@ -22,8 +22,8 @@ def changes_of(task: Task, service: Service) -> str:
         changed.append(f"another build of image {after}")
     changed += [name for name in _differing(old.container_spec, new.container_spec) if name != "Image"]
     changed += [name for name in _differing(old, new) if name != "ContainerSpec"]
-    if task.published != service.endpoint.published:
-        changed.append("published ports")
+    if has_other_ports(service, task):
+        changed.append("published ports" if task.ports != service.endpoint.ports else "domains")
     return ", ".join(changed)[:MAX_DETAIL_CHARS]
 
 

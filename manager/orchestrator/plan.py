@@ -6,6 +6,7 @@ from pyswarm.common.types import Node, Service, Task, TaskState
 from pyswarm.manager.orchestrator import actions as act
 from pyswarm.manager.orchestrator.actions import Plan, Step
 from pyswarm.manager.orchestrator.plan_dependencies import is_gated
+from pyswarm.manager.orchestrator.plan_domain_port import plan_domain_port
 from pyswarm.manager.orchestrator.plan_global import plan_global, plan_nodes_only
 from pyswarm.manager.orchestrator.plan_jobs import plan_job
 from pyswarm.manager.orchestrator.plan_replicated import plan_replicated, plan_slots_only
@@ -33,6 +34,8 @@ def plan_service(
     """
     if is_gated(service) and not waits_for:
         return Plan((Step(service, (act.MeetDependencies(),)),))
+    if steps := plan_domain_port(service, tasks, nodes):
+        return Plan(steps)
     planning = PlanContext(service, nodes, now_s, waits_for, overbooked, leading_since_s, is_upgraded)
     if planning.is_job:
         return plan_job(planning, tasks)

@@ -85,6 +85,12 @@ def _led_to(
     return _ingress(task.ports) if network_id == task.mesh_network_id else ()
 
 
+def _http_port(task: Task, network_id: str) -> int | msgspec.UnsetType:
+    """The proxy reaches a task on its first network, as published ports do."""
+    port = task.http_port
+    return port if port and network_id == task.networks[0].network_id else msgspec.UNSET
+
+
 def network_entry(network: Network) -> NetworkEntry:
     """What hosts need to set up a network."""
     return NetworkEntry(
@@ -146,6 +152,7 @@ def endpoints_of(
             place=msgspec.UNSET if task.number in (None, task.slot) else task.slot_name,
             names=own_names or msgspec.UNSET,
             ports=_led_to(task, attached.network_id, service),
+            http_port=_http_port(task, attached.network_id),
             ready=ready,
             hostnames=hostnames or msgspec.UNSET,
             started=True if not ready and _has_started(task) else msgspec.UNSET,

@@ -89,8 +89,8 @@ class EndpointEntry(msgspec.Struct, frozen=True):
     started: bool | msgspec.UnsetType = msgspec.UNSET
     #: As ``ServiceEntry.isolated_stack``. A task keeps its names for a while after its service is removed.
     isolated_stack: str | msgspec.UnsetType = msgspec.UNSET
-    #: The port to which proxies send requests, if they reach the task on this network. Written only while its
-    #: service has domains, and from when the port is known.
+    #: The port to which proxies send requests, if they reach the task on this network. Written only once
+    #: it is known.
     http_port: int | msgspec.UnsetType = msgspec.UNSET
 
 

@@ -31,7 +31,7 @@ from pyswarm.overlay.mesh.stale import ended_searches
 from pyswarm.overlay.metrics import OverlayMetrics
 from pyswarm.overlay.order import Endpoints, UpdateOrder, with_away
 from pyswarm.overlay.passloop import PassLoop
-from pyswarm.overlay.readiness import publishes, same_paths
+from pyswarm.overlay.readiness import lists_task, publishes, same_paths
 from pyswarm.overlay.repairs import Repairs
 from pyswarm.overlay.types.findings import FAILED
 from pyswarm.overlay.types.network import LocalNetwork
@@ -221,9 +221,7 @@ class Forwarding:
         self._mesh.set_egress_addr(client_id, egress_addr)
         try:
             async with asyncio.timeout(_LET_IN_TIMEOUT_S):
-                await self._desired.until(
-                    lambda state: state is not None and any(client_id == task for _, task in state.endpoints)
-                )
+                await self._desired.until(lambda state: lists_task(state, client_id))
         except TimeoutError:
             log.warning("etcd does not list a task that runs here", task=client_id)
         async with self._passes.turn:

@@ -63,6 +63,8 @@ class FakeEngine:
         #: What a container gets when it runs: its address on the egress network, and its ports on the host.
         self.egress_addr = ""
         self.lend: tuple[PortConfig, ...] = ()
+        #: The TCP ports that every image exposes.
+        self.exposed: Sequence[int] = ()
         #: The MAC addresses that containers get, by the names of networks.
         self.macs: dict[str, str] = {}
         #: The health of running containers that have a health check, by service and slot (``web.1``).
@@ -277,6 +279,10 @@ class FakeEngine:
     async def interruption(self, name: str) -> str:
         await self._asked("interruption", name)
         return self.interruptions.get(self._name(name), "")
+
+    async def image_ports(self, name: str) -> Sequence[int]:
+        await self._asked("image-ports", name)
+        return self.exposed
 
     async def disk_usage(self, name: str) -> int:
         await self._asked("disk-usage", name)

@@ -131,7 +131,7 @@ def test_new_fields_of_tasks_are_where_their_table_looks_for_them() -> None:
     """``LiveTaskTable`` looks only at spec and status, and at the fields that are named here."""
     hints = get_type_hints(Task, include_extras=True)
     del hints["spec"], hints["status"]
-    for name in ("image_key", "replaces", "volumes"):
+    for name in ("image_key", "replaces", "volumes", "domain_port"):
         del hints[name]
         assert LiveTaskTable()._format_of(replace(Task(id="t"), **{name: "x"})) == 3
     parts = {part for hint in hints.values() for part in structs_in(hint)}

@@ -254,3 +254,10 @@ def test_an_agent_that_cannot_encrypt_gets_no_encrypted_network() -> None:
     for reads, kinds in ((2, ["task"]), (3, ["network", "task"])):
         view.nodes.put(Node(id=NODE, description=with_format(NodeDescription(), reads)))
         assert [change.kind for change in AssignmentSet(NODE).next_changes(view)] == kinds
+
+
+def test_the_port_of_an_image_stays_known_when_an_agent_has_restarted() -> None:
+    task = Task(id="t", status=TaskStatus(state=TaskState.STARTING, image_port=8000))
+    stored = next_status(task, TaskStatus(state=TaskState.RUNNING), timestamp(9))
+    assert stored is not None
+    assert stored.image_port == 8000

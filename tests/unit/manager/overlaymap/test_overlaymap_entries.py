@@ -19,6 +19,7 @@ from pyswarm.common.types import (
     TaskState,
     TaskStatus,
 )
+from pyswarm.manager.overlaymap.entries import endpoints_of, network_entry
 from pyswarm.overlay.etcd.model import PublishedPort
 
 
@@ -108,3 +109,21 @@ def test_a_task_s_endpoint_says_how_the_task_was_published() -> None:
     before = msgspec.structs.replace(task, ports=(), mesh_network_id="")
     assert published(before, service) == {old.id: (), new.id: ()}, "it was not published at all"
     assert published(task, Service(id=task.service_id)) == {old.id: msgspec.UNSET, new.id: msgspec.UNSET}
+
+
+@pytest.mark.parametrize(
+    ("domain_port", "image_port", "written"),
+    [(8000, 80, 8000), (0, 3000, 3000), (0, 0, msgspec.UNSET), (None, 3000, msgspec.UNSET)],
+)
+def test_a_task_s_http_port_is_on_its_first_network(
+    domain_port: int | None, image_port: int, written: object
+) -> None:
+    first, second = a_network(), a_network()
+    task = a_task("n1", networks=[(first, 5), (second, 5)])
+    status = msgspec.structs.replace(task.status, image_port=image_port)
+    task = msgspec.structs.replace(task, domain_port=domain_port, status=status)
+    networks = {network.id: network_entry(network) for network in (first, second)}
+
+    found = endpoints_of(task, Node(id="n1"), networks, None)
+
+    assert [found[network.id, task.id].http_port for network in (first, second)] == [written, msgspec.UNSET]
