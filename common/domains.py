@@ -8,16 +8,11 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
+from pyswarm.common.docker.labels import DOMAIN_CERTIFICATE_LABEL, DOMAIN_LABEL, DOMAIN_PORT_LABEL
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import MAX_HOSTNAME_CHARS, excerpt, is_number
 from pyswarm.common.types import Domain, Node, ServiceSpec
 
-#: ``NAME[/PATH]``, separated by commas.
-DOMAIN_LABEL: Final = "pyswarm.domain"
-#: The port on which the tasks serve HTTP.
-PORT_LABEL: Final = "pyswarm.domain.port"
-#: The name of a secret with the user's own certificate chain and key.
-CERTIFICATE_LABEL: Final = "pyswarm.domain.certificate"
 #: The node label that, when ``false``, keeps the proxy off a host.
 PROXY_LABEL: Final = "pyswarm.proxy"
 
@@ -63,8 +58,12 @@ def read_spec(spec: ServiceSpec) -> DomainLabels:
 def read_labels(labels: Mapping[str, str]) -> DomainLabels:
     """What the labels say. An empty value is like none, and without a domain the others have no effect."""
     domains = parse_domains(labels.get(DOMAIN_LABEL, ""))
-    port = parse_port(text) if (text := labels.get(PORT_LABEL, "").strip()) else 0
-    return DomainLabels(domains, port, labels.get(CERTIFICATE_LABEL, "").strip()) if domains else DomainLabels()
+    port = parse_port(text) if (text := labels.get(DOMAIN_PORT_LABEL, "").strip()) else 0
+    return (
+        DomainLabels(domains, port, labels.get(DOMAIN_CERTIFICATE_LABEL, "").strip())
+        if domains
+        else DomainLabels()
+    )
 
 
 def parse_domains(text: str) -> tuple[Domain, ...]:
@@ -95,7 +94,7 @@ def parse_name(text: str) -> str:
 
 
 def parse_port(text: str) -> int:
-    """The number in a value of ``PORT_LABEL``."""
+    """The number in a value of ``DOMAIN_PORT_LABEL``."""
     if not is_number(text) or len(text) > 5 or not 1 <= int(text) <= 65_535:
         raise InvalidArgument(f'invalid domain port "{excerpt(text)}": it must be a number from 1 to 65535')
     return int(text)
@@ -110,7 +109,9 @@ def _name(name: str, given: str) -> str:
     if "*" in name:
         raise _invalid(given, "wildcards are not supported, give each name")
     if ":" in name:
-        raise _invalid(given, f"it must not have a port; --domain-port or the label {PORT_LABEL} names the tasks'")
+        raise _invalid(
+            given, f"it must not have a port; --domain-port or the label {DOMAIN_PORT_LABEL} names the tasks'"
+        )
     name = (name.lower() if name.isascii() else _to_ascii(name, given)).removesuffix(".")
     if len(name) > MAX_HOSTNAME_CHARS:
         raise _invalid(given, f"the name has {len(name)} characters, at most {MAX_HOSTNAME_CHARS} are allowed")

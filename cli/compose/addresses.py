@@ -1,4 +1,4 @@
-"""The addresses at which a project's published ports are reached. Pure."""
+"""The addresses at which a project's domains and published ports are reached. Pure."""
 
 from collections.abc import Iterator
 from ipaddress import ip_address
@@ -6,6 +6,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from pyswarm.cli.compose.snapshot import Snapshot
+from pyswarm.cli.service.options.domains import served_domains, url_of
 
 #: A file does not say which protocol a port speaks. These ports of containers are nearly always for browsers.
 _SCHEMES = {
@@ -39,6 +40,7 @@ def addresses_of(service: Any, snapshot: Snapshot, swarm: str) -> list[str]:
 
 
 def _addresses(service: Any, snapshot: Snapshot, swarm: str) -> Iterator[str]:
+    yield from map(url_of, served_domains(service))
     for port in service["Endpoint"].get("Ports", ()):
         if port["PublishMode"] == "ingress":
             yield _address(swarm, port)

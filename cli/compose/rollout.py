@@ -38,7 +38,7 @@ def deploy_project(
 
 
 def print_addresses(client: Client, names: list[str], snapshot: Snapshot) -> None:
-    """Prints where those of the services are reached that publish ports."""
+    """Prints where those of the services are reached that have domains or publish ports."""
     swarm = swarm_address(client.host.endpoint.url, snapshot)
     rows = [
         [name, address] for name in names for address in addresses_of(snapshot.services[name], snapshot, swarm)

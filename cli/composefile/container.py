@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from pyswarm.cli.composefile.domains import without_domain_labels
 from pyswarm.cli.composefile.merge import Config
 from pyswarm.cli.composefile.mounts import mounts
 from pyswarm.cli.composefile.names import labelled, scoped
@@ -25,7 +26,8 @@ _HEALTH = {
 
 def container(stack: str, key: str, service: Config, config: Config) -> Spec:
     """The container spec of the service called ``key``; raises InvalidValue."""
-    found: Spec = {"Image": service["image"], "Labels": labelled(stack, service.get("labels"))}
+    labels = without_domain_labels(service.get("labels", {}))
+    found: Spec = {"Image": service["image"], "Labels": labelled(stack, labels)}
     found.update({field: service[given] for given, field in _SAME.items() if given in service})
     if found.get("Command") == []:
         # An empty list would mean the image's entry point; one empty word means none.

@@ -7,6 +7,7 @@ import re
 from typing import Any, NamedTuple
 
 from pyswarm.cli.composefile.container import container
+from pyswarm.cli.composefile.domains import check_domains, domain_labels
 from pyswarm.cli.composefile.host import apply_plain_options, dependencies, engine_network, host_options
 from pyswarm.cli.composefile.merge import Config
 from pyswarm.cli.composefile.names import labelled, scoped
@@ -64,6 +65,7 @@ def convert(name: str, config: Config, files: list[Value]) -> Stack:
 def stack_of(name: str, config: Config) -> Stack:
     """Builds the stack called ``name``. Raises InvalidValue, or CliError for the name."""
     check_name(name)
+    check_domains(config["services"])
     networks = config.get("networks", {})
     used = sorted({network for service in config["services"].values() for network in _networks_of(service)})
     return Stack(
@@ -168,9 +170,10 @@ def _service(stack: str, key: str, service: Config, config: Config) -> Spec:
     if options := host_options(key, service):
         template["Pyswarm"] = options
     apply_plain_options(template, key, service)
+    domains = domain_labels(stack, service, config.get("secrets", {}))
     spec: Spec = {
         "Name": name,
-        "Labels": {**labelled(stack, deploy.get("labels")), IMAGE_LABEL: image},
+        "Labels": {**labelled(stack, deploy.get("labels")), **domains, IMAGE_LABEL: image},
         "TaskTemplate": template,
         "Mode": _mode(key, deploy),
         "EndpointSpec": {

@@ -6,6 +6,7 @@ import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.service.digests import ImageResolver, unless_spread
+from pyswarm.cli.service.options.domains import DOMAIN, address_lines, apply_domains
 from pyswarm.cli.service.options.flags import REFUSED, shared_options
 from pyswarm.cli.service.options.help_groups import SERVICE_OPTION_GROUPS
 from pyswarm.cli.service.options.lists import apply_created, create_options
@@ -27,6 +28,7 @@ from pyswarm.cli.shared.output import emit, warn
 @command(
     "create",
     "pyswarm service create --name web --replicas 6 -p 8080:80 busybox:latest httpd -f -p 80\n"
+    "pyswarm service create --name shop --domain shop.example.org --domain-port 8000 shop:1\n"
     "pyswarm service create --name db --mount source=data,target=/data --depends-on init:completed postgres:15\n"
     "pyswarm service create --name probe --mode global --constraint node.labels.disk==ssd busybox:latest top\n"
     "pyswarm service create --name init --mode replicated-job --replicas 8 --max-concurrent 2 busybox:latest true",
@@ -38,6 +40,7 @@ from pyswarm.cli.shared.output import emit, warn
 @click.argument("args", metavar="[COMMAND] [ARG...]", nargs=-1, type=click.UNPROCESSED)
 @click.option("--config", multiple=True, type=CONFIG, help="Configurations to expose to the service")
 @click.option("--container-label", multiple=True, type=LABEL, metavar="KEY=VALUE", help="Container labels")
+@click.option("--domain", multiple=True, type=DOMAIN, metavar="NAME[/PATH]", help="Serve a domain on every node")
 @click.option("-e", "--env", multiple=True, metavar="NAME=VALUE", help="Set environment variables")
 @click.option("--env-file", multiple=True, metavar="FILE", help="Read in a file of environment variables")
 @click.option("--group", multiple=True, help="Supplementary user groups for the container")
@@ -79,7 +82,7 @@ def create(client: Client, image: str, args: tuple[str, ...], **given: Any) -> N
     service_id = answer["ID"]
     emit(service_id)
     if not given["detach"]:
-        wait_converged(client, service_id, quiet=given["quiet"])
+        wait_converged(client, service_id, quiet=given["quiet"], last_lines=address_lines(given["domain"]))
 
 
 def _spec(image: str, args: tuple[str, ...], given: dict[str, Any]) -> Spec:
@@ -103,6 +106,7 @@ def _spec(image: str, args: tuple[str, ...], given: dict[str, Any]) -> Spec:
     }
     apply_shared(spec, given)
     apply_created(spec, given)
+    apply_domains(spec, given, given["domain"])
     if is_job(mode_of(spec)) and ("UpdateConfig" in spec or "RollbackConfig" in spec):
         raise CliError("update and rollback configuration is not supported for jobs")
     if given["publish"]:

@@ -3,6 +3,7 @@
 from datetime import UTC, datetime
 from typing import Any
 
+from pyswarm.cli.service.options.domains import pretty_domains
 from pyswarm.cli.service.options.mode import MODES, completions_of, concurrent_of, mode_of
 from pyswarm.cli.service.options.ports import pretty_ports
 from pyswarm.cli.shared.units import ago, format_bit_rate, go_duration, human_bytes
@@ -32,6 +33,7 @@ def pretty_service(service: Any, networks: dict[str, str]) -> list[str]:
     lines.append(f"Endpoint Mode:\t{(spec.get('EndpointSpec') or {}).get('Mode', 'vip')}")
     lines += pretty_ports(service)
     lines += _healthcheck(container.get("Healthcheck"))
+    lines += pretty_domains(service)
     lines += _extras(spec.get("Pyswarm") or {})
     lines += _host_options(template.get("Pyswarm") or {})
     lines += _swarm_socket(container, spec.get("Labels") or {})

@@ -3,6 +3,7 @@
 from typing import Any
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.service.options.domains import served_domains
 from pyswarm.cli.service.options.mode import completions_of, mode_of
 from pyswarm.cli.service.options.ports import published_ports
 from pyswarm.cli.service.task_table import short_image
@@ -10,6 +11,7 @@ from pyswarm.cli.shared.output import Row, emit, list_rows, natural, truncated_i
 
 _COLUMNS = {
     "ID": "ID", "Name": "NAME", "Mode": "MODE", "Replicas": "REPLICAS", "Image": "IMAGE", "Ports": "PORTS",
+    "Domains": "DOMAINS",
 }  # fmt: skip
 
 
@@ -36,9 +38,12 @@ def print_services(services: list[Any], quiet: bool, form: str | None) -> None:
                 "Replicas": _replicas(spec, service["ServiceStatus"]),
                 "Image": short_image(spec["TaskTemplate"]["ContainerSpec"]["Image"]),
                 "Ports": published_ports(service),
+                "Domains": ", ".join(served_domains(service)),
             }
         )
-    list_rows(rows, _COLUMNS, form, list(_COLUMNS))
+    # Without domains the table is Docker's, which scripts read.
+    shown = [column for column in _COLUMNS if column != "Domains" or any(row[column] for row in rows)]
+    list_rows(rows, _COLUMNS, form, shown)
 
 
 def _replicas(spec: Any, status: Any) -> str:

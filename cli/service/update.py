@@ -6,6 +6,7 @@ import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.service.digests import ImageResolver, unless_spread
+from pyswarm.cli.service.options.domains import DOMAIN, address_lines, apply_domains, domains_in
 from pyswarm.cli.service.options.flags import REFUSED, SHELL_WORDS, shared_options
 from pyswarm.cli.service.options.help_groups import SERVICE_OPTION_GROUPS
 from pyswarm.cli.service.options.lists import apply_updated, update_options
@@ -40,6 +41,8 @@ from pyswarm.common.text import escaped
     "--container-label-add", multiple=True, type=LABEL, metavar="KEY=VALUE", help="Add or update a container label"
 )
 @click.option("--container-label-rm", multiple=True, metavar="KEY", help="Remove a container label by its key")
+@click.option("--domain-add", multiple=True, type=DOMAIN, metavar="NAME[/PATH]", help="Add a domain")
+@click.option("--domain-rm", multiple=True, type=DOMAIN, metavar="NAME[/PATH]", help="Remove a domain")
 @click.option("--env-add", multiple=True, metavar="NAME=VALUE", help="Add or update an environment variable")
 @click.option("--env-rm", multiple=True, metavar="NAME", help="Remove an environment variable")
 @click.option("--force", is_flag=True, help="Force update even if no changes require it")
@@ -100,7 +103,10 @@ def update(client: Client, service: str, **given: Any) -> None:
     warn(answer, unless_spread(answer, unresolved))
     emit(service)
     if not given["detach"]:
-        wait_converged(client, found["ID"], quiet=given["quiet"], asked_back=given["rollback"])
+        addresses = address_lines(given["domain_add"])
+        wait_converged(
+            client, found["ID"], quiet=given["quiet"], asked_back=given["rollback"], last_lines=addresses
+        )
 
 
 @command("rollback", "pyswarm service rollback web")
@@ -130,6 +136,7 @@ def not_there(spec: Spec, given: dict[str, Any]) -> list[str]:
         "group": container.get("Groups") or (),
         "container-label": container.get("Labels") or (),
         "label": spec.get("Labels") or (),
+        "domain": domains_in(spec) if given["domain_rm"] else (),
     }
     missing = [
         f"{option} {name}"
@@ -152,6 +159,7 @@ def _apply(client: Client, spec: Spec, given: dict[str, Any]) -> None:
     own = changed_labels(container.get("Labels"), given["container_label_add"], given["container_label_rm"])
     if own or container.get("Labels"):
         container["Labels"] = own
+    apply_domains(spec, given, given["domain_add"], given["domain_rm"])
     if given["env_add"] or given["env_rm"]:
         container["Env"] = changed_environment(container.get("Env") or [], given["env_add"], given["env_rm"])
     if given["group_add"] or given["group_rm"]:

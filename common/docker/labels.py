@@ -8,6 +8,12 @@ STACK_LABEL = "com.docker.stack.namespace"
 NETWORK_LABEL = "com.pyswarm.network.id"
 #: On the network through which containers leave the host.
 EGRESS_LABEL = "com.pyswarm.egress"
+#: On a service or its containers: its domains as ``NAME[/PATH]``, separated by commas.
+DOMAIN_LABEL = "pyswarm.domain"
+#: The port on which the tasks of such a service serve HTTP.
+DOMAIN_PORT_LABEL = "pyswarm.domain.port"
+#: The name of a secret with the user's own certificate chain and key for its domains.
+DOMAIN_CERTIFICATE_LABEL = "pyswarm.domain.certificate"
 
 
 def has_label(labels: Mapping[str, str], wanted: str) -> bool:

@@ -130,6 +130,8 @@ def _endpoint(obj: Service, spec: Json) -> Json:
     vips = [{"NetworkID": vip.network_id, "Addr": vip.addr} for vip in obj.endpoint.virtual_ips if vip.addr]
     if vips:
         view["VirtualIPs"] = vips
+    if domains := obj.endpoint.domains:
+        view["Pyswarm"] = {"Domains": [str(domain) for domain in domains], "DomainPort": obj.endpoint.domain_port}
     return view
 
 

@@ -5,6 +5,7 @@ from typing import Any, NamedTuple
 from pyswarm.cli.compose.ownership import ONE_OFF_LABEL
 from pyswarm.cli.composefile.cluster.translate import Translation
 from pyswarm.cli.composefile.convert import MAX_SERVICE_NAME_CHARS
+from pyswarm.cli.composefile.domains import without_domain_labels
 from pyswarm.cli.composefile.project.model import Project
 
 #: These would send the service's requests to the job, restart it, or end it for not being the usual server.
@@ -40,6 +41,7 @@ def with_job(project: Project, job: Job) -> Project:
         **job.overrides,
         "image": project.image_of(job.service),
         "environment": {**given.get("environment", {}), **job.overrides.get("environment", {})},
+        "labels": without_domain_labels(given.get("labels", {})),
         "networks": dict.fromkeys(given.get("networks", ())),
         "healthcheck": {"disable": True},
         "restart": "no",

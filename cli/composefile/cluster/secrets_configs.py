@@ -1,6 +1,7 @@
 """Translates a project's secrets and configs, and the references to them. Pure."""
 
 from pyswarm.cli.composefile.cluster.values import check_at, picked
+from pyswarm.cli.composefile.domains import certificate_of
 from pyswarm.cli.composefile.merge import Config
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.common.docker.object_names import check_file_name
@@ -18,7 +19,10 @@ def references(service: Config) -> Config:
 
 def objects(kind: str, project: Project) -> dict[str, Config]:
     """The secrets or configs that services use. Those of builds stay out of the swarm. Raises InvalidValue."""
-    used = {one["source"] for service in project.model["services"].values() for one in service.get(kind, [])}
+    services = project.model["services"].values()
+    used = {one["source"] for service in services for one in service.get(kind, [])}
+    if kind == "secrets":
+        used.update(map(certificate_of, services))
     return {key: _object(kind, key, project) for key in project.model.get(kind, {}) if key in used}
 
 

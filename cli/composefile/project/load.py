@@ -45,10 +45,12 @@ def load_project(options: ProjectOptions, environment: Mapping[str, str]) -> Pro
     profiles = options.profiles or discovery.listed(variables.get("COMPOSE_PROFILES", ""))
     project = selection.with_profiles(project, profiles, options.services)
     check_consistency(project)
-    project = selection.without_unused_objects(selection.with_services(project, options.services))
+    project = selection.with_services(project, options.services)
     missing = location.missing | sources.missing
     for service in project.model["services"]:
         missing |= resolve_variables(project, service, budget)
+    # After the label files are read, as a label may name a secret.
+    project = selection.without_unused_objects(project)
     budget.spend_on_references(project.model, [source])
     warnings += [
         f'The "{variable}" variable is not set. Defaulting to a blank string.' for variable in sorted(missing)

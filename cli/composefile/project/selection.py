@@ -3,6 +3,7 @@
 from collections.abc import Collection, Iterator
 from typing import Any
 
+from pyswarm.cli.composefile.domains import certificate_of
 from pyswarm.cli.composefile.project.model import OBJECT_KINDS, Project
 from pyswarm.cli.shared.errors import CliError
 
@@ -41,9 +42,9 @@ def with_services(project: Project, named: Collection[str]) -> Project:
 
 def without_unused_objects(project: Project) -> Project:
     """Without the networks, volumes, secrets and configs that no service uses."""
-    used = {
-        (kind, name) for service in project.model["services"].values() for kind, name, _ in references(service)
-    }
+    services = project.model["services"].values()
+    used = {(kind, name) for service in services for kind, name, _ in references(service)}
+    used |= {("secrets", certificate_of(service)) for service in services}
     model = {key: value for key, value in project.model.items() if key not in REFERABLE}
     for kind in REFERABLE:
         if objects := {k: v for k, v in sorted(project.model.get(kind, {}).items()) if (kind, k) in used}:

@@ -6,6 +6,7 @@ from typing import Any
 
 import click
 
+from pyswarm.cli.service.options.domains import DOMAIN_PORT
 from pyswarm.cli.service.options.values import LOG_OPTION, POSITIVE_DURATION, SWAP, SWAPPINESS
 from pyswarm.cli.shared.base import ParsedType, together
 from pyswarm.cli.shared.units import parse_bit_rate, parse_cpus, parse_int, parse_ratio, parse_size, parse_uint
@@ -69,6 +70,8 @@ _SHARED = (
     _option("--cap-add", multiple=True, metavar="CAPABILITY", help="Add Linux capabilities"),
     _option("--cap-drop", multiple=True, metavar="CAPABILITY", help="Drop Linux capabilities"),
     _option("-d", "--detach", is_flag=True, help="Exit immediately instead of waiting for convergence"),
+    _option("--domain-certificate", metavar="SECRET", help="Secret with your own certificate chain and key"),
+    _option("--domain-port", type=DOMAIN_PORT, help="Port on which tasks serve HTTP [the image's, else 80]"),
     _option("--endpoint-mode", type=click.Choice(["vip", "dnsrr"]), help="Endpoint mode [vip]"),
     _option("--entrypoint", type=SHELL_WORDS, help="Overwrite the default ENTRYPOINT of the image"),
     _option("--health-cmd", metavar="COMMAND", help="Command to run to check health"),

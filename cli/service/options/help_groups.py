@@ -13,6 +13,7 @@ _PATTERNS = {
         "isolation log-*"
     ),
     "Networks and ports": "publish network endpoint-mode dns* host",
+    "HTTPS": "domain*",
     "Storage, secrets and configs": "mount secret config read-only",
     "Health checks": "health-* no-healthcheck",
     "Restarting and stopping": "restart-* stop-*",

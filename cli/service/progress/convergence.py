@@ -7,6 +7,7 @@ import math
 import os
 import sys
 import time
+from collections.abc import Sequence
 from typing import Any
 
 from pyswarm.cli.api.client import Client
@@ -60,10 +61,17 @@ class Display:
             print(escaped(text), flush=True)
 
 
-def wait_converged(client: Client, service_id: str, quiet: bool = False, *, asked_back: bool = False) -> bool:
+def wait_converged(
+    client: Client,
+    service_id: str,
+    quiet: bool = False,
+    *,
+    asked_back: bool = False,
+    last_lines: Sequence[str] = (),
+) -> bool:
     """Returns once every wanted task of the current spec has run for the monitor period, or a job is complete.
     Raises CliError for tasks that failed for good, for an update that is paused or leaves tasks failing, and for
-    one that is rolled back, unless a rollback was requested.
+    one that is rolled back, unless a rollback was requested. ``last_lines`` are shown after success.
 
     An interrupt ends the wait, as with docker, and returns False; the service goes on converging.
     """
@@ -74,6 +82,8 @@ def wait_converged(client: Client, service_id: str, quiet: bool = False, *, aske
         display.say("Operation continuing in background.")
         display.say(f"Use `pyswarm service ps {service_id}` to check progress.")
         return False
+    for line in last_lines:
+        display.say(line)
     return True
 
 

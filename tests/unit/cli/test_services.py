@@ -385,7 +385,7 @@ def test_an_update_names_items_to_remove_that_the_service_lacks() -> None:
         "Groups": ["7"],
     }
     spec = {"Labels": {"tier": "web"}, "TaskTemplate": {"ContainerSpec": container}}
-    options = ("secret", "config", "env", "mount", "group", "container_label", "label", "publish")
+    options = ("secret", "config", "env", "mount", "group", "container_label", "label", "publish", "domain")
     nothing: dict[str, Any] = {f"{option}_rm": () for option in options}
     there = {"secret_rm": ("token",), "env_rm": ("A", "B"), "mount_rm": ("/data",), "label_rm": ("tier",)}
     assert not_there(spec, nothing | there | {"group_rm": ("7",)}) == []

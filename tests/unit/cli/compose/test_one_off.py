@@ -22,6 +22,7 @@ services:
     depends_on: [db]
     environment: {A: "1", B: "2"}
     healthcheck: {test: "false"}
+    labels: {pyswarm.domain: shop.test, team: sales}
     networks: {default: {aliases: [www]}}
     ports: ["8080:80"]
     restart: always
@@ -51,6 +52,10 @@ def test_the_job_runs_once_beside_its_service(tmp_path: Path) -> None:
     assert template["Pyswarm"] == {"AwaitAttach": True}
     assert (template["Networks"][0]["Aliases"], spec["EndpointSpec"]["Ports"]) == (["web-run-1"], [])
     assert (spec["Labels"][ONE_OFF_LABEL], "traefik.enable" in spec["Labels"]) == ("web", False)
+    assert ("pyswarm.domain" in spec["Labels"] | container["Labels"], container["Labels"]["team"]) == (
+        False,
+        "sales",
+    )
     assert {one["Target"]: one.get("Source") for one in container["Mounts"]} == {
         "/data": "shop_data",
         "/cache": None,

@@ -1,0 +1,108 @@
+"""Domains from the command line and from a Compose file, against a real manager."""
+
+import re
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+from support.compose_swarm import ComposeSwarm, compose_swarm
+
+from pyswarm.cli.main import root
+from pyswarm.cli.shared.errors import CliError
+
+CREATE = ("service", "create", "--name=app_web", "--no-resolve-image", "--update-monitor=1ms")
+UPDATE = ("service", "update", "app_web")
+
+
+@pytest.fixture
+async def swarm(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[ComposeSwarm]:
+    monkeypatch.setattr("pyswarm.cli.service.progress.convergence._POLL_S", 0.02)
+    async with compose_swarm(tmp_path, monkeypatch) as swarm:
+        yield swarm
+
+
+def routed(swarm: ComposeSwarm) -> tuple[list[str], int]:
+    endpoint = swarm.service("web").endpoint
+    return sorted(map(str, endpoint.domains)), endpoint.domain_port
+
+
+def web(**labels: str) -> dict[str, Any]:
+    return {
+        "web": {
+            "image": "web",
+            "pull_policy": "never",
+            "labels": labels,
+            "deploy": {"update_config": {"monitor": "50ms"}},
+        }
+    }
+
+
+async def test_domains_are_added_shown_and_removed(swarm: ComposeSwarm) -> None:
+    output = await swarm.pyswarm(
+        *CREATE, "--domain=Shop.Test.", "--domain=bücher.test/api/", "--domain-port=8000", "web"
+    )
+    assert "\nServing https://shop.test " in output
+    assert routed(swarm) == (["shop.test", "xn--bcher-kva.test/api"], 8000)
+    assert re.search(
+        r"PORTS +DOMAINS\n.* shop.test, xn--bcher-kva.test/api\n", await swarm.pyswarm("service", "ls")
+    )
+    pretty = await swarm.pyswarm("service", "inspect", "--pretty", "app_web")
+    assert "Domains:\n https://shop.test\n https://xn--bcher-kva.test/api\n TargetPort = 8000\n" in pretty
+
+    tasks = swarm.running()
+    output = await swarm.pyswarm(
+        *UPDATE, "--domain-rm=BÜCHER.test/api", "--domain-rm=a.test", "--domain-add=b.test"
+    )
+    assert "WARNING: app_web has no domain a.test, so it was not removed" in output
+    assert "\nServing https://b.test " in output
+    assert (routed(swarm), swarm.running()) == ((["b.test", "shop.test"], 8000), tasks)
+
+    await swarm.pyswarm(*UPDATE, "--detach", "--domain-port=0")
+    assert routed(swarm) == (["b.test", "shop.test"], 0)
+    await swarm.pyswarm(*UPDATE, "--detach", "--domain-port=81")
+    await swarm.pyswarm(*UPDATE, "--detach", "--domain-rm=b.test", "--domain-rm=shop.test")
+    assert swarm.service("web").spec.labels == {}
+    assert "DOMAINS" not in await swarm.pyswarm("service", "ls")
+
+
+@pytest.mark.parametrize("option", ["--quiet", "--detach"])
+async def test_scripts_get_only_the_id(swarm: ComposeSwarm, option: str) -> None:
+    output = await swarm.pyswarm(*CREATE, option, "--domain=shop.test", "web")
+    assert output == f"{swarm.service('web').id}\n"
+
+
+async def test_a_domain_in_the_labels_of_containers_is_changed_without_touching_them(swarm: ComposeSwarm) -> None:
+    await swarm.pyswarm(*CREATE, "--detach", "--container-label=pyswarm.domain=a.test", "web")
+    template = swarm.service("web").spec.task_template
+    await swarm.pyswarm(*UPDATE, "--detach", "--domain-add=b.test")
+    assert routed(swarm) == (["a.test", "b.test"], 0)
+    await swarm.pyswarm(*UPDATE, "--detach", "--domain-rm=a.test", "--domain-rm=b.test")
+    assert (routed(swarm), swarm.service("web").spec.task_template) == (([], 0), template)
+
+
+@pytest.mark.parametrize(
+    ("option", "code", "error"),
+    [
+        ("--domain=shop.test:443", 2, "it must not have a port"),
+        ("--domain=", 2, 'for "--domain" flag: invalid domain'),
+        ("--domain-port=http", 2, "it must be a number from 1 to 65535"),
+        ("--domain-port=80", 1, "need a service with a domain"),
+        ("--domain-certificate=tls", 1, "need a service with a domain"),
+    ],
+)
+def test_wrong_options_are_refused_before_a_daemon_is_asked(option: str, code: int, error: str) -> None:
+    refused = CliRunner().invoke(root, ["--host=unix:///nonexistent", *CREATE, option, "web"]).exception
+    assert isinstance(refused, CliError)
+    assert (refused.exit_code, error in str(refused)) == (code, True), refused
+
+
+async def test_compose_up_prints_the_address_and_a_new_domain_replaces_no_task(swarm: ComposeSwarm) -> None:
+    swarm.write(web(**{"pyswarm.domain": "shop.test"}))
+    assert re.search(r"\napp_web +https://shop.test\n", await swarm.compose("up"))
+    assert "up to date" in await swarm.compose("diff", "--exit-code")
+    tasks = swarm.running()
+    swarm.write(web(**{"pyswarm.domain": "shop.test,www.shop.test"}))
+    await swarm.compose("up")
+    assert (routed(swarm), swarm.running()) == ((["shop.test", "www.shop.test"], 0), tasks)
