@@ -31,7 +31,7 @@ usage: deploy/install.sh [--with-packages] [--upgrade] [--no-doctor] [SOURCE]
 Installs pyswarm on this host, and starts its daemon where systemd runs.
 
   SOURCE           a clone's directory, a wheel, or a git repository's URL, also URL@BRANCH [the clone this is in]
-  --with-packages  install what is missing (Docker Engine, etcd, nftables, restic, ...) with apt
+  --with-packages  install what is missing (Docker Engine, etcd, haproxy, restic, ...) with apt
   --upgrade        replace the pyswarm that is installed; containers and the cluster keep running
   --no-doctor      do not run 'pyswarm doctor' and print the next steps at the end
   --uninstall      leave the swarm, and remove pyswarm and all that it made on this host
@@ -80,6 +80,11 @@ missing_wireguard_packages() {
   [[ -d /sys/module/wireguard ]] || modprobe -qn wireguard 2>/dev/null || has wireguard-go || echo wireguard-go
 }
 
+# The same for services with a domain.
+missing_proxy_packages() {
+  has haproxy || echo haproxy
+}
+
 # While it is there, Debian's packages start no service.
 remove_own_policy() {
   [[ -z $own_policy ]] || rm -f "$own_policy"
@@ -87,14 +92,18 @@ remove_own_policy() {
 }
 
 install_packages() {
-  local policy=/usr/sbin/policy-rc.d refused done=1
+  local policy=/usr/sbin/policy-rc.d units=() refused=() unit done=1
   has apt-get || fail "there is no apt on this host: install the contents of these Debian packages yourself: $*"
   say "installing Debian packages: $*"
-  # Debian's package starts an etcd, which would hold the port of the one that pyswarm runs on managers. Without
-  # systemd, as in a chroot, no service can be started, and the installation of packages that try would fail.
-  if [[ ! -e $policy ]]; then
-    systemd_runs && refused='etcd*' || refused='*'
-    printf '#!/bin/sh\ncase $1 in %s) exit 101 ;; esac\n' "$refused" >"$policy"
+  # pyswarm runs an etcd and a haproxy of its own, so the services of these packages stay off. Those that the host
+  # had before are left alone.
+  [[ " $* " != *' etcd-server '* ]] || units+=(etcd)
+  [[ " $* " != *' haproxy '* ]] || units+=(haproxy)
+  # Without systemd, as in a chroot, no service can be started, and the installation of packages that try would fail.
+  systemd_runs && refused=("${units[@]/%/*}") || refused=('*')
+  if [[ ! -e $policy ]] && ((${#refused[@]})); then
+    printf '#!/bin/sh\n' >"$policy"
+    printf 'case $1 in %s) exit 101 ;; esac\n' "${refused[@]}" >>"$policy"
     chmod +x "$policy"
     own_policy=$policy
   fi
@@ -107,9 +116,9 @@ install_packages() {
   # A new host often installs its updates meanwhile.
   apt-get install -y -qq -o DPkg::Lock::Timeout=600 --no-install-recommends "$@" >>"$scratch/apt" 2>&1 </dev/null || done=0
   remove_own_policy
-  if [[ " $* " == *' etcd-server '* ]] && has systemctl; then
-    systemctl disable -q etcd 2>/dev/null || true
-  fi
+  for unit in "${units[@]}"; do
+    ! has systemctl || systemctl disable -q "$unit" 2>/dev/null || true
+  done
   if ! ((done)); then
     cat "$scratch/apt" >&2
     fail "apt could not install the packages; its output is above"
@@ -124,6 +133,7 @@ need_packages() {
     missing_packages "$1"
     ! ((with_packages)) || missing_volume_packages
     ! ((with_packages)) || missing_wireguard_packages
+    ! ((with_packages)) || missing_proxy_packages
   )
   ((${#missing[@]})) || return 0
   ((with_packages)) || fail "these Debian packages are missing: ${missing[*]}

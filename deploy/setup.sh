@@ -7,7 +7,7 @@ cd "$(dirname "$0")/.."
 
 packages=(docker.io etcd-server etcd-client iproute2 nftables iptables busybox-static iperf3 tcpdump procps
   util-linux e2fsprogs python3-venv docker-registry vagrant mmdebstrap openssl openssh-client openssh-server
-  btrfs-progs xfsprogs restic rsync wireguard-go wireguard-tools qemu-system-x86)
+  btrfs-progs xfsprogs restic rsync wireguard-go wireguard-tools qemu-system-x86 haproxy pebble)
 case ${1:-} in
   python) packages=() ;;
   systemd) packages+=(dpkg-dev) ;;
@@ -24,7 +24,7 @@ if ((${#missing[@]})); then
     exit 1
   fi
   echo "installing: ${missing[*]}" >&2
-  # The lab starts engines, etcd and registries of its own; Debian's units must not start others on this machine.
+  # The lab starts engines, etcd, proxies and registries of its own; Debian's units must not start others on this machine.
   policy=/usr/sbin/policy-rc.d
   if [[ ! -e $policy ]]; then
     printf '#!/bin/sh\nexit 101\n' >"$policy"
@@ -42,6 +42,9 @@ if ((${#missing[@]})); then
   # Tests run these as programs. As services they would start at the next boot.
   if [[ " ${missing[*]} " == *" docker-registry "* ]]; then
     update-rc.d docker-registry disable
+  fi
+  if [[ " ${missing[*]} " == *" haproxy "* ]]; then
+    update-rc.d haproxy disable
   fi
   if [[ " ${missing[*]} " == *" openssh-server "* ]]; then
     update-rc.d ssh disable

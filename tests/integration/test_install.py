@@ -175,6 +175,21 @@ def test_missing_programs_are_named_and_installed_if_asked(machine: InstallHost,
     assert machine.changed() == before
 
 
+@pytest.mark.long
+def test_haproxy_is_optional_and_is_installed_without_its_service(machine: InstallHost, tmp_path: Path) -> None:
+    release = machine.take(wheel(tmp_path, "1.0"))
+    machine.run("rm", "/usr/sbin/haproxy", "/usr/sbin/policy-rc.d")
+    assert machine.run(SCRIPT, release).returncode == 0
+    machine.told()
+    asks = 'for unit in haproxy.service docker; do policy-rc.d $unit start; echo "$unit $?"; done >>/run/told'
+    machine.put("/run/stand-ins/apt-get", f'#!/bin/sh\n[ "$1" = install ] || exit 0\n{asks}\n')
+
+    done = machine.run(SCRIPT, "--with-packages", release)
+
+    assert "installing Debian packages: haproxy\n" in done.stderr
+    assert machine.told() == ["haproxy.service 101", "docker 0", "systemctl disable -q haproxy"]
+
+
 @pytest.mark.parametrize(
     ("arguments", "says"),
     [

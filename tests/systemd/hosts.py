@@ -47,6 +47,7 @@ class Host(ABC):
     def ensure_folder(cls) -> None:
         """Makes the folder, unless it has what this clone depends on."""
         needed = repr(tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"])
+        needed += (HERE / "root.sh").read_text()
         stamp = cls.folder / "made"
         if not stamp.exists() or stamp.read_text() != needed:
             with step("Debian's packages are fetched, once"):
@@ -210,6 +211,7 @@ class VirtualMachine(Host):
             "xfsprogs",
             "restic",
             "rsync",
+            "haproxy",
         )
         run(str(HERE / "root.sh"), str(cls.folder), *_ENGINE, *packages)
         run(str(HERE / "disk.sh"), str(cls.folder))

@@ -10,7 +10,8 @@ clone=$(cd "$(dirname "$0")/../.." && pwd)
 root=$folder/root
 
 base=(systemd-sysv dbus iproute2 procps "$@")
-later=(docker.io apparmor ca-certificates etcd-server nftables python3-venv btrfs-progs xfsprogs restic rsync wireguard-go)
+later=(docker.io apparmor ca-certificates etcd-server nftables python3-venv btrfs-progs xfsprogs restic rsync wireguard-go
+  haproxy)
 mmdebstrap --variant=minbase --include="$(IFS=,; echo "${base[*]}")" \
   --aptopt='Apt::Install-Recommends "false"' --dpkgopt=force-unsafe-io \
   --customize-hook='mkdir -p "$1/srv/packages/partial"' \
