@@ -10,7 +10,7 @@ from pyswarm.agent.engine import ContainerInfo, EngineUnavailable
 from pyswarm.agent.secrets_configs import remove_leftover_files
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.overlay.api import remove_leftover_devices, remove_leftover_tunnel
+from pyswarm.overlay.api import remove_leftover_devices, remove_leftover_proxy, remove_leftover_tunnel
 
 log = get_logger("agent")
 
@@ -48,12 +48,13 @@ class LeftoverEngine(Protocol):
 
 
 async def remove_leftovers(engine: LeftoverEngine, run_dir: Path) -> None:
-    """Removes the containers, networks, devices and secrets in memory that pyswarm left on a host that is in no
-    swarm, and nothing else.
+    """Removes the containers, networks, devices, proxy and secrets in memory that pyswarm left on a host that is
+    in no swarm, and nothing else.
 
     Raises EngineUnavailable when the engine does not answer. Anything else that cannot be removed is logged, and
     does not hinder a new membership.
     """
+    await remove_leftover_proxy(run_dir)
     if devices := await remove_leftover_devices():
         log.info("removed network devices of an earlier membership", devices=devices)
     await remove_leftover_tunnel(run_dir)

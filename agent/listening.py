@@ -1,7 +1,8 @@
 """The ports on which this host itself listens, and which therefore cannot be published.
 
 The kernel is asked in the network namespace of this process. Ports that tasks of this node publish in mode
-``host`` are held by a process of the engine; they are not the host's own, and the tasks know them.
+``host`` are held by a process of the engine; they are not the host's own, and the tasks know them. The
+ports of the HTTPS proxy are left out too.
 """
 
 import asyncio
@@ -13,7 +14,7 @@ import msgspec
 
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types.node import MAX_LISTENING
-from pyswarm.overlay.api import RESOLVER_ADDR, OverlayError, tcp_listeners
+from pyswarm.overlay.api import PROXY_UID, RESOLVER_ADDR, OverlayError, tcp_listeners
 
 #: A UDP socket on a port that clients use counts as a server when it lasts this long.
 LASTING_S = 30.0
@@ -48,7 +49,7 @@ def bound_sockets(protocol: str, lines: Iterable[str]) -> Iterator[BoundSocket]:
             continue
         addr, _, port = fields[1].partition(":")
         # The resolver listens on an address of the host that no published port uses.
-        if addr != _RESOLVER:
+        if addr != _RESOLVER and int(fields[7]) != PROXY_UID:
             yield BoundSocket(protocol, int(port, 16), fields[9])
 
 
@@ -86,7 +87,11 @@ def read_sockets() -> tuple[list[BoundSocket], range]:
         except (OSError, OverlayError):  # a kernel without this interface
             found += _read_list("tcp", name)
             continue
-        found += [BoundSocket("tcp", port, str(inode)) for addr, port, inode in listeners if addr != RESOLVER_ADDR]
+        found += [
+            BoundSocket("tcp", each.port, str(each.inode))
+            for each in listeners
+            if each.addr != RESOLVER_ADDR and each.uid != PROXY_UID
+        ]
     low, high = _PORT_RANGE.read_text().split()
     return found, range(int(low), int(high) + 1)
 

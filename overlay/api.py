@@ -37,6 +37,7 @@ from pyswarm.overlay.leftovers import (
     remove_devices_of_other_transport,
     remove_leftover_bridges,
     remove_leftover_devices,
+    remove_leftover_proxy,
     remove_leftover_tunnel,
 )
 from pyswarm.overlay.linux.address import own_addrs, put_local_addr, remove_local_addr
@@ -48,6 +49,7 @@ from pyswarm.overlay.nameupdates import NameUpdates
 from pyswarm.overlay.netmap import network_map
 from pyswarm.overlay.nftmonitor import NftMonitor
 from pyswarm.overlay.order import UpdateOrder
+from pyswarm.overlay.proxy.process import proxy_runs
 from pyswarm.overlay.reachability.service import Reachability
 from pyswarm.overlay.repairs import Repairs
 from pyswarm.overlay.shaping.plan import BandwidthLimits
@@ -63,12 +65,14 @@ from pyswarm.overlay.types.network import (
     LocalNetwork,
     bridge_name,
 )
+from pyswarm.overlay.types.proxy import PROXY_UID
 from pyswarm.overlay.vips.service import VipService
 from pyswarm.overlay.wireguard.relaying import Relaying, tunnel_probe
 from pyswarm.overlay.wireguard.service import TunnelPaths, WireGuard
 
 __all__ = [
     "EGRESS_DEVICE",
+    "PROXY_UID",
     "RESOLVER_ADDR",
     "BandwidthLimits",
     "EngineContainer",
@@ -91,8 +95,10 @@ __all__ = [
     "overlay_mtu",
     "own_addrs",
     "peer_addrs",
+    "proxy_runs",
     "remove_leftover_bridges",
     "remove_leftover_devices",
+    "remove_leftover_proxy",
     "remove_leftover_tunnel",
     "tcp_listeners",
     "uses_forwarder",

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 from pathlib import Path
 
+from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.forwarding.reconcile import Reconciler
 from pyswarm.overlay.linux.address import remove_local_addr
@@ -11,6 +12,7 @@ from pyswarm.overlay.linux.linkchanges import netlink
 from pyswarm.overlay.linux.networks import Kernel
 from pyswarm.overlay.mesh.enginetable import let_pass
 from pyswarm.overlay.mesh.reconcile import MeshReconciler
+from pyswarm.overlay.proxy.process import HaproxyProcess
 from pyswarm.overlay.shaping.service import bring_all
 from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.transport.vxlan import Vxlan
@@ -47,6 +49,11 @@ async def remove_leftover_tunnel(run_dir: Path) -> None:
         await asyncio.to_thread(Device(run_dir).remove)
     except OSError as exc:
         raise OverlayError(f"cannot remove the WireGuard tunnel: {exc}") from exc
+
+
+async def remove_leftover_proxy(run_dir: Path) -> None:
+    """Ends the HTTPS proxy of the daemon with this run directory, and removes its keys. Raises OverlayError."""
+    await HaproxyProcess(run_dir, SystemClock()).stop()
 
 
 async def remove_leftover_bridges() -> None:

@@ -12,7 +12,6 @@ from pyswarm.common.errors import FailedPrecondition
 #: The Debian package of each program.
 PACKAGES = {
     "btrfs": "btrfs-progs",
-    "haproxy": "haproxy",
     "mkfs.btrfs": "btrfs-progs",
     "mkfs.xfs": "xfsprogs",
     "xfs_growfs": "xfsprogs",

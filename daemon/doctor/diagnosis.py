@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 import msgspec
 
+from pyswarm.common.domains import PROXY_PORTS
 from pyswarm.common.wireguard import WIREGUARD_OVERHEAD_BYTES
 from pyswarm.daemon.addresses import endpoint_of
 from pyswarm.daemon.doctor.facts import Facts, Listener
@@ -64,6 +65,8 @@ def _programs(facts: Facts) -> Iterator[Problem]:
             "volumes with a size, backups and moves need programs that are not installed: "
             f"run 'apt-get install {' '.join(packages)}'"
         )
+    if not facts.has_haproxy and "haproxy" not in facts.node_error:
+        yield _warning("domains need haproxy, which is not installed: run 'apt-get install haproxy'")
     for feature in facts.missing_features:
         yield _broken(f"this kernel has no {feature}: use a distribution's own kernel, with all its modules")
 
@@ -253,6 +256,8 @@ def _firewall(facts: Facts) -> Iterator[Problem]:
     needed.append(f"{facts.data_path_port}/udp")
     if _runs_wireguard(facts):
         needed.append(_wireguard_port(facts))
+    if facts.runs_proxy:
+        needed += [f"{port}/tcp" for port in PROXY_PORTS]
     for firewall in facts.firewalls:
         shut = [port for port in needed if not any(_covers(rule, port) for rule in firewall.lets_in)]
         if not shut:

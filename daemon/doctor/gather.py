@@ -36,6 +36,7 @@ from pyswarm.overlay.api import (
     overhead_bytes,
     overlay_mtu,
     peer_addrs,
+    proxy_runs,
     uses_forwarder,
 )
 
@@ -81,6 +82,8 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> F
         config_error=config_error,
         missing_programs=tuple(preflight.missing_programs(manager=membership is None or _manages(membership))),
         missing_volume_packages=tuple(dict.fromkeys(p for name, p in PACKAGES.items() if not find_program(name))),
+        has_haproxy=find_program("haproxy") is not None,
+        runs_proxy=proxy_runs(folders.run),
         missing_features=tuple(await asyncio.to_thread(lambda: list(missing_features()))),
         wireguard=await asyncio.to_thread(wireguard),
         uses_forwarder=await asyncio.to_thread(uses_forwarder, options.transport),

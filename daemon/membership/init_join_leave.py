@@ -491,5 +491,5 @@ class NodeService:
         """Returns a warning for the user, or an empty text."""
         warning = await self._current.leave()
         await self._take_back()
-        await restore_host_settings()
+        await restore_host_settings(self._folders.run)
         return warning

@@ -3,10 +3,6 @@
 Paths are relative to the proxy's directory, which is haproxy's working directory.
 """
 
-#: The user and group of all the proxy's processes. Debian and systemd give this number to no account, so no other
-#: program can read the keys, as it could if both ran as ``nobody`` or ``haproxy``.
-PROXY_UID = 65530
-
 CONFIG_FILE = "haproxy.cfg"
 #: The only directory that haproxy can write to.
 SOCKETS_DIR = "sockets"

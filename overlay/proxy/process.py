@@ -4,7 +4,6 @@ haproxy and its supervisor (``supervisor.py``) outlive the daemon, and the next 
 """
 
 import asyncio
-import errno
 import fcntl
 import os
 import re
@@ -19,18 +18,19 @@ from typing import NamedTuple
 
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.system.held_sockets import start_detached
-from pyswarm.common.system.programs import ProgramMissing, command
+from pyswarm.common.system.programs import command, find_program
 from pyswarm.common.system.tmpfs import mount_tmpfs, unmount
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.proxy import names, supervisor
+from pyswarm.overlay.proxy.ports import listeners
+from pyswarm.overlay.types.proxy import PROXY_UID
 
 #: Reading many thousand certificates on a busy host takes this long.
 _LOAD_TIMEOUT_S = 60.0
 _ANSWER_TIMEOUT_S = 5.0
 _POLL_S = 0.01
-#: The kernel lowers this to ``net.core.somaxconn``.
-_BACKLOG = 65535
 _MAX_REASON_CHARS = 300
+_DIRECTORY = "proxy"
 #: Has the supervisor's process id, and is locked for as long as that runs.
 _PID_FILE = "supervisor.pid"
 _ALERTS_FILE = "alerts"
@@ -53,13 +53,23 @@ class _Status(NamedTuple):
     workers: Workers
 
 
+def proxy_runs(run_dir: Path) -> bool:
+    """Whether the daemon with this run directory has a proxy, even while the daemon itself is away."""
+    with suppress(FileNotFoundError), (run_dir / _DIRECTORY / _PID_FILE).open() as pid_file:
+        try:
+            fcntl.flock(pid_file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return True
+    return False
+
+
 class HaproxyProcess:
     """The haproxy of the daemon with this run directory. It listens on ``address``, or else on all addresses."""
 
     def __init__(
         self, run_dir: Path, clock: Clock, *, address: str = "", http_port: int = 80, https_port: int = 443
     ) -> None:
-        self.directory = run_dir / "proxy"
+        self.directory = run_dir / _DIRECTORY
         self.master_socket = self.directory / names.MASTER_SOCKET
         self.admin_socket = self.directory / names.ADMIN_SOCKET
         self._clock = clock
@@ -97,12 +107,7 @@ class HaproxyProcess:
     @property
     def running(self) -> bool:
         """Whether the supervisor runs, and so holds the ports. An earlier daemon may have started it."""
-        with suppress(FileNotFoundError), (self.directory / _PID_FILE).open() as pid_file:
-            try:
-                fcntl.flock(pid_file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-            except BlockingIOError:
-                return True
-        return False
+        return proxy_runs(self.directory.parent)
 
     async def start(self) -> None:
         """Starts haproxy with the files that were written, unless it runs. Returns once it serves. Raises
@@ -142,25 +147,22 @@ class HaproxyProcess:
         if not os.path.ismount(self.directory):
             self.directory.mkdir(parents=True, exist_ok=True)
             # The directory gives its group to new files: haproxy reads them, and cannot change them.
-            mount_tmpfs(self.directory, f"mode=2750,gid={names.PROXY_UID}")
+            mount_tmpfs(self.directory, f"mode=2750,gid={PROXY_UID}")
 
     def _start_supervisor(self) -> None:
-        try:
-            haproxy = command(
-                "haproxy", "-W", "-S", f"unix@{names.MASTER_SOCKET},mode,600", "-f", names.CONFIG_FILE
-            )
-        except ProgramMissing as exc:
-            raise OverlayError(str(exc)) from exc
-        haproxy.insert(1, "--no-new-privs")
+        if find_program("haproxy") is None:
+            raise OverlayError("haproxy is not installed: run 'apt-get install haproxy'")
+        haproxy = command("haproxy", "-W", "-S", f"unix@{names.MASTER_SOCKET},mode,600", "-f", names.CONFIG_FILE)
+        haproxy.insert(1, "--no-new-privs")  # an option of setpriv
         for parent in self.directory.resolve().parents:
             if not parent.stat().st_mode & stat.S_IXOTH:
                 raise OverlayError(f"the proxy's user cannot enter {parent}: run 'chmod o+x' on it")
         self._mount()
         self.master_socket.parent.mkdir(mode=0o700, exist_ok=True)
-        os.chown(self.master_socket.parent, names.PROXY_UID, names.PROXY_UID)
+        os.chown(self.master_socket.parent, PROXY_UID, PROXY_UID)
         with ExitStack() as opened:
             fds = {
-                variable: [opened.enter_context(each).fileno() for each in _listeners(self._address, port)]
+                variable: [opened.enter_context(each).fileno() for each in listeners(self._address, port)]
                 for variable, port in self._ports.items()
             }
             sockets = [fd for some in fds.values() for fd in some]
@@ -169,7 +171,7 @@ class HaproxyProcess:
                 for name in (_PID_FILE, _ALERTS_FILE)
             ]
             fcntl.flock(files[0], fcntl.LOCK_EX)
-            arguments = [names.PROXY_UID, self.directory, *files, ",".join(map(str, sockets))]
+            arguments = [PROXY_UID, self.directory, *files, ",".join(map(str, sockets))]
             start_detached(
                 [sys.executable, "-I", "-S", supervisor.__file__, *map(str, arguments), *haproxy],
                 [*files, *sockets],
@@ -230,18 +232,6 @@ def _parse_status(text: str) -> _Status | None:
         return None
     workers = Workers(int(worker[1]), tuple(map(int, _WORKER.findall(old))))
     return _Status(int(master[1]), int(master[2]), int(master[3]) > 0, workers)
-
-
-def _listeners(address: str, port: int) -> Iterator[socket.socket]:
-    """A socket for each address family of the host: a shared one would show IPv4 clients as ``::ffff:a.b.c.d``."""
-    for family in (socket.AF_INET,) if address else (socket.AF_INET, socket.AF_INET6):
-        try:
-            yield socket.create_server((address, port), family=family, backlog=_BACKLOG)
-        except OSError as exc:
-            if exc.errno == errno.EADDRINUSE:
-                raise OverlayError(f"port {port} is in use by another program") from exc
-            if family != socket.AF_INET6 or exc.errno not in (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL):
-                raise
 
 
 @contextmanager

@@ -8,6 +8,7 @@ haproxy restarts and none is refused. SIGTERM ends both processes. It imports li
 import os
 import resource
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -43,8 +44,11 @@ def _follow(haproxy: subprocess.Popen[bytes], alerts_fd: int) -> None:
             os.killpg(haproxy.pid, signal.SIGKILL)
 
 
-def _stop(haproxy: subprocess.Popen[bytes]) -> None:
+def _stop(haproxy: subprocess.Popen[bytes], sockets: Sequence[int]) -> None:
     haproxy.send_signal(signal.SIGUSR1)
+    for fd in sockets:
+        with socket.socket(fileno=fd) as listener:
+            listener.shutdown(socket.SHUT_RD)  # clients are refused at once, and so try another host
     try:
         haproxy.wait(GRACE_S)
     except subprocess.TimeoutExpired:
@@ -69,7 +73,7 @@ def main(
             try:
                 _follow(haproxy, alerts_fd)
             except SystemExit:
-                _stop(haproxy)
+                _stop(haproxy, sockets)
                 raise
         ran_s = time.monotonic() - started_s
         delay_s = _FIRST_DELAY_S if ran_s > _LONGEST_DELAY_S else min(2 * delay_s, _LONGEST_DELAY_S)

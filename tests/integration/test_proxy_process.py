@@ -13,10 +13,14 @@ from support.agents import until
 from support.env import require_root
 from support.etcd_lab import free_port
 
+from pyswarm.agent.listening import read_sockets
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.proxy.names import CONFIG_FILE, HTTP_BIND, HTTPS_BIND, PROXY_UID
+from pyswarm.overlay.leftovers import remove_leftover_proxy
+from pyswarm.overlay.linux.listeners import tcp_listeners
+from pyswarm.overlay.proxy.names import CONFIG_FILE, HTTP_BIND, HTTPS_BIND
 from pyswarm.overlay.proxy.process import HaproxyProcess
+from pyswarm.overlay.types.proxy import PROXY_UID
 
 pytestmark = pytest.mark.integration_netns
 
@@ -91,6 +95,7 @@ async def test_no_process_is_privileged_and_the_files_are_in_memory(host: Host) 
         assert int(found["CapPrm"], 16) == 0, role
         assert role == "supervisor" or found["NoNewPrivs"] == "1"
         assert "Max core file size 0 0" in " ".join(Path(f"/proc/{pid}/limits").read_text().split())
+    assert not {found.port for found in read_sockets()[0]} & {host.http_port, host.https_port}
     assert os.path.ismount(host.proxy.directory)
     file = (host.proxy.directory / "answers/text").stat()
     assert (file.st_uid, file.st_gid, file.st_mode & 0o777) == (0, PROXY_UID, 0o640)
@@ -105,12 +110,27 @@ async def test_the_next_daemon_takes_the_proxy_over_and_can_end_it(host: Host) -
 
     assert await host.pids() == pids
     assert host.proxy.names("answers") == ["text"]
-    await host.proxy.stop()
+    await remove_leftover_proxy(host.run_dir)
     assert not host.proxy.running
     assert not host.proxy.directory.exists()
     assert all(map(has_ended, pids.values()))
     with pytest.raises(ConnectionRefusedError):
         await host.get()
+
+
+async def test_a_proxy_that_stops_refuses_new_connections_and_finishes_requests(host: Host) -> None:
+    await host.proxy.start()
+    reader, writer = await asyncio.open_connection(LOOPBACK, host.http_port)
+    writer.write(b"GET / HTTP/1.0\r\n")
+    await host.get()  # so the connection before it was accepted
+
+    stopping = asyncio.create_task(host.proxy.stop())
+
+    await until(lambda: all(each.port != host.http_port for each in tcp_listeners(socket.AF_INET)), "it is closed")
+    writer.write(b"\r\n")
+    assert (await reader.read()).endswith(b"one")
+    writer.close()
+    await stopping
 
 
 async def test_a_refused_reload_names_the_cause_and_a_later_one_works(host: Host) -> None:
@@ -161,7 +181,7 @@ async def test_haproxy_ends_with_a_killed_supervisor_and_can_be_started_again(ho
 async def test_a_start_that_fails_names_the_cause_and_holds_no_port(host: Host) -> None:
     with (
         socket.create_server((LOOPBACK, host.https_port)),
-        pytest.raises(OverlayError, match=f"port {host.https_port} is in use"),
+        pytest.raises(OverlayError, match=rf"port {host.https_port} is in use by \S+ \(pid {os.getpid()}\)"),
     ):
         await host.proxy.start()
     host.configure("one", "no-such-keyword")

@@ -1,6 +1,7 @@
 """Which of a host's sockets count as listening."""
 
 import socket
+from typing import NoReturn
 
 import pytest
 from support.virtual_clock import VirtualClock
@@ -97,6 +98,10 @@ async def test_listening_ports_are_reported_only_when_they_change() -> None:
     assert told[-1] == watch.seen == ("tcp/80",), "what cannot be read leaves what is known"
 
 
+def test_the_ports_of_the_proxy_are_not_the_hosts_own() -> None:
+    assert ports("tcp", [line.replace("     0        0 101", " 65530        0 101") for line in TCP]) == [8080]
+
+
 def test_real_listening_sockets_are_found() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server, socket.socket(type=socket.SOCK_DGRAM) as other:
         other.bind(("127.0.0.1", 0))
@@ -119,5 +124,5 @@ def test_netlink_and_proc_list_the_same_tcp_listeners(monkeypatch: pytest.Monkey
     assert len(asked & read) >= 2
 
 
-def _no_such_socket(_family: int) -> list[tuple[str, int, int]]:
+def _no_such_socket(_family: int) -> NoReturn:
     raise FileNotFoundError

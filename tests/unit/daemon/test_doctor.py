@@ -233,6 +233,15 @@ def test_wireguards_port_follows_the_data_path_port(wireguard: str, holder: str 
     assert all(text in problem.text for text, problem in zip(says, problems, strict=True))
 
 
+def test_the_proxy_needs_haproxy_and_its_ports_only_while_it_runs() -> None:
+    (missing,) = diagnose(without(has_haproxy=False))
+    assert (missing.broken, "run 'apt-get install haproxy'" in missing.text) == (False, True)
+    firewalls = (Firewall("ufw", ("4789/udp", "80"), ("+",)),)
+    assert diagnose(Facts(role="worker", firewalls=firewalls)) == []
+    (closed,) = diagnose(Facts(role="worker", firewalls=firewalls, runs_proxy=True))
+    assert closed.text.endswith("run 'ufw allow 443/tcp'")
+
+
 def test_a_host_with_the_forwarder_is_not_offered_wireguard() -> None:
     assert "WireGuard" in program._summary(WELL)[-1]
     said = "\n".join(program._summary(without(uses_forwarder=True)))
