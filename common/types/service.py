@@ -220,11 +220,6 @@ class Endpoint(Object, frozen=True):
     #: The id of the secret with the user's own certificate; empty if the swarm provides one.
     domain_certificate: Annotated[str, Since(3)] = ""
 
-    @property
-    def published(self) -> tuple[tuple[PortConfig, ...], str]:
-        """How new tasks are published: their ports, and the network for those of mode ``ingress``."""
-        return self.ports, self.mesh_network_id
-
 
 class Dependency(Object, frozen=True):
     """A service, by name, that must first reach ``condition``: ``started``, ``healthy`` or ``completed``."""

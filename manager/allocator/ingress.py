@@ -3,8 +3,8 @@
 from typing import Final
 
 from pyswarm.common.domains import read_spec
-from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.types import Network, NetworkSpec, PortConfig, ServiceSpec
+from pyswarm.common.errors import FailedPrecondition, InvalidArgument
+from pyswarm.common.types import ENGINE_NETWORKS, Network, NetworkSpec, PortConfig, ServiceSpec
 from pyswarm.manager.allocator.subnets import allocate_network
 from pyswarm.manager.state.transaction import Transaction
 from pyswarm.manager.state.view import View
@@ -33,11 +33,27 @@ def mesh_network(view: View, spec: ServiceSpec) -> str:
     if not uses_mesh(spec):
         return ""
     if attached := spec.task_template.networks:
+        _require_reachable(view, spec)
         return attached[0].target
     network = ingress_network(view)
     if network is None:
         raise FailedPrecondition("service needs ingress network, but no ingress network is present")
     return network.id
+
+
+def _require_reachable(view: View, spec: ServiceSpec) -> None:
+    """The mesh reaches a task on the egress bridge. A published port connects it to that bridge, and so to the
+    outside; a domain must not silently do that to a service on internal networks."""
+    if ingress_ports(spec):
+        return
+    targets = [attachment.target for attachment in spec.task_template.networks]
+    if targets[0] in ENGINE_NETWORKS:
+        raise InvalidArgument(f"network {targets[0]} cannot be combined with a domain: use an overlay network")
+    networks = [view.networks.get(target) for target in targets]
+    if all(network is not None and network.spec.internal for network in networks):
+        raise InvalidArgument(
+            "the proxy cannot reach a service that has only internal networks: add a network that is not internal"
+        )
 
 
 def ensure_ingress(tx: Transaction, spec: ServiceSpec, network_id: str) -> None:

@@ -218,3 +218,16 @@ def test_published_ports_do_not_conflict_with_those_of_managers(view: LiveView) 
     for taken in (8999, 9000):
         with pytest.raises(InvalidArgument, match=f"port 9000 is published by service web: .* needs {taken} and"):
             require_unpublished(view, taken)
+
+
+def test_a_domain_needs_a_network_on_which_the_mesh_reaches_the_tasks(view: LiveView) -> None:
+    def shop(*networks: str, ports: tuple[PortConfig, ...] = ()) -> Service:
+        plain = service("shop", *ports, networks=networks)
+        return replace(plain, spec=replace(plain.spec, labels={"pyswarm.domain": "shop.test"}))
+
+    view.networks.put(Network(id="back", spec=NetworkSpec(name="back", internal=True)))
+    view.networks.put(Network(id="front", spec=NetworkSpec(name="front")))
+    assert refusal(view, shop("host")).startswith("network host cannot be combined with a domain")
+    assert "only internal networks" in refusal(view, shop("back"))
+    for reachable in (shop("back", "front"), shop("back", ports=(port(8080),))):
+        assert allocate_endpoint(view, reachable).endpoint.mesh_network_id == "back"
