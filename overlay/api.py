@@ -175,7 +175,7 @@ class Overlay:
             mesh=MeshService(MeshReconciler(node_id, underlay_addr, self._current_transports), self._thread.run),
             desired=self._desired,
             order=order,
-            applied_state=self._applied_state,
+            on_routes=lambda _routes, synced: self._applied_state.ports_applied(synced),
             metrics=self._metrics,
             repairs=self._repairs,
             longest_retry_s=resync_s,

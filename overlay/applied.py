@@ -1,7 +1,8 @@
 """Tracks the last of the leader's writes that this host has fully applied.
 
 A host routes to tasks in two ways, which follow the cluster's state independently: names with virtual IPs, and
-published ports. A task may be stopped only once neither routes to it, so the slower of the two counts.
+published ports, followed by the proxy. A task may be stopped only once neither routes to it, so the slower of the
+two counts.
 """
 
 from collections.abc import Callable
@@ -35,7 +36,7 @@ class AppliedState:
         self._report()
 
     def ports_applied(self, synced: Synced | None) -> None:
-        """Notes that published ports have the state of this write in force."""
+        """Notes that published ports and the proxy have the state of this write in force."""
         self._ports = synced or _NOTHING
         self._report()
 

@@ -16,10 +16,9 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.pace import Pace
 from pyswarm.common.types import Finding
-from pyswarm.overlay.applied import AppliedState
 from pyswarm.overlay.desired import DesiredState
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.etcd.model import OverlayState
+from pyswarm.overlay.etcd.model import OverlayState, Synced
 from pyswarm.overlay.forwarding.monitor import Monitor
 from pyswarm.overlay.forwarding.reconcile import NetworkOutcome, Reconciler
 from pyswarm.overlay.forwarding.reports import Reports
@@ -35,6 +34,7 @@ from pyswarm.overlay.readiness import lists_task, publishes, same_paths
 from pyswarm.overlay.repairs import Repairs
 from pyswarm.overlay.types.findings import FAILED
 from pyswarm.overlay.types.network import LocalNetwork
+from pyswarm.overlay.types.proxy import ProxyRoute
 
 log = get_logger("overlay")
 
@@ -73,7 +73,11 @@ def pass_findings(
 
 
 class Forwarding:
-    """What leads packets to the containers of this and other hosts."""
+    """What leads packets to the containers of this and other hosts.
+
+    ``on_routes`` receives what the proxy can reach after each pass, and the leader's write that published ports
+    have applied by then, if any.
+    """
 
     def __init__(
         self,
@@ -84,7 +88,7 @@ class Forwarding:
         mesh: MeshService,
         desired: DesiredState,
         order: UpdateOrder,
-        applied_state: AppliedState,
+        on_routes: Callable[[tuple[ProxyRoute, ...], Synced | None], None],
         metrics: OverlayMetrics,
         repairs: Repairs,
         longest_retry_s: float,
@@ -97,7 +101,7 @@ class Forwarding:
         self._mesh = mesh
         self._desired = desired
         self._order = order
-        self._applied_state = applied_state
+        self._on_routes = on_routes
         self._metrics = metrics
         self._repairs = repairs
         self._passes = PassLoop("overlay", self._pass_and_retry, on_failure, collect=self._collect)
@@ -283,14 +287,14 @@ class Forwarding:
         async with self._passes.turn:
             state, away = self._desired.state, self._desired.away
             if not (compare or has_changes) and state is not None and self._is_followed(state, away):
-                self._applied_state.ports_applied(state.synced)
+                self._report_routes(state.synced)
                 return
             outcome = await self._pass_over_all(compare=compare)
             in_order = await self._mesh_pass(state, compare=compare)
             if in_order and not outcome.failures and state is not None:
                 self._followed = state, away
-        if in_order and state is not None:
-            self._applied_state.ports_applied(state.synced)
+            # A mesh whose tunnel fails still reaches the clear tasks.
+            self._report_routes(state.synced if in_order and state is not None else None)
         if in_order and not outcome.failures:
             if compare:
                 self._repairs.all_in_order()
@@ -299,6 +303,10 @@ class Forwarding:
             # In a task of its own: a network that keeps failing must not delay changes to the others.
             self._retrying = True
             self._retries.spawn(self._retry(self._backoff.next_s()), "retry")
+
+    def _report_routes(self, synced: Synced | None) -> None:
+        if (routes := self._mesh.proxy_routes) is not None:
+            self._on_routes(routes, synced)
 
     def _is_followed(self, state: OverlayState, away: Endpoints) -> bool:
         """Whether nothing has to be changed for this state."""

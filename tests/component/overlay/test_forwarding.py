@@ -29,6 +29,7 @@ from pyswarm.overlay.metrics import OverlayMetrics
 from pyswarm.overlay.order import UpdateOrder
 from pyswarm.overlay.repairs import Repairs
 from pyswarm.overlay.types.network import LocalNetwork
+from pyswarm.overlay.types.proxy import ProxyRoute
 
 RETRY_S = 5.0
 NETWORK = LocalNetwork("n", "app", 4097, "10.0.0.0/24", "10.0.0.1", 1450)
@@ -66,7 +67,7 @@ class FakeReconciler:
     """Stands for the mesh's keeper, and remembers what it was brought to last. ``refusals`` are raised when it is
     to be removed, ``failure`` at each pass."""
 
-    publications = ()
+    publications = proxy_routes = ()
 
     def __init__(self):
         self.state, self.guarded, self.refusals, self.removed = None, frozenset(), [], False
@@ -102,12 +103,17 @@ class Host:
             mesh=MeshService(self.reconciler, thread.run),
             desired=self.desired,
             order=UpdateOrder(),
-            applied_state=self.applied_state,
+            on_routes=self._on_routes,
             metrics=metrics,
             repairs=Repairs(clock, metrics),
             longest_retry_s=30.0,
             on_failure=None,
         )
+        self.routes = None
+
+    def _on_routes(self, routes, synced):
+        self.routes = routes
+        self.applied_state.ports_applied(synced)
 
 
 @pytest.fixture
@@ -235,3 +241,12 @@ async def test_a_pass_does_not_wait_behind_the_searches_of_all_containers_that_s
     assert await host.thread.run(lambda: len(searched)) == 1
     await asyncio.gather(*stops)
     assert len(searched) == 50
+
+
+async def test_the_proxy_gets_the_routes_that_are_in_place_even_if_a_part_of_the_mesh_fails(following, clock):
+    following.reconciler.failure = OverlayError("the tunnel is missing")
+    following.reconciler.proxy_routes = (ProxyRoute("s", "web", ()),)
+    following.desired.take(WITH_A_PORT)
+    following.forwarding.follow(at_once=True)
+    await clock.settle()
+    assert following.routes == following.reconciler.proxy_routes
