@@ -81,8 +81,9 @@ def create(client: Client, image: str, args: tuple[str, ...], **given: Any) -> N
     warn(answer, unless_spread(answer, unresolved))
     service_id = answer["ID"]
     emit(service_id)
+    addresses = address_lines(client, service_id, given["domain"])
     if not given["detach"]:
-        wait_converged(client, service_id, quiet=given["quiet"], last_lines=address_lines(given["domain"]))
+        wait_converged(client, service_id, quiet=given["quiet"], last_lines=addresses)
 
 
 def _spec(image: str, args: tuple[str, ...], given: dict[str, Any]) -> Spec:

@@ -102,8 +102,8 @@ def update(client: Client, service: str, **given: Any) -> None:
     answer = client.post(f"/services/{found['ID']}/update", spec, registry_auth=auth, **query)
     warn(answer, unless_spread(answer, unresolved))
     emit(service)
+    addresses = address_lines(client, found["ID"], given["domain_add"])
     if not given["detach"]:
-        addresses = address_lines(given["domain_add"])
         wait_converged(
             client, found["ID"], quiet=given["quiet"], asked_back=given["rollback"], last_lines=addresses
         )

@@ -6,8 +6,10 @@
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
+from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.base import ParsedType
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.output import warn
 from pyswarm.common.docker.labels import DOMAIN_CERTIFICATE_LABEL, DOMAIN_LABEL, DOMAIN_PORT_LABEL
 from pyswarm.common.errors import InvalidArgument
 
@@ -81,9 +83,21 @@ def url_of(domain: str) -> str:
     return f"https://{domain}"
 
 
-def address_lines(domains: Sequence[str]) -> list[str]:
+def warn_if_not_served(service: Any) -> None:
+    """Managers of release 0.2 store the labels, and ignore them."""
+    if service["Spec"].get("Labels", {}).get(DOMAIN_LABEL, "").strip(", ") and not served_domains(service):
+        name = service["Spec"]["Name"]
+        warn(None, [f"this swarm's release ignores the domains of {name}: upgrade it, then update the service"])
+
+
+def address_lines(client: Client, service_id: str, added: Sequence[str]) -> list[str]:
     """What ``service create`` and ``service update`` end with when they have added domains."""
-    return [f"Serving {url_of(domain)} (certificate: `pyswarm domain ls`)" for domain in dict.fromkeys(domains)]
+    if not added:
+        return []
+    service = client.one("services", service_id)
+    warn_if_not_served(service)
+    served = [domain for domain in served_domains(service) if domain in added]
+    return [f"Serving {url_of(domain)} (certificate: `pyswarm domain ls`)" for domain in served]
 
 
 def pretty_domains(service: Any) -> list[str]:

@@ -10,6 +10,7 @@ from click.testing import CliRunner
 from support.compose_swarm import ComposeSwarm, compose_swarm
 
 from pyswarm.cli.main import root
+from pyswarm.cli.service.options.domains import warn_if_not_served
 from pyswarm.cli.shared.errors import CliError
 
 CREATE = ("service", "create", "--name=app_web", "--no-resolve-image", "--update-monitor=1ms")
@@ -71,6 +72,11 @@ async def test_domains_are_added_shown_and_removed(swarm: ComposeSwarm) -> None:
 async def test_scripts_get_only_the_id(swarm: ComposeSwarm, option: str) -> None:
     output = await swarm.pyswarm(*CREATE, option, "--domain=shop.test", "web")
     assert output == f"{swarm.service('web').id}\n"
+
+
+def test_a_swarm_that_only_stores_the_label_is_reported(capsys: pytest.CaptureFixture[str]) -> None:
+    warn_if_not_served({"Spec": {"Name": "web", "Labels": {"pyswarm.domain": "shop.test"}}, "Endpoint": {}})
+    assert "ignores the domains of web" in capsys.readouterr().err
 
 
 async def test_a_domain_in_the_labels_of_containers_is_changed_without_touching_them(swarm: ComposeSwarm) -> None:
