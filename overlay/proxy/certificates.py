@@ -1,0 +1,66 @@
+"""Keeps a certificate that haproxy could not load out of its files, where it would stop haproxy for all names."""
+
+import asyncio
+import os
+import re
+import ssl
+from collections.abc import Mapping
+
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.overlay.proxy.state import digest
+from pyswarm.overlay.proxy.words import is_plain
+
+log = get_logger("proxy")
+
+_BLOCK = re.compile(r"-----BEGIN ([A-Z0-9 ]+)-----([A-Za-z0-9+/=\s]+)-----END \1-----")
+_LINE_CHARS = 64
+
+
+class CertificateFilter:
+    """Checks each version of a certificate once."""
+
+    def __init__(self) -> None:
+        self._refused: dict[str, str] = {}
+
+    async def accept(
+        self, offered: Mapping[str, str], present: Mapping[str, str]
+    ) -> tuple[dict[str, str], dict[str, str]]:
+        """Takes the offered PEM and the present digest of each name. Returns the digests to serve, and the
+        PEMs of those that change. A name whose new certificate is refused keeps its present one."""
+        versions = {name: present[name] for name in offered if name in present}
+        pems = {}
+        self._refused = {name: version for name, version in self._refused.items() if name in offered}
+        for name, pem in offered.items():
+            version = digest(pem)
+            if version in (present.get(name), self._refused.get(name)) or not is_plain(name):
+                continue
+            try:
+                pems[name] = await asyncio.to_thread(_loadable, pem)
+                versions[name] = version
+            except ValueError as exc:
+                log.warning("the proxy cannot use a certificate", domain=name, reason=str(exc))
+                self._refused[name] = version
+        return versions, pems
+
+
+def _loadable(pem: str) -> str:
+    """Returns the blocks of ``pem`` without comments, empty lines and carriage returns.
+
+    Raises ValueError unless OpenSSL accepts them as a server's chain and key. That takes a few milliseconds.
+    """
+    lines = []
+    for label, body in _BLOCK.findall(pem):
+        encoded = "".join(body.split())
+        lines.append(f"-----BEGIN {label}-----")
+        lines.extend(encoded[at : at + _LINE_CHARS] for at in range(0, len(encoded), _LINE_CHARS))
+        lines.append(f"-----END {label}-----")
+    text = "".join(f"{line}\n" for line in lines)
+    # The ssl module reads keys only from files, and this one is in memory.
+    with open(os.memfd_create("certificate"), "w", encoding="ascii") as file:
+        file.write(text)
+        file.flush()
+        try:
+            ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(f"/proc/self/fd/{file.fileno()}", password="")
+        except ssl.SSLError as exc:
+            raise ValueError((exc.reason or "no chain and key").lower().replace("_", " ")) from exc
+    return text

@@ -1,0 +1,220 @@
+"""haproxy's files: its configuration, the map of routes and the list of certificates. Pure.
+
+The files always say what the running haproxy was told at runtime, so it can be restarted from them at any time.
+They use only what both haproxy 2.6 and 3.0 have.
+"""
+
+from collections.abc import Iterator
+
+from pyswarm.common.types.proxy import ProxySettings
+from pyswarm.overlay.proxy.names import ADMIN_SOCKET, CONFIG_FILE, HTTP_BIND, HTTPS_BIND, SOCKETS_DIR
+from pyswarm.overlay.proxy.state import ProxyState, digest
+from pyswarm.overlay.types.proxy import ProxyServer
+
+ROUTES_FILE = "routes.map"
+CERTIFICATE_LIST = "certificates.list"
+
+#: The map's value for a name whose services all have a path.
+_NO_SERVICE = "-"
+#: How many trusted load balancers in a row are skipped in ``X-Forwarded-For``.
+_MAX_TRUSTED_HOPS = 4
+_HANDOVER_SOCKET = f"unix@{SOCKETS_DIR}/handover"
+
+_GLOBAL = f"""\
+global
+  stats socket unix@{ADMIN_SOCKET} mode 600 level admin
+  # About 50,000 clients at a time.
+  fd-hard-limit 100000
+  # Bounds the number of old workers, which live as long as their WebSockets.
+  mworker-max-reloads 10
+  # The request line and all headers must fit.
+  tune.bufsize 32768
+  # HTTP/2's default of 64 KiB would limit an upload to that much per round trip.
+  tune.h2.initial-window-size 524288
+  ssl-load-extra-files none
+  ssl-default-bind-options ssl-min-ver TLSv1.2
+  ssl-default-bind-ciphers ECDHE+AESGCM:ECDHE+CHACHA20
+
+defaults
+  mode http
+  balance roundrobin
+  timeout connect 1s
+  timeout check 1s
+  timeout http-request 10s
+  # Longer than the 60 s for which most load balancers keep an idle connection.
+  timeout http-keep-alive 75s
+  timeout client 60s
+  timeout client-fin 30s
+  timeout server 5m
+  timeout tunnel 1h
+  retries 3
+  retry-on conn-failure empty-response
+  option redispatch 1
+  option allbackups
+  # A reload must not close a connection on which the client is just sending a request.
+  option idle-close-on-response"""
+
+_ERRORS = {
+    400: "Bad Request",
+    404: "Not Found",
+    408: "Request Timeout",
+    502: "Bad Gateway",
+    503: "Service Unavailable",
+    504: "Gateway Timeout",
+}
+
+# A key of the map ends with a slash, so the longest matching key ends at the border of a segment. A slash in the
+# Host header would be taken for the beginning of the path.
+_FIND_ROUTE = (
+    "http-request set-var(txn.host) req.fhdr(host),field(1,:),rtrim(.),lower",
+    "http-request set-var(txn.path) path",
+    f"http-request set-var(txn.route) var(txn.host),concat(,txn.path,/),map_beg({ROUTES_FILE})"
+    " unless { var(txn.host) -m sub / }",
+)
+# A connection that could not be made is still retried for every method: the task has seen nothing of the request.
+_TO_BACKEND = (
+    "http-request disable-l7-retry unless { method GET HEAD OPTIONS TRACE PUT DELETE }",
+    "use_backend %[var(txn.route),field(1,:)]",
+)
+
+# Some frameworks read "_" in a header's name as "-".
+_FORWARDING_HEADERS = (
+    *(f"http-request del-header x{dash}forwarded -m beg" for dash in "-_"),
+    *(f"http-request del-header x{first}real{second}ip" for first in "-_" for second in "-_"),
+    "http-request del-header forwarded",
+    "http-request add-header X-Forwarded-For %[var(txn.client)]",
+    "http-request add-header X-Real-IP %[var(txn.client)]",
+    "http-request add-header X-Forwarded-Proto https",
+    "http-request add-header X-Forwarded-Host %[req.fhdr(host)]",
+)
+
+#: The segment "..", in each spelling that some server resolves: with it, a request could leave its route's path.
+_PARENT_SEGMENT = r"(/|\\|%2f|%5c)(\.|%2e){2}($|/|\\|;|%2f|%5c|%3b)"
+
+# Without the two options, haproxy 2.6 keeps no connections to a server that was added at runtime. Idle ones are
+# closed within about two seconds, before common servers do it: a POST that met such a close could not be retried.
+_POOL = "pool-max-conn -1 pool-purge-delay 1s"
+# A task is checked only after a connection to it has failed, and gets no requests until a check succeeds.
+_PASSIVE_CHECK = "check observe layer4 error-limit 1 on-error mark-down inter 24h fastinter 1s downinter 1s rise 1"
+
+
+def files(state: ProxyState) -> dict[str, str]:
+    """The text of each file but the certificates."""
+    return {
+        ROUTES_FILE: "".join(f"{key} {value}\n" for key, value in route_map(state).items()),
+        CERTIFICATE_LIST: "".join(f"{certificate_line(name)}\n" for name in state.certificates),
+        CONFIG_FILE: "\n".join(_configuration(state)) + "\n",
+    }
+
+
+def route_map(state: ProxyState) -> dict[str, str]:
+    """Maps ``NAME/PATH/`` to ``BACKEND:SERVICE``. Every name has an entry for its root."""
+    routes: dict[str, str] = {}
+    for number, backend in state.backends.items():
+        for domain in backend.domains:
+            routes.setdefault(f"{domain.name}/", _NO_SERVICE)
+            routes[f"{domain}/"] = f"{backend_name(number)}:{backend.service_name}"
+    return routes
+
+
+def backend_name(number: int) -> str:
+    """haproxy's name of a backend."""
+    return f"b{number}"
+
+
+def certificate_file(name: str) -> str:
+    """The file with a name's certificate. The name itself could be too long, or end in ``.key`` or ``.ocsp``."""
+    return f"certs/{digest(name)}.pem"
+
+
+def certificate_line(name: str) -> str:
+    """A line of the list. It limits the certificate to this name, whichever others it is valid for."""
+    return f"{certificate_file(name)} {name} {name}."
+
+
+def server_names(name: str) -> tuple[str, str]:
+    """A task is in its backend twice: as a server that is marked down when a connection fails, and as a backup
+    that never is. When all are down, as while the only task starts, requests are retried for a few seconds."""
+    return name, f"{name}.backup"
+
+
+def server_lines(name: str, server: ProxyServer) -> dict[str, str]:
+    """The address and options for each of the `server_names`."""
+    checked, backup = server_names(name)
+    source = f" source {server.source_addr}" if server.source_addr else ""
+    common = f"{server.addr}:{server.port}{source} {_POOL}"
+    return {checked: f"{common} {_PASSIVE_CHECK}", backup: f"{common} backup"}
+
+
+def _configuration(state: ProxyState) -> Iterator[str]:
+    yield _GLOBAL
+    for status, reason in _ERRORS.items():
+        yield f'  http-error status {status} content-type text/plain string "{status} {reason}\\n"'
+    yield from _section("frontend web", *_web(state.settings))
+    # After a reload the old worker can no longer be told about tasks, and still has idle connections. It hands
+    # each further request to the worker that now listens on this socket.
+    yield from _section("frontend handover", f"bind {_HANDOVER_SOCKET} mode 600", *_FIND_ROUTE, *_TO_BACKEND)
+    yield from _section(
+        "backend successor",
+        "option http-server-close",
+        "retry-on conn-failure",
+        f"server successor {_HANDOVER_SOCKET}",
+    )
+    for number in range(state.backend_count):
+        yield from _section(f"backend {backend_name(number)}", *_servers(state, number))
+
+
+def _section(title: str, *lines: str) -> Iterator[str]:
+    yield f"\n{title}"
+    yield from (f"  {line}" for line in lines)
+
+
+def _web(settings: ProxySettings) -> Iterator[str]:
+    yield f"bind {HTTP_BIND}"
+    yield f"bind {HTTPS_BIND} ssl crt-list {CERTIFICATE_LIST} strict-sni alpn h2,http/1.1"
+    yield from _client(settings.trusted_proxies)
+    yield from _FIND_ROUTE
+    yield "http-request deny deny_status 404 unless { var(txn.route) -m found }"
+    yield f"acl no_service var(txn.route) -m str -- {_NO_SERVICE}"
+    yield "http-request set-var(txn.service) var(txn.route),field(2,:) unless no_service"
+    if settings.acme_thumbprint:
+        yield (
+            "http-request return status 200 content-type text/plain"
+            f' lf-string "%[path,field(-1,/)].{settings.acme_thumbprint}"'
+            r" if { path_reg '^/\.well-known/acme-challenge/[A-Za-z0-9_-]+$' }"
+        )
+    yield "http-request redirect code 308 location https://%[var(txn.host)]%[pathq] unless secure"
+    yield "http-request deny deny_status 404 if no_service"
+    yield f"http-request deny deny_status 400 if {{ path_reg -i '{_PARENT_SEGMENT}' }}"
+    yield from _FORWARDING_HEADERS
+    yield "use_backend successor if { stopping }"
+    yield from _TO_BACKEND
+
+
+def _client(trusted_proxies: tuple[str, ...]) -> Iterator[str]:
+    """Sets ``txn.client`` to the client's address, and the condition ``secure`` to whether it uses HTTPS."""
+    yield "http-request set-var(txn.client) src"
+    if not trusted_proxies:
+        yield "acl secure ssl_fc"
+        return
+    for network in trusted_proxies:
+        yield f"acl trusted var(txn.client) -m ip {network}"
+    yield "http-request set-var(txn.scheme) ssl_fc,iif(https,http)"
+    yield "http-request set-var(txn.scheme) req.hdr(x-forwarded-proto,-1),lower if trusted"
+    yield "acl secure var(txn.scheme) -m str https wss"
+    # Each load balancer appends the address that it saw. What stands before the first untrusted one can be forged.
+    condition = "trusted"
+    for hop in range(1, _MAX_TRUSTED_HOPS + 1):
+        address = f"req.hdr_ip(x-forwarded-for,-{hop})"
+        yield f"http-request set-var(txn.client) {address} if {condition}"
+        condition += f" {{ {address} -m found }}"
+
+
+def _servers(state: ProxyState, number: int) -> Iterator[str]:
+    if backend := state.backends.get(number):
+        for name, server in backend.servers.items():
+            yield from (f"server {each} {line}" for each, line in server_lines(name, server).items())
+    for name, withdrawn in state.withdrawn.get(number, {}).items():
+        yield from (
+            f"server {each} {line} disabled" for each, line in server_lines(name, withdrawn.server).items()
+        )

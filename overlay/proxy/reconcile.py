@@ -1,0 +1,114 @@
+"""Takes haproxy and its files from one state to the next."""
+
+from collections.abc import Collection, Mapping
+
+import msgspec
+
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.proxy import config, plan
+from pyswarm.overlay.proxy.process import HaproxyProcess
+from pyswarm.overlay.proxy.runtime_api import connect
+from pyswarm.overlay.proxy.state import ProxyState, ServerKey
+
+log = get_logger("proxy")
+
+#: Lets the next daemon go on from the same state.
+_STATE_FILE = "state.json"
+#: Exists while the running haproxy is known to hold what the files say.
+_IN_SYNC_FILE = "in-sync"
+
+
+class ProxyReconciler:
+    """Changes haproxy through its runtime API. Whenever that is not possible, or it is not known what haproxy
+    holds, haproxy reloads its files."""
+
+    def __init__(self, process: HaproxyProcess) -> None:
+        self._process = process
+        #: What the files say; None without any.
+        self.state: ProxyState | None = None
+        self._in_sync = False
+
+    def adopt(self) -> None:
+        """Takes over the state that an earlier daemon left."""
+        try:
+            self.state = msgspec.json.decode(self._process.read(_STATE_FILE) or "", type=ProxyState)
+        except msgspec.DecodeError:
+            return
+        # Another release may have written other files for the same state.
+        self._in_sync = self._process.read(_IN_SYNC_FILE) is not None and all(
+            self._process.read(name) == text for name, text in config.files(self.state).items()
+        )
+
+    @property
+    def is_in_sync(self) -> bool:
+        """Whether haproxy runs and holds ``state``."""
+        return self._in_sync and self._process.running
+
+    async def apply(self, desired: ProxyState, pems: Mapping[str, str]) -> None:
+        """Returns once haproxy runs and holds ``desired``. ``pems`` has at least the certificates that change.
+        Raises OverlayError."""
+        present = self.state if self.is_in_sync else None
+        if present == desired:
+            return
+        self._write(desired, pems)
+        if not self._process.running:
+            await self._process.start()
+        elif (
+            present is None or plan.needs_reload(present, desired) or not await self._send(present, desired, pems)
+        ):
+            await self._process.reload()
+            log.info("reloaded the proxy", services=len(desired.backends))
+        self._process.write(_IN_SYNC_FILE, "")
+        self._in_sync = True
+
+    async def busy(self, keys: Collection[ServerKey]) -> set[ServerKey]:
+        """Those of the servers that have requests in flight; none if haproxy does not answer."""
+        if not keys:
+            return set()
+        try:
+            async with connect(self._process.admin_socket) as api:
+                return await api.busy(keys)
+        except OverlayError:
+            return set()
+
+    async def delete(self, keys: Collection[ServerKey]) -> set[ServerKey]:
+        """Deletes withdrawn servers from the running haproxy, and returns those that are gone."""
+        if not keys:
+            return set()
+        try:
+            async with connect(self._process.admin_socket) as api:
+                return {key for key in keys if await api.delete(key)}
+        except OverlayError:
+            return set()
+
+    async def stop(self) -> None:
+        """Ends haproxy and removes its files. Raises OverlayError."""
+        self.state, self._in_sync = None, False
+        await self._process.stop()
+
+    def _write(self, desired: ProxyState, pems: Mapping[str, str]) -> None:
+        """The order lets a haproxy that is restarted in between find every file that another one names."""
+        self._in_sync = False
+        self._process.delete(_IN_SYNC_FILE)
+        written = {} if self.state is None else self.state.certificates
+        for name, version in desired.certificates.items():
+            if written.get(name) != version:
+                self._process.write(config.certificate_file(name), pems[name])
+        for name, text in config.files(desired).items():
+            self._process.write(name, text)
+        self._process.write(_STATE_FILE, msgspec.json.encode(desired).decode())
+        for name in written.keys() - desired.certificates.keys():
+            self._process.delete(config.certificate_file(name))
+        self.state = desired
+
+    async def _send(self, present: ProxyState, desired: ProxyState, pems: Mapping[str, str]) -> bool:
+        """Returns whether haproxy has accepted all commands."""
+        try:
+            async with connect(self._process.admin_socket) as api:
+                for command in plan.commands(present, desired, pems):
+                    await api.run(command)
+        except OverlayError as exc:
+            log.warning("cannot change the proxy without a reload", reason=str(exc))
+            return False
+        return True

@@ -1,0 +1,75 @@
+"""A client of haproxy's runtime API."""
+
+import asyncio
+import csv
+from collections.abc import AsyncIterator, Iterable
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.proxy import config, plan
+from pyswarm.overlay.proxy.state import ServerKey
+
+_PROMPT = b"\n> "
+_TIMEOUT_S = 5.0
+#: ``show stat`` takes about 400 bytes for each server.
+_MAX_ANSWER_BYTES = 16 * 2**20
+_SERVERS_ONLY = 4
+
+
+class RuntimeApi:
+    """One connection, so all commands reach the same worker. The methods raise OverlayError."""
+
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._reader = reader
+        self._writer = writer
+
+    async def run(self, command: plan.Command) -> None:
+        """Runs a command that must succeed."""
+        answer = await self.ask(command.line, command.payload)
+        if not (command.success in answer if command.success else not answer):
+            raise OverlayError(f"haproxy refused `{command.line}`: {' '.join(answer.split())}")
+
+    async def busy(self, keys: Iterable[ServerKey]) -> set[ServerKey]:
+        """Those of the servers that have requests in flight."""
+        keys = list(keys)
+        in_use: set[str] = set()
+        for number in {number for number, _ in keys}:
+            table = await self.ask(f"show stat {config.backend_name(number)} {_SERVERS_ONLY} -1")
+            rows = csv.DictReader(table.removeprefix("# ").splitlines())
+            in_use.update(f"{row['pxname']}/{row['svname']}" for row in rows if row["scur"] != "0")
+        return {key for key in keys if not in_use.isdisjoint(plan.server_refs(key))}
+
+    async def delete(self, key: ServerKey) -> bool:
+        """Ends the requests that still wait for a withdrawn server, and deletes it. Returns whether it is gone:
+        haproxy refuses until its connections are closed."""
+        answers = []
+        for server in plan.server_refs(key):
+            await self.ask(f"shutdown sessions server {server}")
+            answers.append(await self.ask(f"del server {server}"))
+        return all(answer.startswith(("Server deleted", "No such server")) for answer in answers)
+
+    async def ask(self, line: str, payload: str = "") -> str:
+        """The answer to a command. An empty line ends the payload, so it must not contain one."""
+        self._writer.write((f"{line} <<\n{payload.strip()}\n\n" if payload else f"{line}\n").encode())
+        try:
+            async with asyncio.timeout(_TIMEOUT_S):
+                answer = await self._reader.readuntil(_PROMPT)
+        except (OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError) as exc:
+            raise OverlayError(f"haproxy did not answer `{line}`") from exc
+        return answer.removesuffix(_PROMPT).decode(errors="replace").strip()
+
+
+@asynccontextmanager
+async def connect(socket_path: Path) -> AsyncIterator[RuntimeApi]:
+    """Connects to the current worker. Raises OverlayError."""
+    try:
+        reader, writer = await asyncio.open_unix_connection(str(socket_path), limit=_MAX_ANSWER_BYTES)
+    except OSError as exc:
+        raise OverlayError(f"cannot connect to haproxy: {exc.strerror or exc}") from exc
+    try:
+        api = RuntimeApi(reader, writer)
+        await api.ask("prompt")  # keeps the connection open, and marks the end of each answer
+        yield api
+    finally:
+        writer.close()

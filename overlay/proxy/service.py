@@ -1,0 +1,146 @@
+"""Keeps this host's haproxy equal to the routes in etcd, and to the settings and certificates from the leader."""
+
+import asyncio
+from collections.abc import Callable, Mapping
+
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
+from pyswarm.common.runtime.backoff import Backoff
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.types.proxy import ProxySettings
+from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.etcd.model import Synced
+from pyswarm.overlay.proxy import plan
+from pyswarm.overlay.proxy.certificates import CertificateFilter
+from pyswarm.overlay.proxy.drain import Drains
+from pyswarm.overlay.proxy.process import HaproxyProcess
+from pyswarm.overlay.proxy.reconcile import ProxyReconciler
+from pyswarm.overlay.proxy.state import ProxyState, ServerKey
+from pyswarm.overlay.types.proxy import ProxyRoute
+
+log = get_logger("proxy")
+
+_DRAIN_POLL_S = 0.02
+#: How often a running proxy is checked for a supervisor that has died, and for servers to delete.
+_CHECK_S = 2.0
+_RETRY_FIRST_S, _RETRY_LONGEST_S = 0.25, 5.0
+
+
+class ProxyService:
+    """``on_applied`` receives the ``synced`` of an update once that is in effect and the tasks that it withdrew
+    have finished their requests. It does not wait for a proxy that does not run. ``on_error`` receives the reason
+    why the proxy does not run or follow, and an empty text once it does again.
+
+    Until `configure` is called, the settings and certificates of an earlier daemon stay.
+    """
+
+    def __init__(
+        self,
+        process: HaproxyProcess,
+        clock: Clock,
+        *,
+        on_applied: Callable[[Synced | None], None],
+        on_error: Callable[[str], None],
+        on_failure: Callable[[str, BaseException], None] | None = None,
+    ) -> None:
+        self._clock = clock
+        self._on_applied = on_applied
+        self._on_error = on_error
+        self._reconciler = ProxyReconciler(process)
+        self._filter = CertificateFilter()
+        self._drains = Drains()
+        self._tasks = TaskGroupOwner("overlay-proxy", on_failure)
+        self._backoff = Backoff(_RETRY_FIRST_S, _RETRY_LONGEST_S)
+        self._wake = asyncio.Event()
+        self._settings: ProxySettings | None = None
+        self._certificates: dict[str, str] | None = None  # None until the leader has sent them
+        self._routes: tuple[ProxyRoute, ...] | None = None  # None until they were read from etcd
+        self._unapplied: list[Synced | None] = []
+        self._has_changed = False
+        self._error = ""
+
+    def start(self) -> None:
+        """Starts following, with the haproxy that an earlier daemon left, if there is one."""
+        self._reconciler.adopt()
+        if self._certificates is None and self._reconciler.state is not None:
+            self._settings = self._reconciler.state.settings
+        self._tasks.spawn(self._run(), "passes")
+
+    async def stop(self) -> None:
+        """Stops following. haproxy goes on serving."""
+        await self._tasks.stop()
+
+    async def leave(self) -> None:
+        """Ends haproxy and removes its files, as this host leaves the swarm. Raises OverlayError."""
+        await self.stop()
+        await self._reconciler.stop()
+
+    def configure(self, settings: ProxySettings | None, certificates: Mapping[str, str]) -> None:
+        """Takes the settings, and the PEM for each name. Without settings this host runs no proxy."""
+        self._settings, self._certificates = settings, dict(certificates)
+        self._has_changed = True
+        self._wake.set()
+
+    def update(self, routes: tuple[ProxyRoute, ...], synced: Synced | None) -> None:
+        """Takes the newest routes, whose servers this host can reach by now."""
+        self._has_changed |= routes != self._routes
+        self._routes = routes
+        self._unapplied.append(synced)
+        self._wake.set()
+
+    async def _run(self) -> None:
+        while True:
+            self._wake.clear()
+            applying, self._unapplied = self._unapplied, []
+            withdrawn = await self._pass() if self._needs_pass() else []
+            for synced in applying:
+                self._drains.add(synced, withdrawn, self._clock.monotonic())
+            busy = await self._reconciler.busy(self._drains.servers)
+            for synced in self._drains.finish(busy, self._clock.monotonic()):
+                self._on_applied(synced)
+            await wait_at_most(self._wake, self._clock, self._pause_s())
+
+    def _needs_pass(self) -> bool:
+        if self._has_changed or self._error:
+            return True
+        state = self._reconciler.state
+        if self._settings is None or state is None:
+            return False
+        return not self._reconciler.is_in_sync or bool(plan.expired(state, self._clock.monotonic()))
+
+    def _pause_s(self) -> float | None:
+        if self._drains.servers:
+            return _DRAIN_POLL_S
+        if self._error:
+            return self._backoff.next_s()
+        return None if self._settings is None else _CHECK_S
+
+    async def _pass(self) -> list[ServerKey]:
+        """Returns the servers that it has withdrawn."""
+        self._has_changed = False
+        withdrawn, error = [], ""
+        try:
+            if self._settings is not None:
+                withdrawn = await self._apply(self._settings)
+            elif self._certificates is not None:
+                await self._reconciler.stop()
+            self._backoff.reset()
+        except OverlayError as exc:
+            error = str(exc)
+        if error != self._error:
+            if error:
+                log.warning("the proxy does not work", reason=error)
+            self._error = error
+            self._on_error(error)
+        return withdrawn
+
+    async def _apply(self, settings: ProxySettings) -> list[ServerKey]:
+        present = self._reconciler.state or ProxyState(settings)
+        routes, now_s = self._routes, self._clock.monotonic()
+        versions, pems = present.certificates, dict[str, str]()
+        if self._certificates is not None:
+            versions, pems = await self._filter.accept(self._certificates, present.certificates)
+        desired = plan.next_state(present, settings, routes, versions, now_s)
+        desired = plan.without(desired, await self._reconciler.delete(plan.expired(desired, now_s)))
+        await self._reconciler.apply(desired, pems)
+        return plan.newly_withdrawn(present, desired)

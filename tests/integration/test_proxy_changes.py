@@ -1,0 +1,260 @@
+"""A real haproxy follows changes and faults without losing requests."""
+
+import asyncio
+import json
+import os
+import signal
+import socket
+from collections import Counter
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import aiohttp
+import msgspec
+import pytest
+from support.proxy_bench import LOOPBACK, App, ProxyBench, certificate, der, exchange, proxy_bench, route, until
+
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.types.proxy import ProxySettings
+from pyswarm.overlay.proxy import config
+from pyswarm.overlay.proxy.drain import DRAIN_TIMEOUT_S
+from pyswarm.overlay.proxy.plan import DELETE_AFTER_S, MIN_BACKENDS
+from pyswarm.overlay.types.proxy import ProxyServer
+
+SHOP, BLOG = "shop.test", "blog.test"
+
+
+class SteppedClock(SystemClock):
+    """Timeouts pass only when a test says so, and pauses are short."""
+
+    now_s = 1.0
+
+    def monotonic(self) -> float:
+        return self.now_s
+
+    async def sleep(self, delay_s: float) -> None:
+        await asyncio.sleep(min(delay_s, 0.02))
+
+
+@pytest.fixture
+def clock() -> SteppedClock:
+    return SteppedClock()
+
+
+@pytest.fixture
+async def bench(clock: SteppedClock) -> AsyncIterator[ProxyBench]:
+    async with proxy_bench(clock) as bench:
+        yield bench
+
+
+def not_ready(app: App) -> ProxyServer:
+    return msgspec.structs.replace(app.server, ready=False)
+
+
+@asynccontextmanager
+async def load(bench: ProxyBench, name: str) -> AsyncIterator[Counter[str | int]]:
+    """Counts who answers POSTs, which neither the client nor the proxy repeats."""
+    answers: Counter[str | int] = Counter()
+    done = asyncio.Event()
+
+    async def client() -> None:
+        while not done.is_set():
+            answers[await bench.task_of(name, method="POST")] += 1
+
+    async with asyncio.TaskGroup() as clients:
+        for _ in range(4):
+            clients.create_task(client())
+        yield answers
+        done.set()
+
+
+async def test_changes_under_load_need_no_reload_and_lose_nothing(bench: ProxyBench, clock: SteppedClock) -> None:
+    old, blog = await bench.app("shop0"), route("blog", BLOG, await bench.app("blog"))
+    await bench.serve(route("shop", SHOP, old), blog)
+    worker = await bench.worker()
+    async with bench.websocket(BLOG) as websocket, load(bench, SHOP) as answers:
+        for number in range(1, 4):
+            new, other = await bench.app(f"shop{number}"), route(f"other{number}", f"other{number}.test", old)
+            bench.certificates[SHOP] = certificate(SHOP)
+            await bench.serve(route("shop", SHOP, not_ready(old), new), blog, other)
+            assert await bench.task_of(f"other{number}.test") == old.server.task_id
+            assert await bench.served_certificate(SHOP) == der(bench.certificates[SHOP])
+            old.kill()
+            del bench.certificates[f"other{number}.test"]
+            await bench.serve(route("shop", SHOP, new), blog)
+            clock.now_s += DELETE_AFTER_S
+            await until(lambda new=new: len(new.requests) > 20, "the new task gets requests")
+            old = new
+        await websocket.send_str("still there")
+        assert await websocket.receive_str() == "still there"
+    assert all(isinstance(task, str) for task in answers), answers
+    assert (await bench.worker(), bench.errors) == (worker, [])
+    assert len(bench.process.names("certs")) == 2
+
+
+async def test_a_withdrawal_is_reported_after_the_requests_in_flight(bench: ProxyBench) -> None:
+    old, new = await bench.app("old"), await bench.app("new")
+    await bench.serve(route("shop", SHOP, old))
+    async with bench.request(SHOP, "/hold") as response:
+        fence = bench.update(route("shop", SHOP, not_ready(old), new))
+        while "MAINT" not in await bench.ask("show stat b0 4 -1") or await bench.task_of(SHOP) != "new":
+            pass
+        assert [await bench.task_of(SHOP) for _ in range(20)] == ["new"] * 20
+        assert bench.applied < fence
+        old.release.set()
+        assert await response.read() == b"first\nlast\n"
+    await bench.reported(fence)
+    await bench.serve(route("shop", SHOP, old, not_ready(new)))
+    assert await bench.task_of(SHOP) == "old"
+
+
+@pytest.mark.long
+async def test_a_request_that_never_ends_is_cut_off_after_its_task(bench: ProxyBench, clock: SteppedClock) -> None:
+    app = await bench.app("hung")
+    await bench.serve(route("shop", SHOP, app))
+    async with bench.request(SHOP, "/hold") as response:
+        fence = bench.update(route("shop", SHOP))
+        while bench.applied < fence:
+            clock.now_s += DRAIN_TIMEOUT_S
+            await asyncio.sleep(0.01)
+        clock.now_s += DELETE_AFTER_S
+        with pytest.raises(aiohttp.ClientPayloadError):
+            await response.read()
+    await until(lambda: "hung" not in bench.process.read("haproxy.cfg"), "the server is deleted")
+    assert "hung" not in await bench.ask("show stat b0 4 -1")
+
+
+async def test_only_idempotent_requests_are_repeated_after_a_crash(bench: ProxyBench) -> None:
+    crashing, healthy = await bench.app("crashing"), await bench.app("healthy")
+    crashing.crashes = True
+    await bench.serve(route("shop", SHOP, crashing, healthy))
+
+    async def statuses(method: str) -> list[int]:
+        """One request for each task, on new connections: on others the client could be the one who repeats it."""
+        return sorted([(await bench.raw(SHOP, SHOP, "/crash", method=method)).status for _ in range(2)])
+
+    for method in ("GET", "PUT", "DELETE"):
+        assert await statuses(method) == [200, 200]
+        assert f"{method} /crash" in crashing.requests
+    for method in ("POST", "PATCH"):
+        assert await statuses(method) == [200, 502]
+        assert healthy.requests.count(f"{method} /crash") == 1
+
+
+@pytest.mark.long
+async def test_dead_tasks_are_tried_once_and_used_when_they_are_back(bench: ProxyBench) -> None:
+    dead, alive = [await bench.app(f"dead{number}") for number in range(3)], await bench.app("alive")
+    await bench.serve(route("shop", SHOP, alive))
+    for app in dead:
+        app.kill()
+    await bench.serve(route("shop", SHOP, *dead, alive))
+    assert [await bench.task_of(SHOP, method="POST") for _ in range(12)] == ["alive"] * 12
+    assert (await bench.ask("show stat b0 4 -1")).count(",DOWN,") == 3
+    await dead[0].start()
+    async with load(bench, SHOP):
+        await until(lambda: dead[0].requests, "the task gets requests again")
+
+
+@pytest.mark.long
+async def test_a_request_waits_for_the_only_task_to_listen(bench: ProxyBench) -> None:
+    app = await bench.app("starting")
+    app.kill()
+    await bench.serve(route("shop", SHOP, app))
+    request = asyncio.ensure_future(bench.task_of(SHOP, method="POST"))
+    while ",DOWN," not in await bench.ask("show stat b0 4 -1"):
+        assert not request.done()
+    await app.start()
+    assert await request == "starting"
+
+
+async def test_connections_from_before_a_reload_reach_the_newest_tasks(bench: ProxyBench) -> None:
+    old, new, blog = await bench.app("old"), await bench.app("new"), route("blog", BLOG, await bench.app("blog"))
+    await bench.serve(route("shop", SHOP, old), blog)
+    worker = await bench.worker()
+    async with bench.connection(SHOP, source="127.0.0.7") as idle, bench.websocket(BLOG) as websocket:
+        assert (await exchange(*idle, SHOP, "/")).status == 200
+        bench.settings = ProxySettings(acme_thumbprint="new")
+        await bench.serve(route("shop", SHOP, old), blog)
+        assert (await bench.process.workers()).old == (worker,)
+        await bench.serve(route("shop", SHOP, new), blog)
+        seen = json.loads((await exchange(*idle, SHOP, "/")).text)
+        assert (seen["task"], dict(seen["headers"])["x-forwarded-for"]) == ("new", "127.0.0.7")
+        await websocket.send_str("still there")
+        assert await websocket.receive_str() == "still there"
+
+
+@pytest.mark.long
+async def test_more_services_than_spare_backends(bench: ProxyBench) -> None:
+    app = await bench.app("shop")
+    await bench.serve(shop := route("shop", SHOP, app))
+    async with load(bench, SHOP) as answers:
+        await bench.serve(shop, *(route(f"s{n}", f"{SHOP}/s{n}", app) for n in range(MIN_BACKENDS)))
+        assert await bench.task_of(SHOP, f"/s{MIN_BACKENDS - 1}") == "shop"
+    assert list(answers) == ["shop"]
+
+
+@pytest.mark.long
+async def test_a_restarted_haproxy_has_what_was_changed_at_runtime(bench: ProxyBench) -> None:
+    old, new = await bench.app("old"), await bench.app("new")
+    await bench.serve()
+    await bench.serve(route("shop", SHOP, old))
+    await bench.serve(route("shop", SHOP, not_ready(old), new))
+    os.kill(killed := await bench.worker(), signal.SIGKILL)
+    while (worker := await bench.worker()) == killed:
+        pass
+    assert [await bench.task_of(SHOP) for _ in range(4)] == ["new"] * 4
+    await bench.serve(route("shop", SHOP, old))
+    assert (await bench.task_of(SHOP), await bench.worker()) == ("old", worker)
+
+
+@pytest.mark.long
+async def test_a_refused_command_causes_a_reload(bench: ProxyBench) -> None:
+    app = await bench.app("shop")
+    await bench.serve(route("shop", SHOP, app))
+    await bench.ask(f"clear map {config.ROUTES_FILE}")
+    await bench.serve(route("shop", f"{SHOP}/new", app))
+    assert (await bench.task_of(SHOP, "/new"), bench.errors) == ("shop", [])
+
+
+async def test_a_new_daemon_goes_on_without_a_leader_and_without_a_reload(bench: ProxyBench) -> None:
+    old, new = await bench.app("old"), await bench.app("new")
+    await bench.serve(route("shop", SHOP, old))
+    worker = await bench.worker()
+    await bench.service.stop()
+    bench.new_service()
+    await bench.reported(bench.update(route("shop", SHOP, new)))
+    assert await bench.task_of(SHOP) == "new"
+    await bench.serve(route("shop", SHOP, new))
+    assert await bench.worker() == worker
+
+
+async def test_an_unusable_certificate_harms_nothing(bench: ProxyBench) -> None:
+    app = await bench.app("app")
+    routes = route("shop", SHOP, app), route("blog", f"{BLOG},broken.test", app)
+    await bench.serve(routes[0])
+    good, worker = bench.certificates[SHOP], await bench.worker()
+    bench.certificates[SHOP] = certificate(SHOP, rsa_bits=1024)
+    bench.certificates["broken.test"] = "text"
+    blog = certificate(BLOG)
+    bench.certificates[BLOG] = "Bag Attributes: é\n\nclear map routes.map\n" + blog.replace("\n", "\r\n\r\n")
+    await bench.serve(*routes)
+    assert await bench.worker() == worker
+    await bench.process.reload()
+    assert [await bench.served_certificate(name) for name in (SHOP, BLOG)] == [der(good), der(blog)]
+    assert await bench.task_of(BLOG) == "app"
+
+
+@pytest.mark.long
+async def test_a_proxy_that_cannot_start_delays_nothing_and_starts_later(bench: ProxyBench) -> None:
+    shop = route("shop", SHOP, await bench.app("shop"))
+    await bench.reported(bench.update(shop))
+    assert not bench.process.running
+    with socket.create_server((LOOPBACK, bench.https_port)):
+        await bench.serve(shop)
+        assert len(bench.errors) == 1
+        assert f"port {bench.https_port}" in bench.errors[0]
+    await until(lambda: bench.errors[-1] == "", "the proxy starts")
+    assert await bench.task_of(SHOP) == "shop"
+    await bench.session.close()
+    bench.service.configure(None, {})
+    await until(lambda: not bench.process.directory.exists(), "the proxy ends")

@@ -1,0 +1,279 @@
+"""A real haproxy on loopback under a `ProxyService`, web applications as its tasks, and clients."""
+
+import asyncio
+import datetime
+import hashlib
+import socket
+import ssl
+import tempfile
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import aiohttp
+import pytest
+from aiohttp import web
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
+
+from pyswarm.common.domains import parse_domains
+from pyswarm.common.runtime.clock import Clock, SystemClock
+from pyswarm.common.types.proxy import ProxySettings
+from pyswarm.overlay.etcd.model import Synced
+from pyswarm.overlay.proxy.process import HaproxyProcess
+from pyswarm.overlay.proxy.runtime_api import connect
+from pyswarm.overlay.proxy.service import ProxyService
+from pyswarm.overlay.types.proxy import ProxyRoute, ProxyServer
+from support.deadline import Deadline
+from support.env import require_binary, require_root
+
+LOOPBACK = "127.0.0.1"
+
+
+def certificate(*names: str, rsa_bits: int = 0) -> str:
+    """A self-signed certificate and its key."""
+    key = rsa.generate_private_key(65537, rsa_bits) if rsa_bits else ec.generate_private_key(ec.SECP256R1())
+    subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "test")])
+    now, day = datetime.datetime.now(datetime.UTC), datetime.timedelta(days=1)
+    signed = (
+        x509.CertificateBuilder(
+            subject, subject, key.public_key(), x509.random_serial_number(), now - day, now + day
+        )
+        .add_extension(x509.SubjectAlternativeName([x509.DNSName(name) for name in names]), critical=False)
+        .sign(key, hashes.SHA256())
+    )
+    pem = serialization.Encoding.PEM
+    private = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+    return (signed.public_bytes(pem) + private).decode()
+
+
+def der(pem: str) -> bytes:
+    """The first certificate, as a client receives it."""
+    return x509.load_pem_x509_certificate(pem.encode()).public_bytes(serialization.Encoding.DER)
+
+
+def tls(*protocols: str) -> ssl.SSLContext:
+    """A client that accepts any certificate; tests compare the one that was sent."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.set_alpn_protocols(list(protocols or ["http/1.1"]))
+    return context
+
+
+def free_port() -> int:
+    with socket.create_server((LOOPBACK, 0)) as listener:
+        return int(listener.getsockname()[1])
+
+
+async def until(condition: Callable[[], object], what: str, timeout_s: float = 10.0) -> None:
+    deadline = Deadline(timeout_s)
+    while not condition():
+        if deadline.is_over:
+            pytest.fail(f"not within {timeout_s:g} s: {what}")
+        await asyncio.sleep(0.01)
+
+
+class App:
+    """A task. It answers with what it received, except below these paths: ``/ws`` echoes, ``/hold`` sends one line
+    and the next after `release`, and ``/crash`` closes the connection if the task `crashes`."""
+
+    def __init__(self, task_id: str) -> None:
+        self.server = ProxyServer(task_id, LOOPBACK, free_port())
+        self.requests: list[str] = []
+        self.release = asyncio.Event()
+        self.crashes = False
+        self._web = web.Server(self._handle, max_field_size=2**16, access_log=None)
+        self._listener: asyncio.Server | None = None
+
+    async def start(self) -> None:
+        self._listener = await asyncio.get_running_loop().create_server(self._web, LOOPBACK, self.server.port)
+
+    def kill(self) -> None:
+        if self._listener is not None:
+            self._listener.close()
+        for connection in self._web.connections:
+            if connection.transport is not None:
+                connection.transport.abort()
+
+    async def close(self) -> None:
+        self.release.set()
+        self.kill()
+        await self._web.shutdown(0.1)
+
+    async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
+        self.requests.append(f"{request.method} {request.raw_path}")
+        if request.path == "/ws":
+            websocket = web.WebSocketResponse()
+            await websocket.prepare(request)
+            async for message in websocket:
+                await websocket.send_str(message.data)
+            return websocket
+        if request.path == "/hold":
+            stream = web.StreamResponse()
+            await stream.prepare(request)
+            await stream.write(b"first\n")
+            await self.release.wait()
+            await stream.write_eof(b"last\n")
+            return stream
+        body = hashlib.sha256()
+        async for chunk in request.content.iter_any():
+            body.update(chunk)
+        if request.path == "/crash" and self.crashes and request.transport is not None:
+            request.transport.abort()
+        headers = [(name.lower(), value) for name, value in request.headers.items()]
+        seen = {"task": self.server.task_id, "path": request.raw_path, "peer": request.remote, "headers": headers}
+        return web.json_response(seen | {"sha256": body.hexdigest()})
+
+
+def route(name: str, domains: str, *tasks: App | ProxyServer) -> ProxyRoute:
+    servers = tuple(task.server if isinstance(task, App) else task for task in tasks)
+    return ProxyRoute(f"id-{name}", name, parse_domains(domains), servers)
+
+
+class Reply(NamedTuple):
+    status: int
+    headers: dict[str, str]
+    text: str
+
+
+class ProxyBench:
+    def __init__(self, run_dir: Path, clock: Clock, address: str) -> None:
+        self.http_port, self.https_port = free_port(), free_port()
+        self.process = HaproxyProcess(
+            run_dir, SystemClock(), address=address, http_port=self.http_port, https_port=self.https_port
+        )
+        self.settings = ProxySettings()
+        self.certificates: dict[str, str] = {}
+        self.errors: list[str] = []
+        self.applied = 0
+        self.apps: list[App] = []
+        self.session = aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls()))
+        self._clock = clock
+        self._fence = 0
+        self.service = self.new_service()
+
+    def new_service(self) -> ProxyService:
+        """Starts a service as a new daemon does."""
+        self.service = ProxyService(
+            self.process, self._clock, on_applied=self._applied, on_error=self.errors.append
+        )
+        self.service.start()
+        return self.service
+
+    async def app(self, task_id: str) -> App:
+        self.apps.append(app := App(task_id))
+        await app.start()
+        return app
+
+    def update(self, *routes: ProxyRoute) -> int:
+        """Gives the service new routes, and returns their fence."""
+        self._fence += 1
+        self.service.update(routes, Synced((1, self._fence)))
+        return self._fence
+
+    async def reported(self, fence: int) -> None:
+        await until(lambda: self.applied >= fence, "the write is reported as applied", 30)
+
+    async def serve(self, *routes: ProxyRoute) -> None:
+        """Returns once the routes are in effect, with a certificate for each name."""
+        for name in {domain.name for each in routes for domain in each.domains} - self.certificates.keys():
+            self.certificates[name] = certificate(name)
+        self.service.configure(self.settings, self.certificates)
+        await self.reported(self.update(*routes))
+
+    async def worker(self) -> int:
+        return (await self.process.workers()).current
+
+    async def ask(self, command: str) -> str:
+        async with connect(self.process.admin_socket) as api:
+            return await api.ask(command)
+
+    def request(self, name: str, path: str = "/", method: str = "GET", **options: Any) -> Any:
+        """An HTTPS request on a connection that is kept."""
+        url = f"https://{LOOPBACK}:{self.https_port}{path}"
+        return self.session.request(method, url, headers={"Host": name}, server_hostname=name, **options)
+
+    async def task_of(self, name: str, path: str = "/", method: str = "GET") -> str | int:
+        """The task that answers, or else the status."""
+        async with self.request(name, path, method) as response:
+            return (await response.json())["task"] if response.status == 200 else response.status
+
+    def websocket(self, name: str) -> Any:
+        url = f"wss://{LOOPBACK}:{self.https_port}/ws"
+        return self.session.ws_connect(url, headers={"Host": name}, server_hostname=name)
+
+    @asynccontextmanager
+    async def connection(
+        self, sni: str | None, *protocols: str, to: str = LOOPBACK, source: str = ""
+    ) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
+        """A connection with TLS for this name, or, without a name, to the port of HTTP."""
+        reader, writer = await asyncio.open_connection(
+            to,
+            self.https_port if sni else self.http_port,
+            ssl=tls(*protocols) if sni else None,
+            server_hostname=sni,
+            local_addr=(source, 0) if source else None,
+        )
+        try:
+            yield reader, writer
+        finally:
+            writer.transport.abort()
+
+    async def raw(
+        self, sni: str | None, host: str, target: str = "/", *headers: str, method: str = "GET", **where: str
+    ) -> Reply:
+        """Sends a request exactly as it is written."""
+        async with self.connection(sni, **where) as connection:
+            return await exchange(*connection, host, target, *headers, method=method)
+
+    async def served_certificate(self, name: str) -> bytes:
+        async with self.connection(name) as (_, writer):
+            return bytes(writer.get_extra_info("ssl_object").getpeercert(binary_form=True))
+
+    async def curl(self, name: str, path: str, *options: str) -> str:
+        require_binary("curl")
+        where = f"{name}:{self.https_port}"
+        command = ["curl", "-sSk", "--noproxy", "*", "--resolve", f"{where}:{LOOPBACK}", *options]
+        curl = await asyncio.create_subprocess_exec(
+            *command, f"https://{where}{path}", stdout=asyncio.subprocess.PIPE
+        )
+        return (await curl.communicate())[0].decode()
+
+    def _applied(self, synced: Synced | None) -> None:
+        assert synced is not None
+        self.applied = synced.fence[1]
+
+
+async def exchange(
+    reader: asyncio.StreamReader,
+    writer: asyncio.StreamWriter,
+    host: str,
+    target: str,
+    *headers: str,
+    method: str = "GET",
+) -> Reply:
+    """One request on an open connection."""
+    writer.write("\r\n".join((f"{method} {target} HTTP/1.1", f"Host: {host}", *headers, "", "")).encode())
+    status, *lines = (await reader.readuntil(b"\r\n\r\n")).decode().strip().split("\r\n")
+    fields = {name.lower(): value for name, _, value in (line.partition(": ") for line in lines)}
+    return Reply(
+        int(status.split()[1]), fields, (await reader.readexactly(int(fields["content-length"]))).decode()
+    )
+
+
+@asynccontextmanager
+async def proxy_bench(clock: Clock | None = None, address: str = LOOPBACK) -> AsyncIterator[ProxyBench]:
+    require_root()
+    require_binary("haproxy")
+    with tempfile.TemporaryDirectory(prefix="proxy-") as run_dir:
+        Path(run_dir).chmod(0o711)  # haproxy's user cannot enter pytest's directories
+        bench = ProxyBench(Path(run_dir), clock or SystemClock(), address)
+        try:
+            yield bench
+        finally:
+            await bench.session.close()
+            for app in bench.apps:
+                await app.close()
+            await bench.service.leave()
