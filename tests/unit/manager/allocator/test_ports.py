@@ -227,7 +227,8 @@ def test_a_domain_needs_a_network_on_which_the_mesh_reaches_the_tasks(view: Live
 
     view.networks.put(Network(id="back", spec=NetworkSpec(name="back", internal=True)))
     view.networks.put(Network(id="front", spec=NetworkSpec(name="front")))
-    assert refusal(view, shop("host")).startswith("network host cannot be combined with a domain")
-    assert "only internal networks" in refusal(view, shop("back"))
+    for network, text in (("host", "host cannot be combined with a domain"), ("back", "only internal networks")):
+        with pytest.raises(InvalidArgument, match=text):
+            allocate_endpoint(view, shop(network))
     for reachable in (shop("back", "front"), shop("back", ports=(port(8080),))):
         assert allocate_endpoint(view, reachable).endpoint.mesh_network_id == "back"
