@@ -199,6 +199,8 @@ class Agent:
         )
         self._started = False
         self._role_error = ""
+        #: Why the HTTPS proxy does not work; otherwise empty.
+        self.proxy_error = ""
         self._wireguard_key = self._wireguard_error = ""
 
     async def start(self) -> None:
@@ -383,11 +385,17 @@ class Agent:
             volume_space=self._volume_monitor.space,
             wireguard_key=self._wireguard_key,
             wireguard_error=self._wireguard_error,
+            proxy_error=self.proxy_error,
         )
 
     def set_wireguard(self, key: str, error: str) -> None:
         """Reports this host's public WireGuard key, or why it has none."""
         self._wireguard_key, self._wireguard_error = key, error
+        self._description_changed()
+
+    def set_proxy_error(self, reason: str) -> None:
+        """Reports why the HTTPS proxy does not work; an empty ``reason``: it does."""
+        self.proxy_error = reason
         self._description_changed()
 
     @property

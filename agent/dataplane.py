@@ -1,9 +1,10 @@
 """What the agent needs of the overlay on this host."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Protocol
 
 from pyswarm.common.types import Network, NodeReport
+from pyswarm.common.types.proxy import ProxySettings
 from pyswarm.overlay.api import BandwidthLimits, LocalNetwork
 
 
@@ -23,7 +24,11 @@ class DataPlane(Protocol):
         ...
 
     async def leave_mesh(self) -> None:
-        """Stops serving published ports and names, for good."""
+        """Stops serving published ports, domains and names, for good."""
+        ...
+
+    def configure_proxy(self, settings: ProxySettings | None, certificates: Mapping[str, str]) -> None:
+        """Runs the HTTPS proxy with these settings and the PEM of each name; without settings, ends it."""
         ...
 
     async def until_withdrawn(self) -> None:

@@ -35,6 +35,7 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import Config, Network, NodeDescription, Secret, Task
+from pyswarm.common.types.proxy import CERTIFICATE_KIND, SETTINGS_KIND, ProxyCertificate, ProxySettings
 from pyswarm.overlay.api import OverlayError, own_addrs
 from pyswarm.proto.errors import SessionInvalid, error_from_rpc
 from pyswarm.proto.v1 import dispatcher_pb2 as pb
@@ -59,6 +60,14 @@ _MAX_REDIRECTS = 3
 
 #: After one of these errors, the same request would fail again.
 _REFUSALS = (InvalidArgument, NotFound, PermissionDenied, FailedPrecondition)
+_ASSIGNED_TYPES: dict[str, type[Assignment]] = {
+    "task": Task,
+    "network": Network,
+    "secret": Secret,
+    "config": Config,
+    SETTINGS_KIND: ProxySettings,
+    CERTIFICATE_KIND: ProxyCertificate,
+}
 
 
 class Assignee(Protocol):
@@ -430,20 +439,14 @@ def decoded(change: pb.AssignmentChange) -> Assignment | None:
     """Decodes one change; None, with a line in the log, if it cannot be read."""
     if change.action == pb.AssignmentChange.REMOVE:
         return Removal(change.kind, change.id)
+    if change.kind not in _ASSIGNED_TYPES:
+        log.warning("unknown kind of assignment", kind=change.kind, id=change.id)
+        return None
     try:
-        if change.kind == "task":
-            return msgspec.msgpack.decode(change.object, type=Task)
-        if change.kind == "network":
-            return msgspec.msgpack.decode(change.object, type=Network)
-        if change.kind == "secret":
-            return msgspec.msgpack.decode(change.object, type=Secret)
-        if change.kind == "config":
-            return msgspec.msgpack.decode(change.object, type=Config)
+        return msgspec.msgpack.decode(change.object, type=_ASSIGNED_TYPES[change.kind])
     except UNREADABLE_DATA as exc:
         log.error("cannot read an assignment", kind=change.kind, id=change.id, reason=str(exc))
         return None
-    log.warning("unknown kind of assignment", kind=change.kind, id=change.id)
-    return None
 
 
 def _local_addrs() -> list[str]:

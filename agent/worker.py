@@ -14,6 +14,7 @@ from pyswarm.agent.images import SwarmImages
 from pyswarm.agent.logs import LogFeed
 from pyswarm.agent.metrics import AgentMetrics
 from pyswarm.agent.networks import JoinedNetworks
+from pyswarm.agent.proxy_assignments import AssignedProxy
 from pyswarm.agent.reports import Report, StatusReports
 from pyswarm.agent.secrets_configs import TaskFiles
 from pyswarm.agent.task_images import TaskImages
@@ -28,6 +29,7 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Config, Network, NodeDescription, Secret, Task, TaskStatus, timestamp
+from pyswarm.common.types.proxy import CERTIFICATE_KIND, SETTINGS_KIND, ProxyCertificate, ProxySettings
 
 log = get_logger("agent")
 
@@ -49,7 +51,7 @@ class UnremovedObjects(msgspec.Struct, frozen=True):
     networks: list[str]
 
 
-Assignment = Task | Network | Secret | Config | Removal
+Assignment = Task | Network | Secret | Config | ProxySettings | ProxyCertificate | Removal
 
 
 class Worker:
@@ -91,6 +93,7 @@ class Worker:
         self._reconciled = False  # whether that has succeeded
         self._networks = JoinedNetworks(engine, overlay, clock, tasks, lambda: describe().routes)
         self._files = files
+        self._proxy = AssignedProxy(overlay.configure_proxy)
         self._context = NodeContext(
             engine=engine,
             images=TaskImages(engine, images),
@@ -142,6 +145,7 @@ class Worker:
         removals += [Removal("network", network_id) for network_id in self._known_networks - networks]
         files = {key_of(item) for item in objects if isinstance(item, (Secret, Config))}
         removals += [Removal(*key) for key in self._files.known - files]
+        self._proxy.clear()
         await self._apply([*objects, *removals])
         first, self._allowed = not self._allowed, True
         if first:
@@ -167,6 +171,8 @@ class Worker:
                     mark = self._journal.save(PutNetwork(item))
                 case Secret() | Config():
                     self._files.know(item)  # kept out of the journal
+                case ProxySettings() | ProxyCertificate():
+                    self._proxy.know(item)
                 case Task() if item.id in self._managers:
                     mark = self._journal.save(PutTask(self._reassign(item)))
                 case Task():
@@ -182,8 +188,11 @@ class Worker:
                     mark = self._journal.save(DropNetwork(network_id))
                 case Removal("secret" | "config" as kind, object_id):
                     self._files.forget(kind, object_id)
+                case Removal(kind, name) if kind in (SETTINGS_KIND, CERTIFICATE_KIND):
+                    self._proxy.forget(kind, name)
                 case Removal():
                     log.warning("unknown kind of assignment", kind=item.kind)
+        self._proxy.commit()
         # Stored before anything is done about it, so that the agent knows of every container it creates. A full
         # disk must not hold up later assignments: those that remove tasks free space.
         await self._journal.durable_or_failing(mark)

@@ -14,6 +14,7 @@ from prometheus_client import CollectorRegistry
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Finding, NetworkMap, NetworkTransport, NodeReport
+from pyswarm.common.types.proxy import ProxySettings
 from pyswarm.overlay.applied import AppliedState
 from pyswarm.overlay.bridge import bridge_network_options, engine_range
 from pyswarm.overlay.checks.hostcheck import HostCheck
@@ -27,7 +28,7 @@ from pyswarm.overlay.dns.service import RESOLV_CONF, NameService
 from pyswarm.overlay.enginerules.plan import EngineContainer, EnginePort
 from pyswarm.overlay.enginerules.service import AskEngine, EngineRules, EngineView
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.etcd.model import OverlayState
+from pyswarm.overlay.etcd.model import OverlayState, Synced
 from pyswarm.overlay.forwarding.reconcile import Reconciler
 from pyswarm.overlay.forwarding.service import Forwarding
 from pyswarm.overlay.hostroutes import host_routes
@@ -49,7 +50,8 @@ from pyswarm.overlay.nameupdates import NameUpdates
 from pyswarm.overlay.netmap import network_map
 from pyswarm.overlay.nftmonitor import NftMonitor
 from pyswarm.overlay.order import UpdateOrder
-from pyswarm.overlay.proxy.process import proxy_runs
+from pyswarm.overlay.proxy.process import HaproxyProcess, proxy_runs
+from pyswarm.overlay.proxy.service import ProxyService
 from pyswarm.overlay.reachability.service import Reachability
 from pyswarm.overlay.repairs import Repairs
 from pyswarm.overlay.shaping.plan import BandwidthLimits
@@ -65,7 +67,7 @@ from pyswarm.overlay.types.network import (
     LocalNetwork,
     bridge_name,
 )
-from pyswarm.overlay.types.proxy import PROXY_UID
+from pyswarm.overlay.types.proxy import PROXY_UID, ProxyRoute
 from pyswarm.overlay.vips.service import VipService
 from pyswarm.overlay.wireguard.relaying import Relaying, tunnel_probe
 from pyswarm.overlay.wireguard.service import TunnelPaths, WireGuard
@@ -128,6 +130,8 @@ class Overlay:
         resolv_conf: str = RESOLV_CONF,
         upstream_dns: Sequence[str] = (),
         tunnel_paths: TunnelPaths | None = None,
+        proxy_run_dir: Path | None = None,
+        on_proxy_error: Callable[[str], None] = lambda _reason: None,
         on_wireguard: Callable[[str, str], None] = lambda _key, _error: None,
         on_applied: Callable[[tuple[int, int], bool], None] = lambda _fence, _asked: None,
         on_failure: Callable[[str, BaseException], None] | None = None,
@@ -165,6 +169,15 @@ class Overlay:
         self._applied_state = AppliedState(on_applied)
         self._metrics = OverlayMetrics(collectors)
         self._repairs = Repairs(clock, self._metrics)
+        self._proxy: ProxyService | None = None
+        if proxy_run_dir is not None:
+            self._proxy = ProxyService(
+                HaproxyProcess(proxy_run_dir, clock),
+                clock,
+                on_applied=self._applied_state.ports_applied,
+                on_error=on_proxy_error,
+                on_failure=on_failure,
+            )
         order = UpdateOrder()
         reconciler = Reconciler(node_id, underlay_addr, self._current_transports)
         #: Networks and published ports in the kernel.
@@ -175,7 +188,7 @@ class Overlay:
             mesh=MeshService(MeshReconciler(node_id, underlay_addr, self._current_transports), self._thread.run),
             desired=self._desired,
             order=order,
-            on_routes=lambda _routes, synced: self._applied_state.ports_applied(synced),
+            on_routes=self._routes_applied,
             metrics=self._metrics,
             repairs=self._repairs,
             longest_retry_s=resync_s,
@@ -259,6 +272,8 @@ class Overlay:
             await self.wireguard.start()
         elif self._userspace:
             self._on_wireguard("", "it uses the UDP forwarder, which cannot carry encrypted networks")
+        if self._proxy is not None:
+            self._proxy.start()
         self.forwarding.start()
         self._nft_monitor.start()
         self._engine_rules.start()
@@ -282,6 +297,8 @@ class Overlay:
         await self._shaping.stop()
         await self._engine_rules.stop()
         await self.forwarding.stop()
+        if self._proxy is not None:
+            await self._proxy.stop()
         if self.wireguard is not None:
             await self.wireguard.stop()
 
@@ -337,12 +354,19 @@ class Overlay:
         await self.forwarding.prune(keep_network_ids)
 
     async def leave_mesh(self) -> None:
-        """Removes the published ports, the tunnel and the resolver for good, as this host leaves the swarm."""
+        """Removes the published ports, the proxy, the tunnel and the resolver, as this host leaves the swarm."""
+        if self._proxy is not None:
+            await self._proxy.leave()
         await self.forwarding.leave_mesh()
         await self._name_service.stop(for_good=True)
         await self._thread.run(lambda: remove_local_addr(self._dns_addr))
         if self.wireguard is not None:
             await self.wireguard.leave()
+
+    def configure_proxy(self, settings: ProxySettings | None, certificates: Mapping[str, str]) -> None:
+        """See `ProxyService.configure`."""
+        if self._proxy is not None:
+            self._proxy.configure(settings, certificates)
 
     async def until_withdrawn(self) -> None:
         """Waits until the desired state has no container of this host any more, as after the node was removed."""
@@ -407,6 +431,13 @@ class Overlay:
         device = await self.forwarding.underlay_device()
         here = {network.network_id for network in self.forwarding.attached}
         return network_map(self._desired.state, ref, device, self._transports.clear.port, here)
+
+    def _routes_applied(self, routes: tuple[ProxyRoute, ...], synced: Synced | None) -> None:
+        """The leader's write counts as applied only when the proxy has followed the mesh."""
+        if self._proxy is not None:
+            self._proxy.update(routes, synced)
+        else:
+            self._applied_state.ports_applied(synced)
 
     def _route_to(self, node_ids: frozenset[str]) -> None:
         self._transports = msgspec.structs.replace(self._transports, direct=node_ids)

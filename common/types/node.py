@@ -158,6 +158,8 @@ class NodeDescription(Object, frozen=True):
     wireguard_key: Annotated[str, Since(3)] = ""
     #: Why it cannot, and what to do.
     wireguard_error: Annotated[str, Since(3)] = ""
+    #: Why the host's HTTPS proxy does not run, or does not follow changes, and what to do.
+    proxy_error: Annotated[str, Since(3)] = ""
 
 
 #: The message of a node that is down because the swarm was restored without it.

@@ -1,6 +1,12 @@
 """What the leader sends to the hosts that run the HTTPS proxy. They keep it in memory only."""
 
+from typing import Final
+
 from pyswarm.common.types.base import Object
+
+#: Their kinds in the stream of assignments. A certificate's id there is its name.
+SETTINGS_KIND: Final = "proxy"
+CERTIFICATE_KIND: Final = "certificate"
 
 
 class ProxySettings(Object, frozen=True):

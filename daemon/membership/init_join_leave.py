@@ -157,6 +157,7 @@ class NodeService:
             current.lost_managers,
             current.etcd_trouble,
             current.nat_warning,
+            current.proxy_error,
         )
         state = "pending" if self._pending else "inactive"
         if membership is None and self._lock.is_closed:

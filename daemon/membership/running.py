@@ -138,6 +138,12 @@ class RunningMembership:
         """Why other nodes cannot reach this node's containers; otherwise empty."""
         return self._member.agent.nat_warning if self._member is not None else ""
 
+    @property
+    def proxy_error(self) -> str:
+        """Why this host's HTTPS proxy does not work; otherwise empty."""
+        reason = self._member.agent.proxy_error if self._member is not None else ""
+        return reason and f"the HTTPS proxy does not work: {reason}"
+
     def set_role_error(self, reason: str) -> None:
         """Reports the reason to those who ask this node, and to the managers."""
         self._role_error = reason

@@ -12,23 +12,12 @@ from msgspec.structs import replace
 
 from pyswarm.common.docker.secrets_configs import FileKey, file_keys
 from pyswarm.common.node_formats import read_by
-from pyswarm.common.types import Config, Network, NetworkTransport, Secret, Task, TaskState
+from pyswarm.common.types import Network, NetworkTransport, Task, TaskState
 from pyswarm.manager.allocator.transports import TRANSPORT_FORMAT
+from pyswarm.manager.dispatcher.changes import AssignmentChange
 from pyswarm.manager.registries import awaits_image, with_login
 from pyswarm.manager.state import View
 from pyswarm.manager.state.references import file_content
-
-Assigned = Task | Network | Secret | Config
-
-
-@dataclass(frozen=True)
-class AssignmentChange:
-    """The object ``id`` of this ``kind`` (task, network, secret or config) as it is now; None if the agent no
-    longer needs it."""
-
-    kind: str
-    id: str
-    new: Assigned | None
 
 
 def relevant(task: Task) -> tuple[object, ...]:

@@ -244,7 +244,7 @@ class Dispatcher:
         """The description without what would raise the store's format, and so keep earlier managers out."""
         if self._store.format >= MANAGED_FORMAT:
             return given
-        return replace(given, volume_space=None, wireguard_key="", wireguard_error="")
+        return replace(given, volume_space=None, wireguard_key="", wireguard_error="", proxy_error="")
 
     async def _describe(self, session: AgentSession, whole: NodeDescription) -> None:
         given = self._storable(whole)

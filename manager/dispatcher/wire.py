@@ -33,7 +33,7 @@ from pyswarm.common.types.node import (
 from pyswarm.common.volume_settings import FILE_SYSTEM_PACKAGES, VOLUME_NAME
 from pyswarm.manager.allocator.attachments import AttachmentRequest
 from pyswarm.manager.allocator.subnets import MAX_MTU, MIN_MTU, SHORTEST_PREFIX
-from pyswarm.manager.dispatcher.assignments import AssignmentChange
+from pyswarm.manager.dispatcher.changes import AssignmentChange
 from pyswarm.manager.dispatcher.statuses import StatusReport
 from pyswarm.manager.dispatcher.wireguard_keys import checked_key
 from pyswarm.proto.v1 import dispatcher_pb2 as pb
@@ -129,6 +129,7 @@ def decode_description(data: bytes) -> NodeDescription:
         mtu=given.mtu if MIN_MTU <= given.mtu <= MAX_MTU else 0,
         wireguard_key=checked_key(given.wireguard_key),
         wireguard_error=one_line(given.wireguard_error, MAX_TEXT_CHARS),
+        proxy_error=one_line(given.proxy_error, MAX_TEXT_CHARS),
         volume_space=_volume_space(given.volume_space) if given.volume_space is not None else None,
     )
 

@@ -45,15 +45,16 @@ def _follow(haproxy: subprocess.Popen[bytes], alerts_fd: int) -> None:
 
 
 def _stop(haproxy: subprocess.Popen[bytes], sockets: Sequence[int]) -> None:
-    haproxy.send_signal(signal.SIGUSR1)
     for fd in sockets:
         with socket.socket(fileno=fd) as listener:
             listener.shutdown(socket.SHUT_RD)  # clients are refused at once, and so try another host
-    try:
-        haproxy.wait(GRACE_S)
-    except subprocess.TimeoutExpired:
-        os.killpg(haproxy.pid, signal.SIGKILL)
-        haproxy.wait()
+    deadline_s = time.monotonic() + GRACE_S
+    while haproxy.poll() is None:
+        if time.monotonic() > deadline_s:
+            os.killpg(haproxy.pid, signal.SIGKILL)
+        else:
+            haproxy.send_signal(signal.SIGUSR1)  # repeated, as a master that starts or reloads ignores it
+        time.sleep(_FIRST_DELAY_S)
 
 
 def main(

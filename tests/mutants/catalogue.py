@@ -26,6 +26,7 @@ import of_operations
 import of_orchestrator
 import of_projects
 import of_provision
+import of_proxy_process
 import of_remote
 import of_replication
 import of_revocation
@@ -76,4 +77,5 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_projects.MUTANTS,
     *of_compose_keys.MUTANTS,
     *of_compose_up.MUTANTS,
+    *of_proxy_process.MUTANTS,
 )

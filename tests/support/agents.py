@@ -1,7 +1,7 @@
 """Tasks and networks for an agent, an overlay that only records calls, and whole agents for tests."""
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -37,6 +37,7 @@ from pyswarm.common.types import (
     TaskState,
     TaskStatus,
 )
+from pyswarm.common.types.proxy import ProxySettings
 from pyswarm.overlay.api import BandwidthLimits, LocalNetwork
 from support.deadline import Deadline
 
@@ -151,6 +152,7 @@ class RememberingOverlay:
         self.finds = NodeReport()
         self.kept: set[str] | None = None
         self.in_mesh = True
+        self.proxy_configurations: list[tuple[ProxySettings | None, Mapping[str, str]]] = []
         self.ways_in: dict[str, str] = {}
         self.on_let_in: Callable[[], None] = lambda: None
         self.clients: dict[str, tuple[list[str], list[str]]] = {}
@@ -177,6 +179,9 @@ class RememberingOverlay:
         """Records the question, and returns the report that the test has set."""
         self.checked.append(tuple(network_ids))
         return self.finds
+
+    def configure_proxy(self, settings: ProxySettings | None, certificates: Mapping[str, str]) -> None:
+        self.proxy_configurations.append((settings, certificates))
 
     async def until_withdrawn(self) -> None:
         """Returns at once, as no task has to be withdrawn."""

@@ -6,6 +6,7 @@ import os
 import shutil
 import signal
 import sys
+from functools import partial
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
@@ -27,6 +28,15 @@ connection = http.client.HTTPConnection(url.netloc, timeout=30)
 connection.request("POST" if form else "GET", url.path, form, headers)
 response = connection.getresponse()
 print(response.status, response.read().decode())
+"""
+#: Prints the status line of a response over HTTPS. Arguments: the address, and the domain. Standard input: the CA.
+HTTPS_REQUEST = """
+import socket, ssl, sys
+address, domain = sys.argv[1:]
+context = ssl.create_default_context(cadata=sys.stdin.read())
+with context.wrap_socket(socket.create_connection((address, 443), 30), server_hostname=domain) as connection:
+    connection.sendall(f"GET /orders HTTP/1.1\\r\\nHost: {domain}\\r\\n\\r\\n".encode())
+    print(connection.makefile().readline())
 """
 
 
@@ -105,6 +115,27 @@ class Story:
             assert status.startswith("2"), body
             assert json.loads(body)["id"]
 
+    def check_https(self) -> None:
+        """Each host serves the shop's domain, signed by the swarm's CA. The proxy outlives its daemon."""
+        labels = self.laptop.sh("pyswarm service inspect -f '{{json .Spec.Labels}}' $(pyswarm service ls -q)")
+        domains = next(filter(None, (json.loads(line).get("pyswarm.domain") for line in labels.splitlines())))
+        domain, ca = domains.split(",")[0], self.laptop.sh("pyswarm domain ca")
+
+        def serves(server: Server) -> bool:
+            command = f"venv/bin/python -c '{HTTPS_REQUEST}' {public_address(server)} {domain} || true"
+            return self.laptop.sh(command, stdin=ca).startswith("HTTP/1.1 200")
+
+        for server in self.servers:
+            wait_until(partial(serves, server), server.limit_s, f"{server.name} serves {domain}")
+        spare, _ = self.spare()
+        assert spare.sh("systemctl is-enabled haproxy", check=False) == "disabled\n"
+        processes = "ps -o uid=,pid= -C haproxy"
+        before = spare.sh(processes)
+        assert {line.split()[0] for line in before.splitlines()} == {"65530"}, before
+        spare.sh("systemctl restart pyswarmd")
+        assert serves(spare)
+        assert set(spare.sh(processes).splitlines()) & set(before.splitlines())
+
     def spare(self) -> tuple[Server, str]:
         """A server that the context and the database do not need, and its SSH destination."""
         return next(pair for pair in zip(self.servers[1:], self.hosts[1:], strict=True) if not database(pair[0]))
@@ -174,6 +205,8 @@ def main() -> None:
             story.create_with_interruptions()
         with step("compose up"):
             story.deploy_shop()
+        with step("HTTPS, and a restart of a daemon"):
+            story.check_https()
         with step("node add"):
             story.add_host()
         with step("swarm upgrade, with autolock"):

@@ -1,0 +1,24 @@
+"""Safeguards of the HTTPS proxy's process, and of the way of its keys."""
+
+from safeguard import Mutant, safeguard
+
+_PROCESS = "integration/test_proxy_process.py"
+
+MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "proxy-as-root",
+        "no process of the proxy is privileged",
+        "overlay/proxy/supervisor.py",
+        "    os.setuid(uid)\n",
+        "",
+        f"{_PROCESS}::test_no_process_is_privileged_and_the_files_are_in_memory",
+    ),
+    safeguard(
+        "failed-reload-unnoticed",
+        "a reload that haproxy refuses is an error",
+        "overlay/proxy/process.py",
+        "        if after.last_reload_failed:\n",
+        "        if False:\n",
+        f"{_PROCESS}::test_a_refused_reload_names_the_cause_and_a_later_one_works",
+    ),
+)
