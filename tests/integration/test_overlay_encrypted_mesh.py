@@ -4,13 +4,19 @@ Each proof runs on a clear network too, which shows that the capture would see a
 """
 
 import socket
-import subprocess
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator
 
 import msgspec
 import pytest
-from support.encrypted_world import EGRESS_ADDR, encrypted_world, publish, vxlan_frame, without_firewall
+from support.encrypted_world import (
+    EGRESS_ADDR,
+    captured,
+    encrypted_world,
+    publish,
+    running,
+    vxlan_frame,
+    without_firewall,
+)
 from support.mesh_net import ask, ask_often
 from support.mesh_world import CLIENT, HOSTS, B, World
 from support.outside import PYTHON
@@ -38,14 +44,6 @@ server = socket.create_connection((sys.argv[1], 8082))
 print(server.recv(10).decode(), flush=True)
 while server.recv(2000): pass
 """
-_CAPTURE = """
-import select, socket, sys
-tap = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3)); tap.bind(("eth0", 0)); print(flush=True)
-frames = []
-while tap in select.select([tap, sys.stdin], [], [])[0]:
-    frames.append(tap.recv(1 << 16))
-print(b"".join(frames).hex())
-"""
 _SEND = """
 import socket, sys
 socket.socket(type=socket.SOCK_DGRAM).sendto(bytes.fromhex(sys.argv[2]), (sys.argv[1], 4789))
@@ -56,29 +54,6 @@ socket.socket(type=socket.SOCK_DGRAM).sendto(bytes.fromhex(sys.argv[2]), (sys.ar
 def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
     with encrypted_world(tmp_path_factory.mktemp("mesh")) as world:
         yield world
-
-
-@contextmanager
-def running(space: Space, program: str, *argv: str) -> Iterator[Callable[[], str]]:
-    """Runs a program meanwhile; yields the function that reads its next line."""
-    with subprocess.Popen(space.inside(*PYTHON, program, *argv), stdout=subprocess.PIPE, text=True) as process:
-        assert process.stdout is not None
-        try:
-            yield process.stdout.readline
-        finally:
-            process.kill()
-
-
-@contextmanager
-def captured(space: Space) -> Iterator[bytearray]:
-    """Afterwards, the result has all frames that passed ``eth0``."""
-    frames = bytearray()
-    argv = space.inside(*PYTHON, _CAPTURE)
-    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
-        assert process.stdout is not None
-        process.stdout.readline()
-        yield frames
-        frames += bytes.fromhex(process.communicate()[0])
 
 
 def shows_task(frames: bytearray) -> bool:

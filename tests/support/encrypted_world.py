@@ -4,9 +4,10 @@ import signal
 import socket
 import struct
 import subprocess
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from typing import Any
 
 from pyswarm.overlay.linux.ping import checksum
 from pyswarm.overlay.mesh import names
@@ -14,9 +15,18 @@ from pyswarm.overlay.wireguard.device import Device
 from support.env import wait_until
 from support.mesh_net import ask, mesh_state
 from support.mesh_world import CLIENT, HOSTS, NODES, PORTS, B, World
-from support.overlay_net import NETWORK, OverlayHost, state, three_hosts
+from support.outside import PYTHON
+from support.overlay_net import NETWORK, OverlayHost, Space, state, three_hosts
 
 EGRESS_ADDR = "172.18.0.9"
+_CAPTURE = """
+import select, socket, sys
+tap = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3)); tap.bind(("eth0", 0)); print(flush=True)
+frames = []
+while tap in select.select([tap, sys.stdin], [], [])[0]:
+    frames.append(tap.recv(1 << 16))
+print(b"".join(frames).hex())
+"""
 
 
 @contextmanager
@@ -40,9 +50,9 @@ def encrypted_world(directory: Path) -> Iterator[World]:
                 Device(directory / host.node_id).remove()
 
 
-def publish(world: World, mode: str, others: Mapping[str, str] | None = None) -> None:
+def publish(world: World, mode: str, others: Mapping[str, str] | None = None) -> dict[str, Any]:
     """Publishes the task on host 2. ``mode`` says what is encrypted: nothing (``clear``), the ``network`` or the
-    ``swarm``. ``others`` has the node for each further address on the network."""
+    ``swarm``. ``others`` has the node for each further address on the network. Returns the state."""
     made = mesh_state({B: ("n2", True)}, [*PORTS, ("tcp", 8082, 82), ("udp", 8082, 82)], NODES)
     made["networks"] = [{**NETWORK, "transport": "encrypted"} if mode == "network" else NETWORK]
     made["endpoints"] += state(dict(others or {}))["endpoints"]
@@ -63,6 +73,7 @@ def publish(world: World, mode: str, others: Mapping[str, str] | None = None) ->
     for host in world.net.hosts:
         host.tell("reconcile")
     wait_until(lambda: all(ask(world.net.switch, a, 8080)[0] == "b" for a in HOSTS), 20, "the port answers")
+    return made
 
 
 @contextmanager
@@ -76,6 +87,29 @@ def without_firewall(*hosts: OverlayHost) -> Iterator[None]:
             stack.callback(subprocess.run, host.inside("iptables-restore"), input=saved, text=True, check=True)
             host.sh("sh", "-ec", "iptables -F; iptables -t nat -F; iptables -P FORWARD ACCEPT; nft flush ruleset")
         yield
+
+
+@contextmanager
+def running(space: Space, program: str, *argv: str) -> Iterator[Callable[[], str]]:
+    """Runs a program meanwhile; yields the function that reads its next line."""
+    with subprocess.Popen(space.inside(*PYTHON, program, *argv), stdout=subprocess.PIPE, text=True) as process:
+        assert process.stdout is not None
+        try:
+            yield process.stdout.readline
+        finally:
+            process.kill()
+
+
+@contextmanager
+def captured(space: Space) -> Iterator[bytearray]:
+    """Afterwards, the result has all frames that passed ``eth0``."""
+    frames = bytearray()
+    argv = space.inside(*PYTHON, _CAPTURE)
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+        assert process.stdout is not None
+        process.stdout.readline()
+        yield frames
+        frames += bytes.fromhex(process.communicate()[0])
 
 
 def vxlan_frame(vni: int, source: tuple[str, str], destination: tuple[str, str], port: int) -> bytes:
