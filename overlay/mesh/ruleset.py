@@ -226,13 +226,14 @@ def _fixed_chains(mtu: int, devices: Sequence[str]) -> dict[str, NftChain]:
             "route hook output priority -150",
         ),
         "lead_out": NftChain(
-            (f"{leaves} goto from_proxy", f"{_TO_HERE} {_PORT} vmap @published"), "nat hook output priority -105"
+            (f"{leaves} ip daddr != {names.ALL_ADDRS} goto from_proxy", f"{_TO_HERE} {_PORT} vmap @published"),
+            "nat hook output priority -105",
         ),
         # Tasks trust the proxy's forwarding headers, so no other user of the host may take its route.
         "from_proxy": NftChain(
             (
                 f"meta l4proto tcp meta skuid {PROXY_UID} ct mark set ct mark | {names.ENTRY_MARK:#x} accept",
-                "meta l4proto != icmp goto refuse",
+                "goto refuse",
             )
         ),
         "refuse": NftChain(("meta l4proto tcp reject with tcp reset", "reject with icmp port-unreachable")),

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from support.encrypted_world import captured, encrypted_world, publish, running
 from support.mesh_net import ask
-from support.mesh_world import HOSTS, B, World
+from support.mesh_world import CLIENT, HOSTS, B, World
 from support.outside import PYTHON
 from support.overlay_net import Space
 
@@ -47,6 +47,7 @@ while data := client.recv(2000):
 @pytest.fixture(scope="module")
 def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
     with encrypted_world(tmp_path_factory.mktemp("proxy")) as world:
+        world.one.ip("route", "add", B, "via", CLIENT)  # as on a host that is not on the task's network
         yield world
 
 
