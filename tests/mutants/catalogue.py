@@ -26,6 +26,7 @@ import of_operations
 import of_orchestrator
 import of_projects
 import of_provision
+import of_proxy_path
 import of_proxy_process
 import of_remote
 import of_replication
@@ -53,6 +54,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_nat.MUTANTS,
     *of_forwarder.MUTANTS,
     *of_routed.MUTANTS,
+    *of_proxy_path.MUTANTS,
     *of_wireguard.MUTANTS,
     *of_certificates.MUTANTS,
     *of_orchestrator.MUTANTS,

@@ -1,0 +1,43 @@
+"""Safeguards of the path from the proxy to a task."""
+
+from safeguard import Mutant, safeguard
+
+_PATH = (
+    "integration/test_overlay_proxy_path.py"
+    "::test_only_the_proxy_reaches_a_task_and_nothing_of_an_encrypted_one_shows"
+)
+
+MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "any-user-takes-the-proxy-s-route",
+        "only the proxy's user connects to tasks through the mesh",
+        "overlay/mesh/ruleset.py",
+        " meta skuid {PROXY_UID}",
+        "",
+        _PATH,
+    ),
+    safeguard(
+        "request-takes-the-default-route",
+        "a packet of the proxy without a route to its task does not leave the host",
+        "overlay/mesh/proxy.py",
+        'action="unreachable"',
+        'action="nop"',
+        _PATH,
+    ),
+    safeguard(
+        "proxy-rules-end-with-the-last-domain",
+        "a connection to an encrypted task stays confined after the last domain is removed",
+        "overlay/mesh/plan.py",
+        "if proxied or names.ENCRYPTED_DEVICE in transports:",
+        "if proxied:",
+        _PATH,
+    ),
+    safeguard(
+        "old-task-gets-the-new-port",
+        "a task keeps its HTTP port until an update replaces it",
+        "manager/orchestrator/plan_domain_port.py",
+        "is_clean(service, task, nodes.get(task.node_id))",
+        "True",
+        "unit/manager/orchestrator/test_domain_port.py::test_a_task_of_the_old_image_keeps_its_port",
+    ),
+)
