@@ -82,7 +82,10 @@ async def run(options: Options) -> None:
         on_failure=failed,
     )
     metrics = MetricsServer(
-        collectors, lambda: {"manager": folders.run / "manager-metrics.sock"}, options.metrics_token_file
+        collectors,
+        lambda: {"manager": folders.run / "manager-metrics.sock"},
+        options.metrics_token_file,
+        with_services=options.serves_service_metrics,
     )
     held = await asyncio.to_thread(containers_socket, folders.containers_socket, options.socket_group)
     gateway = Child(

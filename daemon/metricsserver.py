@@ -2,6 +2,7 @@
 
 import asyncio
 import hmac
+import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
@@ -17,6 +18,7 @@ log = get_logger("metrics")
 
 METRICS_PORT = 9323
 CHILD_TIMEOUT_S = 2.0
+_SERVICE_METRICS = re.compile(rb"^(?:# \w+ )?pyswarm_service_.*\n", re.MULTILINE)
 
 
 class MetricsServer:
@@ -24,11 +26,18 @@ class MetricsServer:
 
     Each metric's name begins with its process, so the texts are simply joined. With a ``token_file``, only who
     sends the token in it gets them. It is read for each request, so that the token can be changed at any time.
+    The metrics ``pyswarm_service_*`` name users' services and domains, and are left out unless ``with_services``.
     """
 
     def __init__(
-        self, collectors: CollectorRegistry, children: Callable[[], Mapping[str, Path]], token_file: str = ""
+        self,
+        collectors: CollectorRegistry,
+        children: Callable[[], Mapping[str, Path]],
+        token_file: str = "",
+        *,
+        with_services: bool = False,
     ) -> None:
+        self._with_services = with_services
         self._token_file = token_file
         self._collectors = collectors
         self._children = children
@@ -76,7 +85,8 @@ class MetricsServer:
             return web.Response(status=401, text="a valid token is needed\n", headers=asked)
         texts = [generate_latest(self._collectors)]
         texts += await asyncio.gather(*(self._child(path) for path in self._children().values()))
-        return web.Response(body=b"".join(texts), headers={"Content-Type": CONTENT_TYPE_LATEST})
+        body = b"".join(text if self._with_services else _SERVICE_METRICS.sub(b"", text) for text in texts)
+        return web.Response(body=body, headers={"Content-Type": CONTENT_TYPE_LATEST})
 
     async def _child(self, socket_path: Path) -> bytes:
         if not socket_path.exists():

@@ -56,6 +56,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     metrics_addr: str = f"0.0.0.0:{METRICS_PORT}"
     #: Empty: whoever reaches the port may read them.
     metrics_token_file: str = ""
+    service_metrics: str = "auto"
     #: Who may use the API on this host besides root; empty: nobody.
     socket_group: str = DOCKER_GROUP
     #: Empty: the API is served on Unix sockets only.
@@ -75,6 +76,11 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     #: Only on the command line: remove what pyswarm made on this host, and end.
     clean: bool = False
     force: bool = False
+
+    @property
+    def serves_service_metrics(self) -> bool:
+        """Whether the metrics port may name users' services and domains."""
+        return bool(self.metrics_token_file) if self.service_metrics == "auto" else self.service_metrics == "on"
 
     @property
     def host_settings(self) -> HostSettings:
@@ -245,6 +251,8 @@ _OPTIONS = (
             f"{', '.join(_LOG_LEVELS[:-1])} or {_LOG_LEVELS[-1]}; on a terminal, the default is warning"),
     _Option("metrics-addr", "HOST:PORT", _endpoint, "address that serves /metrics; empty to disable"),
     _Option("metrics-token-file", "FILE", _text, "file with the bearer token that /metrics requires"),
+    _Option("service-metrics", "WHEN", _one_of(("auto", "on", "off")),
+            "whether /metrics names services and domains: on, off, or auto for only with a token"),
     _Option("socket-group", "GROUP", _group,
             "group that may use the API socket; empty for root only"),
     _Option("api-addr", "HOST:PORT", _endpoint,

@@ -50,7 +50,10 @@ from pyswarm.overlay.nameupdates import NameUpdates
 from pyswarm.overlay.netmap import network_map
 from pyswarm.overlay.nftmonitor import NftMonitor
 from pyswarm.overlay.order import UpdateOrder
+from pyswarm.overlay.proxy.access_log import AccessLog
+from pyswarm.overlay.proxy.metrics import RequestMetrics
 from pyswarm.overlay.proxy.process import HaproxyProcess, proxy_runs
+from pyswarm.overlay.proxy.request_log import RequestLog
 from pyswarm.overlay.proxy.service import ProxyService
 from pyswarm.overlay.reachability.service import Reachability
 from pyswarm.overlay.repairs import Repairs
@@ -131,6 +134,7 @@ class Overlay:
         upstream_dns: Sequence[str] = (),
         tunnel_paths: TunnelPaths | None = None,
         proxy_run_dir: Path | None = None,
+        access_log: Path | None = None,
         on_proxy_error: Callable[[str], None] = lambda _reason: None,
         on_wireguard: Callable[[str, str], None] = lambda _key, _error: None,
         on_applied: Callable[[tuple[int, int], bool], None] = lambda _fence, _asked: None,
@@ -178,6 +182,10 @@ class Overlay:
                 on_error=on_proxy_error,
                 on_failure=on_failure,
             )
+        self._requests = RequestMetrics(collectors)
+        self._request_log: RequestLog | None = None
+        if proxy_run_dir is not None and access_log is not None:
+            self._request_log = RequestLog(proxy_run_dir, self._requests, AccessLog(access_log), clock)
         order = UpdateOrder()
         reconciler = Reconciler(node_id, underlay_addr, self._current_transports)
         #: Networks and published ports in the kernel.
@@ -274,6 +282,8 @@ class Overlay:
             self._on_wireguard("", "it uses the UDP forwarder, which cannot carry encrypted networks")
         if self._proxy is not None:
             self._proxy.start()
+        if self._request_log is not None:
+            self._tasks.spawn(self._request_log.run(), "request-log")
         self.forwarding.start()
         self._nft_monitor.start()
         self._engine_rules.start()
@@ -434,6 +444,7 @@ class Overlay:
 
     def _routes_applied(self, routes: tuple[ProxyRoute, ...], synced: Synced | None) -> None:
         """The leader's write counts as applied only when the proxy has followed the mesh."""
+        self._requests.retain({route.service_name for route in routes})
         if self._proxy is not None:
             self._proxy.update(routes, synced)
         else:

@@ -33,14 +33,17 @@ def start_holder(script: Path, held: Sequence[socket.socket], control_path: Path
 
 
 def start_detached(
-    command: Sequence[str], fds: Sequence[int], environment: Mapping[str, str] | None = None
+    command: Sequence[str],
+    fds: Sequence[int],
+    environment: Mapping[str, str] | None = None,
+    stdout: int = subprocess.DEVNULL,
 ) -> subprocess.Popen[bytes]:
     """Starts a program with these descriptors in a session of its own, so that it stays when the daemon ends.
     ``environment`` replaces that of the daemon."""
     return subprocess.Popen(
         command,
         stdin=subprocess.DEVNULL,
-        stdout=subprocess.DEVNULL,
+        stdout=stdout,
         stderr=subprocess.DEVNULL,
         cwd="/",
         env=environment,

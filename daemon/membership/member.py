@@ -68,6 +68,7 @@ class MemberServices:
             upstream_dns=settings.dns,
             tunnel_paths=TunnelPaths(folders.agent / "wireguard.key", folders.run),
             proxy_run_dir=folders.run,
+            access_log=folders.data / "access.log",
             on_proxy_error=lambda reason: self.agent.set_proxy_error(reason),
             on_wireguard=lambda key, error: self.agent.set_wireguard(key, error),
             on_applied=lambda fence, asked: self.agent.applied(fence, asked=asked),

@@ -7,6 +7,7 @@ They use only what both haproxy 2.6 and 3.0 have.
 from collections.abc import Iterator
 
 from pyswarm.common.types.proxy import ProxySettings
+from pyswarm.overlay.proxy.log_format import log_lines
 from pyswarm.overlay.proxy.names import ADMIN_SOCKET, CONFIG_FILE, HTTP_BIND, HTTPS_BIND, SOCKETS_DIR
 from pyswarm.overlay.proxy.state import ProxyState, digest
 from pyswarm.overlay.types.proxy import ProxyServer
@@ -172,6 +173,7 @@ def _section(title: str, *lines: str) -> Iterator[str]:
 def _web(settings: ProxySettings) -> Iterator[str]:
     yield f"bind {HTTP_BIND}"
     yield f"bind {HTTPS_BIND} ssl crt-list {CERTIFICATE_LIST} strict-sni alpn h2,http/1.1"
+    yield from log_lines(settings.access_log)
     yield from _client(settings.trusted_proxies)
     yield from _FIND_ROUTE
     yield "http-request deny deny_status 404 unless { var(txn.route) -m found }"

@@ -23,6 +23,7 @@ from pyswarm.common.system.tmpfs import mount_tmpfs, unmount
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.proxy import names, supervisor
 from pyswarm.overlay.proxy.ports import listeners
+from pyswarm.overlay.proxy.request_pipe import open_request_pipe
 from pyswarm.overlay.types.proxy import PROXY_UID
 
 #: Reading many thousand certificates on a busy host takes this long.
@@ -171,10 +172,13 @@ class HaproxyProcess:
                 for name in (_PID_FILE, _ALERTS_FILE)
             ]
             fcntl.flock(files[0], fcntl.LOCK_EX)
+            requests = open_request_pipe(self.directory.parent)
+            opened.callback(os.close, requests)
             arguments = [PROXY_UID, self.directory, *files, ",".join(map(str, sockets))]
             start_detached(
                 [sys.executable, "-I", "-S", supervisor.__file__, *map(str, arguments), *haproxy],
                 [*files, *sockets],
+                stdout=requests,
                 environment={variable: ",".join(f"fd@{fd}" for fd in some) for variable, some in fds.items()},
             )
 

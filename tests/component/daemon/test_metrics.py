@@ -10,7 +10,9 @@ import pytest
 from prometheus_client import CollectorRegistry, Gauge
 from support.etcd_lab import free_port
 
+from pyswarm.common.runtime.metrics import serve_child_metrics
 from pyswarm.daemon.metricsserver import MetricsServer
+from pyswarm.daemon.options import Options
 
 
 async def page(port: int, **headers: str) -> str:
@@ -62,3 +64,32 @@ async def test_with_a_token_file_metrics_are_for_who_sends_its_token(tmp_path: P
     with pytest.raises(HTTPError, match="401"):
         await page(port, Authorization="Bearer ")
     await server.stop()
+
+
+@pytest.mark.parametrize(
+    ("setting", "has_token", "is_named"),
+    [("auto", False, False), ("auto", True, True), ("on", False, True), ("off", True, False)],
+)
+async def test_services_are_named_only_with_a_token_or_on_request(
+    tmp_path: Path, setting: str, has_token: bool, is_named: bool
+) -> None:
+    own, managers, port = CollectorRegistry(), CollectorRegistry(), free_port("127.0.0.1")
+    Gauge("pyswarm_service_of_daemon", "One", ["service"], registry=own).labels("shop").set(1)
+    Gauge("pyswarm_service_of_manager", "One", ["service"], registry=managers).labels("shop").set(1)
+    Gauge("pyswarm_other", "One", registry=managers).set(1)
+    child = await serve_child_metrics(managers, str(tmp_path / "m"))
+    (tmp_path / "token").write_text("secret")
+    options = Options(service_metrics=setting, metrics_token_file=str(tmp_path / "token") if has_token else "")
+    server = MetricsServer(
+        own,
+        lambda: {"manager": tmp_path / "m"},
+        options.metrics_token_file,
+        with_services=options.serves_service_metrics,
+    )
+    await server.start(f"127.0.0.1:{port}")
+    text = await page(port, Authorization="Bearer secret")
+    await server.stop()
+    await child.cleanup()
+    assert "pyswarm_other 1.0" in text
+    assert text.count('service="shop"') == (2 if is_named else 0)
+    assert ("pyswarm_service_" in text) == is_named

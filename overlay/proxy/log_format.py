@@ -1,0 +1,88 @@
+"""The line that haproxy logs for each request, from which metrics and access log are made. Pure.
+
+A line begins with service, status and duration. With the access log on, a tab and the details follow. haproxy's
+own statistics would not do: they have no histogram, and each reload resets them.
+"""
+
+import re
+from typing import NamedTuple
+from urllib.parse import unquote
+
+import msgspec
+
+from pyswarm.common.types import timestamp
+
+#: Writes to a pipe of up to 4096 bytes are atomic, so the lines of old and new workers never mix.
+_MAX_LINE_BYTES = 4000
+#: What haproxy logs for a value that a request lacks.
+_MISSING = ("-", "<NOSRV>", "<BADREQ>")
+#: nginx's code for a request that the client abandoned before the response. haproxy has no status then.
+ABANDONED = 499
+
+_SUMMARY_FORMAT = "%[var(txn.service)] %ST %Ta"
+_SUMMARY = re.compile(rb"([\w.-]+) (-1|\d{1,3}) (-1|\d+)")
+#: Only the last field can contain spaces, so a client cannot shift the others.
+_DETAILS_FORMAT = (
+    "%[date(0,ms)] %ci %[var(txn.client)] %B %s %ts %HV %HM %[var(txn.log_host),url_enc] %HPO%HQ"
+    " %[var(txn.log_agent)]"
+)
+_DETAILS = re.compile(r"(\d+) (\S+) (\S+) (\d+) (\S+) (\S+) (\S+) (\S+) (\S+) ?(\S*) ?(.*)", re.ASCII)
+
+
+class Summary(NamedTuple):
+    """A request that has ended. ``service`` is empty if its domain is no service's."""
+
+    service: str
+    status: int
+    duration_ms: int
+
+
+def log_lines(access_log: bool) -> tuple[str, ...]:
+    """The lines for the frontend, which sets ``txn.service`` and ``txn.client``."""
+    common = (f"log stdout len {_MAX_LINE_BYTES} format raw local0 info", "option dontlognull")
+    if not access_log:
+        return (*common, f'log-format "{_SUMMARY_FORMAT}"')
+    return (
+        *common,
+        f'log-format "{_SUMMARY_FORMAT}\\t{_DETAILS_FORMAT}"',
+        "http-request set-var(txn.log_host) req.fhdr(host),bytes(0,260)",
+        "http-request set-var(txn.log_agent) req.fhdr(user-agent),bytes(0,512)",
+    )
+
+
+def parse_summary(text: bytes) -> Summary | None:
+    """Parses a line up to its tab; None for haproxy's other messages."""
+    found = _SUMMARY.fullmatch(text)
+    if found is None:
+        return None
+    status = int(found[2])
+    return Summary(_given(found[1].decode()), status if status > 0 else ABANDONED, max(int(found[3]), 0))
+
+
+def access_entry(line: bytes) -> bytes:
+    """The access log's line of JSON for a line of haproxy; empty if that has no details."""
+    head, _, tail = line.partition(b"\t")
+    summary, details = parse_summary(head), _DETAILS.fullmatch(tail.decode(errors="backslashreplace"))
+    if summary is None or details is None:
+        return b""
+    time_ms, peer, client, size, server, ended, protocol, method, host, uri, agent = map(_given, details.groups())
+    entry = {
+        "time": timestamp(int(time_ms) / 1000),
+        "client": client or peer,
+        "method": method,
+        "host": unquote(host),
+        "uri": uri.replace("#", "%"),  # haproxy escapes characters as #XX
+        "protocol": protocol,
+        "status": summary.status,
+        "bytes": int(size),
+        "duration_ms": summary.duration_ms,
+        "service": summary.service,
+        "task": server.partition(".")[0] if "." in server else "",  # see `config.server_names`
+        "termination": ended,
+        "user_agent": agent,
+    }
+    return msgspec.json.encode(entry) + b"\n"
+
+
+def _given(value: str) -> str:
+    return "" if value in _MISSING else value

@@ -1,0 +1,80 @@
+"""The Prometheus metrics of the requests that this host's proxy has served."""
+
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, field
+from http import HTTPStatus
+from itertools import accumulate
+
+from prometheus_client import CollectorRegistry, Metric
+from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily
+from prometheus_client.registry import Collector
+
+from pyswarm.overlay.proxy.log_format import ABANDONED, Summary
+
+_BUCKETS_MS = (5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10000)
+_BOUNDS = (*(str(bound_ms / 1000) for bound_ms in _BUCKETS_MS), "+Inf")
+_KNOWN_CODES = frozenset({*HTTPStatus, ABANDONED})
+
+
+@dataclass
+class _Requests:
+    codes: Counter[str] = field(default_factory=Counter)
+    buckets: list[int] = field(default_factory=lambda: [0] * len(_BOUNDS))
+    total_ms: int = 0
+
+
+class RequestMetrics(Collector):
+    """Counts requests in batches, which the library's histogram cannot."""
+
+    def __init__(self, collectors: CollectorRegistry | None) -> None:
+        self._codes: Counter[str] = Counter()
+        self._services: dict[str, _Requests] = {}
+        #: Lines that the access log has lost, because the disk was full or too slow.
+        self.dropped_lines = 0
+        if collectors is not None:
+            collectors.register(self)
+
+    def add(self, request: Summary, count: int) -> None:
+        """Counts ``count`` equal requests."""
+        # A task can respond with any three digits, and each would be a series.
+        code = str(request.status) if request.status in _KNOWN_CODES else f"{request.status // 100}xx"
+        self._codes[code] += count
+        if not request.service:
+            return
+        service = self._services.get(request.service) or self._services.setdefault(request.service, _Requests())
+        service.codes[code] += count
+        # How long a WebSocket stayed open is no latency.
+        if request.status != HTTPStatus.SWITCHING_PROTOCOLS:
+            service.buckets[bisect_left(_BUCKETS_MS, request.duration_ms)] += count
+            service.total_ms += request.duration_ms * count
+
+    def retain(self, services: Collection[str]) -> None:
+        """Forgets all services but those with these names."""
+        self._services = {name: counts for name, counts in self._services.items() if name in services}
+
+    def collect(self) -> Iterable[Metric]:
+        """Called by Prometheus."""
+        everything = CounterMetricFamily(
+            "pyswarm_proxy_requests_total", "Requests to the proxy, also for unknown domains", labels=("code",)
+        )
+        requests = CounterMetricFamily(
+            "pyswarm_service_http_requests_total", "Requests for a service's domains", labels=("service", "code")
+        )
+        durations = HistogramMetricFamily(
+            "pyswarm_service_http_request_duration_seconds",
+            "Time from the first byte of a request to the last of its response",
+            labels=("service",),
+        )
+        for code, count in self._codes.items():
+            everything.add_metric((code,), count)
+        for name, service in self._services.items():
+            for code, count in service.codes.items():
+                requests.add_metric((name, code), count)
+            buckets = list(zip(_BOUNDS, accumulate(service.buckets), strict=True))
+            durations.add_metric((name,), buckets, service.total_ms / 1000)
+        dropped = CounterMetricFamily(
+            "pyswarm_proxy_access_log_dropped_total", "Lines that could not be written", self.dropped_lines
+        )
+        return everything, requests, durations, dropped

@@ -1,0 +1,72 @@
+"""Metrics and access log of a real haproxy."""
+
+import json
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import pytest
+from prometheus_client import CollectorRegistry
+from support.proxy_bench import ProxyBench, proxy_bench, route, until
+
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.types.proxy import ProxySettings
+from pyswarm.overlay.proxy.access_log import AccessLog
+from pyswarm.overlay.proxy.metrics import RequestMetrics
+from pyswarm.overlay.proxy.request_log import RequestLog
+
+
+class Observed(NamedTuple):
+    bench: ProxyBench
+    collectors: CollectorRegistry
+    access_log: Path
+
+    def count(self, service: str, code: int) -> float | None:
+        labels = {"service": service, "code": str(code)}
+        return self.collectors.get_sample_value("pyswarm_service_http_requests_total", labels)
+
+    def entries(self) -> list[Any]:
+        lines = self.access_log.read_text().split("\n")[:-1] if self.access_log.exists() else []
+        return [json.loads(line) for line in lines]
+
+
+@pytest.fixture
+async def seen(tmp_path: Path) -> AsyncIterator[Observed]:
+    async with proxy_bench() as bench:
+        seen, tasks = Observed(bench, CollectorRegistry(), tmp_path / "access.log"), TaskGroupOwner("test")
+        metrics, access_log = RequestMetrics(seen.collectors), AccessLog(seen.access_log)
+        tasks.spawn(RequestLog(bench.process.directory.parent, metrics, access_log, SystemClock()).run(), "log")
+        yield seen
+        await tasks.stop()
+
+
+async def test_requests_are_counted_once_across_a_reload_and_logged_on_request(seen: Observed) -> None:
+    bench = seen.bench
+    routes = route("shop", "shop.test", await bench.app("task1")), route("idle", "idle.test")
+    await bench.serve(*routes)
+    assert [await bench.task_of(name) for name in ("shop.test", "shop.test", "idle.test")] == [
+        "task1",
+        "task1",
+        503,
+    ]
+    await until(lambda: (seen.count("shop", 200), seen.count("idle", 503)) == (2, 1), "three are counted")
+    assert seen.entries() == []
+
+    bench.settings = ProxySettings(access_log=True, trusted_proxies=("127.0.0.1/32",))
+    await bench.serve(*routes)
+    assert await bench.task_of("shop.test") == "task1"  # on a connection to the old worker
+    headers = ('User-Agent: a "b"\tc\\ä', "X-Forwarded-For: 192.0.2.7")
+    assert (await bench.raw("shop.test", "shop.test:443", '/a%20b?q="1"', *headers)).status == 200
+    assert (await bench.raw(None, "other.test")).status == 404
+    await bench.curl("shop.test", "/h2?x", "--http2")
+    await until(lambda: len(seen.entries()) >= 3 and seen.count("shop", 200) == 5, "all are logged and counted")
+
+    fields = ("client", "host", "uri", "protocol", "status", "service", "task")
+    first, unknown, http2 = seen.entries()[-3:]
+    assert [[entry[field] for field in fields] for entry in (first, unknown, http2)] == [
+        ["192.0.2.7", "shop.test:443", "/a%20b?q=%221%22", "HTTP/1.1", 200, "shop", "task1"],
+        ["127.0.0.1", "other.test", "/", "HTTP/1.1", 404, "", ""],
+        ["127.0.0.1", f"shop.test:{bench.https_port}", "/h2?x", "HTTP/2.0", 200, "shop", "task1"],
+    ]
+    assert (first["user_agent"], unknown["user_agent"]) == ('a "b"\tc\\ä', "")
