@@ -20,6 +20,7 @@ _COLUMNS = {
     "Role": "ROLE",
     "Stacks": "STACKS",
     "Allowed": "ALLOWED",
+    "Domains": "DOMAINS",
     "CreatedAt": "CREATED",
     "ExpiresAt": "CERTIFICATE EXPIRES",
 }
@@ -28,6 +29,7 @@ _ROLE = (
 )
 _STACK = "Limit the user to this stack (repeatable)"
 _ALLOW = "Allow an operator's services a host feature, such as bind; 'exec' allows service exec"
+_DOMAIN = "Allow a limited operator's services this NAME, or all below *.NAME (repeatable)"
 _ALLOWANCE = click.option(
     "--volume-allowance", metavar="BYTES", help="Total size of the volumes of a limited user's stacks [10G]"
 )
@@ -39,6 +41,7 @@ _FOLDER = click.option("-o", "--output", metavar="DIRECTORY", help="Where to wri
 @click.option("--role", required=True, metavar="viewer|operator|admin", help=_ROLE)
 @click.option("--stack", multiple=True, metavar="STACK", help=_STACK)
 @click.option("--allow", multiple=True, metavar="NAME", help=_ALLOW)
+@click.option("--domain", multiple=True, metavar="PATTERN", help=_DOMAIN)
 @_ALLOWANCE
 @_FOLDER
 @pass_client
@@ -48,6 +51,7 @@ def create(
     role: str,
     stack: tuple[str, ...],
     allow: tuple[str, ...],
+    domain: tuple[str, ...],
     volume_allowance: str | None,
     output: str | None,
 ) -> None:
@@ -57,6 +61,8 @@ def create(
     """
     folder = _prepared(output or name)
     body = {"Name": name, "Role": role, "Stacks": stack, "Allowed": allow, **_allowance(volume_allowance)}
+    if domains := [text for text in domain if text]:
+        body["Domains"] = domains
     _save(client, client.post("/pyswarm/users/create", body), folder)
 
 
@@ -65,6 +71,7 @@ def create(
 @click.option("--role", metavar="viewer|operator|admin", help=_ROLE)
 @click.option("--stack", multiple=True, metavar="STACK", help=f"{_STACK}; '' for all")
 @click.option("--allow", multiple=True, metavar="NAME", help=f"{_ALLOW}; '' for none")
+@click.option("--domain", multiple=True, metavar="PATTERN", help=f"{_DOMAIN}; '' for none")
 @_ALLOWANCE
 @click.option("--renew", is_flag=True, help="Write a new certificate and revoke the old one")
 @_FOLDER
@@ -75,6 +82,7 @@ def update(
     role: str | None,
     stack: tuple[str, ...],
     allow: tuple[str, ...],
+    domain: tuple[str, ...],
     volume_allowance: str | None,
     renew: bool,
     output: str | None,
@@ -82,7 +90,7 @@ def update(
     """Change a user's permissions, or renew the certificate."""
     body: dict[str, Any] = {"Role": role} if role is not None else {}
     body |= _allowance(volume_allowance)
-    for field, given in (("Stacks", stack), ("Allowed", allow)):
+    for field, given in (("Stacks", stack), ("Allowed", allow), ("Domains", domain)):
         if given:
             body[field] = [text for text in given if text]
     path = f"/pyswarm/users/{quote(name, safe='')}/update"
@@ -119,12 +127,14 @@ def print_users(users: Sequence[Any], form: str | None = None) -> None:
             "Role": user["Role"],
             "Stacks": ",".join(user["Stacks"]),
             "Allowed": ",".join(user["Allowed"]),
+            "Domains": ",".join(user.get("Domains") or ()),
             "CreatedAt": ago(user["CreatedAt"], now),
             "ExpiresAt": "revoked" if user.get("Revoked") else f"{parse_time(user['ExpiresAt']):%Y-%m-%d}",
         }
         for user in users
     ]
-    list_rows(rows, _COLUMNS, form, list(_COLUMNS))
+    has_domains = any(row["Domains"] for row in rows)
+    list_rows(rows, _COLUMNS, form, [column for column in _COLUMNS if column != "Domains" or has_domains])
 
 
 @command("rm", "pyswarm user rm ann")

@@ -7,6 +7,7 @@ from ipaddress import IPv4Network
 from typing import Any
 
 import click
+import msgspec
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.context_store import Context, all_contexts, check_context_name, create_context
@@ -33,6 +34,9 @@ from pyswarm.cli.shared.base import ParsedType, command
 from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.shared.units import parse_uint
+from pyswarm.cli.swarm.https import apply_https, given_https, https_options
+from pyswarm.common.https_settings import check_https
+from pyswarm.common.types import HttpsSettings
 
 _LEADER_TIMEOUT_S = 30.0
 _SCAN_TIMEOUT_S = 3
@@ -57,6 +61,7 @@ _POOLS = ParsedType(
     "--default-addr-pool", multiple=True, type=_POOLS, metavar="CIDR", help="Pool of subnets [10.0.0.0/8]"
 )
 @click.option("--encrypted", is_flag=True, default=None, help="Encrypt all networks (true|false) [true]")
+@https_options
 @click.option(
     "--managers", type=ParsedType("uint", parse_uint), help="Number of managers [1; 3 from 3 hosts; 5 from 7]"
 )
@@ -72,11 +77,13 @@ def create(destinations: tuple[str, ...], **given: Any) -> None:
         advertise_addr=given["advertise_addr"],
         addr_pools=[pool for pools in given["default_addr_pool"] for pool in pools],
         encrypted=given["encrypted"],
+        https=given_https(given),
         managers=plan.manager_count(len(destinations)) if given["managers"] is None else given["managers"],
         metrics_token=given["metrics_token"],
     )
     if not 1 <= options.managers <= len(destinations):
         raise UsageError(f"--managers must be from 1 to the number of hosts, {len(destinations)}")
+    check_https(msgspec.convert(options.https, HttpsSettings))
     if given["name"]:
         check_context_name(given["name"])
     release = own_release()
@@ -183,6 +190,7 @@ def _init(hosts: Hosts, first: SshHost, options: plan.Options) -> None:
     addr = options.advertise_addr or hosts.facts[first].configured_addr or _best_addr(hosts, first)
     report(first, f"creating the swarm, at {addr}")
     spec = {"Labels": {CREATED_LABEL: "true"}, "Pyswarm": {"Encrypted": options.encrypted is not False}}
+    apply_https(spec, options.https)
     first.client.post("/swarm/init", {"AdvertiseAddr": addr, "DefaultAddrPool": options.addr_pools, "Spec": spec})
 
 

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from pyswarm.cli.provision.checks import Json, hostnames, is_encrypted, why_unhealthy
 from pyswarm.cli.provision.facts import Facts
+from pyswarm.cli.swarm.https import https_of
 
 _PRIVATE_NETWORKS = tuple(map(IPv4Network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16")))
 
@@ -17,6 +18,8 @@ class Options(NamedTuple):
     advertise_addr: str
     addr_pools: list[str]
     encrypted: bool | None
+    #: Fields of the swarm's ``Pyswarm.Https``.
+    https: Json
     managers: int
     metrics_token: bool | None
 
@@ -37,6 +40,12 @@ def resume_problems(options: Options, swarm: Json, manager: Facts) -> Iterator[s
                 f"the swarm exists already, with {option}={value}: omit the option, or run "
                 "'pyswarm swarm leave --force' on its nodes to start again"
             )
+    present = https_of(swarm["Spec"])
+    if any((value or None) != present.get(field) for field, value in options.https.items()):
+        yield (
+            "the swarm exists already, with other settings for HTTPS: omit their options, and give them to "
+            "'pyswarm swarm update'"
+        )
 
 
 def manager_count(host_count: int) -> int:

@@ -15,7 +15,7 @@ from pyswarm.cli.stack.objects import failed, listed, remove_services, swarm_if_
 from pyswarm.cli.stack.order import in_order
 from pyswarm.cli.stack.service_request import ServiceRequest
 from pyswarm.common.docker.encrypted_option import asks_encryption
-from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.labels import DOMAIN_CERTIFICATE_LABEL, STACK_LABEL
 from pyswarm.common.errors import InvalidArgument
 
 if TYPE_CHECKING:
@@ -77,6 +77,7 @@ class Deployment:
         that the cluster would refuse."""
         self._check_external(wanted.external_networks, wanted.external_files)
         missing = self._missing_files(files)
+        _check_certificates(missing, wanted.services)
         networks = self._missing_networks(wanted.networks)
         self._ask_leader(gone, networks, missing, wanted.services)
         return Steps([file for file in files if file.key in self._files], missing, gone, networks, wanted.services)
@@ -247,6 +248,24 @@ class Deployment:
             raise failed(f"failed to {step} service {name}", exc) from exc
         warn(answer, unless_spread(answer, request.unresolved))
         return str((present or answer)["ID"])
+
+
+def _check_certificates(files: list[StackFile], services: list[dict[str, Any]]) -> None:
+    """Raises CliError for a new secret that cannot serve the domains which name it. The leader's check does not
+    see the contents of files."""
+    secrets = {file.spec["Name"]: file for file in files if file.kind == "secret"}
+    for spec in services:
+        labels = spec.get("Labels") or {}
+        if (file := secrets.get(labels.get(DOMAIN_CERTIFICATE_LABEL))) is None:
+            continue
+        # Imported here, as they are slow to load.
+        from pyswarm.common.domains import read_labels
+        from pyswarm.common.security.own_certificate import read_own_certificate
+
+        try:
+            read_own_certificate(base64.b64decode(file.spec["Data"]), read_labels(labels).names)
+        except InvalidArgument as exc:
+            raise CliError(f"service {spec['Name']}: {file.path} {exc}") from exc
 
 
 def _differs(file: StackFile, stored: dict[str, Any]) -> str:

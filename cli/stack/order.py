@@ -4,26 +4,30 @@ from collections.abc import Mapping
 from graphlib import CycleError, TopologicalSorter
 from typing import Any
 
+from pyswarm.common.docker.labels import DOMAIN_LABEL
+from pyswarm.common.errors import InvalidArgument
+
 Spec = dict[str, Any]
 
 
 def in_order(specs: list[Spec], present: Mapping[str, Any]) -> list[Spec]:
-    """The services, each after its dependencies and, if that allows it, after those whose ports it takes over.
-    ``present`` are the stack's services by name."""
+    """The services, each after its dependencies and, if that allows it, after those whose ports or domains it
+    takes over. ``present`` are the stack's services by name."""
     by_name = {spec["Name"]: spec for spec in specs}
     dependencies = {
         name: [dependency["Service"] for dependency in spec.get("Pyswarm", {}).get("DependsOn", ())]
         for name, spec in by_name.items()
     }
-    released_by = {
-        port: name
-        for name, spec in by_name.items()
-        if name in present
-        for port in _ports(present[name]["Spec"]) - _ports(spec)
-    }
+    released_by: dict[str, list[str]] = {}
+    taken = {name: _claims(spec) for name, spec in by_name.items()}
+    for name in sorted(by_name.keys() & present.keys()):
+        held = _claims(present[name]["Spec"])
+        for claim in held - taken[name]:
+            released_by.setdefault(claim, []).append(name)
+        taken[name] -= held
     first = {
-        name: dependencies[name] + sorted(released_by[port] for port in _ports(spec) if port in released_by)
-        for name, spec in by_name.items()
+        name: dependencies[name] + sorted(other for claim in taken[name] for other in released_by.get(claim, ()))
+        for name in by_name
     }
     try:
         names = list(TopologicalSorter(first).static_order())
@@ -33,9 +37,21 @@ def in_order(specs: list[Spec], present: Mapping[str, Any]) -> list[Spec]:
     return [by_name[name] for name in names if name in by_name]
 
 
-def _ports(spec: Spec) -> set[tuple[int, str]]:
-    return {
-        (port["PublishedPort"], port.get("Protocol") or "tcp")
+def _claims(spec: Spec) -> set[str]:
+    """The published ports and domains of a service, and with a domain the proxy's ports."""
+    ports = {
+        f"{port['PublishedPort']}/{port.get('Protocol') or 'tcp'}"
         for port in (spec.get("EndpointSpec") or {}).get("Ports") or ()
         if port.get("PublishedPort")
     }
+    container = (spec.get("TaskTemplate") or {}).get("ContainerSpec") or {}
+    text = {**(container.get("Labels") or {}), **(spec.get("Labels") or {})}.get(DOMAIN_LABEL)
+    if not text:
+        return ports
+    # Imported here, as most commands do not need the cluster's objects.
+    from pyswarm.common.domains import PROXY_PORTS, parse_domains
+
+    try:
+        return {*ports, *map(str, parse_domains(text)), *(f"{port}/tcp" for port in PROXY_PORTS)}
+    except InvalidArgument:
+        return ports  # managers of an earlier release store any value

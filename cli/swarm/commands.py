@@ -15,6 +15,7 @@ from pyswarm.cli.shared.output import emit
 from pyswarm.cli.shared.units import parse_duration, parse_int, parse_uint
 from pyswarm.cli.swarm.ca import EXTERNAL_CA, external_ca_option
 from pyswarm.cli.swarm.encryption import remaining_in_clear
+from pyswarm.cli.swarm.https import apply_https, given_https, https_options
 from pyswarm.cli.swarm.lock import print_unlock_command
 from pyswarm.cli.swarm.policy import apply_policy, policy_options
 from pyswarm.common.text import escaped
@@ -103,6 +104,7 @@ def print_join_command(client: Client, role: str, only: bool = False) -> None:
     "pyswarm swarm init --allow privileged --allow-on device:node.labels.gpu==true",
 )
 @policy_options
+@https_options
 @click.option("--advertise-addr", metavar="ADDR", default="", help='Advertised address ("<ip|interface>[:port]")')
 @click.option(
     "--availability", type=_AVAILABILITY, default="active", show_default=True, help="Availability of this node"
@@ -136,6 +138,7 @@ def init(client: Client, **given: Any) -> None:
     spec = _settings({}, given)
     _apply_external_cas(spec, given["external_ca"])
     apply_policy(spec, given)
+    apply_https(spec, given_https(given))
     _apply_log_driver(spec, given["log_driver"], given["log_opt"])
     if given["encrypted"]:
         spec["Pyswarm"] = {**spec.get("Pyswarm", {}), "Encrypted": True}
@@ -252,6 +255,7 @@ def leave(client: Client, force: bool) -> None:
     "pyswarm swarm update --allow privileged --allow-on device:node.labels.gpu==true --disallow bind",
 )
 @policy_options
+@https_options
 @click.option(
     "--autolock",
     is_flag=True,
@@ -274,6 +278,7 @@ def update(client: Client, **given: Any) -> None:
     spec = _settings(swarm["Spec"], given)
     _apply_external_cas(spec, given["external_ca"])
     apply_policy(spec, given)
+    apply_https(spec, given_https(given))
     _apply_log_driver(spec, given["log_driver"], given["log_opt"])
     autolock = given["autolock"]
     locks = autolock and not spec["EncryptionConfig"]["AutoLockManagers"]

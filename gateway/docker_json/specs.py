@@ -14,6 +14,7 @@ from pyswarm.common.types import (
     Driver,
     ExternalCA,
     FileTarget,
+    HttpsSettings,
     NetworkSpec,
     NodeSpec,
     RaftSettings,
@@ -239,6 +240,7 @@ class _Raft(Object, frozen=True):
 class _SwarmExtras(Object, frozen=True):
     policy: Policy = Policy()
     encrypted: bool | None = None
+    https: HttpsSettings | None = None
 
 
 class SwarmSpec(Object, frozen=True):
@@ -259,12 +261,20 @@ def cluster_spec(raw: Any, present: ClusterSpec | None = None) -> ClusterSpec:
     """Reads a cluster's settings. Zero or absent ones get the defaults; absent ones of pyswarm's own are kept."""
     given = convert(raw, SwarmSpec, "swarm spec")
     spec = to_cluster_spec(given)
-    if present is not None and given.pyswarm.encrypted is None:
-        spec = replace(spec, encrypted=present.encrypted)
-    only_encryption = given.pyswarm.encrypted is not None and not has_key(member(raw, EXTRAS), "Policy")
-    if present is not None and (only_encryption or not has_key(raw, EXTRAS)):
-        spec = replace(spec, pyswarm=present.pyswarm)
-    return spec
+    if present is None:
+        return spec
+    extras = given.pyswarm
+    # An empty ``Pyswarm`` resets the policy.
+    sets_others = extras.encrypted is not None or extras.https is not None
+    sets_policy = has_key(member(raw, EXTRAS), "Policy") or (has_key(raw, EXTRAS) and not sets_others)
+    return replace(
+        spec,
+        encrypted=present.encrypted if extras.encrypted is None else extras.encrypted,
+        pyswarm=ClusterExtras(
+            policy=extras.policy if sets_policy else present.pyswarm.policy,
+            https=present.pyswarm.https if extras.https is None else extras.https,
+        ),
+    )
 
 
 def first_cluster_spec(raw: Any, given: SwarmSpec) -> ClusterSpec:
@@ -294,7 +304,7 @@ def to_cluster_spec(given: SwarmSpec) -> ClusterSpec:
         task_history_limit=default.task_history_limit if limit is None else limit,
         heartbeat_period_ns=given.dispatcher.heartbeat_period_ns or default.heartbeat_period_ns,
         node_cert_expiry_ns=given.ca_config.node_cert_expiry_ns or default.node_cert_expiry_ns,
-        pyswarm=ClusterExtras(policy=given.pyswarm.policy),
+        pyswarm=ClusterExtras(policy=given.pyswarm.policy, https=given.pyswarm.https or HttpsSettings()),
         encrypted=bool(given.pyswarm.encrypted),
         log_driver=_chosen(given.task_defaults.log_driver),
         auto_lock_managers=given.encryption_config.auto_lock_managers,
@@ -317,6 +327,7 @@ def _chosen(driver: Driver | None) -> Driver | None:
 def given_settings(given: SwarmSpec) -> tuple[str, ...]:
     """The settings that differ from the defaults, by the CLI's option or, without one, by their name in the
     API."""
+    https = given.pyswarm.https or HttpsSettings()
     settings = {
         "--task-history-limit": given.orchestration.task_history_retention_limit is not None,
         "--dispatcher-heartbeat": bool(given.dispatcher.heartbeat_period_ns),
@@ -330,6 +341,10 @@ def given_settings(given: SwarmSpec) -> tuple[str, ...]:
         "--autolock": given.encryption_config.auto_lock_managers,
         "--allow": given.pyswarm.policy != Policy(),
         "--encrypted": bool(given.pyswarm.encrypted),
+        "--acme-email": bool(https.acme_email),
+        "--acme-directory": bool(https.acme_directory),
+        "--trusted-proxy": bool(https.trusted_proxies),
+        "--access-log": https.access_log,
     }
     return tuple(name for name, is_given in settings.items() if is_given)
 

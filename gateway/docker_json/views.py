@@ -251,8 +251,9 @@ def swarm_spec(spec: ClusterSpec) -> Json:
     """A cluster's settings in Docker's form."""
     policy, driver = spec.pyswarm.policy, spec.log_driver
     defaults = {"LogDriver": {"Name": driver.name, "Options": driver.options}} if driver is not None else {}
-    # Left out if false: a spec that is sent back later, or to an earlier release, then changes nothing.
+    # Left out unless set: a spec that is sent back later, or to an earlier release, then changes nothing.
     encrypted = {"Encrypted": True} if spec.encrypted else {}
+    https = {"Https": fields} if (fields := plain(spec.pyswarm.https)) else {}
     return {
         "Name": spec.name,
         "Labels": spec.labels,
@@ -263,7 +264,7 @@ def swarm_spec(spec: ClusterSpec) -> Json:
         "TaskDefaults": defaults,
         "EncryptionConfig": {"AutoLockManagers": spec.auto_lock_managers},
         # Complete, so that clients need not know the defaults.
-        "Pyswarm": {"Policy": {"Allowed": list(policy.allowed), "Nodes": policy.nodes}, **encrypted},
+        "Pyswarm": {"Policy": {"Allowed": list(policy.allowed), "Nodes": policy.nodes}, **encrypted, **https},
     }
 
 

@@ -20,6 +20,7 @@ class _Rights(msgspec.Struct, rename="pascal"):
     stacks: tuple[str, ...] | None = None
     allowed: tuple[str, ...] | None = None
     volume_allowance_bytes: int | None = None
+    domains: tuple[str, ...] | None = None
 
 
 async def listing(request: web.Request) -> web.Response:
@@ -80,7 +81,7 @@ def _shown(user: User) -> dict[str, Any]:
         "Role": user.role,
         "Stacks": user.stacks,
         "Allowed": user.allowed,
-        **({"VolumeAllowanceBytes": user.volume_allowance_bytes} if user.stacks else {}),
+        **({"VolumeAllowanceBytes": user.volume_allowance_bytes, "Domains": user.domains} if user.stacks else {}),
         "CreatedAt": user.created_at,
         "ExpiresAt": user.expires_at,
         "Revoked": not user.certificate,

@@ -16,6 +16,7 @@ from pyswarm.common.text import excerpt
 from pyswarm.common.types import PERMISSIONS, Access, Cluster, User, UserCertificate, timestamp
 from pyswarm.common.types.user import ROLES
 from pyswarm.manager.access.authority import certify, create_authority
+from pyswarm.manager.access.domains import parse_patterns
 from pyswarm.manager.access.rights import USER_PERMISSIONS
 from pyswarm.manager.state import Store, Transaction, View
 
@@ -45,6 +46,7 @@ class UserActions:
     async def create(self, wanted: User, csr_pem: bytes) -> UserCertificate:
         """Stores a new user, and certifies the key of the request."""
         check_user(wanted)
+        wanted = replace(wanted, domains=parse_patterns(wanted.domains))
 
         def build(cluster: Cluster) -> tuple[Access, UserCertificate]:
             access = cluster.access
@@ -76,6 +78,7 @@ class UserActions:
                 role=wanted.role,
                 stacks=wanted.stacks,
                 allowed=wanted.allowed,
+                domains=parse_patterns(wanted.domains),
                 volume_allowance_bytes=wanted.volume_allowance_bytes,
             )
             certificate = b""
@@ -171,6 +174,10 @@ def check_user(user: User) -> None:
         raise InvalidArgument("an admin may do everything: stacks and permissions are for the other roles")
     if len(user.stacks) > MAX_STACKS or not all(user.stacks):
         raise InvalidArgument(f"a user's stacks must have names, and there may be {MAX_STACKS} of them")
+    if user.domains and not user.stacks:
+        raise InvalidArgument(
+            "only users who are limited to stacks are limited to domains: give --stack, or --domain ''"
+        )
     if not 0 <= user.volume_allowance_bytes < 2**63:
         raise InvalidArgument("a user's allowance for volumes must be 0 or more bytes")
     for name in user.allowed:

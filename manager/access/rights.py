@@ -8,7 +8,7 @@ from pyswarm.common.docker.secrets_configs import file_uses, key_of
 from pyswarm.common.docker.volume_drivers import lies_elsewhere
 from pyswarm.common.errors import NotFound, PermissionDenied
 from pyswarm.common.policy import WORDS, permissions_of
-from pyswarm.common.types import Config, Network, Secret, Service, ServiceSpec, TaskSpec, User
+from pyswarm.common.types import Config, Domain, Endpoint, Network, Secret, Service, ServiceSpec, TaskSpec, User
 from pyswarm.manager.access.allowance import needs_more_space, require_allowance
 from pyswarm.manager.access.isolation import is_named_for_stack
 from pyswarm.manager.access.patterns import reads_labels
@@ -92,6 +92,8 @@ def check_object(user: User | None, old: Stored | None, new: Stored, view: View)
     if isinstance(new, Service):
         before = old if isinstance(old, Service) else None
         _check_service(user, before, new.spec, view)
+        if _routes(new) - _routes(before):
+            _check_tasks(user, new.spec, before.spec if before is not None else None, view)
         if user.stacks and needs_more_space(before, new, view):
             require_allowance(user, view)
     elif isinstance(new, Secret | Config) and old is None and new.number > 1:
@@ -132,6 +134,12 @@ def _ports(spec: ServiceSpec) -> set[tuple[str, int]]:
     """The ports of its containers that a service publishes. A new one may expose what an admin gave it."""
     ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
     return {(port.protocol or "tcp", port.target_port) for port in ports}
+
+
+def _routes(service: Service | None) -> set[tuple[Domain, int]]:
+    """The domains of a service, each with the port of its containers. They expose it as published ports do."""
+    endpoint = service.endpoint if service is not None else Endpoint()
+    return {(domain, endpoint.domain_port) for domain in endpoint.domains}
 
 
 def _check_followers(user: User, new: Secret | Config, view: View) -> None:

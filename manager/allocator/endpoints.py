@@ -2,8 +2,8 @@
 
 from msgspec.structs import replace
 
-from pyswarm.common.domains import read_spec
 from pyswarm.common.types import Endpoint, Service
+from pyswarm.manager.allocator.domains import allocate_domains
 from pyswarm.manager.allocator.ingress import mesh_network
 from pyswarm.manager.allocator.ports import allocate_ports
 from pyswarm.manager.allocator.vips import virtual_ips
@@ -12,18 +12,11 @@ from pyswarm.manager.state.view import View
 
 def allocate_endpoint(view: View, service: Service, visible: View | None = None) -> Service:
     """The service with the endpoint that its spec calls for. It keeps what it already has, where that is allowed.
-    ``view`` may hold an older state of the service. Raises PyswarmError when a port or an address cannot be
-    allocated; it names only services in ``visible``, if that is given."""
+    ``view`` may hold an older state of the service. Raises PyswarmError when a port, a domain or an address
+    cannot be allocated; it names only services in ``visible``, if that is given."""
     visible = visible or view
     ports = allocate_ports(view, service, visible)
-    labels = read_spec(service.spec)
     mesh_network_id = mesh_network(view, service.spec)
-    endpoint = Endpoint(
-        ports=ports,
-        virtual_ips=virtual_ips(view, service, mesh_network_id),
-        mesh_network_id=mesh_network_id,
-        domains=labels.domains,
-        domain_port=labels.port,
-        domain_certificate=visible.secrets.find(labels.certificate).id if labels.certificate else "",
-    )
-    return replace(service, endpoint=endpoint)
+    vips = virtual_ips(view, service, mesh_network_id)
+    endpoint = Endpoint(ports=ports, virtual_ips=vips, mesh_network_id=mesh_network_id)
+    return allocate_domains(view, replace(service, endpoint=endpoint), visible)

@@ -48,6 +48,7 @@ from pyswarm.common.types import (
     NodeStatus,
     timestamp,
 )
+from pyswarm.manager.allocator.domains import refuse_host_without_proxy
 from pyswarm.manager.allocator.meshindex import free_mesh_index
 from pyswarm.manager.allocator.ports import require_unpublished
 from pyswarm.manager.allocator.transports import refuse_older_host
@@ -257,6 +258,7 @@ class JoinServer:
                 require_unpublished(tx.view, wanted.port)
                 refuse_older_release(tx.view.nodes.values(), wanted.reads)
                 refuse_older_host(tx.view, wanted.reads)
+                refuse_host_without_proxy(tx.view, wanted.reads)
                 if node.data_path_addr:
                     require_data_path_support(tx.view.nodes.values())
                     others = in_same_address_space(tx.view, public)

@@ -8,10 +8,12 @@ from ipaddress import IPv4Network, ip_address, ip_interface
 from pyswarm.common.docker.secret_versions import file_of, version_id
 from pyswarm.common.docker.secrets_configs import key_of
 from pyswarm.common.types import Config, Network, Node, Secret, Service, Task, TaskState, Volume
+from pyswarm.manager.state.domains import domain_clash
 from pyswarm.manager.state.entry import Outcome, Stored, kind_of
 from pyswarm.manager.state.mesh import mesh_index_clash, mesh_problems, port_clash
 from pyswarm.manager.state.naming import has_unique_name, name_of, taken_message
 from pyswarm.manager.state.references import (
+    certificate_users,
     file_object,
     file_versions,
     missing_files,
@@ -25,8 +27,8 @@ from pyswarm.manager.state.view import LiveView, View
 def clash_of(view: LiveView, obj: Stored) -> Outcome | None:
     """Says why ``obj`` cannot be stored beside the others; None when it can.
 
-    A taken name is the caller's error. If two proposers chose the same address, subnet, VNI or port at the same
-    moment, neither made an error: the second gets a conflict, and chooses again.
+    A taken name is the caller's error. If two proposers chose the same address, subnet, VNI, port or domain at
+    the same moment, neither made an error: the second gets a conflict, and chooses again.
     """
     if has_unique_name(obj) and any(
         holder.id != obj.id for holder in view.tables[kind_of(obj)].named(name_of(obj))
@@ -70,7 +72,8 @@ def _service_clash(view: LiveView, service: Service) -> Outcome | None:
     before = view.services.get(service.id)
     if before is not None and before.endpoint == service.endpoint:
         return None
-    return _address_clash(view, service.id, virtual_addresses(service)) or port_clash(view, service)
+    taken = _address_clash(view, service.id, virtual_addresses(service)) or port_clash(view, service)
+    return taken or domain_clash(view, service)
 
 
 def removal_clash_of(view: LiveView, obj: Stored) -> Outcome | None:
@@ -83,7 +86,7 @@ def removal_clash_of(view: LiveView, obj: Stored) -> Outcome | None:
             return _in_use(obj, users_of_version(view, obj))
         if any(version.number > 1 for version in file_versions(view, key_of(obj)[0], obj.id)):
             return Outcome("conflict", message=f"{kind_of(obj)} {obj.id} has a newer version")
-        return _in_use(obj, users_of(view, obj))
+        return _in_use(obj, [*users_of(view, obj), *certificate_users(view, obj)])
     if isinstance(obj, Node):
         for volume in view.volumes.values():
             if volume.node_id == obj.id and volume.removed_node is None:
@@ -141,6 +144,8 @@ def problems_of(view: LiveView) -> Iterator[str]:
     for service in view.services.values():
         for use in missing_files(view, service.spec):
             yield f"service {service.spec.name} names {use.kind} {use.id}, which is not there"
+        if (clash := domain_clash(view, service)) is not None:
+            yield f"service {service.spec.name}: {clash.message}"
     yield from _version_problems(view)
     yield from mesh_problems(view)
     yield from _address_problems(view)

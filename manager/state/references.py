@@ -49,6 +49,12 @@ def users_of(view: View, obj: Secret | Config, *, previous: bool = False) -> lis
     return [s for s in view.services.values() if names(s.spec) or (previous and names(s.previous_spec))]
 
 
+def certificate_users(view: View, obj: Secret | Config) -> list[Service]:
+    """Returns the services whose domains have their certificate from a secret, in whichever version."""
+    wanted = file_of(obj.id)
+    return [s for s in view.services.values() if s.endpoint.domain_certificate == wanted]
+
+
 def users_of_version(view: View, obj: Secret | Config) -> list[Service]:
     """Returns the services whose present spec has the content of exactly this object."""
     key = key_of(obj)

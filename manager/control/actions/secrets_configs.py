@@ -5,9 +5,10 @@ from contextlib import contextmanager
 
 from msgspec.structs import replace
 
-from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.labels import DOMAIN_CERTIFICATE_LABEL, STACK_LABEL
 from pyswarm.common.docker.secret_versions import file_of, split_name, version_id, versioned
 from pyswarm.common.docker.secrets_configs import FileKind, file_keys, key_of
+from pyswarm.common.domains import labels_of, names_of
 from pyswarm.common.errors import AlreadyExists, InUse, InvalidArgument, NotFound, UpdateOutOfSequence
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock
@@ -15,13 +16,15 @@ from pyswarm.common.types import Config, ConfigSpec, Secret, SecretSpec, Service
 from pyswarm.manager.access import callers_view
 from pyswarm.manager.access.isolation import isolated_stacks
 from pyswarm.manager.access.visibility import stack_of
+from pyswarm.manager.control.validate.domains import check_certificate
 from pyswarm.manager.control.validate.secrets_configs import check_file_spec, check_file_update
 from pyswarm.manager.fileversions.deployed import has_same_content, last_deployed, makes_version
 from pyswarm.manager.fileversions.present import find_file, newest_of
-from pyswarm.manager.orchestrator.plan_rollback import is_active
+from pyswarm.manager.orchestrator.plan_rollback import is_active, is_halted
 from pyswarm.manager.orchestrator.version_retention import drop, drop_old, services_needing
 from pyswarm.manager.state import Store, Transaction, View
 from pyswarm.manager.state.references import (
+    certificate_users,
     file_object,
     file_versions,
     missing_files,
@@ -53,6 +56,26 @@ def _require_unused(view: View, obj: Secret | Config, users: list[Service], why:
         raise InUse(f"{in_use} by the following {noun}: {', '.join(names)}{why}")
     if users:
         raise InUse(f"{in_use} outside its stack")
+
+
+def _needing_certificate(view: View, file: Secret | Config) -> list[Service]:
+    """The services whose update may still be rolled back to a spec that has this secret as its certificate."""
+    return [
+        service
+        for service in (view.services.values() if isinstance(file, Secret) else ())
+        if (is_active(service) or is_halted(service))
+        and service.previous_spec is not None
+        and labels_of(service.previous_spec).get(DOMAIN_CERTIFICATE_LABEL) == file.spec.name
+    ]
+
+
+def _check_new_certificate(view: View, file: Secret | Config, data: bytes, stack: str) -> None:
+    """Raises InvalidArgument if domains have their certificate from the secret, and ``data`` cannot serve them. A
+    deployment changes its services' names only afterwards."""
+    if users := certificate_users(view, file):
+        visible = callers_view(view).services
+        domains = [domain for service in users if service.id in visible for domain in service.endpoint.domains]
+        check_certificate(file.spec.name, data, () if stack else names_of(domains))
 
 
 def _deployed_labels(view: View, found: Secret | Config, labels: dict[str, str], stack: str) -> dict[str, str]:
@@ -117,6 +140,7 @@ class FileActions:
                     relabelled = replace(relabelled, deployed_with=stack, deployed_digest=b"")
                 tx.update(relabelled)
                 return found.id
+            _check_new_certificate(tx.view, found, spec.data, stack)
             number = newest.number + 1
             added = _with_spec(newest, replace(spec, name=versioned(found.spec.name, number), labels=labels))
             tx.create(
@@ -147,6 +171,8 @@ class FileActions:
                     _remove_version(tx, found, number)
                 return
             _require_unused(tx.view, found, users_of(tx.view, found))
+            _require_unused(tx.view, found, certificate_users(tx.view, found), ", as the certificate of domains")
+            _require_unused(tx.view, found, _needing_certificate(tx.view, found), _UNTIL_UPDATED)
             _require_unused(tx.view, found, services_needing(tx.view, found, any_version=True), _UNTIL_UPDATED)
             # The secret itself comes last, as versions are not left without it.
             for version in reversed(file_versions(tx.view, kind, found.id)):

@@ -26,6 +26,7 @@ from pyswarm.common.types import (
     timestamp,
 )
 from pyswarm.manager.access import callers_view, may_use_logins, require_caller
+from pyswarm.manager.access.domains import require_own_domains
 from pyswarm.manager.access.volumes import require_no_adoption
 from pyswarm.manager.allocator.endpoints import allocate_endpoint
 from pyswarm.manager.allocator.ingress import ensure_ingress
@@ -36,6 +37,7 @@ from pyswarm.manager.control.names import new_service_name
 from pyswarm.manager.control.order import in_order_of
 from pyswarm.manager.control.validate import cluster as cluster_checks
 from pyswarm.manager.control.validate import specs
+from pyswarm.manager.control.validate.domains import domain_warnings, require_certificate, require_proxy_ports
 from pyswarm.manager.control.validate.mode import check_same_mode, with_numbers
 from pyswarm.manager.control.validate.thread import run_check
 from pyswarm.manager.fileversions.following import followed
@@ -154,7 +156,7 @@ class ServiceActions:
             changed = with_managed_mounts(changed, service, is_upgraded=self._is_upgraded)
             if not is_rollback:
                 check_mounts(callers_view(tx.view), changed, service)
-            changed = allocate_endpoint(tx.view, changed, callers_view(tx.view))
+            changed = with_endpoint(tx.view, changed)
             tx.update(changed)
             return changed
 
@@ -163,17 +165,24 @@ class ServiceActions:
     async def _store_service(self, build: Callable[[Transaction], Service], reason: str) -> StoredService:
         """Stores a service, and waits if a container still has one of its names. A script may just have removed
         the container to replace it by the service."""
+
+        def checked(tx: Transaction) -> Service:
+            service = build(tx)
+            require_certificate(tx.view, service, self._store.view.services.get(service.id))
+            return service
+
         until_s = self._clock.monotonic() + REMOVED_TIMEOUT_S
         while True:
             try:
-                built = await self._store.update(build, reason=reason)
+                built = await self._store.update(checked, reason=reason)
                 break
             except ContainerNameConflict:
                 if self._clock.monotonic() >= until_s:
                     raise
             await self._clock.sleep(REMOVED_POLL_S)
         view = callers_view(self._store.view, built)
-        return StoredService(view.services.get(built.id) or built, cluster_checks.warnings(view, built.spec))
+        warnings = [*cluster_checks.warnings(view, built.spec), *domain_warnings(view, built)]
+        return StoredService(view.services.get(built.id) or built, warnings)
 
     async def remove(self, ref: str) -> None:
         """Removes the service; the orchestrator ends its tasks."""
@@ -248,8 +257,19 @@ def add_service(tx: Transaction, spec: ServiceSpec, new: NewService) -> Service:
     )
     service = with_managed_mounts(service, None, is_upgraded=new.is_upgraded)
     check_mounts(visible, service, None)
-    service = allocate_endpoint(tx.view, service, visible)
+    service = with_endpoint(tx.view, service)
     tx.create(service)
+    return service
+
+
+def with_endpoint(view: View, service: Service) -> Service:
+    """The service with the ports, domains and virtual IPs that the caller asks for. ``view`` is the whole store,
+    before the change."""
+    visible = callers_view(view)
+    # This comes first, as the other errors would tell which names are in use.
+    require_own_domains(require_caller(view, ORIGIN.get()), service, view)
+    service = allocate_endpoint(view, service, visible)
+    require_proxy_ports(view, service, visible)
     return service
 
 

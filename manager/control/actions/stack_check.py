@@ -7,7 +7,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.docker.secrets_configs import FileKey, FileUse
+from pyswarm.common.docker.secrets_configs import FileKey, FileKind
+from pyswarm.common.domains import read_spec
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.formats import format_of
 from pyswarm.common.ids import new_id
@@ -26,13 +27,20 @@ from pyswarm.common.types import (
     timestamp,
 )
 from pyswarm.manager.access import callers_view, check_object, require_caller
-from pyswarm.manager.allocator.endpoints import allocate_endpoint
+from pyswarm.manager.access.visibility import stack_of
 from pyswarm.manager.allocator.ingress import ensure_ingress
 from pyswarm.manager.allocator.names import ContainerNameConflict
 from pyswarm.manager.control.actions.networks_cluster import add_network
-from pyswarm.manager.control.actions.services import NewService, add_service, changed_spec, require_free_names
+from pyswarm.manager.control.actions.services import (
+    NewService,
+    add_service,
+    changed_spec,
+    require_free_names,
+    with_endpoint,
+)
 from pyswarm.manager.control.actions.volumes.mounted import MountedVolumes
 from pyswarm.manager.control.validate import specs
+from pyswarm.manager.control.validate.domains import require_certificate
 from pyswarm.manager.control.validate.secrets_configs import check_file_spec
 from pyswarm.manager.control.validate.thread import first_failure
 from pyswarm.manager.fileversions.present import with_newest
@@ -129,9 +137,13 @@ def _put_service(tx: Transaction, spec: ServiceSpec, made: dict[FileKey, str], i
     present = callers_view(tx.view).services.by_name(spec.name)
     visible = callers_view(tx.view, present)
     spec = with_newest(visible, spec)
+    stack = spec.labels.get(STACK_LABEL, "")
     for use in missing_files(visible, spec):
         if use.key not in made:
-            made[use.key] = _add_file(tx, use, spec.labels.get(STACK_LABEL, ""))
+            made[use.key] = _add_file(tx, use.kind, use.name, stack)
+    certificate = read_spec(spec).certificate
+    if certificate and tx.view.secrets.by_name(certificate) is None:
+        _add_file(tx, "secret", certificate, stack)
     spec = _with_file_ids(spec, made)
     if present is None:
         service = add_service(tx, spec, NewService(new_id(), new_id(), tx.now, GivenAuth(), is_upgraded))
@@ -141,22 +153,26 @@ def _put_service(tx: Transaction, spec: ServiceSpec, made: dict[FileKey, str], i
         ensure_ingress(tx, spec, new_id())
         service = with_managed_mounts(replace(present, spec=stored), present, is_upgraded=is_upgraded)
         check_mounts(callers_view(tx.view), service, present)
-        service = allocate_endpoint(tx.view, service, callers_view(tx.view))
+        service = with_endpoint(tx.view, service)
         tx.update(service)
     check_object(require_caller(tx.view, ORIGIN.get()), present, service, tx.view)
+    secret = tx.view.secrets.get(service.endpoint.domain_certificate)
+    # The stack's own secrets get their content later in the deployment.
+    if secret is not None and stack_of(secret, tx.view) != stack:
+        require_certificate(tx.view, service, present)
     return service
 
 
-def _add_file(tx: Transaction, use: FileUse, stack: str) -> str:
+def _add_file(tx: Transaction, kind: FileKind, name: str, stack: str) -> str:
     """Adds a secret or config that will be made before the services. Its payload is checked then. Returns a new
     id, as the one in the request may be that of an object which the caller does not see."""
     file_id, labels = new_id(), {STACK_LABEL: stack}
-    if use.kind == "secret":
-        secret = SecretSpec(name=use.name, labels=labels, data=b"-")
+    if kind == "secret":
+        secret = SecretSpec(name=name, labels=labels, data=b"-")
         check_file_spec(secret)
         tx.create(Secret(id=file_id, spec=secret))
     else:
-        config = ConfigSpec(name=use.name, labels=labels, data=b"-")
+        config = ConfigSpec(name=name, labels=labels, data=b"-")
         check_file_spec(config)
         tx.create(Config(id=file_id, spec=config))
     return file_id

@@ -8,7 +8,6 @@ from typing import Final
 
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt
-from pyswarm.common.types import PREFER_LOCAL_LABEL
 
 MAX_KEY_CHARS: Final = 256
 MAX_VALUE_CHARS: Final = 8_192
@@ -36,8 +35,8 @@ def check_labels(labels: Mapping[str, str], where: str = "meta") -> None:
         raise InvalidArgument(f"{where}: the labels have {size} bytes, at most {MAX_LABELS_BYTES} are allowed")
 
 
-def check_prefer_local(labels: Mapping[str, str]) -> None:
-    """Refuses a wrong value of the label that the routing mesh uses, as it would have no effect."""
-    value = labels.get(PREFER_LOCAL_LABEL, "false")
+def check_switch_label(labels: Mapping[str, str], key: str) -> None:
+    """Refuses a wrong value of a label that turns something on or off, as it would have no effect."""
+    value = labels.get(key, "false")
     if value not in ("true", "false"):
-        raise InvalidArgument(f'invalid label {PREFER_LOCAL_LABEL} "{excerpt(value)}": it must be true or false')
+        raise InvalidArgument(f'invalid label {key} "{excerpt(value)}": it must be true or false')

@@ -11,10 +11,13 @@ from pyswarm.common import policy
 from pyswarm.common.docker import templates
 from pyswarm.common.docker.encrypted_option import ENCRYPTED_OPTION
 from pyswarm.common.docker.object_names import check_alias, check_network_name
+from pyswarm.common.domains import PROXY_LABEL
 from pyswarm.common.errors import InvalidArgument, PermissionDenied
+from pyswarm.common.https_settings import check_https
 from pyswarm.common.text import excerpt, is_number
 from pyswarm.common.types import (
     PERMISSIONS,
+    PREFER_LOCAL_LABEL,
     SECOND_NS,
     ClusterSpec,
     ContainerSpec,
@@ -28,8 +31,9 @@ from pyswarm.common.types.base import docker_name
 from pyswarm.manager.allocator.subnets import MAX_MTU, MIN_MTU, MTU_OPTION, MTU_OPTIONS
 from pyswarm.manager.allocator.transports import TRANSPORT_OPTION, choose_transport
 from pyswarm.manager.control.validate.container import check_container
+from pyswarm.manager.control.validate.domains import check_domains
 from pyswarm.manager.control.validate.host import check_host_options, check_networks
-from pyswarm.manager.control.validate.labels import check_labels, check_prefer_local
+from pyswarm.manager.control.validate.labels import check_labels, check_switch_label
 from pyswarm.manager.control.validate.mode import (
     check_extras,
     check_mode,
@@ -61,8 +65,9 @@ def check_service(spec: ServiceSpec, present: ServiceSpec | None = None) -> None
     check_amounts(spec)
     check_service_name(spec.name)
     check_labels(spec.labels)
-    check_prefer_local(spec.labels)
+    check_switch_label(spec.labels, PREFER_LOCAL_LABEL)
     check_mode(spec)
+    check_domains(spec)
     check_new_values(spec, present)
     _check_task(spec, present)
     if spec.update_config is not None:
@@ -159,6 +164,7 @@ def check_network(spec: NetworkSpec) -> None:
 def check_node(spec: NodeSpec) -> None:
     """Checks a node's new spec. Whether its role may change is checked when it is stored."""
     check_labels(spec.labels)
+    check_switch_label(spec.labels, PROXY_LABEL)
     if spec.pyswarm.drain_order not in ("stop-first", "start-first"):
         raise InvalidArgument(
             f'invalid drain order "{excerpt(spec.pyswarm.drain_order)}": it must be stop-first or start-first'
@@ -184,6 +190,7 @@ def check_cluster(spec: ClusterSpec) -> None:
     if spec.log_driver is not None and spec.log_driver.options and not spec.log_driver.name:
         raise InvalidArgument("log options need a log driver: give it a name")
     _check_policy(spec.pyswarm.policy)
+    check_https(spec.pyswarm.https)
 
 
 def _check_policy(given: Policy) -> None:

@@ -7,11 +7,15 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner
+from msgspec.structs import replace
 from support.compose_swarm import ComposeSwarm, compose_swarm
 
 from pyswarm.cli.main import root
 from pyswarm.cli.service.options.domains import warn_if_not_served
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.formats import NEWEST_FORMAT
+from pyswarm.common.node_formats import with_format
+from pyswarm.manager.state import Transaction
 
 CREATE = ("service", "create", "--name=app_web", "--no-resolve-image", "--update-monitor=1ms")
 UPDATE = ("service", "update", "app_web")
@@ -21,7 +25,14 @@ UPDATE = ("service", "update", "app_web")
 async def swarm(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[ComposeSwarm]:
     monkeypatch.setattr("pyswarm.cli.service.progress.convergence._POLL_S", 0.02)
     async with compose_swarm(tmp_path, monkeypatch) as swarm:
+        await swarm.store.update(report_release)
         yield swarm
+
+
+def report_release(tx: Transaction) -> None:
+    """Domains are refused until every node has said that it knows them."""
+    for node in list(tx.view.nodes.values()):
+        tx.update(replace(node, description=with_format(node.description, NEWEST_FORMAT)))
 
 
 def routed(swarm: ComposeSwarm) -> tuple[list[str], int]:

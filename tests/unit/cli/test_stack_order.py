@@ -24,3 +24,15 @@ def test_a_port_is_released_before_it_is_taken() -> None:
 
 def test_dependencies_come_first_in_any_case() -> None:
     assert names(spec("web", after="proxy"), spec("proxy", 8080)) == ["proxy", "web"]
+
+
+def test_a_domain_or_a_port_of_the_proxy_is_released_before_it_is_taken() -> None:
+    def routed(name: str, domain: str) -> dict[str, Any]:
+        return {**spec(name), "Labels": {"pyswarm.domain": domain}}
+
+    for had, taker, released in (
+        (routed("old", "Shop.test,b.test"), routed("new", "shop.test."), routed("old", "b.test")),
+        (spec("old", 443), routed("new", "shop.test"), spec("old")),
+        (routed("old", "shop.test"), spec("new", 80), spec("old")),
+    ):
+        assert in_order([taker, released], {"old": {"Spec": had}}) == [released, taker]

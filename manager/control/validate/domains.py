@@ -1,0 +1,101 @@
+"""Checks the domains that a request gives a service. Pure.
+
+An automatic rollback skips these checks, and needs only what ``allocator.domains`` requires.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from pyswarm.common.docker.labels import DOMAIN_CERTIFICATE_LABEL, DOMAIN_LABEL, DOMAIN_PORT_LABEL
+from pyswarm.common.domains import PROXY_LABEL, PROXY_PORTS, labels_of, may_run_proxy, names_of, read_spec
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.security.own_certificate import read_own_certificate
+from pyswarm.common.text import excerpt
+from pyswarm.common.types import Endpoint, Node, Service, ServiceSpec
+from pyswarm.manager.allocator.domains import port_refusal
+from pyswarm.manager.scheduler import constraints
+from pyswarm.manager.state import View
+from pyswarm.manager.state.domains import port_conflicts, proxy_ports, sharing_names
+
+_LABELS = (DOMAIN_LABEL, DOMAIN_PORT_LABEL, DOMAIN_CERTIFICATE_LABEL)
+
+
+def check_domains(spec: ServiceSpec) -> None:
+    """Checks the labels, without looking at the cluster."""
+    labels = read_spec(spec)
+    if labels.domains and spec.mode.is_job:
+        raise InvalidArgument("a job cannot have a domain, as its tasks end: use a replicated or global service")
+    if "@" in labels.certificate:
+        raise InvalidArgument(
+            f'invalid domain certificate "{excerpt(labels.certificate)}": give the name of the secret without a '
+            "version, as the newest one is served"
+        )
+
+
+def require_proxy_ports(view: View, service: Service, visible: View) -> None:
+    """Raises InvalidArgument if the change makes the proxy compete for its ports on some host, with a task or with
+    a program of the host. ``view`` is the whole store, before the change."""
+    stored = view.services.get(service.id)
+    gets_domain = bool(service.endpoint.domains) and (stored is None or not stored.endpoint.domains)
+    gets_port = any(stored is None or port not in stored.endpoint.ports for port in proxy_ports(service, "host"))
+    # Once the proxy runs, a host that joins with its ports taken reports that, and blocks no other's domains.
+    starts_proxy = gets_domain and not any(other.endpoint.domains for other in view.services.values())
+    if not starts_proxy and not gets_port:
+        return
+    hosts = [node for node in view.nodes.values() if may_run_proxy(node) and not node.status.is_away]
+    for port, publisher, routed in port_conflicts(view, service, "host"):
+        required = constraints.readable(publisher.spec.task_template.placement.constraints)
+        if any(constraints.fits(required, node) for node in hosts):
+            advice = f", or constrain its tasks to nodes with the label {PROXY_LABEL}=false"
+            raise port_refusal(port, publisher, routed, service, visible, advice)
+    for node in hosts if starts_proxy else ():
+        _require_not_listening(node)
+
+
+def _require_not_listening(node: Node) -> None:
+    host = node.description.hostname or node.id
+    for port in PROXY_PORTS:
+        if f"tcp/{port}" in node.description.listening:
+            raise InvalidArgument(
+                f"the proxy needs port {port} for domains, but a program on host {host} listens on it: stop that, "
+                f"or keep the proxy off the host with 'pyswarm node update --label-add {PROXY_LABEL}=false {host}'"
+            )
+
+
+def require_certificate(view: View, service: Service, stored: Service | None) -> None:
+    """Raises InvalidArgument unless the newest version of the service's secret can serve the names that it is
+    newly for."""
+    endpoint, before = service.endpoint, stored.endpoint if stored is not None else Endpoint()
+    served = names_of(before.domains) if before.domain_certificate == endpoint.domain_certificate else ()
+    names = [name for name in names_of(endpoint.domains) if name not in served]
+    if names and endpoint.domain_certificate:
+        newest = view.secrets.versions(endpoint.domain_certificate)[-1].spec
+        check_certificate(newest.name, newest.data, names)
+
+
+def check_certificate(secret: str, data: bytes, names: Iterable[str]) -> None:
+    """Raises InvalidArgument unless ``data`` is a chain and its key for these names."""
+    try:
+        read_own_certificate(data, names)
+    except InvalidArgument as exc:
+        raise InvalidArgument(f"secret {secret} {exc}") from exc
+
+
+def domain_warnings(view: View, service: Service) -> Iterator[str]:
+    """What is allowed, but probably a mistake."""
+    yield from _unknown_labels(labels_of(service.spec))
+    endpoint = service.endpoint
+    if endpoint.domains and not any(map(may_run_proxy, view.nodes.values())):
+        yield f"every node has the label {PROXY_LABEL}=false: no host serves the domains"
+    for name, other in sharing_names(view, service.id, names_of(endpoint.domains)):
+        if other.endpoint.domain_certificate not in ("", endpoint.domain_certificate):
+            yield (
+                f"service {other.spec.name} has {name} too, with a certificate that this service does not name: "
+                "the newest secret among the services of a name serves all its paths"
+            )
+            return
+
+
+def _unknown_labels(labels: Mapping[str, str]) -> Iterator[str]:
+    for key in labels:
+        if key.startswith(DOMAIN_LABEL) and key not in _LABELS:
+            yield f"the label {excerpt(key)} has no effect: there are {', '.join(_LABELS)}"
