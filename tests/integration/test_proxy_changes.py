@@ -108,7 +108,6 @@ async def test_a_withdrawal_is_reported_after_the_requests_in_flight(bench: Prox
     assert await bench.task_of(SHOP) == "old"
 
 
-@pytest.mark.long
 async def test_a_request_that_never_ends_is_cut_off_after_its_task(bench: ProxyBench, clock: SteppedClock) -> None:
     app = await bench.app("hung")
     await bench.serve(route("shop", SHOP, app))
@@ -183,7 +182,6 @@ async def test_connections_from_before_a_reload_reach_the_newest_tasks(bench: Pr
         assert await websocket.receive_str() == "still there"
 
 
-@pytest.mark.long
 async def test_more_services_than_spare_backends(bench: ProxyBench) -> None:
     app = await bench.app("shop")
     await bench.serve(shop := route("shop", SHOP, app))
@@ -193,7 +191,6 @@ async def test_more_services_than_spare_backends(bench: ProxyBench) -> None:
     assert list(answers) == ["shop"]
 
 
-@pytest.mark.long
 async def test_a_restarted_haproxy_has_what_was_changed_at_runtime(bench: ProxyBench) -> None:
     old, new = await bench.app("old"), await bench.app("new")
     await bench.serve()
@@ -207,7 +204,6 @@ async def test_a_restarted_haproxy_has_what_was_changed_at_runtime(bench: ProxyB
     assert (await bench.task_of(SHOP), await bench.worker()) == ("old", worker)
 
 
-@pytest.mark.long
 async def test_a_refused_command_causes_a_reload(bench: ProxyBench) -> None:
     app = await bench.app("shop")
     await bench.serve(route("shop", SHOP, app))
@@ -244,7 +240,6 @@ async def test_an_unusable_certificate_harms_nothing(bench: ProxyBench) -> None:
     assert await bench.task_of(BLOG) == "app"
 
 
-@pytest.mark.long
 async def test_a_proxy_that_cannot_start_delays_nothing_and_starts_later(bench: ProxyBench) -> None:
     shop = route("shop", SHOP, await bench.app("shop"))
     await bench.reported(bench.update(shop))
