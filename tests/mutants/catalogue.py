@@ -28,6 +28,7 @@ import of_projects
 import of_provision
 import of_proxy_path
 import of_proxy_process
+import of_proxy_requests
 import of_remote
 import of_replication
 import of_revocation
@@ -80,4 +81,5 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_compose_keys.MUTANTS,
     *of_compose_up.MUTANTS,
     *of_proxy_process.MUTANTS,
+    *of_proxy_requests.MUTANTS,
 )

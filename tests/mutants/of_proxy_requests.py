@@ -1,0 +1,98 @@
+"""Safeguards of haproxy's configuration and of its changes."""
+
+from safeguard import Mutant, safeguard
+
+_CONFIG, _PLAN = "overlay/proxy/config.py", "overlay/proxy/plan.py"
+_REQUESTS, _CHANGES = "integration/test_proxy_requests.py", "integration/test_proxy_changes.py"
+_PLANS = "unit/overlay/test_proxy_plan.py"
+
+MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "forged-forwarding-headers",
+        "a client's own forwarding headers do not reach the task",
+        _CONFIG,
+        'x{dash}forwarded -m beg"',
+        'x{dash}other -m beg"',
+        f"{_REQUESTS}::test_a_client_cannot_forge_forwarding_headers",
+    ),
+    safeguard(
+        "every-client-is-trusted",
+        "only trusted load balancers name the client",
+        _CONFIG,
+        'condition = "trusted"',
+        'condition = "TRUE"',
+        f"{_REQUESTS}::test_a_client_cannot_forge_forwarding_headers",
+    ),
+    safeguard(
+        "request-leaves-its-path",
+        "a request cannot leave its route's path with a parent segment",
+        _CONFIG,
+        r"(\.|%2e){2}",
+        r"(\.|%2e){9}",
+        f"{_REQUESTS}::test_errors_are_plain_text",
+    ),
+    safeguard(
+        "path-in-host-header",
+        "the Host header cannot choose a path's service",
+        _CONFIG,
+        '" unless { var(txn.host) -m sub / }"',
+        '""',
+        f"{_REQUESTS}::test_a_malformed_host_has_no_route",
+    ),
+    safeguard(
+        "wildcard-serves-every-name",
+        "a certificate serves only the name that it is given for",
+        _CONFIG,
+        '{certificate_file(name)} {name} {name}."',
+        '{certificate_file(name)}"',
+        f"{_REQUESTS}::test_a_wildcard_certificate_serves_only_the_name_that_it_is_given_for",
+    ),
+    safeguard(
+        "post-is-repeated",
+        "the proxy repeats only idempotent requests",
+        _CONFIG,
+        "TRACE PUT DELETE }",
+        "TRACE PUT DELETE POST }",
+        f"{_CHANGES}::test_only_idempotent_requests_are_repeated_after_a_crash",
+    ),
+    safeguard(
+        "old-worker-uses-old-tasks",
+        "a worker from before a reload hands requests to its successor",
+        _CONFIG,
+        "successor if { stopping }",
+        "successor if FALSE",
+        f"{_CHANGES}::test_connections_from_before_a_reload_reach_the_newest_tasks",
+    ),
+    safeguard(
+        "withdrawal-reported-at-once",
+        "a withdrawal is reported after the task's requests in flight",
+        "overlay/proxy/service.py",
+        "self._drains.finish(busy,",
+        "self._drains.finish((),",
+        f"{_CHANGES}::test_a_withdrawal_is_reported_after_the_requests_in_flight",
+    ),
+    safeguard(
+        "unusable-certificate-is-written",
+        "a certificate that haproxy cannot load stays out of its files",
+        "overlay/proxy/certificates.py",
+        "await asyncio.to_thread(_loadable, pem)",
+        "pem",
+        f"{_CHANGES}::test_an_unusable_certificate_harms_nothing",
+    ),
+    safeguard(
+        "backend-reused-at-once",
+        "a backend is reused only after the servers of its former service are deleted",
+        _PLAN,
+        "present.backends.keys() | present.withdrawn.keys()",
+        "present.backends.keys()",
+        f"{_PLANS}::test_the_backend_of_a_removed_service_is_reused_only_after_its_servers_are_deleted",
+    ),
+    safeguard(
+        "text-becomes-haproxy-syntax",
+        "text with a meaning for haproxy reaches neither its files nor its socket",
+        _PLAN,
+        " if words.is_plain_route(route)]",
+        "]",
+        f"{_PLANS}::test_text_with_a_meaning_reaches_neither_files_nor_commands",
+    ),
+)
