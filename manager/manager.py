@@ -30,6 +30,7 @@ from pyswarm.manager.control.actions.backups import BackupsServicer, make_backup
 from pyswarm.manager.control.servicer import ControlServicer
 from pyswarm.manager.dispatcher import Dispatcher, DispatcherServicer
 from pyswarm.manager.dispatcher.withdrawals import Withdrawals
+from pyswarm.manager.domains.loop import CertificateLoop
 from pyswarm.manager.enginelinks import EngineLinks, EngineLinksServicer, EngineSockets
 from pyswarm.manager.events import EventFeed, EventsServicer
 from pyswarm.manager.images import ImageNeeds, ImagesServicer, ImageSupply, LayerCache
@@ -338,6 +339,7 @@ class Manager:
             ("backups", BackupLoop(store, clock, self._identity.node_id)),
             ("backup-finder", BackupFinder(store, clock, parts.repositories.read_snapshot)),
             ("backupstores", parts.store_sync),
+            ("certificates", CertificateLoop(store, clock)),
             ("etcd", parts.etcd),
             ("roles", RoleReconciler(store, parts.group, clock)),
             ("ca", replacement),

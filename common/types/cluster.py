@@ -9,6 +9,7 @@ from pyswarm.common.types.base import EPOCH, Object, Since, Version
 from pyswarm.common.types.ca import CASettings, RootRotation
 from pyswarm.common.types.container import Driver
 from pyswarm.common.types.domain import HttpsSettings
+from pyswarm.common.types.domain_certificate import HttpsKeys
 from pyswarm.common.types.registry import RegistryLogin
 from pyswarm.common.types.service import SECOND_NS
 from pyswarm.common.types.user import Access
@@ -126,6 +127,8 @@ class Cluster(Object, frozen=True):
     manager_format: Annotated[int, Since(3)] = 0
     #: The S3 stores of backups, and the recovery key.
     backup_stores: Annotated[BackupStores, Since(3)] = BackupStores()
+    #: Empty until a domain needs them.
+    https_keys: Annotated[HttpsKeys, Since(3)] = HttpsKeys()
 
     def __repr__(self) -> str:
         return f"Cluster(id={self.id!r}, version={self.version.index})"

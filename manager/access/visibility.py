@@ -148,6 +148,8 @@ class _LimitedView(View):
         self.volumes = _Volumes(whole.volumes, is_visible)
         self.operations = _LimitedTable(whole.operations, is_visible)
         self.backups = _LimitedTable(whole.backups, is_visible)
+        # No request names one: they are found by the domains of the services that the user sees.
+        self.domain_certificates = whole.domain_certificates
 
     @property
     def index(self) -> int:

@@ -52,7 +52,7 @@ def described(old: Stored | None, new: Stored | None, now_ns: int) -> ClusterEve
 
 def _version_changed(old: Stored | None, file: Secret | Config) -> ClusterEvent | None:
     """A new or relabelled version is an update of its secret or config. Removing an old one is no event."""
-    if not file.number or (old is not None and old.spec == file.spec):
+    if not file.number or (isinstance(old, Secret | Config) and old.spec == file.spec):
         return None
     event = _event(file, "update", {"name": split_name(file.spec.name)[0]}, _ns(file.updated_at))
     return replace(event, id=file_of(file.id))

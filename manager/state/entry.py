@@ -21,13 +21,16 @@ from pyswarm.common.errors import NewerRelease
 from pyswarm.common.formats import NEWEST_FORMAT
 from pyswarm.common.types import Cluster, Config, Network, Node, Secret, Service, Task, Volume
 from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.domain_certificate import DomainCertificate
 from pyswarm.common.types.operation import Operation
 
 #: The newest format that this release reads. It writes the oldest that can hold what is written.
 SCHEMA = NEWEST_FORMAT
 
 #: Every kind of stored object.
-Stored = Node | Service | Task | Network | Cluster | Secret | Config | Volume | Operation | Backup
+Stored = (
+    Node | Service | Task | Network | Cluster | Secret | Config | Volume | Operation | Backup | DomainCertificate
+)
 
 KINDS: dict[str, type[Stored]] = {
     "cluster": Cluster,
@@ -40,6 +43,7 @@ KINDS: dict[str, type[Stored]] = {
     "volume": Volume,
     "operation": Operation,
     "backup": Backup,
+    "certificate": DomainCertificate,
 }
 #: The kinds that every release knows. It cannot read a snapshot that names any other, even without objects.
 FIRST_KINDS = frozenset({"cluster", "node", "network", "secret", "config", "service", "task", "volume"})

@@ -98,7 +98,7 @@ class Transaction:
             _check_task(current, obj)
         if name_of(obj) != name_of(current):
             self._check_name(obj)
-        if isinstance(obj, Node | Service) and obj.spec != current.spec:
+        if isinstance(obj, Node | Service) and isinstance(current, Node | Service) and obj.spec != current.spec:
             obj = msgspec.structs.replace(obj, spec_after=current.version.index)
         stamped = _stamp(obj, obj.version, created_at=current.created_at, updated_at=self._now)
         table.stage(obj.id, stamped)

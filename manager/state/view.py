@@ -7,6 +7,7 @@ from typing import cast
 from pyswarm.common.formats import NEWEST_FORMAT
 from pyswarm.common.types import Cluster, Config, Network, Secret
 from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.domain_certificate import DomainCertificate
 from pyswarm.common.types.operation import Operation
 from pyswarm.manager.state.entry import Stored
 from pyswarm.manager.state.staged import (
@@ -47,6 +48,7 @@ class View(ABC):
     clusters: Table[Cluster]
     operations: Table[Operation]
     backups: Table[Backup]
+    domain_certificates: Table[DomainCertificate]
 
     @property
     @abstractmethod
@@ -73,6 +75,7 @@ class LiveView(View):
         self.clusters: LiveTable[Cluster] = LiveTable("cluster")
         self.operations: LiveTable[Operation] = LiveTable("operation")
         self.backups: LiveTable[Backup] = LiveTable("backup")
+        self.domain_certificates: LiveTable[DomainCertificate] = LiveTable("certificate")
         self.applied = 0
         self.tables: Mapping[str, LiveTable[Stored]] = cast(
             Mapping[str, LiveTable[Stored]],
@@ -80,7 +83,7 @@ class LiveView(View):
                 t.kind: t
                 for t in (
                     *(self.volumes, self.clusters, self.nodes, self.networks, self.secrets, self.configs),
-                    *(self.services, self.tasks, self.operations, self.backups),
+                    *(self.services, self.tasks, self.operations, self.backups, self.domain_certificates),
                 )
             },
         )
@@ -117,13 +120,14 @@ class StagedView(View):
         self.clusters: StagedTable[Cluster] = StagedTable(live.clusters, LiveTable)
         self.operations: StagedTable[Operation] = StagedTable(live.operations, LiveTable)
         self.backups: StagedTable[Backup] = StagedTable(live.backups, LiveTable)
+        self.domain_certificates: StagedTable[DomainCertificate] = StagedTable(live.domain_certificates, LiveTable)
         self.tables: Mapping[str, StagedTable[Stored]] = cast(
             Mapping[str, StagedTable[Stored]],
             {
                 t.kind: t
                 for t in (
                     *(self.volumes, self.clusters, self.nodes, self.networks, self.secrets, self.configs),
-                    *(self.services, self.tasks, self.operations, self.backups),
+                    *(self.services, self.tasks, self.operations, self.backups, self.domain_certificates),
                 )
             },
         )

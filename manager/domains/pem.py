@@ -1,0 +1,52 @@
+"""Keys and certificates of domains, to and from PEM."""
+
+from collections.abc import Sequence
+from typing import cast
+
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    load_pem_private_key,
+)
+from cryptography.x509.oid import NameOID
+
+from pyswarm.common.types.domain_certificate import CertifiedKey
+
+
+def new_key() -> ec.EllipticCurvePrivateKey:
+    """A new P-256 key."""
+    return ec.generate_private_key(ec.SECP256R1())
+
+
+def key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
+    """Encodes a key."""
+    return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+
+
+def load_key(pem: bytes) -> ec.EllipticCurvePrivateKey:
+    """Decodes a key that ``new_key`` made."""
+    return cast(ec.EllipticCurvePrivateKey, load_pem_private_key(pem, password=None))
+
+
+def certified_key(chain: Sequence[x509.Certificate], key: bytes) -> CertifiedKey:
+    """A chain and its key as they are stored. The chain is encoded here, so that no text of a CA or of a user
+    reaches the proxies."""
+    return CertifiedKey(
+        chain=b"".join(certificate.public_bytes(Encoding.PEM) for certificate in chain),
+        key=key,
+        issuer=_issuer_name(chain[0].issuer),
+        not_before=chain[0].not_valid_before_utc,
+        not_after=chain[0].not_valid_after_utc,
+    )
+
+
+def _issuer_name(issuer: x509.Name) -> str:
+    """``Let's Encrypt R11``: the organization, unless the common name has it, and the common name."""
+    organization, common_name = (
+        " ".join(str(attribute.value) for attribute in issuer.get_attributes_for_oid(oid))
+        for oid in (NameOID.ORGANIZATION_NAME, NameOID.COMMON_NAME)
+    )
+    return common_name if organization in common_name else f"{organization} {common_name}".strip()
