@@ -21,6 +21,8 @@ RENEWAL_INFO_INTERVAL = timedelta(hours=6)
 ORDER_LIFETIME = timedelta(days=1)
 #: The window in which Let's Encrypt counts a name's failed validations.
 _FAILURE_WINDOW = timedelta(hours=1)
+#: A failure that lies further ahead was stored by a leader whose clock was wrong.
+_MAX_SKEW = timedelta(hours=1)
 
 
 class Wanted(NamedTuple):
@@ -68,7 +70,7 @@ def pruned(record: DomainCertificate, wanted: Wanted | None, now: datetime) -> D
         server is None or order.directory != server.directory or order.created_at + ORDER_LIFETIME < now
     ):
         order = None
-    if failure and (server is None or failure.settings_digest != server.digest):
+    if failure and (server is None or failure.settings_digest != server.digest or failure.at > now + _MAX_SKEW):
         failure = None
     record = replace(record, is_used=True, order=order, failure=failure)
     if wanted.secret_id:
@@ -126,10 +128,11 @@ def with_issued(record: DomainCertificate, issued: CertifiedKey, now: datetime) 
     """The record with a new certificate. One of the swarm's CA leaves the state of ACME as it is."""
     # Counted from now: by ``not_before``, a back-dated certificate could be due as soon as it arrives.
     renew_at = now + (issued.not_after - now) * _RENEWAL_SHARE
-    record = replace(record, issued=issued, renew_at=renew_at, is_renewal_requested=False)
-    if not issued.directory:
-        return record
-    return replace(record, order=None, failure=None, renewal_info_at=now + RENEWAL_INFO_INTERVAL)
+    record = replace(record, issued=issued, renew_at=renew_at)
+    if issued.directory:
+        record = replace(record, order=None, failure=None, renewal_info_at=now + RENEWAL_INFO_INTERVAL)
+    # During a backoff the request is for the ACME CA, and an interim certificate does not meet it.
+    return record if record.failure is not None else replace(record, is_renewal_requested=False)
 
 
 def with_renewal_info(record: DomainCertificate, suggested: datetime | None, now: datetime) -> DomainCertificate:

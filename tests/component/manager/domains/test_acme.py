@@ -1,0 +1,381 @@
+"""Certificates from a real ACME CA, pebble, with faults on the way to it and changes of the leader."""
+
+import asyncio
+import json
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from datetime import timedelta
+from itertools import pairwise
+
+import pytest
+from aiohttp import web
+from cryptography import x509
+from cryptography.x509.verification import PolicyBuilder, Store
+from msgspec.structs import replace
+from support.certificate_swarm import (
+    DAY_S,
+    LOOPBACK,
+    CertificateSwarm,
+    Fault,
+    FaultyPath,
+    answering_challenges,
+    certificate_swarm,
+    faulty_path,
+)
+from support.etcd_lab import free_port
+from support.pebble import Pebble, pebble
+from support.pki import Pki
+
+from pyswarm.common.errors import Unavailable
+from pyswarm.common.security.own_certificate import read_own_certificate
+from pyswarm.common.types import HttpsSettings, timestamp
+from pyswarm.common.types.domain_certificate import AcmeFailure, AcmeStep, CertifiedKey
+from pyswarm.manager.domains.loop import MAX_ACME_JOBS
+from pyswarm.manager.domains.served import served_pem
+
+NAME = "shop.example.org"
+Forward = Callable[[], Awaitable[web.Response]]
+#: Pebble's URLs in the order of their first use.
+STEPS = {
+    "dir": AcmeStep.DIRECTORY,
+    "nonce-plz": AcmeStep.ACCOUNT,
+    "sign-me-up": AcmeStep.ACCOUNT,
+    "order-plz": AcmeStep.ORDER,
+    "my-order": AcmeStep.ORDER,
+    "authZ": AcmeStep.VALIDATION,
+    "chalZ": AcmeStep.VALIDATION,
+    "finalize-order": AcmeStep.FINALIZATION,
+    "certZ": AcmeStep.DOWNLOAD,
+}
+
+
+@pytest.fixture(scope="module")
+def http_port() -> int:
+    return free_port(LOOPBACK)
+
+
+@pytest.fixture(scope="module")
+def ca(tmp_path_factory: pytest.TempPathFactory, http_port: int) -> Iterator[Pebble]:
+    with pebble(tmp_path_factory.mktemp("pebble"), http_port=http_port) as server:
+        server.resolve(NAME, LOOPBACK)
+        yield server
+
+
+@pytest.fixture
+async def path(ca: Pebble) -> AsyncIterator[FaultyPath]:
+    async with faulty_path(ca) as made:
+        yield made
+
+
+@pytest.fixture
+async def swarm(path: FaultyPath, http_port: int) -> AsyncIterator[CertificateSwarm]:
+    async with certificate_swarm(http_port) as made, answering_challenges(made):
+        await made.configure(path.settings)
+        yield made
+
+
+async def issued(swarm: CertificateSwarm, name: str = NAME, after: CertifiedKey | None = None) -> CertifiedKey:
+    """The name's next certificate from ACME."""
+
+    def probe() -> CertifiedKey | None:
+        found = swarm.record(name).issued
+        return found if found and found.directory and found != after else None
+
+    return await swarm.until(probe, f"{name} has a certificate")
+
+
+async def failure(swarm: CertificateSwarm, name: str = NAME, after: AcmeFailure | None = None) -> AcmeFailure:
+    """The name's next failure."""
+    return await swarm.until(lambda: (found := swarm.record(name).failure) != after and found, "an attempt fails")
+
+
+def problem(status: int, kind: str, detail: str = "no", **headers: str) -> Fault:
+    async def respond(_request: web.Request, _forward: Forward) -> web.Response:
+        body = {"type": f"urn:ietf:params:acme:error:{kind}", "detail": detail}
+        return web.json_response(body, status=status, headers=headers, content_type="application/problem+json")
+
+    return respond
+
+
+def rewritten(change: Callable[[bytes], bytes]) -> Fault:
+    async def respond(_request: web.Request, forward: Forward) -> web.Response:
+        response = await forward()
+        response.body = change(response.body)
+        return response
+
+    return respond
+
+
+async def hang(_request: web.Request, _forward: Forward) -> web.Response:
+    return await asyncio.get_running_loop().create_future()
+
+
+async def test_a_name_gets_a_trusted_certificate_and_keeps_it_when_its_service_is_created_again(
+    swarm: CertificateSwarm, path: FaultyPath, ca: Pebble
+) -> None:
+    await swarm.create("shop", NAME, "shop.test")
+    assert swarm.record(NAME).served.issuer.startswith("pyswarm CA"), "the swarm's CA bridges the time"
+    certificate = await issued(swarm)
+    leaf, *intermediates = read_own_certificate(served_pem(swarm.record(NAME)), [NAME]).chain
+    roots = Store(x509.load_pem_x509_certificates(ca.root_pem.encode()))
+    PolicyBuilder().store(roots).build_server_verifier(x509.DNSName(NAME)).verify(leaf, intermediates)
+    assert swarm.record("shop.test").served.issuer.startswith("pyswarm CA")
+
+    await swarm.remove("shop")
+    assert served_pem(swarm.record(NAME)) == b""
+    await swarm.create("again", NAME)
+    assert (swarm.record(NAME).served, path.requests["order-plz"]) == (certificate, 1)
+
+
+async def test_a_certificate_is_renewed_with_a_third_of_its_time_left_and_on_request(
+    swarm: CertificateSwarm, path: FaultyPath
+) -> None:
+    await swarm.create("shop", NAME)
+    first = await issued(swarm)
+    assert (first.not_after - swarm.record(NAME).renew_at + timedelta(hours=1)).days == 30
+    await swarm.stop()
+    await swarm.skip_to(swarm.record(NAME).renew_at)
+    await swarm.change_leader()
+    second = await issued(swarm, after=first)
+    await swarm.request_renewal(NAME)
+    third = await issued(swarm, after=second)
+    assert len({first.key, second.key, third.key}) == path.requests["order-plz"] == 3
+
+
+async def test_after_an_error_at_each_step_the_same_order_goes_on(
+    swarm: CertificateSwarm, path: FaultyPath, ca: Pebble
+) -> None:
+    before, last = ca.issued, None
+    path.faults = dict.fromkeys(STEPS, problem(500, "serverInternal", "out of\norder\x1b"))
+    await swarm.create("shop", NAME)
+    for kind, step in STEPS.items():
+        last = await failure(swarm, after=last)
+        assert (last.step, last.refusals) == (step, 0), kind
+        assert last.detail == ("the CA answered with status 500" if kind == "nonce-plz" else "out of order")
+        del path.faults[kind]
+        await swarm.skip_to(last.retry_at)
+    await issued(swarm)
+    assert (swarm.record(NAME).failure, swarm.record(NAME).order) == (None, None)
+    assert (path.requests["order-plz"], ca.issued - before) == (2, 1), "one failed, one succeeded"
+
+
+async def test_a_change_of_leader_at_each_step_orders_no_second_certificate(
+    swarm: CertificateSwarm, path: FaultyPath, ca: Pebble
+) -> None:
+    before, lost = ca.issued, []
+
+    async def lose_response(request: web.Request, forward: Forward) -> web.Response:
+        await forward()
+        lost.append(request.path.split("/")[1])
+        return await hang(request, forward)
+
+    path.faults = dict.fromkeys(STEPS, lose_response)
+    await swarm.create("shop", NAME)
+    for kind in STEPS:
+        await swarm.until(lambda: kind in lost, f"the leader asks for {kind}")  # noqa: B023 - awaited at once
+        del path.faults[kind]
+        await swarm.change_leader()
+    await issued(swarm)
+    # The order whose URL was lost is never validated.
+    assert (path.requests["order-plz"], path.requests["finalize-order"], ca.issued - before) == (2, 1, 1)
+
+
+async def test_an_order_waits_until_it_is_stored(swarm: CertificateSwarm, path: FaultyPath) -> None:
+    async def lose_quorum(_request: web.Request, forward: Forward) -> web.Response:
+        swarm.proposer.fail = Unavailable("no quorum")
+        return await forward()
+
+    path.faults["order-plz"] = lose_quorum
+    await swarm.create("shop", NAME)
+    await swarm.until(lambda: swarm.proposer.fail, "the leader orders")
+    end_s = swarm.clock.monotonic() + 3
+    await swarm.until(lambda: swarm.clock.monotonic() > end_s, "the leader tries to store the order")
+    assert path.requests["chalZ"] == 0
+    swarm.proposer.fail = None
+    await issued(swarm)
+    assert path.requests["order-plz"] == 1
+
+
+async def test_failed_validations_are_explained_and_retried(swarm: CertificateSwarm, ca: Pebble) -> None:
+    name = "late.example.org"
+    await swarm.create("late", name)
+    unresolved = await failure(swarm, name)
+    assert (unresolved.step, unresolved.refusals, swarm.record(name).order) == (AcmeStep.VALIDATION, 1, None)
+    assert name in unresolved.detail
+
+    await swarm.remove("late")
+    await swarm.create("again", name)
+    assert swarm.record(name).failure == unresolved, "creating the service again ends no backoff"
+
+    ca.resolve(name, "127.0.0.2")
+    await swarm.skip_to(unresolved.retry_at)
+    closed = await failure(swarm, name, after=unresolved)
+    assert (closed.problem, "127.0.0.2" in closed.detail, closed.refusals) == ("connection", True, 2)
+
+    ca.resolve(name, LOOPBACK)
+    await swarm.request_renewal(name)
+    await issued(swarm, name)
+    assert timestamp(swarm.clock.now()) < closed.retry_at
+
+
+async def test_retry_after_holds_even_if_a_user_asks_for_a_renewal(
+    swarm: CertificateSwarm, path: FaultyPath
+) -> None:
+    path.faults["order-plz"] = problem(429, "rateLimited", "too many", **{"Retry-After": str(DAY_S)})
+    await swarm.create("shop", NAME)
+    limited = await failure(swarm)
+    assert limited.problem == "rateLimited"
+    assert (limited.blocked_until - limited.at).total_seconds() == pytest.approx(DAY_S, abs=5)
+    path.faults.clear()
+    await swarm.request_renewal(NAME)
+    await swarm.skip_to(limited.blocked_until)
+    await issued(swarm)
+    assert path.requests["order-plz"] == 2
+
+
+async def test_a_ca_that_is_away_leaves_the_certificate_in_service_until_it_expires(
+    swarm: CertificateSwarm, path: FaultyPath
+) -> None:
+    async def reset(request: web.Request, _forward: Forward) -> web.Response:
+        request.transport.abort()
+        return web.Response()
+
+    await swarm.create("shop", NAME)
+    first = await issued(swarm)
+    path.faults["dir"] = reset
+    failures: list[AcmeFailure | None] = [None]
+    for moment in (swarm.record(NAME).renew_at, first.not_after - timedelta(days=1), first.not_after):
+        assert swarm.record(NAME).served == first
+        await swarm.stop()
+        await swarm.skip_to(moment)
+        await swarm.change_leader()
+        failures.append(await failure(swarm, after=failures[-1]))
+    assert failures[-1].detail.startswith(f"cannot reach {path.url}/dir: ")
+    assert all(a.retry_at - a.at < b.retry_at - b.at for a, b in pairwise(failures[1:]))
+    assert swarm.record(NAME).served.issuer.startswith("pyswarm CA")
+
+    path.faults.clear()
+    await swarm.stop()
+    # Pebble dates its certificates by the real clock.
+    swarm.clock.set_back(60 * DAY_S)
+    await swarm.request_renewal(NAME)
+    await swarm.change_leader()
+    await issued(swarm)
+
+
+async def test_an_order_that_the_ca_has_forgotten_is_replaced(swarm: CertificateSwarm, path: FaultyPath) -> None:
+    path.faults["my-order"] = problem(404, "malformed")
+    await swarm.create("shop", NAME)
+    forgotten = await failure(swarm)
+    path.faults.clear()
+    await swarm.skip_to(forgotten.retry_at)
+    await issued(swarm)
+    assert path.requests["order-plz"] == 2
+
+
+@pytest.mark.parametrize(
+    ("kind", "change", "detail"),
+    [
+        ("dir", lambda _: b"<html>a captive portal</html>", "not valid ACME"),
+        ("my-order", lambda _: b'{"status": 7}', "not valid ACME"),
+        ("certZ", lambda _: b"no certificate", "not valid ACME"),
+        ("certZ", lambda _: Pki().identity("worker").cert_pem, "for another key or name"),
+        ("certZ", lambda chain: chain * 20, "chain has more than"),
+    ],
+)
+async def test_a_wrong_answer_is_a_failure_and_never_served(
+    swarm: CertificateSwarm, path: FaultyPath, kind: str, change: Callable[[bytes], bytes], detail: str
+) -> None:
+    path.faults[kind] = rewritten(change)
+    await swarm.create("shop", NAME)
+    assert detail in (await failure(swarm)).detail
+    assert swarm.record(NAME).served.issuer.startswith("pyswarm CA")
+
+
+async def test_the_ca_is_verified_and_new_settings_end_the_backoff(
+    swarm: CertificateSwarm, path: FaultyPath
+) -> None:
+    await swarm.configure(replace(path.settings, acme_ca=""))
+    await swarm.create("shop", NAME)
+    untrusted = await failure(swarm)
+    assert ("certificate verify failed" in untrusted.detail, path.requests) == (True, {})
+    await swarm.configure(path.settings)
+    await issued(swarm)
+    assert timestamp(swarm.clock.now()) < untrusted.retry_at
+
+
+async def test_another_directory_brings_a_new_certificate_and_another_email_updates_the_account(
+    swarm: CertificateSwarm, path: FaultyPath, ca: Pebble
+) -> None:
+    await swarm.configure(replace(path.settings, acme_directory=ca.directory_url))
+    await swarm.create("shop", NAME)
+    first, accounts = await issued(swarm), []
+    path.faults["my-account"] = rewritten(lambda body: accounts.append(json.loads(body)) or body)
+    await swarm.configure(replace(path.settings, acme_email="new@example.org"))
+    assert swarm.record(NAME).served == first
+    assert (await issued(swarm, after=first)).directory == path.settings.acme_directory
+    assert [account["contact"] for account in accounts] == [["mailto:new@example.org"]]
+
+
+async def test_without_consent_the_ca_is_left_alone_and_its_certificate_stays_to_its_end(
+    swarm: CertificateSwarm, path: FaultyPath
+) -> None:
+    await swarm.create("shop", NAME)
+    first = await issued(swarm)
+    path.faults["my-order"] = hang
+    await swarm.request_renewal(NAME)
+    await swarm.until(lambda: swarm.record(NAME).order, "a renewal is under way")
+    await swarm.store.update(lambda tx: tx.update(replace(swarm.record(NAME), is_renewal_requested=False)))
+    await swarm.configure(HttpsSettings())
+    assert (swarm.record(NAME).served, swarm.record(NAME).order) == (first, None)
+    assert not [task for task in asyncio.all_tasks() if task.get_name() == f"certificates.{NAME}"]
+
+
+async def test_the_cas_renewal_window_is_followed(swarm: CertificateSwarm, path: FaultyPath) -> None:
+    """Debian 12's pebble has no renewal information of its own."""
+
+    async def renew_now(_request: web.Request, _forward: Forward) -> web.Response:
+        window = {"start": "2020-01-01T00:00:00Z", "end": "2020-01-02T00:00:00Z"}
+        return web.json_response({"suggestedWindow": window})
+
+    path.faults["dir"] = rewritten(
+        lambda body: json.dumps(json.loads(body) | {"renewalInfo": f"{path.url}/ari"}).encode()
+    )
+    path.faults["ari"] = renew_now
+    await swarm.create("shop", NAME)
+    first = await issued(swarm)
+    await swarm.skip_to(swarm.record(NAME).renewal_info_at)
+    await issued(swarm, after=first)
+    assert (path.requests["ari"], path.requests["order-plz"]) == (1, 2)
+
+
+async def test_nothing_is_ordered_before_a_proxy_answers(swarm: CertificateSwarm, path: FaultyPath) -> None:
+    swarm.proxy_knows_names = False
+    await swarm.create("shop", NAME)
+    waiting = await failure(swarm)
+    assert (waiting.step, path.requests) == (AcmeStep.PROXY, {})
+    assert waiting.detail == f"no proxy answers on port {swarm.http_port} of h1"
+    swarm.proxy_knows_names = True
+    await swarm.skip_to(waiting.retry_at)
+    await issued(swarm)
+
+
+async def test_many_names_are_ordered_a_few_at_a_time_and_served_meanwhile(
+    swarm: CertificateSwarm, path: FaultyPath, ca: Pebble
+) -> None:
+    names, is_open = [f"n{number}.example.org" for number in range(MAX_ACME_JOBS + 2)], asyncio.Event()
+
+    async def hold(_request: web.Request, forward: Forward) -> web.Response:
+        await is_open.wait()
+        return await forward()
+
+    for name in names:
+        ca.resolve(name, LOOPBACK)
+    path.faults["order-plz"] = hold
+    await swarm.create("many", *names)
+    await swarm.until(lambda: path.requests["order-plz"] >= MAX_ACME_JOBS, "orders are under way")
+    assert path.requests["dir"] == MAX_ACME_JOBS
+    assert all(swarm.record(name).served for name in names)
+    is_open.set()
+    for name in names:
+        await issued(swarm, name)
+    assert path.requests["order-plz"] == len(names)

@@ -1,0 +1,169 @@
+"""A store with the leader's certificate loop, in virtual time, and the servers that the loop talks to."""
+
+import asyncio
+import ssl
+import time
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
+from datetime import datetime
+from typing import TypeVar
+
+import aiohttp
+from aiohttp import web
+from msgspec.structs import replace
+
+from pyswarm.common.types import Cluster, ClusterSpec, Domain, Endpoint, HttpsSettings, Node, NodeDescription
+from pyswarm.common.types.cluster import ClusterExtras
+from pyswarm.common.types.domain_certificate import DomainCertificate
+from pyswarm.manager.domains.loop import CertificateLoop
+from pyswarm.manager.domains.served import acme_thumbprint
+from support.etcd_lab import free_port
+from support.managers import eventually
+from support.pebble import Pebble
+from support.state_objects import add, service
+from support.store import local_store
+from support.virtual_clock import VirtualClock
+
+T = TypeVar("T")
+DAY_S = 24 * 3600
+LOOPBACK = "127.0.0.1"
+#: Gets a request and the function that passes it on to the CA.
+Fault = Callable[[web.Request, Callable[[], Awaitable[web.Response]]], Awaitable[web.Response]]
+
+
+class CertificateSwarm:
+    """Has one host, on loopback."""
+
+    def __init__(self, http_port: int) -> None:
+        self.clock = VirtualClock(start_s=time.time())
+        self.store, self.proposer = local_store(self.clock)
+        self.http_port = http_port
+        #: Whether the host's proxy answers challenges, while ``answering_challenges`` runs.
+        self.proxy_knows_names = True
+        self._leader: asyncio.Task[None] | None = None
+
+    async def change_leader(self) -> None:
+        """Starts a new loop, which knows only what the last one has stored."""
+        await self.stop()
+        self._leader = asyncio.create_task(CertificateLoop(self.store, self.clock, self.http_port).run())
+        await self.clock.settle()
+
+    async def stop(self) -> None:
+        if self._leader is not None:
+            self._leader.cancel()
+            with suppress(asyncio.CancelledError):
+                await self._leader
+
+    async def configure(self, settings: HttpsSettings) -> None:
+        spec = ClusterSpec(pyswarm=ClusterExtras(https=settings))
+        await self.store.update(lambda tx: tx.update(replace(tx.view.cluster, spec=spec)))
+        await self.clock.settle()
+
+    async def create(self, service_id: str, *names: str, secret_id: str = "") -> None:
+        endpoint = Endpoint(domains=tuple(Domain(name=name) for name in names), domain_certificate=secret_id)
+        await add(self.store, replace(service(service_id, service_id), endpoint=endpoint))
+        await self.clock.settle()
+
+    async def remove(self, service_id: str) -> None:
+        await self.store.update(lambda tx: tx.delete(tx.view.services.find(service_id)))
+        await self.clock.settle()
+
+    async def request_renewal(self, name: str) -> None:
+        await self.store.update(lambda tx: tx.update(replace(self.record(name), is_renewal_requested=True)))
+        await self.clock.settle()
+
+    def record(self, name: str) -> DomainCertificate:
+        return self.store.view.domain_certificates.find(name)
+
+    async def skip_to(self, moment: datetime) -> None:
+        await self.clock.advance(moment.timestamp() - self.clock.now() + 0.001)
+
+    async def until(self, probe: Callable[[], T], what: str) -> T:
+        """Waits for real servers, and ends the loop's pauses between two polls of them."""
+
+        async def step() -> T:
+            # The loop's own timer is the other sleeper.
+            if not probe() and self.clock.sleepers > 1:
+                await self.clock.advance(0.1)
+            return probe()
+
+        return await eventually(step, what)
+
+
+@asynccontextmanager
+async def certificate_swarm(http_port: int = 0) -> AsyncIterator[CertificateSwarm]:
+    swarm = CertificateSwarm(http_port)
+    host = Node(id="n1", underlay_addr=LOOPBACK, description=NodeDescription(hostname="h1"))
+    await add(swarm.store, Cluster(id="cluster1"), host)
+    await swarm.change_leader()
+    try:
+        yield swarm
+    finally:
+        await swarm.stop()
+
+
+@asynccontextmanager
+async def answering_challenges(swarm: CertificateSwarm) -> AsyncIterator[None]:
+    """Answers as the proxy does, from the thumbprint alone."""
+
+    async def answer(request: web.Request) -> web.Response:
+        if not swarm.proxy_knows_names:
+            return web.Response(status=404)
+        return web.Response(text=f"{request.path.rpartition('/')[2]}.{acme_thumbprint(swarm.store.view)}")
+
+    async with _serving(answer, swarm.http_port):
+        yield
+
+
+class FaultyPath:
+    """Stands between the leader and pebble. ``faults`` and ``requests`` are by the first segment of pebble's URLs,
+    such as ``order-plz``."""
+
+    def __init__(self, ca: Pebble, session: aiohttp.ClientSession) -> None:
+        self._ca, self._session = ca, session
+        self.port = free_port(LOOPBACK)
+        self.url = f"https://{LOOPBACK}:{self.port}"
+        self.settings = HttpsSettings(
+            acme_email="admin@example.org", acme_directory=f"{self.url}/dir", acme_ca=ca.ca_file.read_text()
+        )
+        self.faults: dict[str, Fault] = {}
+        self.requests: Counter[str] = Counter()
+
+    async def handle(self, request: web.Request) -> web.Response:
+        kind, body = request.path.split("/")[1], await request.read()
+        self.requests[kind] += 1
+
+        async def forward() -> web.Response:
+            url = self._ca.directory_url.removesuffix("/dir") + request.path
+            async with self._session.request(request.method, url, headers=request.headers, data=body) as answer:
+                framing = ("Content-Length", "Transfer-Encoding")
+                headers = [(name, value) for name, value in answer.headers.items() if name not in framing]
+                return web.Response(status=answer.status, headers=headers, body=await answer.read())
+
+        fault = self.faults.get(kind)
+        return await (fault(request, forward) if fault else forward())
+
+
+@asynccontextmanager
+async def faulty_path(ca: Pebble) -> AsyncIterator[FaultyPath]:
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(ca.cert_file, ca.key_file)
+    connector = aiohttp.TCPConnector(ssl=ssl.create_default_context(cafile=ca.ca_file))
+    async with aiohttp.ClientSession(connector=connector) as session:
+        path = FaultyPath(ca, session)
+        async with _serving(path.handle, path.port, tls):
+            yield path
+
+
+@asynccontextmanager
+async def _serving(
+    handle: Callable[[web.Request], Awaitable[web.Response]], port: int, tls: ssl.SSLContext | None = None
+) -> AsyncIterator[None]:
+    runner = web.ServerRunner(web.Server(handle), shutdown_timeout=0.01)
+    await runner.setup()
+    await web.TCPSite(runner, LOOPBACK, port, ssl_context=tls).start()
+    try:
+        yield
+    finally:
+        await runner.cleanup()
