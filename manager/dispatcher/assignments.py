@@ -15,6 +15,7 @@ from pyswarm.common.node_formats import read_by
 from pyswarm.common.types import Network, NetworkTransport, Task, TaskState
 from pyswarm.manager.allocator.transports import TRANSPORT_FORMAT
 from pyswarm.manager.dispatcher.changes import AssignmentChange
+from pyswarm.manager.dispatcher.proxy_assignments import ProxyAssignments
 from pyswarm.manager.registries import awaits_image, with_login
 from pyswarm.manager.state import View
 from pyswarm.manager.state.references import file_content
@@ -58,6 +59,10 @@ class AssignmentSet:
     dirty_tasks: set[str] = field(default_factory=set)
     #: Compare everything: at the start, and when events were missed.
     dirty_all: bool = True
+    proxy: ProxyAssignments = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.proxy = ProxyAssignments(self.node_id)
 
     def next_changes(
         self, view: View, shown: Callable[[Task], Task] = lambda task: task
@@ -87,10 +92,11 @@ class AssignmentSet:
                 task_updates.append(AssignmentChange("task", task_id, task))
         network_updates, network_removals = self._network_changes(view)
         file_updates, file_removals = self._file_changes(view)
+        proxy_changes = self.proxy.next_changes(view, compare_all=self.dirty_all)
         self.dirty_all = False
         self.dirty_tasks = set()
         updates = [*network_updates, *file_updates, *task_updates]
-        return [*updates, *task_removals, *file_removals, *network_removals]
+        return [*updates, *task_removals, *file_removals, *network_removals, *proxy_changes]
 
     def _note_files(self, task_id: str, task: Task | None) -> None:
         needed = needed_files(task) if task is not None and task.node_id == self.node_id else None

@@ -1,10 +1,12 @@
 """Wakes the streams of those agents that a change of the store concerns; they work out themselves what to send."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 
-from pyswarm.common.types import Cluster, Config, Network, Node, Secret, Task, TaskState
+from pyswarm.common.types import Cluster, Config, Network, Node, Secret, Service, Task, TaskState
+from pyswarm.common.types.domain_certificate import DomainCertificate
 from pyswarm.manager.dispatcher.assignments import needed_files, relevant
-from pyswarm.manager.dispatcher.session import AgentSession
+from pyswarm.manager.dispatcher.proxy_assignments import is_proxy_host
+from pyswarm.manager.dispatcher.session import AgentSession, Feed
 from pyswarm.manager.dispatcher.withdrawals import Withdrawals
 from pyswarm.manager.state import Event, Store, Watch
 
@@ -52,17 +54,22 @@ class Router:
         if isinstance(subject, Task):
             self._route_task(old if isinstance(old, Task) else None, new if isinstance(new, Task) else None)
         elif isinstance(subject, Network) or (isinstance(subject, (Secret, Config)) and new is None):
-            for session in self._sessions.values():
-                if session.feed is not None:
-                    session.feed.trigger.notify()  # the feed compares all networks and files it needs anyway
+            for feed in self._feeds():
+                feed.trigger.notify()  # the feed compares all networks and files it needs anyway
+        elif isinstance(subject, Service) and _has_domains(old) != _has_domains(new):
+            for feed in self._feeds():
+                feed.proxy_changed()
+        elif isinstance(subject, DomainCertificate):
+            for feed in self._feeds():
+                feed.certificate_changed(subject.id)
         elif isinstance(subject, Node):
             self._route_node(old if isinstance(old, Node) else None, new if isinstance(new, Node) else None)
         elif isinstance(subject, Cluster):
             self._notify_all()
-            if isinstance(old, Cluster) and old.registries != subject.registries:
-                for session in self._sessions.values():
-                    if session.feed is not None:
-                        session.feed.anything_changed()
+            for feed in self._feeds():
+                feed.proxy_changed()
+                if isinstance(old, Cluster) and old.registries != subject.registries:
+                    feed.anything_changed()
 
     def _route_task(self, old: Task | None, new: Task | None) -> None:
         if old is not None and (new is None or new.status.state.ended):
@@ -86,12 +93,22 @@ class Router:
             return
         if new is None:
             self._on_removed(node.id)
+        session = self._sessions.get(node.id)
+        if session is not None and session.feed is not None and is_proxy_host(old) != is_proxy_host(new):
+            session.feed.proxy_changed()
         statuses = [each.manager_status if each is not None else None for each in (old, new)]
         if statuses[0] != statuses[1]:  # both are None for a worker, which other nodes need not know
             self._notify_all()
-        elif node.id in self._sessions:
-            self._sessions[node.id].message_ready.set()
+        elif session is not None:
+            session.message_ready.set()
+
+    def _feeds(self) -> Iterator[Feed]:
+        return (session.feed for session in self._sessions.values() if session.feed is not None)
 
     def _notify_all(self) -> None:
         for session in self._sessions.values():
             session.message_ready.set()
+
+
+def _has_domains(service: object) -> bool:
+    return isinstance(service, Service) and bool(service.endpoint.domains)

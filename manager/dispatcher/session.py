@@ -24,6 +24,16 @@ class Feed:
         self.sent.dirty_tasks.add(task_id)
         self.trigger.notify()
 
+    def proxy_changed(self) -> None:
+        """Notes that the host may have to start or stop its proxy, or give it other settings."""
+        self.sent.proxy.dirty_settings = True
+        self.trigger.notify()
+
+    def certificate_changed(self, name: str) -> None:
+        """Notes that the certificate of a domain name may have to be sent, or taken back."""
+        self.sent.proxy.dirty_names.add(name)
+        self.trigger.notify()
+
     def anything_changed(self) -> None:
         """Has everything compared, because events were missed or are not about a single task."""
         self.sent.dirty_all = True

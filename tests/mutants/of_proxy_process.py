@@ -3,8 +3,17 @@
 from safeguard import Mutant, safeguard
 
 _PROCESS = "integration/test_proxy_process.py"
+_ASSIGNMENTS = "unit/manager/dispatcher/test_proxy_assignments.py"
 
 MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "keys-to-every-host",
+        "only hosts that run the proxy get private keys",
+        "manager/dispatcher/proxy_assignments.py",
+        "view.domain_certificates.get(name) if self.settings is not None else None",
+        "view.domain_certificates.get(name)",
+        f"{_ASSIGNMENTS}::test_a_host_with_the_label_gets_no_key",
+    ),
     safeguard(
         "proxy-as-root",
         "no process of the proxy is privileged",
