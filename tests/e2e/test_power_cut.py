@@ -171,13 +171,16 @@ def test_a_rotation_of_the_root_certificate_is_completed(swarm: Cluster, file: s
     with writing_until_the_power_cut(swarm) as writers:
         update_swarm(swarm, "CAConfig", ForceRotate=before["Spec"]["CAConfig"].get("ForceRotate", 0) + 1)
         freeze_when(swarm.processes("h2")["pyswarmd"], stored, f"h2 stores {file}")
-    assert_recovered(swarm, writers)
 
     def rotated() -> bool:
         listed = swarm.lab.sh("h1", "pyswarm", "node", "ls", "--format", "{{.TLSStatus}}", check=False)
-        return listed.stdout.split() == ["Ready"] * 3 and not swarm.get("/swarm")["RootRotationInProgress"]
+        status, current = swarm.request("GET", "/swarm")
+        is_over = status == http.client.OK and not current["RootRotationInProgress"]
+        return is_over and listed.stdout.split() == ["Ready"] * 3
 
-    wait_until(rotated, 120, "every node has a certificate of the new root")
+    # The rest of the rotation restarts each manager, so only after it can every request be expected to succeed.
+    wait_until(rotated, 180, "every node has a certificate of the new root")
+    assert_recovered(swarm, writers)
     assert swarm.get("/swarm")["TLSInfo"]["TrustRoot"] != before["TLSInfo"]["TrustRoot"]
 
 
@@ -201,6 +204,7 @@ def test_a_rotation_of_the_data_key_and_of_the_unlock_key(swarm: Cluster) -> Non
     ):
         freeze_when(swarm.processes(follower)["manager"], stored, f"{follower} stores a new data key")
         first = swarm.get("/swarm/unlockkey", leader)["UnlockKey"]
+        assert first, "something other than autolock changed the keys"
     unlock(first)
     assert_recovered(swarm, writers)
 
