@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from lab.names import lab_of
+from support import conda_forge
 from support.cluster import Cluster
 from support.env import require_binary, wait_until
 from support.s3_server import ACCESS_KEY, SECRET_KEY, S3Server
@@ -31,6 +32,7 @@ SHOW = "cat /usr/local/bin/start.sh /run/secrets/postgres_password; stat -c '%u 
 @pytest.mark.timeout(1800)  # the images are built, and sent to five hosts
 def test_the_shop_outlives_its_databases_host_and_then_its_swarm(tmp_path: Path) -> None:
     require_binary("restic", "btrfs")
+    conda_forge.program("rclone")  # it cannot be installed from the lab's network, where the server starts
     with Cluster.on_a_new_lab("rec", hosts=3, managers=1) as cluster:
         lab, shop = cluster.lab, Shop(cluster, tmp_path / "shop")
         with entered(f"/run/netns/{lab.netns('sw')}"):
