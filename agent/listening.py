@@ -1,4 +1,4 @@
-"""The ports on which this host itself listens, and which therefore cannot be published.
+"""The ports on which this host itself listens, and which therefore cannot be published; and those of a container.
 
 The kernel is asked in the network namespace of this process. Ports that tasks of this node publish in mode
 ``host`` are held by a process of the engine; they are not the host's own, and the tasks know them. The
@@ -6,6 +6,7 @@ ports of the HTTPS proxy are left out too.
 """
 
 import asyncio
+import re
 import socket
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
@@ -13,6 +14,7 @@ from pathlib import Path
 import msgspec
 
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.types.domain_status import Listener
 from pyswarm.common.types.node import MAX_LISTENING
 from pyswarm.overlay.api import PROXY_UID, RESOLVER_ADDR, OverlayError, tcp_listeners
 
@@ -23,6 +25,8 @@ _PROC = Path("/proc/net")
 _PORT_RANGE = Path("/proc/sys/net/ipv4/ip_local_port_range")
 #: The kernel prints an address in groups of four bytes, each in reverse order.
 _RESOLVER = "".join(f"{int(part):02X}" for part in reversed(RESOLVER_ADDR.split(".")))
+#: 127.0.0.0/8, also mapped into IPv6, and ::1.
+_LOOPBACK = re.compile(r"(0{16}FFFF0000)?.{6}7F|0{24}01000000")
 
 
 class BoundSocket(msgspec.Struct, frozen=True):
@@ -34,7 +38,15 @@ class BoundSocket(msgspec.Struct, frozen=True):
 
 
 def bound_sockets(protocol: str, lines: Iterable[str]) -> Iterator[BoundSocket]:
-    """The bound sockets in the lines of ``/proc/net/tcp`` or ``udp`` (or tcp6, udp6). Pure.
+    """The bound sockets in the lines of ``/proc/net/tcp`` or ``udp`` (or tcp6, udp6). Pure."""
+    for addr, port, uid, inode in _rows(protocol, lines):
+        # The resolver listens on an address of the host that no published port uses.
+        if addr != _RESOLVER and uid != PROXY_UID:
+            yield BoundSocket(protocol, port, inode)
+
+
+def _rows(protocol: str, lines: Iterable[str]) -> Iterator[tuple[str, int, int, str]]:
+    """The address, port, user and inode of each bound socket.
 
     In TCP's list the listening sockets come first, so a host's many connections need not be read.
     """
@@ -48,9 +60,7 @@ def bound_sockets(protocol: str, lines: Iterable[str]) -> Iterator[BoundSocket]:
                 return
             continue
         addr, _, port = fields[1].partition(":")
-        # The resolver listens on an address of the host that no published port uses.
-        if addr != _RESOLVER and int(fields[7]) != PROXY_UID:
-            yield BoundSocket(protocol, int(port, 16), fields[9])
+        yield addr, int(port, 16), int(fields[7]), fields[9]
 
 
 class SocketAges:
@@ -97,11 +107,21 @@ def read_sockets() -> tuple[list[BoundSocket], range]:
 
 
 def _read_list(protocol: str, name: str) -> list[BoundSocket]:
+    return list(bound_sockets(protocol, _lines(_PROC / name)))
+
+
+def container_listeners(pid: int) -> set[Listener]:
+    """The listening TCP sockets in the network namespace of a process. Blocks."""
+    rows = (row for name in ("tcp", "tcp6") for row in _rows("tcp", _lines(Path(f"/proc/{pid}/net/{name}"))))
+    return {Listener(port, bool(_LOOPBACK.fullmatch(addr))) for addr, port, _uid, _inode in rows}
+
+
+def _lines(path: Path) -> Iterator[str]:
     try:
-        with open(_PROC / name, encoding="ascii") as lines:
-            return list(bound_sockets(protocol, lines))
+        with open(path, encoding="ascii") as lines:
+            yield from lines
     except FileNotFoundError:
-        return []  # a kernel without IPv6
+        return  # a kernel without IPv6, or a process that has ended
 
 
 class ListeningPorts:

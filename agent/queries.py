@@ -17,6 +17,7 @@ from pyswarm.agent.execsignals import send_signal
 from pyswarm.agent.images import SwarmImages
 from pyswarm.agent.jobs import Jobs
 from pyswarm.agent.leaderstreams import keep_listening
+from pyswarm.agent.listening import container_listeners
 from pyswarm.agent.volumes.host import HostVolumes
 from pyswarm.common.backupstores.requests import DISK_QUERY
 from pyswarm.common.decoding import UNREADABLE_DATA
@@ -95,6 +96,7 @@ class QueryFeed:
             "bind.inspect": self._inspect_binds,
             "node.proofs": self._show_proofs,
             "network.check": self._check_networks,
+            "container.listeners": self._list_listeners,
             "engine.link": self._link_engine,
             "exec.signal": self._signal_exec,
             "job.run": self._run_job,
@@ -173,6 +175,12 @@ class QueryFeed:
         if self._overlay is None:
             raise Unavailable("this node has no data plane")
         return msgspec.msgpack.encode(await self._overlay.check(query.networks))
+
+    async def _list_listeners(self, body: bytes) -> bytes:
+        container = await self._engine.inspect(_decoded(body, str))
+        if not container.running:
+            raise Unavailable("the container does not run")
+        return msgspec.msgpack.encode(await asyncio.to_thread(container_listeners, container.pid))
 
     async def _link_engine(self, body: bytes) -> bytes:
         if self._links is None:

@@ -121,6 +121,11 @@ _OPERATION = {
     "ls": Entry("operation.commands", "ls", "List operations", "list"),
     "wait": Entry("operation.commands", "wait", "Show the progress of an operation until it ends"),
 }
+_DOMAIN = {
+    "ca": Entry("domain", "ca", "Print the root certificate of the swarm's CA for domains"),
+    "ls": Entry("domain", "ls", "List domains and their certificates", "list"),
+    "renew": Entry("domain", "renew", "Renew the certificate of one or more domains now"),
+}
 _IMAGE = {
     "ls": Entry("image", "ls", "List images of all nodes", "list"),
     "prune": Entry("image", "prune", "Remove unused images on all nodes"),
@@ -185,6 +190,7 @@ for _name, _text, _example, _entries in (
     ("backup", "Manage backups of volumes", "ls", _BACKUP),
     ("config", "Manage configs", "create nginx.conf ./nginx.conf", _CONFIG),
     ("context", "Manage contexts", "use production", _CONTEXT),
+    ("domain", "Manage the domains of services", "ls", _DOMAIN),
     ("image", "Manage images of all nodes", "push shop:1", _IMAGE),
     ("network", "Manage networks", "create -d overlay app", _NETWORK),
     ("node", "Manage swarm nodes", "ls", _NODE),

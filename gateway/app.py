@@ -20,6 +20,7 @@ from pyswarm.gateway.routes import (
     backup,
     backup_stores,
     containers,
+    domains,
     events,
     extensions,
     failover,
@@ -63,6 +64,7 @@ _HEADERS = {
 ROUTES = (
     system,
     swarm,
+    domains,
     backup,
     backup_stores,
     nodes,

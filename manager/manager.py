@@ -31,6 +31,7 @@ from pyswarm.manager.control.servicer import ControlServicer
 from pyswarm.manager.dispatcher import Dispatcher, DispatcherServicer
 from pyswarm.manager.dispatcher.withdrawals import Withdrawals
 from pyswarm.manager.domains.loop import CertificateLoop
+from pyswarm.manager.domains.metrics import DomainMetrics
 from pyswarm.manager.enginelinks import EngineLinks, EngineLinksServicer, EngineSockets
 from pyswarm.manager.events import EventFeed, EventsServicer
 from pyswarm.manager.images import ImageNeeds, ImagesServicer, ImageSupply, LayerCache
@@ -299,6 +300,7 @@ class Manager:
         jobs = JobRunner(self._store, queries, self._clock, self._identity.node_id)
         operations = OperationLoop(self._store, self._clock, jobs, KINDS | BACKUP_KINDS, self._collectors)
         BackupMetrics(self._store, self._clock, self._collectors)
+        DomainMetrics(self._store, self._clock, self._collectors)
         relay = RepositoryRelay(
             self._store, queries, self._streams, self._buckets, self._clock, self._config.advertise
         )

@@ -19,7 +19,8 @@ from pyswarm.cli.shared.units import go_duration, parse_time
 @pass_client
 def why(client: Client, service: str, form: str | None) -> None:
     """Show why tasks of a service do not run: how many nodes each rule excludes and what would help, why earlier
-    attempts failed, and when the next one is due. Also list other copies of the service's volumes."""
+    attempts failed, and when the next one is due. Also list other copies of the service's volumes, and
+    explain what is wrong with its domains and their certificates."""
     name, _, slot = service.partition(".")
     query = {"task": slot} if slot else {}
     found = client.get(f"/pyswarm/services/{quote(name, safe='')}/why", **query)
@@ -40,7 +41,25 @@ def why_lines(found: Any, asked: str, now: datetime) -> list[str]:
         lines += _rejections(task.get("Rejections") or [])
     if found.get("More"):
         lines.append(f"and {found['More']} more tasks")
-    return lines + _copies(found.get("Copies") or [])
+    return lines + _copies(found.get("Copies") or []) + _domains(found.get("Domains") or [], now)
+
+
+def _domains(domains: list[Any], now: datetime) -> list[str]:
+    """Each domain's state and problems. Domains with the same ones are named together."""
+    alike: dict[tuple[str, ...], list[str]] = {}
+    for domain in domains:
+        said = (domain["State"], *(line for each in domain["Problems"] for line in _problem(each, now)))
+        alike.setdefault(said, []).append(domain["Name"] + domain["Path"])
+    return [line for (state, *rest), names in alike.items() for line in (f"{', '.join(names)}: {state}", *rest)]
+
+
+def _problem(problem: Any, now: datetime) -> list[str]:
+    lines = [f"  {problem['Text']}{_next_try(problem, now)}"]
+    if detail := problem.get("Detail"):
+        lines.append(f"    {detail}")
+    if hint := problem.get("Hint"):
+        lines.append(f"    -> {hint}")
+    return lines
 
 
 def _copies(copies: list[Any]) -> list[str]:
@@ -58,10 +77,11 @@ def _obstacle(task: Any, now: datetime) -> str:
     if what := task.get("What", "waits"):
         since = task.get("Since")
         said.insert(0, f"{what} for {_seconds(now - parse_time(since))}" if since else what)
-    text = ": ".join(said)
-    if due := task.get("Due"):
-        text += f"; next try in {_seconds(parse_time(due) - now)}"
-    return text
+    return ": ".join(said) + _next_try(task, now)
+
+
+def _next_try(found: Any, now: datetime) -> str:
+    return f"; next try in {_seconds(parse_time(due) - now)}" if (due := found.get("Due")) else ""
 
 
 def _seconds(period: timedelta) -> str:

@@ -3,6 +3,7 @@
 from datetime import datetime
 
 from pyswarm.common.types.base import EPOCH, Object
+from pyswarm.common.types.domain_status import DomainStatus
 
 
 class Rejection(Object, frozen=True):
@@ -50,6 +51,7 @@ class ServiceDiagnosis(Object, frozen=True):
     more: int = 0
     text: str = ""
     copies: tuple[VolumeCopy, ...] = ()
+    domains: tuple[DomainStatus, ...] = ()
 
 
 class ServiceStatus(Object, frozen=True):

@@ -27,6 +27,7 @@ from pyswarm.manager.access import UserActions, callers_view
 from pyswarm.manager.audit import Auditor, AuditTrail
 from pyswarm.manager.ca.changes import CAChanges
 from pyswarm.manager.control.actions.backup_stores import BackupStoreActions
+from pyswarm.manager.control.actions.domains import DomainActions
 from pyswarm.manager.control.actions.engine_reach import EngineReach
 from pyswarm.manager.control.actions.images import ImageActions
 from pyswarm.manager.control.actions.network_check import NetworkCheckActions
@@ -48,6 +49,7 @@ from pyswarm.manager.control.actions.volumes.update import VolumeUpdates
 from pyswarm.manager.control.actions.volumes.warnings import VolumeWarnings
 from pyswarm.manager.control.actions.why import WhyActions
 from pyswarm.manager.control.backup_handlers import BackupHandlers
+from pyswarm.manager.control.domain_handlers import DomainHandlers
 from pyswarm.manager.control.filters import decode_filters
 from pyswarm.manager.control.handler_table import Context
 from pyswarm.manager.control.handler_table import handles as _handles
@@ -67,7 +69,7 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
-class Handlers(BackupHandlers, StackHandlers):
+class Handlers(BackupHandlers, DomainHandlers, StackHandlers):
     """Decodes each request, has it carried out, and encodes the reply."""
 
     def __init__(
@@ -102,7 +104,8 @@ class Handlers(BackupHandlers, StackHandlers):
         self._images = ImageActions(store, raft, queries, self._copies)
         self._node_id = identity.node_id
         self._volume_copies = VolumeCopies(store, raft, queries)
-        self._why_actions = WhyActions(store, raft, clock, self._volume_copies)
+        self._domains = DomainActions(store, raft, clock, queries)
+        self._why_actions = WhyActions(store, raft, clock, self._volume_copies, self._domains)
         self._services = ServiceActions(store, clock)
         self._mounted = MountedVolumes(store, queries)
         self._volume_warnings = VolumeWarnings(store, queries)

@@ -148,5 +148,8 @@ REMOVE_BACKUP_STORE = Call("RemoveBackupStore", pb.RemoveRequest, pb.Empty, WRIT
 PLAN_RECOVERY = Call("PlanRecovery", pb.RecoveryRequest, pb.ObjectReply, READ, None)
 RECOVER_VOLUMES = Call("RecoverVolumes", pb.RecoveryRequest, pb.ObjectReply, WRITE, "admin", _REMOVE_TIMEOUT_S)
 READ_RECOVERY_KEY = Call("ReadRecoveryKey", pb.Empty, pb.RecoveryKey, IDEMPOTENT, "admin")
+LIST_DOMAINS = Call("ListDomains", pb.ListDomainsRequest, pb.ListReply, READ, None, large_reply=True)
+GET_DOMAIN_CA = Call("GetDomainCA", pb.Empty, pb.DomainCA, IDEMPOTENT, None, always_fail_over=True)
+RENEW_DOMAIN = Call("RenewDomain", pb.RenewDomainRequest, pb.WarningsReply, WRITE, "operator")
 
 CALLS = tuple(value for value in list(globals().values()) if isinstance(value, Call))

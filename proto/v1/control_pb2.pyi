@@ -100,6 +100,24 @@ class RemoveRequest(_message.Message):
     force: bool
     def __init__(self, ref: _Optional[str] = ..., force: _Optional[bool] = ...) -> None: ...
 
+class ListDomainsRequest(_message.Message):
+    __slots__ = ("stale",)
+    STALE_FIELD_NUMBER: _ClassVar[int]
+    stale: bool
+    def __init__(self, stale: _Optional[bool] = ...) -> None: ...
+
+class DomainCA(_message.Message):
+    __slots__ = ("certificate",)
+    CERTIFICATE_FIELD_NUMBER: _ClassVar[int]
+    certificate: bytes
+    def __init__(self, certificate: _Optional[bytes] = ...) -> None: ...
+
+class RenewDomainRequest(_message.Message):
+    __slots__ = ("name",)
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    def __init__(self, name: _Optional[str] = ...) -> None: ...
+
 class AddBackupStoreRequest(_message.Message):
     __slots__ = ("name", "url", "secret")
     NAME_FIELD_NUMBER: _ClassVar[int]

@@ -343,6 +343,21 @@ class ControlStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RecoveryRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
                 _registered_method=True)
+        self.ListDomains = channel.unary_unary(
+                '/pyswarm.v1.Control/ListDomains',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ListDomainsRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.FromString,
+                _registered_method=True)
+        self.GetDomainCA = channel.unary_unary(
+                '/pyswarm.v1.Control/GetDomainCA',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.DomainCA.FromString,
+                _registered_method=True)
+        self.RenewDomain = channel.unary_unary(
+                '/pyswarm.v1.Control/RenewDomain',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RenewDomainRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.FromString,
+                _registered_method=True)
         self.Session = channel.stream_stream(
                 '/pyswarm.v1.Control/Session',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_calls__pb2.Calls.SerializeToString,
@@ -750,6 +765,25 @@ class ControlServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListDomains(self, request, context):
+        """The domains of services with their state, the root of the swarm's own CA for them, and an early renewal.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetDomainCA(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RenewDomain(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def Session(self, request_iterator, context):
         """Any of the calls above, many of them on one stream.
         """
@@ -1064,6 +1098,21 @@ def add_ControlServicer_to_server(servicer, server):
                     servicer.RecoverVolumes,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RecoveryRequest.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.SerializeToString,
+            ),
+            'ListDomains': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListDomains,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ListDomainsRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.SerializeToString,
+            ),
+            'GetDomainCA': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetDomainCA,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.DomainCA.SerializeToString,
+            ),
+            'RenewDomain': grpc.unary_unary_rpc_method_handler(
+                    servicer.RenewDomain,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RenewDomainRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.SerializeToString,
             ),
             'Session': grpc.stream_stream_rpc_method_handler(
                     servicer.Session,
@@ -2721,6 +2770,87 @@ class Control:
             '/pyswarm.v1.Control/RecoverVolumes',
             pyswarm_dot_proto_dot_v1_dot_control__pb2.RecoveryRequest.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListDomains(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/ListDomains',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ListDomainsRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetDomainCA(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/GetDomainCA',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.DomainCA.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RenewDomain(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/RenewDomain',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.RenewDomainRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.FromString,
             options,
             channel_credentials,
             insecure,

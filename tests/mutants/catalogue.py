@@ -13,6 +13,7 @@ import of_compose_keys
 import of_compose_up
 import of_daemon
 import of_data_path
+import of_domain_status
 import of_elections
 import of_forwarder
 import of_images
@@ -82,4 +83,5 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_compose_up.MUTANTS,
     *of_proxy_process.MUTANTS,
     *of_proxy_requests.MUTANTS,
+    *of_domain_status.MUTANTS,
 )

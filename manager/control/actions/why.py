@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import EPOCH, Service, ServiceDiagnosis, Task, TaskDiagnosis, timestamp
 from pyswarm.manager.access import callers_view
+from pyswarm.manager.control.actions.domains import DomainActions
 from pyswarm.manager.control.actions.volumes.copies import VolumeCopies
 from pyswarm.manager.control.task_names import tasks_in
 from pyswarm.manager.leading.leadership import RaftLeadership
@@ -26,11 +27,14 @@ MAX_EXPLAINED = 50
 class WhyActions:
     """Rebuilds what the scheduler knows of the cluster for each question, as this is seldom asked."""
 
-    def __init__(self, store: Store, raft: RaftLeadership, clock: Clock, copies: VolumeCopies) -> None:
+    def __init__(
+        self, store: Store, raft: RaftLeadership, clock: Clock, copies: VolumeCopies, domains: DomainActions
+    ) -> None:
         self._store = store
         self._raft = raft
         self._clock = clock
         self._copies = copies
+        self._domains = domains
 
     async def why(self, ref: str, slot: str = "") -> ServiceDiagnosis:
         """Explains the slots of a service in which no task runs, or the newest does not. ``slot`` limits this to
@@ -68,6 +72,7 @@ class WhyActions:
             more=more,
             text=why_service(service, view.nodes.values()),
             copies=tuple(await self._copies.of(service, asked[0].slot if slot else None)),
+            domains=() if slot else await self._domains.diagnose(service),
         )
 
     async def _snapshot(self) -> Snapshot:

@@ -1,6 +1,8 @@
 """Which of a host's sockets count as listening."""
 
 import socket
+import subprocess
+import sys
 from typing import NoReturn
 
 import pytest
@@ -15,9 +17,11 @@ from pyswarm.agent.listening import (
     ListeningPorts,
     SocketAges,
     bound_sockets,
+    container_listeners,
     read_sockets,
     reported,
 )
+from pyswarm.common.types.domain_status import Listener
 
 TCP = """\
   sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
@@ -122,6 +126,27 @@ def test_netlink_and_proc_list_the_same_tcp_listeners(monkeypatch: pytest.Monkey
         ours = {found for found in asked & read if found.port == server.getsockname()[1]}
     assert len(ours) == 1
     assert len(asked & read) >= 2
+
+
+_SERVER = """
+import socket, subprocess, sys
+subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+held = [socket.create_server(where) for where in (("0.0.0.0", 80), ("127.0.0.11", 81))]
+for where in (("::", 82), ("::1", 83), ("::ffff:127.0.0.1", 84)):
+    held.append(socket.create_server(where, family=socket.AF_INET6, dualstack_ipv6=True))
+print(flush=True)
+sys.stdin.read()
+"""
+
+
+def test_the_listeners_of_a_container_are_read_from_its_network_namespace() -> None:
+    argv = ["unshare", "--map-root-user", "--net", sys.executable, "-c", _SERVER]
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as server:
+        assert server.stdout is not None
+        assert server.stdout.readline()
+        found = container_listeners(server.pid)
+    assert found == {Listener(port, is_loopback=port in (81, 83, 84)) for port in range(80, 85)}
+    assert container_listeners(server.pid) == set()
 
 
 def _no_such_socket(_family: int) -> NoReturn:

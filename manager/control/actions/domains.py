@@ -1,0 +1,100 @@
+"""Shows the state of domains and the swarm's CA for them, and has certificates renewed."""
+
+import msgspec
+from msgspec.structs import replace
+
+from pyswarm.common.decoding import UNREADABLE_DATA
+from pyswarm.common.domains import names_of, parse_name
+from pyswarm.common.errors import FailedPrecondition, NotFound, PyswarmError
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.security.origin import ORIGIN
+from pyswarm.common.types import Service, timestamp
+from pyswarm.common.types.domain_status import DomainProblem, DomainStatus, Listener
+from pyswarm.manager.access import callers_view, require_caller
+from pyswarm.manager.domains.keys import ensure_keys
+from pyswarm.manager.domains.status import DomainStatuses, serving_tasks, why_port
+from pyswarm.manager.leading.leadership import RaftLeadership
+from pyswarm.manager.nodequery import QueryBroker
+from pyswarm.manager.state import Store, Transaction
+from pyswarm.manager.state.loop import Slices
+
+#: A slow host must not hold up the rest of ``service why``.
+_LISTENERS_TIMEOUT_S = 2.0
+
+
+class DomainActions:
+    """Users who are limited to stacks see the domains of their services."""
+
+    def __init__(self, store: Store, raft: RaftLeadership, clock: Clock, queries: QueryBroker) -> None:
+        self._store = store
+        self._raft = raft
+        self._clock = clock
+        self._queries = queries
+
+    async def statuses(self) -> list[DomainStatus]:
+        """All domains, by name and path, as this manager's store has them."""
+        view, slices = callers_view(self._store.view), Slices(self._clock)
+        statuses = DomainStatuses(view, timestamp(self._clock.now()))
+        found: list[DomainStatus] = []
+        for service in [service for service in view.services.values() if service.endpoint.domains]:
+            found += statuses.of(service)
+            await slices.pause()
+        return sorted(found, key=lambda status: (status.name, status.path))
+
+    async def diagnose(self, service: Service) -> tuple[DomainStatus, ...]:
+        """The domains of one service. This also asks a host whether a task listens on its port."""
+        if not service.endpoint.domains:
+            return ()
+        problem = await self._check_port(service)
+        statuses = DomainStatuses(self._store.view, timestamp(self._clock.now()))
+        return tuple(statuses.of(service, *([problem] if problem is not None else [])))
+
+    async def _check_port(self, service: Service) -> DomainProblem | None:
+        task = max(serving_tasks(self._store.view, service), key=lambda task: task.created_at, default=None)
+        if task is None or task.status.container_status is None:
+            return None
+        container = msgspec.msgpack.encode(task.status.container_status.container_id)
+        try:
+            answer = await self._queries.ask(
+                task.node_id, "container.listeners", container, at_most_s=_LISTENERS_TIMEOUT_S
+            )
+            listeners = msgspec.msgpack.decode(answer, type=list[Listener])
+        except (PyswarmError, *UNREADABLE_DATA):
+            return None  # the rest of the explanation is still of use
+        return why_port(task, listeners)
+
+    async def root_certificate(self) -> bytes:
+        """The root of the swarm's CA for domains, in PEM. It is created if need be, so that clients can trust it
+        before the first domain; but a viewer changes nothing."""
+        await self._raft.read_barrier()
+
+        def build(tx: Transaction) -> bytes:
+            caller, cluster = require_caller(tx.view, ORIGIN.get()), tx.view.cluster
+            if caller is not None and caller.role == "viewer" and not (cluster and cluster.https_keys.ca_cert):
+                raise NotFound("the swarm has no CA for domains yet: it is created with the first domain")
+            return ensure_keys(tx).ca_cert
+
+        return await self._store.update(build, reason="create the CA for domains")
+
+    async def renew(self, ref: str) -> list[str]:
+        """Has a name's certificate replaced without waiting for its renewal time or a backoff. Returns
+        warnings."""
+        name = parse_name(ref.partition("/")[0])
+
+        def build(tx: Transaction) -> list[str]:
+            services = [s for s in callers_view(tx.view).services.values() if name in names_of(s.endpoint.domains)]
+            if not services:
+                raise NotFound(f"domain {name} not found")
+            if any(service.endpoint.domain_certificate for service in services):
+                raise FailedPrecondition(
+                    f"the certificate of {name} comes from a secret: replace it with 'pyswarm secret update'"
+                )
+            record = tx.view.domain_certificates.get(name)
+            if record is None:
+                return []  # its first certificate is about to be issued
+            tx.update(replace(record, is_renewal_requested=True))
+            if record.failure is not None and tx.now < record.failure.blocked_until:
+                return [f"the CA accepts no order for {name} before {record.failure.blocked_until:%F %R} UTC"]
+            return []
+
+        return await self._store.update(build, reason=f"renew the certificate of {name}")
