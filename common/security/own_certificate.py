@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import (
     Encoding,
@@ -22,6 +23,8 @@ from pyswarm.common.text import abridged, excerpt
 MAX_CHAIN_BYTES = 20 * 1024
 _RSA_BITS = range(2048, 8193)
 _CURVES = (ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)
+#: With RSA's 2048 bits, what OpenSSL's security level 2 requires of each certificate in a chain.
+_MIN_CURVE_BITS = 224
 _BLOCK = re.compile(r"-----BEGIN ([A-Z ]{1,40})-----([^-]*)-----END \1-----")
 
 
@@ -79,8 +82,28 @@ def _chain(blocks: list[bytes], key: str) -> tuple[x509.Certificate, ...]:
     try:
         certificates = certificates_in(pem)
         leaf = next((certificate for certificate in certificates if key_id(certificate) == key), None)
-    except (ValueError, UnsupportedAlgorithm) as exc:
+        for certificate in certificates:
+            _check(certificate)
+    except (ValueError, TypeError, UnsupportedAlgorithm) as exc:
         raise InvalidArgument("has a certificate that cannot be read") from exc
     if leaf is None:
         raise InvalidArgument("has no certificate that belongs to its private key")
     return (leaf, *(certificate for certificate in certificates if certificate is not leaf))
+
+
+def _check(certificate: x509.Certificate) -> None:
+    """Raises InvalidArgument if haproxy would not load a chain with it. The library parses names and dates only
+    when they are read, so this also raises for malformed ones, before anything else meets them."""
+    which = f'"{excerpt(certificate.subject.rfc4514_string())}"'
+    if certificate.not_valid_after_utc < certificate.not_valid_before_utc:
+        raise InvalidArgument(f"has a certificate that is never valid, {which}")
+    advice = "remove it from the chain, or get a new one"
+    key = certificate.public_key()
+    if (isinstance(key, rsa.RSAPublicKey) and key.key_size < _RSA_BITS.start) or (
+        isinstance(key, ec.EllipticCurvePublicKey) and key.key_size < _MIN_CURVE_BITS
+    ):
+        raise InvalidArgument(f"has a certificate with a key of only {key.key_size} bits, {which}: {advice}")
+    # Nobody verifies a root's signature, and some that are still in use have SHA-1.
+    digest = None if certificate.issuer == certificate.subject else certificate.signature_hash_algorithm
+    if isinstance(digest, hashes.SHA1 | hashes.MD5):
+        raise InvalidArgument(f"has a certificate that is signed with {digest.name.upper()}, {which}: {advice}")
