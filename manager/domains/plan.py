@@ -45,20 +45,22 @@ class Action(enum.Enum):
 
 
 def wanted_certificates(view: View) -> dict[str, Wanted]:
-    """The names that services have."""
+    """The names that services have. Of the secrets that the services of one name have, the one that was last
+    created or updated serves it."""
     if view.cluster is None:
         return {}
     settings = view.cluster.spec.pyswarm.https
     wanted: dict[str, Wanted] = {}
+    secrets: list[tuple[datetime, str, str]] = []
     for service in view.services.values():
         endpoint = service.endpoint
         versions = view.secrets.versions(endpoint.domain_certificate) if endpoint.domain_certificate else ()
         for name in names_of(endpoint.domains):
             if versions:
-                wanted[name] = Wanted(secret_id=versions[-1].id)
-            elif name not in wanted:
+                secrets.append((versions[-1].created_at, versions[-1].id, name))
+            else:
                 wanted[name] = Wanted(server=acme_server(settings, name))
-    return wanted
+    return wanted | {name: Wanted(secret_id=secret_id) for _, secret_id, name in sorted(secrets)}
 
 
 def pruned(record: DomainCertificate, wanted: Wanted | None, now: datetime) -> DomainCertificate:

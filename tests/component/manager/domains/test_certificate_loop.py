@@ -6,12 +6,14 @@ from datetime import timedelta
 import pytest
 from cryptography import x509
 from cryptography.x509.verification import PolicyBuilder, Store
+from msgspec.structs import replace
 from support.certificate_swarm import DAY_S, CertificateSwarm, certificate_swarm
-from support.state_objects import add
+from support.own_certificates import own_certificate
+from support.state_objects import add, service
 from support.store import local_store
 
 from pyswarm.common.security.own_certificate import read_own_certificate
-from pyswarm.common.types import Secret, SecretSpec, timestamp
+from pyswarm.common.types import Domain, Endpoint, Secret, SecretSpec, timestamp
 from pyswarm.common.types.domain_certificate import CertifiedKey, HttpsKeys
 from pyswarm.manager.control.replies import encoded
 from pyswarm.manager.domains import local_ca
@@ -109,6 +111,22 @@ async def test_a_users_certificate_goes_with_the_service_that_names_it(swarm: Ce
     await swarm.create("next", NAME)
     await swarm.change_leader()
     verify(swarm, NAME)
+
+
+@pytest.mark.parametrize("secret_ids", [("s", "later"), ("later", "s")])
+async def test_the_secret_that_changed_last_serves_a_shared_name(
+    swarm: CertificateSwarm, secret_ids: tuple[str, str]
+) -> None:
+    await add_version(swarm, 1, NAME)
+    await swarm.clock.advance(1)
+    await add(swarm.store, Secret(id="later", spec=SecretSpec(name="later", data=own_certificate(NAME))))
+    for number, secret_id in enumerate((*secret_ids, "")):
+        endpoint = Endpoint(domains=(Domain(NAME, f"/{number}"),), domain_certificate=secret_id)
+        await add(swarm.store, replace(service(f"web{number}", f"web{number}"), endpoint=endpoint))
+    await swarm.clock.advance(1)
+    assert swarm.record(NAME).served.secret_id == "later"
+    await add_version(swarm, 2, NAME)
+    assert swarm.record(NAME).served.secret_id == "s.2"
 
 
 async def test_keys_survive_a_snapshot_and_reach_no_client(swarm: CertificateSwarm) -> None:
