@@ -8,7 +8,7 @@ from ipaddress import IPv4Network, ip_address, ip_interface
 from pyswarm.common.docker.secret_versions import file_of, version_id
 from pyswarm.common.docker.secrets_configs import key_of
 from pyswarm.common.types import Config, Network, Node, Secret, Service, Task, TaskState, Volume
-from pyswarm.manager.state.domains import domain_clash
+from pyswarm.manager.state.domains import certificate_problems, domain_clash
 from pyswarm.manager.state.entry import Outcome, Stored, kind_of
 from pyswarm.manager.state.mesh import mesh_index_clash, mesh_problems, port_clash
 from pyswarm.manager.state.naming import has_unique_name, name_of, taken_message
@@ -147,6 +147,7 @@ def problems_of(view: LiveView) -> Iterator[str]:
         if (clash := domain_clash(view, service)) is not None:
             yield f"service {service.spec.name}: {clash.message}"
     yield from _version_problems(view)
+    yield from certificate_problems(view)
     yield from mesh_problems(view)
     yield from _address_problems(view)
     yield from _mode_problems(view)

@@ -14,6 +14,7 @@ import of_compose_up
 import of_daemon
 import of_data_path
 import of_domain_status
+import of_domains
 import of_elections
 import of_forwarder
 import of_images
@@ -81,6 +82,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_projects.MUTANTS,
     *of_compose_keys.MUTANTS,
     *of_compose_up.MUTANTS,
+    *of_domains.MUTANTS,
     *of_proxy_process.MUTANTS,
     *of_proxy_requests.MUTANTS,
     *of_domain_status.MUTANTS,

@@ -20,6 +20,7 @@ from pyswarm.common.types import NodeAvailability, NodeDescription
 from pyswarm.daemon.managerlock import ManagerLock
 from pyswarm.daemon.membership.new_cluster import new_cluster
 from pyswarm.daemon.membership.state import Folders
+from pyswarm.manager.domains.keys import ensure_keys
 from pyswarm.manager.locking.disklock import DiskLock
 from pyswarm.manager.locking.hostidentity import HostIdentity
 from pyswarm.manager.membership.formats import Formats
@@ -206,3 +207,14 @@ async def test_the_disk_of_the_first_release_is_encrypted_once_no_manager_needs_
         await eventually(lambda: ca_key not in host.on_disk(), what="the disk is encrypted")
         assert store.log_format == 3, "no manager of the first release may join any more"
     assert ca_key in readable(host.folders.raft)
+
+
+async def test_the_keys_for_https_are_locked_and_unlocked_with_the_rest(host: Host) -> None:
+    async with host.manager() as store:
+        keys = await store.update(ensure_keys)
+        await host.set_unlock_key(store, FIRST)
+    assert keys.ca_key not in host.on_disk()
+    host.restart()
+    host.daemon.unlock(unlock_key_text(FIRST))
+    async with host.manager() as store:
+        assert await store.update(ensure_keys) == keys

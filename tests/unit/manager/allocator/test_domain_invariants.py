@@ -20,13 +20,14 @@ from pyswarm.common.types import (
     Service,
     ServiceSpec,
 )
+from pyswarm.common.types.domain_certificate import CertifiedKey, DomainCertificate
 from pyswarm.manager.allocator.domains import refuse_host_without_proxy
 from pyswarm.manager.allocator.endpoints import allocate_endpoint
 from pyswarm.manager.allocator.ingress import INGRESS
 from pyswarm.manager.orchestrator.actions import RollBack
 from pyswarm.manager.orchestrator.rollback import roll_back
 from pyswarm.manager.state import Transaction
-from pyswarm.manager.state.invariants import clash_of, removal_clash_of
+from pyswarm.manager.state.invariants import clash_of, problems_of, removal_clash_of
 from pyswarm.manager.state.view import LiveView
 
 SHOP = Endpoint(domains=(Domain("shop.test"),))
@@ -95,3 +96,14 @@ def test_domains_and_nodes_of_an_earlier_release_exclude_each_other(view: LiveVi
     assert allocate_endpoint(view, service) == service
     with pytest.raises(FailedPrecondition, match=r"a domain needs a newer release .* upgrade or remove h2"):
         allocate_endpoint(view, labelled("b", "blog.test"))
+
+
+def test_the_invariants_of_certificates_are_checked(view: LiveView) -> None:
+    view.domain_certificates.put(DomainCertificate(id="a", name="a.test"))
+    view.domain_certificates.put(DomainCertificate(id="b.test", name="b.test", is_used=False, own=CertifiedKey()))
+    assert set(problems_of(view)) >= {
+        "the certificate of a.test has the id a",
+        "a.test has a certificate, but the swarm has no keys for HTTPS",
+        "a.test is in use, but has no certificate to serve",
+        "b.test is unused, but keeps the key of a user's certificate",
+    }

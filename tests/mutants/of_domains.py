@@ -1,0 +1,111 @@
+"""Safeguards of who gets a domain, and of its certificate."""
+
+from safeguard import Mutant, safeguard
+
+_GRANTS, _CHECKS = "manager/access/domains.py", "manager/control/validate/domains.py"
+_OWN, _PLAN = "common/security/own_certificate.py", "manager/domains/plan.py"
+_ISSUERS = "manager/domains/issuers.py"
+_CLAIMS = "component/manager/control/test_domain_claims.py"
+_GRANTED = f"{_CLAIMS}::test_a_limited_operator_gets_only_granted_names_that_no_other_stack_has"
+_GIVEN = f"{_CLAIMS}::test_a_limited_operator_keeps_but_cannot_widen_what_an_admin_gave"
+_BUNDLES, _PLANS = "unit/common/test_own_certificate.py", "unit/manager/domains/test_certificate_plan.py"
+_LOOP = "component/manager/domains/test_certificate_loop.py"
+
+MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "domain-taken-twice",
+        "of two services that claim a domain at the same moment, one gets it",
+        "manager/state/invariants.py",
+        "return taken or domain_clash(view, service)",
+        "return taken",
+        "unit/manager/allocator/test_domain_invariants.py",
+    ),
+    safeguard(
+        "proxy-displaces-a-program",
+        "the first domain is refused while a host's program has the proxy's ports",
+        _CHECKS,
+        "in hosts if starts_proxy else ():",
+        "in ():",
+        f"{_CLAIMS}::test_only_hosts_that_would_run_the_proxy_need_its_ports",
+    ),
+    safeguard(
+        "grant-matches-any-suffix",
+        "a limited user gets only granted names, and *.NAME only those below NAME",
+        _GRANTS,
+        "name.endswith(pattern[1:])",
+        "name.endswith(pattern[2:])",
+        _GRANTED,
+    ),
+    safeguard(
+        "path-below-another-stack",
+        "a limited user gets no path of a name that another stack has",
+        _GRANTS,
+        "if not sees(user, other, view):",
+        "if False:",
+        _GRANTED,
+    ),
+    safeguard(
+        "certificate-of-another-stack",
+        "a limited user cannot name another stack's secret as a certificate",
+        "manager/allocator/domains.py",
+        "secret.id not in visible.secrets and",
+        "False and",
+        _GIVEN,
+    ),
+    safeguard(
+        "weak-chain-is-accepted",
+        "a chain that is damaged, or that haproxy would not load, is refused",
+        _OWN,
+        "            _check(certificate)\n",
+        "            pass\n",
+        _BUNDLES,
+    ),
+    safeguard(
+        "older-secret-serves",
+        "the secret that changed last serves a name that services share",
+        _PLAN,
+        "in sorted(secrets)",
+        "in secrets",
+        f"{_LOOP}::test_the_secret_that_changed_last_serves_a_shared_name",
+    ),
+    safeguard(
+        "order-without-consent",
+        "no CA is contacted without --acme-email",
+        _ISSUERS,
+        "not settings.acme_email or is_private(name)",
+        "is_private(name)",
+        f"{_PLANS}::test_only_an_email_is_consent_and_lets_encrypt_is_verified_with_the_systems_roots",
+    ),
+    safeguard(
+        "private-name-is-ordered",
+        "no CA learns of a private name",
+        _ISSUERS,
+        " or is_private(name)",
+        "",
+        f"{_PLANS}::test_private_names_are_never_ordered",
+    ),
+    safeguard(
+        "refusal-is-retried-at-once",
+        "retries stay within the CA's limit of failed validations",
+        "manager/domains/backoff.py",
+        "    if error.is_refusal:\n",
+        "    if False:\n",
+        f"{_PLANS}::test_no_hour_has_more_than_five_refusals",
+    ),
+    safeguard(
+        "new-leader-orders-again",
+        "a new leader completes the stored order",
+        "manager/domains/orders.py",
+        "record.order or await",
+        "await",
+        "component/manager/domains/test_acme.py::test_a_change_of_leader_at_each_step_orders_no_second_certificate",
+    ),
+    safeguard(
+        "https-keys-to-clients",
+        "clients get neither the key of the CA for domains nor that of the ACME account",
+        "manager/control/replies.py",
+        "        obj = replace(obj, https_keys=HttpsKeys())\n",
+        "",
+        f"{_LOOP}::test_keys_survive_a_snapshot_and_reach_no_client",
+    ),
+)
