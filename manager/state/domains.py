@@ -64,12 +64,9 @@ def domain_clash(view: View, service: Service) -> Outcome | None:
 
 def certificate_problems(view: View) -> Iterator[str]:
     """Yields a sentence for each invariant of the domains' certificates that does not hold."""
-    has_keys = view.cluster is not None and bool(view.cluster.https_keys.ca_key)
     for record in view.domain_certificates.values():
         if record.id != record.name:
             yield f"the certificate of {record.name} has the id {record.id}"
-        if not has_keys:
-            yield f"{record.name} has a certificate, but the swarm has no keys for HTTPS"
         if record.is_used and record.served is None:
             yield f"{record.name} is in use, but has no certificate to serve"
         if not record.is_used and record.own is not None:

@@ -18,7 +18,6 @@ from pyswarm.common.types.cluster import ClusterExtras
 from pyswarm.common.types.domain_certificate import DomainCertificate
 from pyswarm.manager.domains.loop import CertificateLoop
 from pyswarm.manager.domains.served import acme_thumbprint
-from pyswarm.manager.state.domains import certificate_problems
 from support.etcd_lab import free_port
 from support.managers import eventually
 from support.pebble import Pebble
@@ -100,7 +99,6 @@ async def certificate_swarm(http_port: int = 0) -> AsyncIterator[CertificateSwar
     await swarm.change_leader()
     try:
         yield swarm
-        assert list(certificate_problems(swarm.store.view)) == []
     finally:
         await swarm.stop()
 

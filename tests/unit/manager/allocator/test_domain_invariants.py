@@ -103,7 +103,6 @@ def test_the_invariants_of_certificates_are_checked(view: LiveView) -> None:
     view.domain_certificates.put(DomainCertificate(id="b.test", name="b.test", is_used=False, own=CertifiedKey()))
     assert set(problems_of(view)) >= {
         "the certificate of a.test has the id a",
-        "a.test has a certificate, but the swarm has no keys for HTTPS",
         "a.test is in use, but has no certificate to serve",
         "b.test is unused, but keeps the key of a user's certificate",
     }
