@@ -4,7 +4,7 @@ from pyswarm.common.types.base import Object
 
 
 class ClusterEvent(Object, frozen=True):
-    """``type`` is service, node, network, secret or config; ``action`` is create, update or remove.
+    """``type`` is the kind of object, such as service or task; ``action`` is create, update or remove.
 
     ``attributes`` are shown to clients; ``labels`` are the object's own, by which clients can filter.
     """

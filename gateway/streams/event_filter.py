@@ -18,10 +18,12 @@ class EventFilter:
     def __init__(self, filters: Mapping[str, Sequence[str]], *, with_engine: bool = True) -> None:
         self._filters = filters
         types, scopes = filters.get("type", ()), filters.get("scope", ())
+        #: Docker has no events of tasks, so its clients get none unless they ask.
+        self.wants_tasks = "task" in types
         #: Whether events of the cluster, or of the engine, can pass at all.
         self.wants_cluster = (
             not any(kind in filters for kind in _ENGINE_KINDS)
-            and (not types or any(kind in types for kind in _CLUSTER_KINDS))
+            and (not types or self.wants_tasks or any(kind in types for kind in _CLUSTER_KINDS))
             and (not scopes or "swarm" in scopes)
         )
         self.wants_engine = (
@@ -48,6 +50,9 @@ class EventFilter:
                 passes = all(has_label(labels, value) for value in values)
             elif name == "name":
                 passes = self.passes_name(event.attributes.get("name", ""))
+            elif event.type == "task":
+                owner = (event.attributes.get(f"{name}.{key}", "") for key in ("id", "name"))
+                passes = any(text and text.startswith(tuple(values)) for text in owner)
             else:
                 begins = tuple(values)
                 passes = event.type == name and (

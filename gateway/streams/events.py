@@ -86,7 +86,7 @@ class EventStream:
             async with asyncio.timeout(OPEN_TIMEOUT_S if more_comes else HISTORY_TIMEOUT_S):
                 while True:
                     try:
-                        self._opened = (await self._control()).watch_events(since_ns)
+                        self._opened = await self._watch(since_ns)
                         self._remembered = await anext(self._opened)
                         return
                     except PyswarmError as exc:
@@ -101,6 +101,9 @@ class EventStream:
             raise Unavailable(f"cannot read the cluster's events: {refusal}")
         log.warning("cannot read the cluster's events yet", reason=refusal)
         self._unheard_since_ns = since_ns
+
+    async def _watch(self, since_ns: int) -> AsyncGenerator[list[ClusterEvent], None]:
+        return (await self._control()).watch_events(since_ns, with_tasks=self._wanted.wants_tasks)
 
     async def close(self) -> None:
         """Stops watching."""
@@ -181,7 +184,7 @@ class EventStream:
 
     async def _cluster_live(self, last_ns: int) -> AsyncGenerator[tuple[int, bytes], None]:
         opened, self._opened = self._opened, None
-        async with aclosing(opened or (await self._control()).watch_events(last_ns + 1)) as batches:
+        async with aclosing(opened or await self._watch(last_ns + 1)) as batches:
             async for events in batches:
                 for event in events:
                     if self._wanted.passes(event):

@@ -10,10 +10,11 @@ from typing import Literal
 from msgspec.structs import replace
 
 from pyswarm.common.docker.secret_versions import file_of, split_name
-from pyswarm.common.types import ClusterEvent, Config, Network, Node, Secret, Service, Volume
+from pyswarm.common.types import ClusterEvent, Config, Network, Node, Secret, Service, Task, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.operation import Operation
 from pyswarm.manager.events.standbys import standby_change
+from pyswarm.manager.events.tasks import task_change
 from pyswarm.manager.state.entry import Stored, kind_of
 
 #: The objects whose changes make events.
@@ -81,6 +82,21 @@ def _standby_changed(old: Volume | None, new: Volume) -> ClusterEvent | None:
     time_ns, labels = _ns(new.updated_at), new.spec.labels
     return ClusterEvent(
         type="standby", action="update", id=new.uid, time_ns=time_ns, attributes=attributes, labels=labels
+    )
+
+
+def task_changed(old: Task | None, new: Task | None, service: Service | None, now_ns: int) -> ClusterEvent | None:
+    """As ``described``, for a task. It has the present labels of its ``service``, as they decide who sees it."""
+    task = new or old
+    if task is None or (attributes := task_change(old, new)) is None:
+        return None
+    return ClusterEvent(
+        type="task",
+        action="create" if old is None else "remove" if new is None else "update",
+        id=task.id,
+        time_ns=now_ns if new is None else _ns(new.updated_at),
+        attributes=attributes,
+        labels=task.service_labels if service is None else service.spec.labels,
     )
 
 

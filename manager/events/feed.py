@@ -1,13 +1,16 @@
 """Follows the store, remembers the last events, and passes new ones on to the clients that watch.
 
 Every manager has its own feed, leader or not. A manager that starts makes no events from the changes it catches up
-with. If the feed missed changes of the store, it compares all objects and makes events from the differences.
+with. If the feed missed changes of the store, it compares all objects and makes events from the differences;
+those of tasks are lost then.
 """
 
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Iterable
+from heapq import merge
 from itertools import chain
+from typing import cast
 
 from prometheus_client import CollectorRegistry, Gauge
 
@@ -15,9 +18,9 @@ from pyswarm.common.errors import Unavailable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.quotas import EVENT_WATCHERS
 from pyswarm.common.security.origin import Origin
-from pyswarm.common.types import ClusterEvent
+from pyswarm.common.types import ClusterEvent, Task
 from pyswarm.manager.access import require_caller, sees_event
-from pyswarm.manager.events.changes import Told, described, leader_changed
+from pyswarm.manager.events.changes import Told, described, leader_changed, task_changed
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.state import Store, View, Watch
 from pyswarm.manager.state.entry import Stored
@@ -47,6 +50,8 @@ class EventFeed:
         self._caught_up = caught_up
         self._clock = clock
         self._ring: deque[ClusterEvent] = deque(maxlen=REMEMBERED)
+        #: Apart, so that one large deployment does not displace all other events.
+        self._task_ring: deque[ClusterEvent] = deque(maxlen=REMEMBERED)
         self._watchers: set[_Watcher] = set()
         self._known: dict[str, Told] = {}
         #: None until the manager is current.
@@ -68,7 +73,12 @@ class EventFeed:
         self._compare(self._store.view)
         async for batch in watch:
             for event in batch:
-                self._changed(event.obj.id, event.old, event.new)
+                if isinstance(task := event.obj, Task):
+                    old, new = cast(Task | None, event.old), cast(Task | None, event.new)
+                    service = self._store.view.services.get(task.service_id)
+                    self._tell(task_changed(old, new, service, self._now_ns()))
+                else:
+                    self._changed(event.obj.id, event.old, event.new)
 
     def _compare(self, view: View) -> None:
         present = _objects(view)
@@ -107,21 +117,26 @@ class EventFeed:
     def _tell(self, event: ClusterEvent | None) -> None:
         if event is None:
             return
-        self._ring.append(event)
+        is_of_task = event.type == "task"
+        (self._task_ring if is_of_task else self._ring).append(event)
         for watcher in self._watchers:
-            watcher.put(event)
+            if watcher.with_tasks or not is_of_task:
+                watcher.put(event)
 
     # --- who watches ---
 
-    async def watch(self, since_ns: int, origin: Origin | None = None) -> AsyncGenerator[list[ClusterEvent], None]:
+    async def watch(
+        self, since_ns: int, origin: Origin | None = None, *, with_tasks: bool = False
+    ) -> AsyncGenerator[list[ClusterEvent], None]:
         """The events since a time, then new ones as they happen. The first list may be empty, and is for time
         0. A user gets only those of what they see."""
         if len(self._watchers) >= MAX_WATCHERS:
             raise Unavailable(f"{MAX_WATCHERS} clients watch events already, which is as many as there may be")
-        watcher = _Watcher()
+        watcher = _Watcher(with_tasks)
         self._watchers.add(watcher)
         try:
-            yield self._seen_by(origin, [event for event in self._ring if since_ns and event.time_ns >= since_ns])
+            past = merge(self._ring, self._task_ring if with_tasks else (), key=lambda event: event.time_ns)
+            yield self._seen_by(origin, [event for event in past if since_ns and event.time_ns >= since_ns])
             while True:
                 if events := self._seen_by(origin, await watcher.get()):
                     yield events
@@ -136,7 +151,8 @@ class EventFeed:
 class _Watcher:
     """The events that one client has not been sent yet."""
 
-    def __init__(self) -> None:
+    def __init__(self, with_tasks: bool) -> None:
+        self.with_tasks = with_tasks
         self._waiting: list[ClusterEvent] = []
         self._wakeup = asyncio.Event()
         self._lost = False

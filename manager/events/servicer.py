@@ -22,6 +22,7 @@ class EventsServicer(events_pb2_grpc.EventsServicer):
     async def Watch(self, request: pb.WatchEventsRequest, context: Any) -> AsyncIterator[pb.WatchEventsMessage]:
         """Events of what the caller sees, as they happen."""
         origin = origin_in(context.invocation_metadata() or ())
-        async with errors_to_caller(context), aclosing(self._feed.watch(request.since_ns, origin)) as batches:
+        batches = self._feed.watch(request.since_ns, origin, with_tasks=request.with_tasks)
+        async with errors_to_caller(context), aclosing(batches):
             async for batch in batches:
                 yield pb.WatchEventsMessage(events=[msgspec.msgpack.encode(event) for event in batch])

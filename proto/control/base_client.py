@@ -77,10 +77,12 @@ class BaseClient:
             self._identity, self._addrs[0], lambda c: logs_pb2_grpc.LogsStub(c).Read(request, metadata=origin)
         )
 
-    async def watch_events(self, since_ns: int) -> AsyncGenerator[list[ClusterEvent], None]:
+    async def watch_events(
+        self, since_ns: int, *, with_tasks: bool = False
+    ) -> AsyncGenerator[list[ClusterEvent], None]:
         """Events as the first manager sees them. The first list, which may be empty, has those since
         ``since_ns``."""
-        request = events_pb2.WatchEventsRequest(since_ns=since_ns)
+        request = events_pb2.WatchEventsRequest(since_ns=since_ns, with_tasks=with_tasks)
         origin = origin_metadata()
         messages = messages_of(
             self._identity, self._addrs[0], lambda c: events_pb2_grpc.EventsStub(c).Watch(request, metadata=origin)

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dpyswarm/proto/v1/events.proto\x12\npyswarm.v1\"&\n\x12WatchEventsRequest\x12\x10\n\x08since_ns\x18\x01 \x01(\x03\"$\n\x12WatchEventsMessage\x12\x0e\n\x06\x65vents\x18\x01 \x03(\x0c\x32S\n\x06\x45vents\x12I\n\x05Watch\x12\x1e.pyswarm.v1.WatchEventsRequest\x1a\x1e.pyswarm.v1.WatchEventsMessage0\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dpyswarm/proto/v1/events.proto\x12\npyswarm.v1\":\n\x12WatchEventsRequest\x12\x10\n\x08since_ns\x18\x01 \x01(\x03\x12\x12\n\nwith_tasks\x18\x02 \x01(\x08\"$\n\x12WatchEventsMessage\x12\x0e\n\x06\x65vents\x18\x01 \x03(\x0c\x32S\n\x06\x45vents\x12I\n\x05Watch\x12\x1e.pyswarm.v1.WatchEventsRequest\x1a\x1e.pyswarm.v1.WatchEventsMessage0\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -32,9 +32,9 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'pyswarm.proto.v1.events_pb2
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_WATCHEVENTSREQUEST']._serialized_start=45
-  _globals['_WATCHEVENTSREQUEST']._serialized_end=83
-  _globals['_WATCHEVENTSMESSAGE']._serialized_start=85
-  _globals['_WATCHEVENTSMESSAGE']._serialized_end=121
-  _globals['_EVENTS']._serialized_start=123
-  _globals['_EVENTS']._serialized_end=206
+  _globals['_WATCHEVENTSREQUEST']._serialized_end=103
+  _globals['_WATCHEVENTSMESSAGE']._serialized_start=105
+  _globals['_WATCHEVENTSMESSAGE']._serialized_end=141
+  _globals['_EVENTS']._serialized_start=143
+  _globals['_EVENTS']._serialized_end=226
 # @@protoc_insertion_point(module_scope)

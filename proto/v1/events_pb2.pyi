@@ -7,10 +7,12 @@ from typing import ClassVar as _ClassVar, Optional as _Optional
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class WatchEventsRequest(_message.Message):
-    __slots__ = ("since_ns",)
+    __slots__ = ("since_ns", "with_tasks")
     SINCE_NS_FIELD_NUMBER: _ClassVar[int]
+    WITH_TASKS_FIELD_NUMBER: _ClassVar[int]
     since_ns: int
-    def __init__(self, since_ns: _Optional[int] = ...) -> None: ...
+    with_tasks: bool
+    def __init__(self, since_ns: _Optional[int] = ..., with_tasks: _Optional[bool] = ...) -> None: ...
 
 class WatchEventsMessage(_message.Message):
     __slots__ = ("events",)

@@ -194,7 +194,9 @@ class FakeControl(FakeServices, FakeVolumes):
     async def list_users(self) -> list[User]:
         return self.users
 
-    async def watch_events(self, since_ns: int) -> AsyncGenerator[list[ClusterEvent], None]:
+    async def watch_events(
+        self, since_ns: int, *, with_tasks: bool = False
+    ) -> AsyncGenerator[list[ClusterEvent], None]:
         """Sends the events that ``happen`` gets, since that time and from now on."""
         if self.events_error is not None:
             self.events_refused += 1
@@ -204,7 +206,9 @@ class FakeControl(FakeServices, FakeVolumes):
         try:
             yield [event for event in self.events if since_ns and event.time_ns >= since_ns]
             while True:
-                yield [await watcher.get()]
+                event = await watcher.get()
+                if with_tasks or event.type != "task":
+                    yield [event]
         finally:
             self.event_watchers.remove(watcher)
 

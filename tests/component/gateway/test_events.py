@@ -151,7 +151,7 @@ class ManyEvents:
 
     sent = 0
 
-    async def watch_events(self, _since_ns: int) -> AsyncIterator[list[ClusterEvent]]:
+    async def watch_events(self, _since_ns: int, **_options: bool) -> AsyncIterator[list[ClusterEvent]]:
         while self.sent < 10 * MAX_WAITING:
             self.sent += 1
             yield [cluster_event(self.sent)]
@@ -200,6 +200,21 @@ async def test_filters_apply_to_events_of_the_cluster_and_of_the_engine(events: 
     assert len(events.rig.engine.seen) == 1, "what only the cluster has is not asked of the engine"
     await events.get(**span, filters={"container": ["x"]})
     assert events.rig.engine.seen[-1][1].startswith("/v1.41/events?since=1700000000&until=1700000009&filters=")
+
+
+async def test_events_of_tasks_are_sent_only_if_the_filter_names_their_type(events: Events) -> None:
+    async with (
+        events.watch() as stock,
+        events.watch(filters={"type": ["task"]}) as tasks,
+        events.watch(filters={"type": ["task", "service"], "service": ["db"]}) as of_db,
+    ):
+        for tick, name in enumerate(("web", "db")):
+            events.rig.control.happen(cluster_event(tick, f"{name}.1", "task", "update", **{"service.name": name}))
+        events.rig.control.happen(cluster_event(3, "db"))
+        await until(lambda: stock and len(tasks) == len(of_db) == 2, "the events")
+        assert actions(stock) == ["service create db"]
+        assert actions(tasks) == ["task update web.1", "task update db.1"]
+        assert actions(of_db) == ["task update db.1", "service create db"]
 
 
 async def test_invalid_parameters_of_events_are_refused(events: Events) -> None:

@@ -15,11 +15,14 @@ from support.virtual_clock import VirtualClock
 from pyswarm.common.errors import PermissionDenied, Unavailable
 from pyswarm.common.types import (
     ClusterEvent,
+    ContainerStatus,
     Node,
     NodeDescription,
     Service,
     ServiceSpec,
     Task,
+    TaskState,
+    TaskStatus,
     UpdateStatus,
 )
 from pyswarm.manager.events import EventFeed
@@ -105,9 +108,42 @@ async def test_events_are_sent_and_remembered(rig: Rig) -> None:
     await watching.aclose()
 
 
-async def test_tasks_make_no_events(rig: Rig) -> None:
-    await rig.change(put("web"), *(_task(n) for n in range(20)))
-    assert await rig.remembered() == ["service create web"]
+async def test_tasks_neither_reach_other_watchers_nor_displace_their_events(rig: Rig) -> None:
+    watching = rig.feed.watch(0)
+    await anext(watching)
+    await rig.change(put("web"), *(_task(n) for n in range(feed_module.REMEMBERED + 1)), put("db"))
+    found = [short(event) for event in await anext(watching)]
+    assert found == await rig.remembered() == ["service create web", "service create db"]
+    await watching.aclose()
+
+
+async def test_changes_of_a_tasks_state_are_events_for_those_who_ask(rig: Rig) -> None:
+    def report(**status: Any) -> Any:
+        return lambda tx: tx.update(replace(tx.view.tasks.find("t0"), status=TaskStatus(**status)))
+
+    labels = {"com.docker.stack.namespace": "shop"}
+    await rig.change(lambda tx: tx.create(Service(id="web", spec=ServiceSpec(name="web", labels=labels))))
+    watching = rig.feed.watch(0, with_tasks=True)
+    await anext(watching)
+    await rig.change(
+        _task(0),
+        report(state=TaskState.RUNNING),
+        report(state=TaskState.RUNNING, message="no change of state"),
+        report(state=TaskState.RUNNING, unhealthy=True),
+        report(state=TaskState.FAILED, unhealthy=True, err="exit", container_status=ContainerStatus(exit_code=3)),
+        lambda tx: tx.delete(tx.view.tasks.find("t0")),
+    )
+    found = await anext(watching)
+    assert [short(event).replace("service.id=web,service.name=web,", "") for event in found[:-1]] == [
+        "task create web.1 desiredstate.new=running,state.new=new",
+        "task update web.1 state.new=running,state.old=new",
+        "task update web.1 unhealthy.new=true",
+        "task update web.1 error=exit,exitCode=3,state.new=failed,state.old=running",
+    ]
+    assert found[-1].action == "remove"
+    assert all(event.labels == labels for event in found)
+    later = rig.feed.watch(1, with_tasks=True)
+    assert (await anext(later))[1:] == found
 
 
 def _task(number: int) -> Any:

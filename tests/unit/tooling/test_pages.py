@@ -100,7 +100,7 @@ def test_the_configuration_file_in_the_documentation_is_valid(tmp_path: Path) ->
 def test_metrics_named_in_the_documentation_exist() -> None:
     found = git("grep", "-hoE", '"pyswarm_[a-z_]+"', "--", "*.py", ":!tests")
     known = {name.strip('"').removesuffix("_total") for name in found.split()}
-    named = set(_METRIC.findall(section(ROOT / "docs/reference.md", "## Metrics")))
+    named = set(_METRIC.findall((ROOT / "docs/monitoring.md").read_text()))
     assert len(named) > 10
     assert {name.removesuffix("_total") for name in named} <= known
 
