@@ -160,6 +160,7 @@ class Agent:
             volumes=self._volumes,
             jobs=self._jobs,
             repositories=self._repositories,
+            run_dir=run_dir,
         )
         self._backup_sources: Sources | None = None
         if isinstance(engine, DockerEngine):

@@ -19,6 +19,7 @@ from pyswarm.agent.jobs import Jobs
 from pyswarm.agent.leaderstreams import keep_listening
 from pyswarm.agent.listening import container_listeners
 from pyswarm.agent.volumes.host import HostVolumes
+from pyswarm.common import host_report
 from pyswarm.common.backupstores.requests import DISK_QUERY
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.docker.image import with_tag
@@ -74,6 +75,7 @@ class QueryFeed:
         volumes: HostVolumes | None = None,
         jobs: Jobs | None = None,
         repositories: Repositories | None = None,
+        run_dir: str = "",
     ) -> None:
         self._jobs = jobs
         self._engine = engine
@@ -109,6 +111,8 @@ class QueryFeed:
         }
         if repositories is not None:
             self._kinds[DISK_QUERY] = repositories.accept
+        if run_dir:
+            self._kinds[host_report.QUERY] = lambda _body: asyncio.to_thread(host_report.collect_report, run_dir)
 
     async def serve(self, identity: TLSIdentity, addr: str) -> None:
         """Answers the leader at ``addr`` until cancelled."""

@@ -54,6 +54,8 @@ class Backend:
         self.callers = Callers()
         #: Where this host serves the API to the swarm's users; 0: not at all.
         self.users_port = 0
+        #: The daemon's directory of sockets and pid files.
+        self.run_dir = ""
         self.clock = clock or SystemClock()
         self.revocations = Revocations(self.caller, tasks, self.clock)
 

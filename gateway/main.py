@@ -51,6 +51,7 @@ async def serve(
     connector = ManagerConnector(ControlClient, tasks)
     engine = EngineProxy()
     backend = Backend(ClusterAccess(node, connector), engine, tasks)
+    backend.run_dir = str(socket_path.absolute().parent)
     app = make_app(backend)
     runner = make_runner(app, _SHUTDOWN_S)
     await runner.setup()

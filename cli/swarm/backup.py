@@ -13,6 +13,7 @@ from pyswarm.cli.shared.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_file, read_input, with_line_feeds
 from pyswarm.cli.shared.output import emit
+from pyswarm.cli.shared.output_files import write_file
 from pyswarm.cli.swarm.commands import print_join_command
 from pyswarm.cli.swarm.lock import print_unlock_command
 from pyswarm.cli.swarm.restore_from_store import restore_from_store
@@ -20,7 +21,6 @@ from pyswarm.cli.user import print_users
 from pyswarm.common.backup_file import ENCRYPTED_MAGIC, MAX_BACKUP_BYTES, decode_backup
 from pyswarm.common.backupstores.s3_settings import is_s3_url
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.system.durable import write_durably
 
 _PASSPHRASE = click.option("--passphrase-file", metavar="FILE", help="File with a passphrase for the backup")
 _NAME = re.compile(r"swarm-\d{8}-\d{6}\.backup")
@@ -76,10 +76,7 @@ def backup(client: Client, path: str, passphrase_file: str | None, keep: int | N
     if in_folder:
         target /= name_at(datetime.now(UTC))
     try:
-        if target.exists() and not target.is_file():
-            target.write_bytes(content)  # a pipe or a device, which a new file would replace
-        else:
-            write_durably(target.resolve(), content)
+        write_file(target, content)
         if keep is not None:
             for name in outdated([each.name for each in target.parent.iterdir()], target.name, keep):
                 (target.parent / name).unlink()

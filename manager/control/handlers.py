@@ -57,6 +57,7 @@ from pyswarm.manager.control.reads import Reads
 from pyswarm.manager.control.replies import encoded
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.control.stack_handlers import StackHandlers
+from pyswarm.manager.control.support_handlers import SupportHandlers
 from pyswarm.manager.enginelinks import EngineSockets
 from pyswarm.manager.images import ImageCopies
 from pyswarm.manager.leading.forward import LeaderCalls
@@ -69,7 +70,7 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
-class Handlers(BackupHandlers, DomainHandlers, StackHandlers):
+class Handlers(BackupHandlers, DomainHandlers, StackHandlers, SupportHandlers):
     """Decodes each request, has it carried out, and encodes the reply."""
 
     def __init__(
@@ -87,6 +88,7 @@ class Handlers(BackupHandlers, DomainHandlers, StackHandlers):
         progress: Callable[[str], Progress],
     ) -> None:
         self._leader = leader
+        self._queries = queries
         self._backup_stores = backup_stores
         self._nodes = NodeActions(store, raft, clock, managers)
         self._actions = Actions(store, raft, clock, CAChanges(identity, clock))

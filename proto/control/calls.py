@@ -24,6 +24,8 @@ _REMOVE_TIMEOUT_S = 30.0
 _ALL_NODES_TIMEOUT_S = 30.0
 #: A new backup store is tested.
 _STORE_TIMEOUT_S = 30.0
+#: A host runs its doctor.
+_REPORT_TIMEOUT_S = 60.0
 
 
 class Effect(enum.Enum):
@@ -116,6 +118,9 @@ CANCEL_OPERATION = Call("CancelOperation", pb.OperationRequest, pb.ObjectReply, 
 MOVE_VOLUME = Call("MoveVolume", pb.MoveVolumeRequest, pb.ObjectReply, WRITE, "admin", _ALL_NODES_TIMEOUT_S)
 DRAIN_NODE = Call("DrainNode", pb.OperationRequest, pb.ObjectReply, WRITE, "admin")
 CHECK_NETWORKS = Call("CheckNetworks", pb.CheckNetworksRequest, pb.ObjectReply, READ, None, _ALL_NODES_TIMEOUT_S)
+GET_HOST_REPORT = Call(
+    "GetHostReport", pb.HostReportRequest, pb.HostReport, READ, None, _REPORT_TIMEOUT_S, large_reply=True
+)
 CHECK_STACK = Call("CheckStack", pb.CheckStackRequest, pb.CheckStackReply, READ, None)
 FIND_HOSTS = Call("FindHosts", pb.FindHostsRequest, pb.ListReply, READ, None, _ALL_NODES_TIMEOUT_S)
 COMPARE_STACK = Call(

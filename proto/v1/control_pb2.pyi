@@ -184,6 +184,18 @@ class WhyRequest(_message.Message):
     slot: str
     def __init__(self, ref: _Optional[str] = ..., slot: _Optional[str] = ...) -> None: ...
 
+class HostReportRequest(_message.Message):
+    __slots__ = ("node",)
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    node: str
+    def __init__(self, node: _Optional[str] = ...) -> None: ...
+
+class HostReport(_message.Message):
+    __slots__ = ("report",)
+    REPORT_FIELD_NUMBER: _ClassVar[int]
+    report: bytes
+    def __init__(self, report: _Optional[bytes] = ...) -> None: ...
+
 class CheckNetworksRequest(_message.Message):
     __slots__ = ("networks",)
     NETWORKS_FIELD_NUMBER: _ClassVar[int]

@@ -213,6 +213,11 @@ class ControlStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.CheckNetworksRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
                 _registered_method=True)
+        self.GetHostReport = channel.unary_unary(
+                '/pyswarm.v1.Control/GetHostReport',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.HostReportRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.HostReport.FromString,
+                _registered_method=True)
         self.CheckStack = channel.unary_unary(
                 '/pyswarm.v1.Control/CheckStack',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.CheckStackRequest.SerializeToString,
@@ -593,6 +598,13 @@ class ControlServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GetHostReport(self, request, context):
+        """A node's checks and logs, for a bug report.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def CheckStack(self, request, context):
         """Whether the cluster would accept all parts of a stack. Nothing is stored.
         """
@@ -968,6 +980,11 @@ def add_ControlServicer_to_server(servicer, server):
                     servicer.CheckNetworks,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.CheckNetworksRequest.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.SerializeToString,
+            ),
+            'GetHostReport': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetHostReport,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.HostReportRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.HostReport.SerializeToString,
             ),
             'CheckStack': grpc.unary_unary_rpc_method_handler(
                     servicer.CheckStack,
@@ -2068,6 +2085,33 @@ class Control:
             '/pyswarm.v1.Control/CheckNetworks',
             pyswarm_dot_proto_dot_v1_dot_control__pb2.CheckNetworksRequest.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetHostReport(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/GetHostReport',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.HostReportRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.HostReport.FromString,
             options,
             channel_credentials,
             insecure,

@@ -39,6 +39,7 @@ import of_scheduler
 import of_sizes
 import of_standbys
 import of_store
+import of_support
 import of_transport_options
 import of_updates
 import of_users
@@ -86,4 +87,5 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_proxy_process.MUTANTS,
     *of_proxy_requests.MUTANTS,
     *of_domain_status.MUTANTS,
+    *of_support.MUTANTS,
 )

@@ -1,0 +1,13 @@
+"""Writes the files that commands produce."""
+
+from pathlib import Path
+
+from pyswarm.common.system.durable import write_durably
+
+
+def write_file(target: Path, content: bytes) -> None:
+    """Writes all of ``content`` or nothing, for the owner only. Raises OSError."""
+    if target.exists() and not target.is_file():
+        target.write_bytes(content)  # a pipe or a device, which a new file would replace
+    else:
+        write_durably(target.resolve(), content)

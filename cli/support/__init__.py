@@ -1,0 +1,1 @@
+"""``pyswarm support``: an archive for a bug report."""

@@ -1,0 +1,127 @@
+"""Removes from the swarm's state and from logs what must not leave the swarm. Pure.
+
+Fields in which users keep credentials lose their values. Errors may quote such a value, so each is then removed
+from all other text too, as is whatever looks like a token.
+"""
+
+import json
+import re
+from collections.abc import Callable, Iterator
+from typing import Any
+
+REDACTED = "<redacted>"
+#: Shorter values, such as ``1`` or ``true``, occur in every text, and are removed only from their own fields.
+MIN_VALUE_CHARS = 6
+
+#: Fields whose every text is private.
+_PRIVATE_FIELDS = frozenset(
+    {"Command", "Args", "Test", "Data", "JoinTokens", "SigningCAKey", "HttpProxy", "HttpsProxy", "Profile"}
+)
+#: Fields with a map whose values are private, except under the keys that Docker and pyswarm define.
+_MAP_FIELDS = frozenset({"Labels", "Options", "DriverOpts"})
+_PUBLIC_KEYS = ("com.docker.", "pyswarm.")
+#: Fields of the status that may quote a part of an application's output or of its health check.
+_OUTPUT_FIELDS = frozenset({"Cause", "Detail", "Log"})
+#: Fields that never quote a private value. One that equals such a text says nothing more than that does.
+_NAME_FIELDS = frozenset(
+    {"ID", "Name", "Hostname", "Image", "Addr", "State", "DesiredState", "Role", "Aliases", "Target", "Source"}
+    | {"event", "level", "component", "source", "timestamp"}
+)
+_PATTERNS = re.compile(
+    r"(?:(?<=SWMTKN-1-)|(?<=SWMKEY-1-)|(?<=PYSWARM-RECOVERY-1-))[\w+/=-]+"
+    r"|(?<=://)[^/\s\"]+(?=@)"  # the user and password in a URL
+    r"|(?<=the health check printed ).+"  # an application's output
+)
+_PRIVATE_KEY = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----[\w\s+/=\\]*(?:-----END [A-Z ]*PRIVATE KEY-----)?")
+_HEALTH_OUTPUT = re.compile(r'the health check printed "(.+)"')
+
+#: The fields that lead to a text, such as ``("Spec", "Labels", "owner")``. Lists add nothing to it.
+_Path = tuple[str, ...]
+
+
+class Redactor:
+    """Redacts with the private values of a swarm's ``state``, the API's answers by name."""
+
+    def __init__(self, state: dict[str, Any]) -> None:
+        private, names = set(), set()
+        for path, text in _texts(state):
+            private.update(_HEALTH_OUTPUT.findall(text))
+            if value := _private_part(path, text):
+                private.add(value)
+            elif _is_name(path):
+                names.add(text)
+        forms = {form for value in private - names for form in _quoted_forms(value)}
+        # The longest first, as one may contain another.
+        self._values = sorted((form for form in forms if len(form) >= MIN_VALUE_CHARS), key=len, reverse=True)
+
+    def answer(self, name: str, answer: Any) -> Any:
+        """Returns the state's answer of this name, redacted."""
+        return self._redacted({name: answer})[name]
+
+    def text(self, text: str) -> str:
+        """Returns a log or a program's output, redacted. Lines of JSON stay valid."""
+        lines = self._redacted([_parsed(line) for line in _PRIVATE_KEY.sub(REDACTED, text).split("\n")])
+        return "\n".join(line if isinstance(line, str) else json.dumps(line) for line in lines)
+
+    def _redacted(self, document: Any) -> Any:
+        # A swarm has thousands of values, of which one document quotes few.
+        public = "\n".join({text for path, text in _texts(document) if not _private_part(path, text)})
+        quoted = [value for value in self._values if value in public]
+
+        def redacted(path: _Path, text: str) -> str:
+            if value := _private_part(path, text):
+                return text.removesuffix(value) + REDACTED
+            if not _OUTPUT_FIELDS.isdisjoint(path):
+                return text and REDACTED
+            text = _PATTERNS.sub(REDACTED, text)
+            for value in () if _is_name(path) else quoted:
+                text = text.replace(value, REDACTED)
+            return text
+
+        return _mapped(document, redacted)
+
+
+def _private_part(path: _Path, text: str) -> str:
+    """Returns the end of a text that is private because of its field: mostly all of it, or nothing."""
+    if path[:1] == ("nodes",):  # constraints cannot be understood without their labels
+        return ""
+    is_users_entry = len(path) > 1 and path[-2] in _MAP_FIELDS and not path[-1].startswith(_PUBLIC_KEYS)
+    if is_users_entry or not _PRIVATE_FIELDS.isdisjoint(path):
+        return text
+    return text.partition("=")[2] if path[-1:] == ("Env",) else ""
+
+
+def _is_name(path: _Path) -> bool:
+    return bool(path) and path[-1] in _NAME_FIELDS
+
+
+def _parsed(line: str) -> Any:
+    try:
+        return json.loads(line) if line.startswith("{") else line
+    except (ValueError, RecursionError):
+        return line
+
+
+def _quoted_forms(value: str) -> Iterator[str]:
+    """Yields each line of a value as it is, and as Go and Python quote it."""
+    for line in map(str.strip, value.splitlines()):
+        yield from (line, json.dumps(line, ensure_ascii=False)[1:-1], json.dumps(line)[1:-1], repr(line)[1:-1])
+
+
+def _texts(value: Any, path: _Path = ()) -> Iterator[tuple[_Path, str]]:
+    if isinstance(value, str):
+        yield path, value
+    elif isinstance(value, dict):
+        for key, each in value.items():
+            yield from _texts(each, (*path, key))
+    elif isinstance(value, list):
+        for each in value:
+            yield from _texts(each, path)
+
+
+def _mapped(value: Any, change: Callable[[_Path, str], str], path: _Path = ()) -> Any:
+    if isinstance(value, dict):
+        return {key: _mapped(each, change, (*path, key)) for key, each in value.items()}
+    if isinstance(value, list):
+        return [_mapped(each, change, path) for each in value]
+    return change(path, value) if isinstance(value, str) else value

@@ -1,0 +1,81 @@
+"""A host's part of ``pyswarm support``: its system, the doctor's findings, its configuration and its logs.
+
+A shell script collects it, so that it can also be had over SSH from a host of any release, and without a daemon.
+Nothing is redacted here: the client does that.
+"""
+
+import os
+import re
+import shlex
+import subprocess
+import sys
+
+from pyswarm.common.errors import Unavailable
+
+QUERY = "node.report"
+#: More than the script's own timeouts together.
+TIMEOUT_S = 45.0
+#: Together less than a node may send as one answer.
+_LOG_BYTES, _OTHER_BYTES = 2_000_000, 200_000
+_HEADING = "--- pyswarm support: "
+
+_FUNCTIONS = f"""
+set +e
+# Keeps the end of its input, in whole lines: what is to be redacted cannot be recognized in half a line.
+last() {{ {{ echo; cat; echo; }} | tail -c "$1" | sed '1d; /^$/d'; }}
+# Prints the log of a process that writes it to a file. A stale pid file may name an application's process.
+log_of() {{
+  pid=$(cat "$run_dir/$1.pid" 2>/dev/null) && grep -qsa -e pyswarm -e etcd "/proc/$pid/cmdline" &&
+    [ -f "/proc/$pid/fd/2" ] && tail -c {_LOG_BYTES} "/proc/$pid/fd/2"
+}}
+export PYSWARM_HOST="unix://$run_dir/docker.sock"
+"""
+#: The commands for each file, and how much of the end of their output is kept.
+_FILES = {
+    "system.txt": (
+        'uname -n; uname -srvm; grep PRETTY_NAME /etc/os-release; date -u; uptime; free -m; "$@" --version; '
+        'timeout 10 "$@" info',
+        _OTHER_BYTES,
+    ),
+    "doctor.txt": ('timeout 25 "$@" doctor', _OTHER_BYTES),
+    "pyswarmd.toml": ("sed 's/#.*//' /etc/pyswarm/pyswarmd.toml 2>/dev/null", _OTHER_BYTES),
+    "pyswarmd.log": (
+        "log_of pyswarmd || timeout 5 journalctl --unit pyswarmd --lines 10000 --output cat --no-pager",
+        _LOG_BYTES,
+    ),
+    "etcd.log": (f"log_of etcd || tail -c {_LOG_BYTES} /var/lib/pyswarm/etcd/etcd.log 2>/dev/null", _OTHER_BYTES),
+}
+
+
+def report_script(run_dir: str, *pyswarm: str) -> str:
+    """Returns the script that prints the report. ``pyswarm`` is the command that runs the client on the host."""
+    parts = (
+        f"echo '{_HEADING}{name}'; {{ {commands}; }} 2>&1 | last {max_bytes}\n"
+        for name, (commands, max_bytes) in _FILES.items()
+    )
+    return f"run_dir={shlex.quote(run_dir)}; set -- {shlex.join(pyswarm)}{_FUNCTIONS}{''.join(parts)}"
+
+
+def collect_report(run_dir: str) -> bytes:
+    """Returns the report of this host. Blocks. Raises Unavailable."""
+    argv = ["sh", "-c", report_script(os.path.abspath(run_dir), sys.executable, "-m", "pyswarm.cli.main")]
+    try:
+        done = subprocess.run(
+            argv, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, cwd="/", timeout=TIMEOUT_S, check=False
+        )
+    except subprocess.TimeoutExpired as exc:
+        return exc.stdout or b""
+    except OSError as exc:
+        raise Unavailable(f"cannot collect the host's report: {exc.strerror}") from exc
+    return done.stdout
+
+
+def files_in(report: str) -> dict[str, str]:
+    """Splits a report into its files, without the empty ones. A host cannot choose their names."""
+    _, *parts = re.split(f"^{_HEADING}({'|'.join(map(re.escape, _FILES))})\n", report, flags=re.MULTILINE)
+    return {name: text for name, text in zip(parts[::2], parts[1::2], strict=True) if text.strip()}
+
+
+def hostname_in(files: dict[str, str]) -> str:
+    """Returns the name of the host whose files these are."""
+    return files.get("system.txt", "").partition("\n")[0]

@@ -1,0 +1,67 @@
+"""What ``pyswarm support`` removes, and what it keeps."""
+
+import json
+from pathlib import Path
+
+import pytest
+from support.support_archive import files_of
+
+from pyswarm.cli.support.archive import Archive
+from pyswarm.cli.support.redaction import Redactor
+from pyswarm.common.backupstores.keys import new_recovery_key
+
+STATE = {
+    "services": [
+        {
+            "Spec": {
+                "Name": "shop_db",
+                "Labels": {"com.docker.stack.namespace": "shop", "Name": "a label"},
+                "Env": ["HOST=shop_db", "LEVEL=warning", "DEBUG=1", "KEY=first line\r\nzweite Zeile ä", "EMPTY="],
+            }
+        }
+    ],
+    "nodes": [{"Spec": {"Labels": {"zone": "europe-west"}}}],
+    "status": {"Problems": [{"Title": "shop_db is unhealthy", "Detail": "output", "Log": ["a line"]}]},
+}
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("join SWMTKN-1-abc-def now", "join SWMTKN-1-<redacted> now"),
+        ("SWMKEY-1-a+b/c=", "SWMKEY-1-<redacted>"),
+        (new_recovery_key(), "PYSWARM-RECOVERY-1-<redacted>"),
+        ("via http://ann:p@ss@proxy:3128/a", "via http://<redacted>@proxy:3128/a"),
+        ("-----BEGIN EC PRIVATE KEY-----\nab+/\n-----END EC PRIVATE KEY-----\nnext", "<redacted>\nnext"),
+        ('the health check printed "a "b" c...', "the health check printed <redacted>"),
+        ("bad: first line, zweite Zeile ä, zweite Zeile \\u00e4", "bad: <redacted>, <redacted>, <redacted>"),
+        ('{"cut": "first line', '{"cut": "<redacted>'),
+        ('{"level": "warning", "reason": "warning"}', '{"level": "warning", "reason": "<redacted>"}'),
+        ("1 task of shop_db in europe-west", "1 task of shop_db in europe-west"),
+    ],
+)
+def test_text(text: str, expected: str) -> None:
+    assert Redactor(STATE).text(text) == expected
+
+
+def test_state_keeps_its_names_and_the_labels_that_place_tasks() -> None:
+    redacted = {name: Redactor(STATE).answer(name, answer) for name, answer in STATE.items()}
+    assert redacted["nodes"] == STATE["nodes"]
+    assert redacted["services"][0]["Spec"] == {
+        "Name": "shop_db",
+        "Labels": {"com.docker.stack.namespace": "shop", "Name": "<redacted>"},
+        "Env": ["HOST=<redacted>", "LEVEL=<redacted>", "DEBUG=<redacted>", "KEY=<redacted>", "EMPTY="],
+    }
+    assert redacted["status"]["Problems"] == [
+        {"Title": "shop_db is unhealthy", "Detail": "<redacted>", "Log": ["<redacted>"]}
+    ]
+
+
+def test_hostnames_cannot_leave_the_archive_or_replace_each_other(tmp_path: Path) -> None:
+    archive = Archive("root", Redactor({}))
+    for name in ("../../etc", "..", "h1", "h1"):
+        archive.add_host(name, {"log": json.dumps(name)})
+    (tmp_path / "archive").write_bytes(archive.finish())
+    assert list(files_of(tmp_path / "archive")) == [
+        f"hosts/{name}/log" for name in ("_._.._etc", "_.", "h1", "h1_")
+    ]
