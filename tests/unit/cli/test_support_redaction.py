@@ -30,7 +30,8 @@ STATE = {
     [
         ("join SWMTKN-1-abc-def now", "join SWMTKN-1-<redacted> now"),
         ("SWMKEY-1-a+b/c=", "SWMKEY-1-<redacted>"),
-        (new_recovery_key(), "PYSWARM-RECOVERY-1-<redacted>"),
+        # Named, because all workers of a run must collect the same names, and the key is random.
+        pytest.param(new_recovery_key(), "PYSWARM-RECOVERY-1-<redacted>", id="recovery key"),
         ("via http://ann:p@ss@proxy:3128/a", "via http://<redacted>@proxy:3128/a"),
         ("-----BEGIN EC PRIVATE KEY-----\nab+/\n-----END EC PRIVATE KEY-----\nnext", "<redacted>\nnext"),
         ('the health check printed "a "b" c...', "the health check printed <redacted>"),
