@@ -51,6 +51,7 @@ services:
       start_period: 30s
     deploy:
       mode: global # one on each host
+      labels: {pyswarm.domain: shop.test, pyswarm.domain.port: "8000"} # HTTPS on every host
       update_config: {order: start-first, failure_action: rollback}
 
 volumes:
