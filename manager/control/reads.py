@@ -15,12 +15,12 @@ from pyswarm.manager.audit import AuditTrail
 from pyswarm.manager.control import filters
 from pyswarm.manager.control.actions.nodes import NodeActions, cluster_of
 from pyswarm.manager.control.replies import encoded, page
-from pyswarm.manager.control.statuses import status_of
 from pyswarm.manager.control.task_names import find_task
 from pyswarm.manager.fileversions.present import find_file, history_of
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.registries import RegistryActions, login_for
 from pyswarm.manager.state import Store, Stored, View
+from pyswarm.manager.state.statuses import status_of
 
 #: Each finds an object by id, name (of a task: ``web.3``) or id prefix.
 _FIND: Mapping[str, Callable[[View, str], Object]] = {

@@ -35,12 +35,12 @@ from pyswarm.manager.control.actions.services import ServiceActions
 from pyswarm.manager.control.actions.stack_check import StackCheck
 from pyswarm.manager.control.filters import select
 from pyswarm.manager.control.replies import page
-from pyswarm.manager.control.statuses import status_of
 from pyswarm.manager.control.validate.specs import check_service
 from pyswarm.manager.dispatcher.assignments import AssignmentSet
 from pyswarm.manager.orchestrator.plan import plan_service
 from pyswarm.manager.overlaymap.map import OverlayMap
 from pyswarm.manager.state import Store, Transaction
+from pyswarm.manager.state.statuses import status_of
 from pyswarm.overlay.dns.answers import ClusterNames
 
 #: Far below what a square would take (100), and above what a busy machine and its caches make of ten.

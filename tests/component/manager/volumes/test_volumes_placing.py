@@ -20,8 +20,8 @@ from pyswarm.common.types import (
     TaskState,
 )
 from pyswarm.common.types.container import Mount
-from pyswarm.manager.control.statuses import status_of
 from pyswarm.manager.state import Transaction
+from pyswarm.manager.state.statuses import status_of
 from pyswarm.manager.volumes import give_up_volume, release_service
 
 SETTLE_S = 2.0

@@ -3,7 +3,7 @@
 from collections import Counter
 
 from pyswarm.common.types import NodeState, Service, ServiceStatus, Task, TaskState
-from pyswarm.manager.state import View
+from pyswarm.manager.state.view import View
 
 
 def status_of(view: View, service: Service) -> ServiceStatus:
