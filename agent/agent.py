@@ -32,6 +32,8 @@ from pyswarm.agent.secrets_configs import FOLDER, MemoryDirectories, TaskFiles
 from pyswarm.agent.session import LeaderSession
 from pyswarm.agent.taskdb import TaskDB, TaskJournal
 from pyswarm.agent.tmpfs import TmpfsDirectories
+from pyswarm.agent.usage.kernel import KernelCounters
+from pyswarm.agent.usage.sampler import UsageSampler
 from pyswarm.agent.volumes.conversion import Conversions
 from pyswarm.agent.volumes.host import HostVolumes
 from pyswarm.agent.volumes.monitor import VolumeMonitor
@@ -150,6 +152,13 @@ class Agent:
         )
         Conversions(engine, self._volumes, self._jobs)
         Mover(engine, self._volumes, clock).register(self._jobs)
+        self._usage = UsageSampler(
+            clock,
+            KernelCounters(),
+            containers=self._worker.running_containers,
+            requests=overlay.request_totals,
+            engine_dir=lambda: engine.root_dir if isinstance(engine, DockerEngine) else "",
+        )
         self._queries = QueryFeed(
             engine,
             clock,
@@ -161,6 +170,7 @@ class Agent:
             jobs=self._jobs,
             repositories=self._repositories,
             run_dir=run_dir,
+            sampler=self._usage,
         )
         self._backup_sources: Sources | None = None
         if isinstance(engine, DockerEngine):
@@ -214,6 +224,7 @@ class Agent:
         if self._backup_sources is not None:
             self._tasks.spawn(self._backup_sources.remove_leftovers(), "backups")
         self._tasks.spawn(self._volume_monitor.run(), "volumes")
+        self._tasks.spawn(self._usage.run(), "usage")
         self._tasks.spawn(self._run_session(), "session")
 
     async def _run_session(self) -> None:

@@ -31,6 +31,10 @@ class DataPlane(Protocol):
         """Runs the HTTPS proxy with these settings and the PEM of each name; without settings, ends it."""
         ...
 
+    def request_totals(self) -> Mapping[str, tuple[int, int]]:
+        """The requests that this host's proxy has served and the errors among them, by the service's name."""
+        ...
+
     async def until_withdrawn(self) -> None:
         """Waits until no host sends traffic to containers of this one any more."""
         ...

@@ -3,6 +3,7 @@ whether its part of the data plane is in order, and having it listen to another 
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import Any, TypeVar
 
 import grpc.aio
@@ -18,6 +19,7 @@ from pyswarm.agent.images import SwarmImages
 from pyswarm.agent.jobs import Jobs
 from pyswarm.agent.leaderstreams import keep_listening
 from pyswarm.agent.listening import container_listeners
+from pyswarm.agent.usage.sampler import UsageSampler
 from pyswarm.agent.volumes.host import HostVolumes
 from pyswarm.common import host_report
 from pyswarm.common.backupstores.requests import DISK_QUERY
@@ -40,6 +42,7 @@ from pyswarm.common.types import (
     NetworkCheckQuery,
     VolumePrune,
     VolumeQuery,
+    usage,
 )
 from pyswarm.common.types.operation import JobOrder
 from pyswarm.common.types.volume import VolumeResize
@@ -76,6 +79,7 @@ class QueryFeed:
         jobs: Jobs | None = None,
         repositories: Repositories | None = None,
         run_dir: str = "",
+        sampler: UsageSampler | None = None,
     ) -> None:
         self._jobs = jobs
         self._engine = engine
@@ -111,6 +115,8 @@ class QueryFeed:
         }
         if repositories is not None:
             self._kinds[DISK_QUERY] = repositories.accept
+        if sampler is not None:
+            self._kinds[usage.QUERY] = partial(_read_usage, sampler)
         if run_dir:
             self._kinds[host_report.QUERY] = lambda _body: asyncio.to_thread(host_report.collect_report, run_dir)
 
@@ -265,6 +271,10 @@ class QueryFeed:
 
     async def _prune_volumes(self, body: bytes) -> bytes:
         return msgspec.msgpack.encode(await self._host_volumes.prune(_decoded(body, VolumePrune)))
+
+
+async def _read_usage(sampler: UsageSampler, body: bytes) -> bytes:
+    return msgspec.msgpack.encode(sampler.page(_decoded(body, usage.SampleQuery)))
 
 
 def _decoded(body: bytes, of: type[_Q]) -> _Q:

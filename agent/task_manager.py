@@ -67,6 +67,11 @@ class TaskManager(TaskDriver):
         """Whether the task has, or may have, a container on its networks."""
         return TaskState.PREPARING.rank <= self.state.rank and not self.state.ended
 
+    @property
+    def running_container(self) -> ContainerInfo | None:
+        """The task's container if it runs, also before it is healthy."""
+        return self._shown if self._shown is not None and self._shown.running and not self.state.ended else None
+
     def assign(self, task: Task) -> None:
         """Takes the managers' newest version of the task. Its service may have got a domain."""
         super().assign(task)

@@ -21,6 +21,7 @@ from pyswarm.agent.task_images import TaskImages
 from pyswarm.agent.task_manager import TaskManager
 from pyswarm.agent.taskdb import Contents, DropNetwork, PutNetwork, PutTask, TaskJournal, TaskRecord
 from pyswarm.agent.transitions import may_be_outdated, stopped
+from pyswarm.agent.usage.sampler import RunningContainer
 from pyswarm.agent.volumes.host import HostVolumes
 from pyswarm.agent.volumes.task_volumes import TaskVolumes
 from pyswarm.common.docker.secrets_configs import key_of
@@ -116,6 +117,14 @@ class Worker:
     def statuses(self) -> dict[str, TaskStatus]:
         """The last observed status of each task."""
         return {task_id: manager.record.status for task_id, manager in self._managers.items()}
+
+    def running_containers(self) -> list[RunningContainer]:
+        """The containers of services' tasks that run."""
+        return [
+            RunningContainer(container.id, container.pid, manager.task.service_id)
+            for manager in self._managers.values()
+            if isinstance(manager, TaskManager) and (container := manager.running_container) is not None
+        ]
 
     def host_ports(self) -> set[tuple[str, int]]:
         """The ports of this host, as (protocol, number), that tasks publish or are about to."""

@@ -18,7 +18,7 @@ log = get_logger("metrics")
 
 METRICS_PORT = 9323
 CHILD_TIMEOUT_S = 2.0
-_SERVICE_METRICS = re.compile(rb"^(?:# \w+ )?pyswarm_service_.*\n", re.MULTILINE)
+_SERVICE_METRICS = re.compile(rb"^(?:# \w+ )?pyswarm_(?:service_|node_(?!calls_held_)).*\n", re.MULTILINE)
 
 
 class MetricsServer:
@@ -26,7 +26,8 @@ class MetricsServer:
 
     Each metric's name begins with its process, so the texts are simply joined. With a ``token_file``, only who
     sends the token in it gets them. It is read for each request, so that the token can be changed at any time.
-    The metrics ``pyswarm_service_*`` name users' services and domains, and are left out unless ``with_services``.
+    The metrics ``pyswarm_service_*`` and ``pyswarm_node_*`` name users' services, domains and hosts, and are left
+    out unless ``with_services``.
     """
 
     def __init__(

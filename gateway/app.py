@@ -38,6 +38,7 @@ from pyswarm.gateway.routes import (
     support,
     swarm,
     system,
+    usage,
     users,
     volume_backups,
     volumes,
@@ -86,6 +87,7 @@ ROUTES = (
     operations,
     images,
     audit,
+    usage,
     users,
     registries,
 )

@@ -70,6 +70,8 @@ from pyswarm.manager.standby.loop import StandbyLoop
 from pyswarm.manager.state import Store
 from pyswarm.manager.state.metrics import StoreMetrics
 from pyswarm.manager.streams.hub import StreamHub
+from pyswarm.manager.usage.loop import UsageLoop
+from pyswarm.manager.usage.metrics import UsageMetrics
 from pyswarm.manager.volumes.rejoin import RejoinWatcher
 from pyswarm.overlay.etcd.relay import MapRelay
 from pyswarm.proto.callbudget import CallBudgetInterceptor
@@ -122,6 +124,7 @@ class _Parts:
     operations: OperationLoop
     store_sync: StoreSync
     repositories: RepositoryRelay
+    usage: UsageLoop
 
 
 class Manager:
@@ -301,11 +304,13 @@ class Manager:
         operations = OperationLoop(self._store, self._clock, jobs, KINDS | BACKUP_KINDS, self._collectors)
         BackupMetrics(self._store, self._clock, self._collectors)
         DomainMetrics(self._store, self._clock, self._collectors)
+        usage = UsageLoop(self._store, self._clock, queries)
+        UsageMetrics(self._store, raft, usage, self._collectors)
         relay = RepositoryRelay(
             self._store, queries, self._streams, self._buckets, self._clock, self._config.advertise
         )
         sync = self._make_store_sync(raft, relay)
-        return _Parts(raft, group, etcd, dispatcher, logs, queries, events, jobs, operations, sync, relay)
+        return _Parts(raft, group, etcd, dispatcher, logs, queries, events, jobs, operations, sync, relay, usage)
 
     def _make_store_sync(self, raft: RaftNode, relay: RepositoryRelay) -> StoreSync:
         async def read_backup() -> bytes:
@@ -330,6 +335,7 @@ class Manager:
             ("logs", parts.logs),
             ("queries", parts.queries),
             ("dispatcher", parts.dispatcher),
+            ("usage", parts.usage),
             ("allocator", Allocator(store, clock)),
             ("scheduler", Scheduler(store, clock)),
             ("orchestrator", Orchestrator(store, clock)),
@@ -401,6 +407,7 @@ class Manager:
             collectors=self._collectors,
             managers=parts.group,
             queries=parts.queries,
+            usage=parts.usage,
             engines=self._engines,
             progress=parts.operations.progress,
             backup_stores=BackupStoreActions(self._store, raft, self._buckets, parts.store_sync.statuses),

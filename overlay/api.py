@@ -378,6 +378,10 @@ class Overlay:
         if self._proxy is not None:
             self._proxy.configure(settings, certificates)
 
+    def request_totals(self) -> Mapping[str, tuple[int, int]]:
+        """The requests that this host's proxy has served and the errors among them, by the service's name."""
+        return self._requests.totals()
+
     async def until_withdrawn(self) -> None:
         """Waits until the desired state has no container of this host any more, as after the node was removed."""
 

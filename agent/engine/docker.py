@@ -88,6 +88,8 @@ class DockerEngine:
         self._networks = networks.LocalNetworks(self._client)
         self._volumes = EngineVolumes(self._client)
         self._interruptions = Interruptions(self._client)
+        #: Where the engine keeps images and containers; empty until it has described itself.
+        self.root_dir = ""
 
     def set_observer(self, observe: Observe) -> None:
         """Calls ``observe`` with the name and seconds of each call."""
@@ -98,6 +100,7 @@ class DockerEngine:
         await self._client.negotiate(timeout_s=PING_TIMEOUT_S)
         info = await self.info()
         self._interruptions.live_restore = bool(info.get("LiveRestoreEnabled"))
+        self.root_dir = str(info.get("DockerRootDir", ""))
         spoken = "{}.{}".format(*self._client.api)
         return description(info, hostname=os.uname().nodename, api_version=spoken)
 

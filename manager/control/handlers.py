@@ -58,6 +58,7 @@ from pyswarm.manager.control.replies import encoded
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.control.stack_handlers import StackHandlers
 from pyswarm.manager.control.support_handlers import SupportHandlers
+from pyswarm.manager.control.usage_handlers import UsageHandlers
 from pyswarm.manager.enginelinks import EngineSockets
 from pyswarm.manager.images import ImageCopies
 from pyswarm.manager.leading.forward import LeaderCalls
@@ -66,11 +67,12 @@ from pyswarm.manager.nodequery import QueryBroker
 from pyswarm.manager.registries import RegistryActions
 from pyswarm.manager.standby.status import with_standbys
 from pyswarm.manager.state import Store
+from pyswarm.manager.usage.loop import UsageLoop
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
-class Handlers(BackupHandlers, DomainHandlers, StackHandlers, SupportHandlers):
+class Handlers(BackupHandlers, DomainHandlers, StackHandlers, SupportHandlers, UsageHandlers):
     """Decodes each request, has it carried out, and encodes the reply."""
 
     def __init__(
@@ -82,6 +84,7 @@ class Handlers(BackupHandlers, DomainHandlers, StackHandlers, SupportHandlers):
         *,
         clock: Clock,
         queries: QueryBroker,
+        usage: UsageLoop,
         engines: EngineSockets,
         backup_stores: BackupStoreActions,
         managers: Managers | None,
@@ -89,6 +92,7 @@ class Handlers(BackupHandlers, DomainHandlers, StackHandlers, SupportHandlers):
     ) -> None:
         self._leader = leader
         self._queries = queries
+        self._usage = usage
         self._backup_stores = backup_stores
         self._nodes = NodeActions(store, raft, clock, managers)
         self._actions = Actions(store, raft, clock, CAChanges(identity, clock))

@@ -22,6 +22,7 @@ from pyswarm.manager.leading.forward import NO_LEADER, LeaderCalls, forwarded_by
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.nodequery import QueryBroker
 from pyswarm.manager.state import Store
+from pyswarm.manager.usage.loop import UsageLoop
 from pyswarm.proto.control.calls import CALLS, SERVICE, Call, Reply, Request
 from pyswarm.proto.errors import abort_with
 from pyswarm.proto.multiplex import STREAM_METHOD
@@ -46,6 +47,7 @@ class ControlServicer:
         clock: Clock,
         collectors: CollectorRegistry,
         queries: QueryBroker,
+        usage: UsageLoop,
         engines: EngineSockets,
         backup_stores: BackupStoreActions,
         managers: Managers | None = None,
@@ -61,6 +63,7 @@ class ControlServicer:
             self._leader,
             clock=clock,
             queries=queries,
+            usage=usage,
             engines=engines,
             backup_stores=backup_stores,
             managers=managers,

@@ -11,7 +11,7 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.domain_status import DomainState
 from pyswarm.manager.domains.status import DomainStatuses
-from pyswarm.manager.state import Store
+from pyswarm.manager.state import Store, View
 
 
 class DomainMetrics(Collector):
@@ -24,23 +24,27 @@ class DomainMetrics(Collector):
 
     def collect(self) -> Iterable[GaugeMetricFamily]:
         """Called by Prometheus."""
-        view = self._store.view
-        statuses = DomainStatuses(view, timestamp(self._clock.now()))
-        found = [
-            each for service in view.services.values() if service.endpoint.domains for each in statuses.of(service)
-        ]
-        states = GaugeMetricFamily("pyswarm_domains", "Domains by their state in 'domain ls'", labels=("state",))
-        counts = Counter(status.state for status in found)
-        for state in DomainState:
-            states.add_metric((state.value,), counts[state])
-        expiry = GaugeMetricFamily(
-            "pyswarm_service_certificate_expiry_timestamp_seconds",
-            "End of the validity of the certificate that is served for a name",
-            labels=("service", "domain", "issuer"),
-        )
-        # Several paths of a service can share a name.
-        ends = {(each.service_name, each.name, each.issuer.value): each.not_after for each in found}
-        for labels, not_after in ends.items():
-            if not_after is not None:
-                expiry.add_metric(labels, not_after.timestamp())
-        return states, expiry
+        return domain_metrics(self._store.view, self._clock.now())
+
+
+def domain_metrics(view: View, now_s: float) -> Iterable[GaugeMetricFamily]:
+    """The metrics of the domains of the services in ``view``."""
+    statuses = DomainStatuses(view, timestamp(now_s))
+    found = [
+        each for service in view.services.values() if service.endpoint.domains for each in statuses.of(service)
+    ]
+    states = GaugeMetricFamily("pyswarm_domains", "Domains by their state in 'domain ls'", labels=("state",))
+    counts = Counter(status.state for status in found)
+    for state in DomainState:
+        states.add_metric((state.value,), counts[state])
+    expiry = GaugeMetricFamily(
+        "pyswarm_service_certificate_expiry_timestamp_seconds",
+        "End of the validity of the certificate that is served for a name",
+        labels=("service", "domain", "issuer"),
+    )
+    # Several paths of a service can share a name.
+    ends = {(each.service_name, each.name, each.issuer.value): each.not_after for each in found}
+    for labels, not_after in ends.items():
+        if not_after is not None:
+            expiry.add_metric(labels, not_after.timestamp())
+    return states, expiry

@@ -14,15 +14,14 @@ def status_of(view: View, service: Service) -> ServiceStatus:
     states = Counter(task.status.state for task in tasks)
     return ServiceStatus(
         service_id=service.id,
-        running_tasks=sum(_runs(view, task) for task in tasks),
+        running_tasks=sum(task.is_serving and is_on_live_node(view, task) for task in tasks),
         desired_tasks=_desired(view, service, tasks),
         completed_tasks=states[TaskState.COMPLETE] if service.spec.mode.is_job else 0,
     )
 
 
-def _runs(view: View, task: Task) -> bool:
-    if not task.is_serving:
-        return False
+def is_on_live_node(view: View, task: Task) -> bool:
+    """Whether the containers of the task's node run, as far as the managers know."""
     node = view.nodes.get(task.node_id)
     return node is not None and (node.status.state is not NodeState.DOWN or node.runs_on)
 

@@ -54,6 +54,13 @@ class RequestMetrics(Collector):
         """Forgets all services but those with these names."""
         self._services = {name: counts for name, counts in self._services.items() if name in services}
 
+    def totals(self) -> dict[str, tuple[int, int]]:
+        """By service, the number of all requests, and of those with a status of 5xx."""
+        return {
+            name: (service.codes.total(), sum(count for code, count in service.codes.items() if code[0] == "5"))
+            for name, service in self._services.items()
+        }
+
     def collect(self) -> Iterable[Metric]:
         """Called by Prometheus."""
         everything = CounterMetricFamily(

@@ -106,6 +106,22 @@ class ListDomainsRequest(_message.Message):
     stale: bool
     def __init__(self, stale: _Optional[bool] = ...) -> None: ...
 
+class UsageHistoryRequest(_message.Message):
+    __slots__ = ("service", "stack", "node")
+    SERVICE_FIELD_NUMBER: _ClassVar[int]
+    STACK_FIELD_NUMBER: _ClassVar[int]
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    service: str
+    stack: str
+    node: str
+    def __init__(self, service: _Optional[str] = ..., stack: _Optional[str] = ..., node: _Optional[str] = ...) -> None: ...
+
+class MetricsReply(_message.Message):
+    __slots__ = ("text",)
+    TEXT_FIELD_NUMBER: _ClassVar[int]
+    text: bytes
+    def __init__(self, text: _Optional[bytes] = ...) -> None: ...
+
 class DomainCA(_message.Message):
     __slots__ = ("certificate",)
     CERTIFICATE_FIELD_NUMBER: _ClassVar[int]

@@ -199,6 +199,9 @@ class RememberingOverlay:
         self.upstreams[client_id] = tuple(upstreams)
         self.clients[client_id] = ([*addrs, *([egress_addr] if egress_addr else [])], list(network_ids))
 
+    def request_totals(self) -> Mapping[str, tuple[int, int]]:
+        return {}
+
     async def let_in(self, client_id: str, egress_addr: str) -> None:
         self.on_let_in()
         self.ways_in[client_id] = egress_addr

@@ -44,6 +44,7 @@ from pyswarm.manager.logs import LogBroker, LogBrokerServicer, LogsServicer
 from pyswarm.manager.nodequery import NodeQueriesServicer, QueryBroker
 from pyswarm.manager.state import Store, Transaction
 from pyswarm.manager.streams.hub import StreamHub
+from pyswarm.manager.usage.loop import UsageLoop
 from pyswarm.proto.callbudget import CallBudgetInterceptor
 from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.roles import RoleInterceptor
@@ -162,6 +163,7 @@ class TestManager:
     collectors: CollectorRegistry
     etcd: dict[str, tuple[list[str], bytes, str]]
     streams: StreamHub
+    usage: UsageLoop
 
     @property
     def addr(self) -> str:
@@ -208,6 +210,7 @@ class TestCluster:
         self.owner.spawn(queries.run(), "queries")
         links = EngineLinks(store, SystemClock())
         engines = EngineSockets(links, Path(tempfile.mkdtemp(prefix="pyswarm-engines-")))
+        usage = UsageLoop(store, SystemClock(), queries)
         control = ControlServicer(
             store,
             raft,
@@ -216,6 +219,7 @@ class TestCluster:
             clock=SystemClock(),
             collectors=collectors,
             queries=queries,
+            usage=usage,
             engines=engines,
             backup_stores=BackupStoreActions(store, raft, Buckets(), list),
             managers=self.group(raft) if self.group is not None else None,
@@ -274,7 +278,7 @@ class TestCluster:
                 supply,
                 layer_cache,
             ),
-            *(collectors, etcd, streams),
+            *(collectors, etcd, streams, usage),
         )
         self.managers.append(manager)
         return manager

@@ -278,6 +278,7 @@ FOR_VIEWERS = (
     *("GET /secrets", "GET /secrets/{ref}", "GET /configs", "GET /configs/{ref}"),
     *("GET /pyswarm/services/{ref}/why", "GET /pyswarm/logs", "GET /events"),
     "GET /pyswarm/backups",
+    *("GET /pyswarm/usage", "GET /pyswarm/usage/history", "GET /pyswarm/metrics"),
     *("GET /pyswarm/operations", "GET /pyswarm/operations/{ref}"),
     *("GET /containers/{ref}/json", "GET /containers/{ref}/stats"),
 )

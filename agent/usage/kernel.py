@@ -1,0 +1,89 @@
+"""Reads the kernel's counters of CPU and memory: a container's from its cgroup, and the host's from ``/proc``.
+
+The engine's ``stats`` would take a request and about a second for each container.
+"""
+
+import os
+from pathlib import Path
+from typing import NamedTuple
+
+#: More than any of the files has before the lines that are needed.
+_READ_BYTES = 8192
+
+
+class Counters(NamedTuple):
+    """The processor time so far, and the memory now."""
+
+    cpu_s: float
+    memory_bytes: int
+
+
+class Cgroup(NamedTuple):
+    """The directories of a container's controllers. They differ only in version 1."""
+
+    cpu_dir: str
+    memory_dir: str
+    is_v2: bool
+
+
+class KernelCounters:
+    """Its methods block, and raise OSError for a container that has ended."""
+
+    def __init__(self, root: Path = Path("/")) -> None:
+        self._proc = root / "proc"
+        self._cgroups = root / "sys/fs/cgroup"
+
+    def find_cgroup(self, container_id: str, pid: int) -> Cgroup:
+        """The cgroup of a container, from that of its first process."""
+        paths: dict[str, str] = {}
+        for line in (self._proc / str(pid) / "cgroup").read_text(errors="replace").splitlines():
+            _, controllers, path = line.split(":", 2)
+            # An init system in the container moves itself further down, and the pid may be another process's.
+            above, found, below = path.partition(container_id)
+            if found:
+                paths |= dict.fromkeys(controllers.split(","), above + found + below.partition("/")[0])
+        if "cpuacct" in paths:
+            path = paths["cpuacct"]
+            return Cgroup(f"{self._cgroups}/cpuacct{path}", f"{self._cgroups}/memory{path}", is_v2=False)
+        if "" in paths:
+            return Cgroup(f"{self._cgroups}{paths['']}", f"{self._cgroups}{paths['']}", is_v2=True)
+        raise ProcessLookupError(f"process {pid} is not in the container {container_id}")
+
+    def of_cgroup(self, cgroup: Cgroup) -> Counters:
+        """As in ``docker stats``, memory is without the cached files that the kernel would drop first."""
+        if cgroup.is_v2:
+            cpu_s = _field(_read(f"{cgroup.cpu_dir}/cpu.stat"), b"usage_usec") / 1e6
+            usage_file, inactive = "memory.current", b"inactive_file"
+        else:
+            cpu_s = int(_read(f"{cgroup.cpu_dir}/cpuacct.usage")) / 1e9
+            usage_file, inactive = "memory.usage_in_bytes", b"total_inactive_file"
+        try:
+            used_bytes = int(_read(f"{cgroup.memory_dir}/{usage_file}"))
+            cached_bytes = _field(_read(f"{cgroup.memory_dir}/memory.stat"), inactive)
+        except FileNotFoundError:
+            # Some kernels, such as the Raspberry Pi's, boot without the memory controller.
+            return Counters(cpu_s, 0)
+        return Counters(cpu_s, max(used_bytes - cached_bytes, 0))
+
+    def of_host(self) -> Counters:
+        """All processes of the host, and the memory that is not available to new ones."""
+        user, nice, system, _idle, _iowait, irq, softirq = map(int, _read(f"{self._proc}/stat").split()[1:8])
+        memory = _read(f"{self._proc}/meminfo")
+        used_kib = _field(memory, b"MemTotal:") - _field(memory, b"MemAvailable:")
+        busy_ticks = user + nice + system + irq + softirq
+        return Counters(busy_ticks / os.sysconf("SC_CLK_TCK"), max(used_kib, 0) * 1024)
+
+
+def _read(path: str) -> bytes:
+    """Three system calls, where ``open`` and ``read`` make seven."""
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        return os.read(descriptor, _READ_BYTES)
+    finally:
+        os.close(descriptor)
+
+
+def _field(text: bytes, name: bytes) -> int:
+    """The number in the line that begins with ``name``, or 0."""
+    _, found, rest = (b"\n" + text).partition(b"\n" + name + b" ")
+    return int(rest.split(maxsplit=1)[0]) if found else 0

@@ -1,0 +1,88 @@
+"""What services and nodes use: the samples that agents take, and what the API makes of them."""
+
+from typing import Annotated, Final, Generic, TypeVar
+
+import msgspec
+
+from pyswarm.common.types.base import Object
+
+QUERY: Final = "usage.read"
+#: Samples are taken when the leader's clock is at a multiple of this. That multiple is the number of the step.
+STEP_S: Final = 15
+#: Agents and the leader keep an hour.
+STEPS: Final = 240
+
+T = TypeVar("T")
+#: The bounds keep NaN and infinity, which JSON cannot express, out of sums.
+_Amount = Annotated[float, msgspec.Meta(ge=0, le=1e18)]
+
+
+class Used(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """What was used since the previous sample, and the memory at its end. ``errors`` are requests with a status
+    of 500 or above."""
+
+    cpu_s: _Amount = 0
+    memory_bytes: _Amount = 0
+    requests: _Amount = 0
+    errors: _Amount = 0
+
+
+class Sample(msgspec.Struct, frozen=True, array_like=True):
+    """One step on one node. ``containers`` are summed by the id of their service. ``proxied`` are the requests
+    that the node's proxy has served, by the name of the service, as the proxy knows no ids."""
+
+    duration_s: Annotated[float, msgspec.Meta(ge=1, le=1e9)]
+    host: Used
+    disk_used_bytes: _Amount = 0
+    disk_size_bytes: _Amount = 0
+    containers: dict[str, Used] = {}
+    proxied: dict[str, Used] = {}
+
+
+class SampleQuery(Object, frozen=True):
+    """Asks a node for the samples after a step. ``now_s`` is the leader's time."""
+
+    now_s: Annotated[float, msgspec.Meta(ge=0, le=1e12)]
+    after_step: int
+
+
+class SamplePage(msgspec.Struct, Generic[T], frozen=True):
+    """Samples with their steps, the oldest first, and whether the node has later ones."""
+
+    samples: list[tuple[int, T]]
+    has_more: bool = False
+
+
+class ServiceUsage(Object, frozen=True):
+    """What a service has used in the latest step; ``cpu`` is in cores."""
+
+    cpu: float = msgspec.field(name="CPU")
+    memory_bytes: int
+    requests_per_second: float
+
+
+class NodeUsage(Object, frozen=True):
+    """What a whole host has used in the latest step; ``cpu`` is in cores."""
+
+    cpu: float = msgspec.field(name="CPU")
+    memory_bytes: int
+    disk_used_bytes: int
+    disk_size_bytes: int
+
+
+class Usage(Object, frozen=True):
+    """By id. Services and nodes without a recent sample are left out."""
+
+    services: dict[str, ServiceUsage]
+    nodes: dict[str, NodeUsage]
+
+
+class UsageHistory(Object, frozen=True):
+    """A value for each step from ``start_s`` on, or None where there is no sample."""
+
+    start_s: int
+    step_seconds: int
+    cpu: list[float | None] = msgspec.field(name="CPU")
+    memory_bytes: list[int | None]
+    requests_per_second: list[float | None]
+    errors_per_second: list[float | None]

@@ -1,0 +1,83 @@
+"""The handlers of the Control service's calls about usage and metrics.
+
+They wait at no read barrier: samples are seconds old anyway.
+"""
+
+import asyncio
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from prometheus_client import Metric, generate_latest
+
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.errors import InvalidArgument, NotFound
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.types import Service
+from pyswarm.common.types.usage import Usage
+from pyswarm.manager.access import callers_view
+from pyswarm.manager.backups.metrics import backup_metrics
+from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.replies import encoded
+from pyswarm.manager.domains.metrics import domain_metrics
+from pyswarm.manager.state import Store, View
+from pyswarm.manager.usage.loop import UsageLoop
+from pyswarm.manager.usage.metrics import node_metrics, service_metrics
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2 as pb
+
+
+class _Collected(NamedTuple):
+    """Metrics in the form that ``generate_latest`` takes."""
+
+    metrics: Iterable[Metric]
+
+    def collect(self) -> Iterable[Metric]:
+        return self.metrics
+
+
+class UsageHandlers:
+    """A part of ``Handlers``, which sets its attributes."""
+
+    _clock: Clock
+    _store: Store
+    _usage: UsageLoop
+
+    @handles(calls.GET_USAGE)
+    async def _get_usage(self, _request: pb.Empty, _context: Context) -> pb.ObjectReply:
+        """Returns what services and nodes use now."""
+        view, current = callers_view(self._store.view), self._usage.ledger.current
+        services = {key: usage for key, usage in current.services.items() if key in view.services}
+        return pb.ObjectReply(object=encoded(Usage(services=services, nodes=current.nodes)))
+
+    @handles(calls.GET_USAGE_HISTORY)
+    async def _get_usage_history(self, request: pb.UsageHistoryRequest, _context: Context) -> pb.ObjectReply:
+        """Returns the last hour of a service, a stack or a node."""
+        view, ledger = callers_view(self._store.view), self._usage.ledger
+        if sum(map(bool, (request.service, request.stack, request.node))) != 1:
+            raise InvalidArgument("name exactly one of service, stack and node")
+        if request.node:
+            return pb.ObjectReply(object=encoded(ledger.of_node(view.nodes.find(request.node).id)))
+        services = [view.services.find(request.service)] if request.service else _of_stack(view, request.stack)
+        has_domains = any(service.endpoint.domains for service in services)
+        history = ledger.of_services([service.id for service in services], with_requests=has_domains)
+        return pb.ObjectReply(object=encoded(history))
+
+    @handles(calls.GET_METRICS)
+    async def _get_metrics(self, _request: pb.Empty, _context: Context) -> pb.MetricsReply:
+        """Returns the metrics of the nodes, and of the services, domains and volumes that the caller sees."""
+        view, now_s = callers_view(self._store.view), self._clock.now()
+        metrics = (
+            *service_metrics(view, self._usage),
+            # What is left of a node depends on the reservations of all stacks.
+            *node_metrics(self._store.view, self._usage),
+            *domain_metrics(view, now_s),
+            *backup_metrics(view, now_s),
+        )
+        return pb.MetricsReply(text=await asyncio.to_thread(generate_latest, _Collected(metrics)))
+
+
+def _of_stack(view: View, stack: str) -> list[Service]:
+    services = [service for service in view.services.values() if service.spec.labels.get(STACK_LABEL) == stack]
+    if not services:
+        raise NotFound(f"stack {stack} not found")
+    return services
