@@ -4,6 +4,7 @@ from collections.abc import Iterable, Mapping
 from typing import Protocol
 
 from pyswarm.common.types import Network, NodeReport
+from pyswarm.common.types.paths import ProbedPaths
 from pyswarm.common.types.proxy import ProxySettings
 from pyswarm.overlay.api import BandwidthLimits, LocalNetwork
 
@@ -56,6 +57,10 @@ class DataPlane(Protocol):
 
     async def check(self, network_ids: Iterable[str] = ()) -> NodeReport:
         """Compares, repairs and probes everything; reports on these networks and on what serves all of them."""
+        ...
+
+    def last_paths(self) -> ProbedPaths:
+        """How the other hosts were reached by the last regular probes."""
         ...
 
     async def let_in(self, client_id: str, egress_addr: str) -> None:

@@ -42,6 +42,7 @@ from pyswarm.common.types import (
     NetworkCheckQuery,
     VolumePrune,
     VolumeQuery,
+    paths,
     usage,
 )
 from pyswarm.common.types.operation import JobOrder
@@ -102,6 +103,7 @@ class QueryFeed:
             "bind.inspect": self._inspect_binds,
             "node.proofs": self._show_proofs,
             "network.check": self._check_networks,
+            paths.QUERY: self._last_paths,
             "container.listeners": self._list_listeners,
             "engine.link": self._link_engine,
             "exec.signal": self._signal_exec,
@@ -185,6 +187,11 @@ class QueryFeed:
         if self._overlay is None:
             raise Unavailable("this node has no data plane")
         return msgspec.msgpack.encode(await self._overlay.check(query.networks))
+
+    async def _last_paths(self, _body: bytes) -> bytes:
+        if self._overlay is None:
+            raise Unavailable("this node has no data plane")
+        return msgspec.msgpack.encode(self._overlay.last_paths())
 
     async def _list_listeners(self, body: bytes) -> bytes:
         container = await self._engine.inspect(_decoded(body, str))

@@ -14,6 +14,7 @@ from prometheus_client import CollectorRegistry
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Finding, NetworkMap, NetworkTransport, NodeReport
+from pyswarm.common.types.paths import ProbedPaths
 from pyswarm.common.types.proxy import ProxySettings
 from pyswarm.overlay.applied import AppliedState
 from pyswarm.overlay.bridge import bridge_network_options, engine_range
@@ -439,6 +440,10 @@ class Overlay:
     async def check(self, network_ids: Iterable[str] = ()) -> NodeReport:
         """See `SelfCheck.check`."""
         return await self._selfcheck.check(network_ids)
+
+    def last_paths(self) -> ProbedPaths:
+        """See `SelfCheck.last_paths`."""
+        return self._selfcheck.last_paths()
 
     async def network_map(self, ref: str) -> NetworkMap:
         """Returns who has which address on the network that ``ref`` means. Raises NotFound."""

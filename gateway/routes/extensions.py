@@ -1,8 +1,12 @@
 """``/pyswarm``: endpoints for what Docker's API does not have."""
 
+import msgspec
 from aiohttp import web
 
+from pyswarm.common.types.paths import SwarmPaths
 from pyswarm.gateway.backend import BACKEND, Route, json_response
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2 as pb
 
 
 async def why(request: web.Request) -> web.Response:
@@ -16,6 +20,13 @@ async def network_check(request: web.Request) -> web.Response:
     """Has every host compare, repair and probe; ``network``, which may be repeated, limits what is reported."""
     control = await request.app[BACKEND].control()
     return json_response(await control.check_networks(request.query.getall("network", [])))
+
+
+async def network_paths(request: web.Request) -> web.Response:
+    """How each host reached each other one in its last regular probe."""
+    control = await request.app[BACKEND].control()
+    reply = await control.call(calls.GET_NETWORK_PATHS, pb.Empty())
+    return json_response(msgspec.msgpack.decode(reply.object, type=SwarmPaths))
 
 
 async def network_map(request: web.Request) -> web.Response:
@@ -42,5 +53,6 @@ ROUTES = (
     Route("POST", "/pyswarm/nodes/{ref}/readmit", readmit),
     Route("GET", "/pyswarm/services/{ref}/why", why, "viewer"),
     Route("GET", "/pyswarm/networks/check", network_check),
+    Route("GET", "/pyswarm/networks/paths", network_paths, "viewer"),
     Route("GET", "/pyswarm/networks/{ref}/map", network_map),
 )

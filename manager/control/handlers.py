@@ -31,6 +31,7 @@ from pyswarm.manager.control.actions.domains import DomainActions
 from pyswarm.manager.control.actions.engine_reach import EngineReach
 from pyswarm.manager.control.actions.images import ImageActions
 from pyswarm.manager.control.actions.network_check import NetworkCheckActions
+from pyswarm.manager.control.actions.network_paths import NetworkPaths
 from pyswarm.manager.control.actions.networks_cluster import COMMIT_RESERVE_S, Actions
 from pyswarm.manager.control.actions.nodes import Managers, NodeActions
 from pyswarm.manager.control.actions.operations import OperationActions
@@ -105,6 +106,7 @@ class Handlers(BackupHandlers, DomainHandlers, StackHandlers, SupportHandlers, U
         self._operations = OperationActions(store, self._volumes, progress)
         self._failovers = VolumeFailovers(store, clock, self._volumes)
         self._checks = NetworkCheckActions(store, raft, queries)
+        self._paths = NetworkPaths(store, raft, queries, clock)
         self._reach = EngineReach(store, queries, engines)
         self._copies = ImageCopies(store, queries)
         self._images = ImageActions(store, raft, queries, self._copies)
@@ -318,6 +320,11 @@ class Handlers(BackupHandlers, DomainHandlers, StackHandlers, SupportHandlers, U
     async def _check_networks(self, request: pb.CheckNetworksRequest, _context: Context) -> pb.ObjectReply:
         """Has all hosts check their parts of the data plane."""
         return _object(await self._checks.check(request.networks))
+
+    @_handles(calls.GET_NETWORK_PATHS)
+    async def _get_network_paths(self, _request: pb.Empty, _context: Context) -> pb.ObjectReply:
+        """Returns how the hosts reach each other."""
+        return _object(await self._paths.get())
 
     @_handles(calls.CREATE_USER)
     async def _create_user(self, request: pb.UserRequest, _context: Context) -> pb.ObjectReply:

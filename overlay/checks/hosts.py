@@ -6,6 +6,7 @@ import msgspec
 
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Finding, NetworkTransport, ProbeResult, TransportProbe
+from pyswarm.common.types.paths import PathKind, ProbedPaths, kind_number
 from pyswarm.overlay.etcd.model import NetworkEntry, OverlayState
 from pyswarm.overlay.mesh import names
 from pyswarm.overlay.mesh.plan import probe_addrs, probe_device
@@ -93,6 +94,17 @@ def probe_result(node_id: str, echoes: Iterable[tuple[HostPaths, Mapping[str, Ec
     else:
         error = "" if rtts_s else next(iter(errors.values()), "no number in the mesh yet")
     return ProbeResult(node_id, not error, round(max(rtts_s, default=0.0) * 1000, 3), error, tuple(probes))
+
+
+def probed_paths(results: Iterable[ProbeResult], state: OverlayState) -> ProbedPaths:
+    """Packs the results for the leader, without those of hosts that have left or have no mesh index."""
+    to = bytearray(max((node.mesh_index for node in state.nodes.values()), default=0) + 1)
+    kinds: dict[PathKind, int] = {}
+    for result in results:
+        if (node := state.nodes.get(result.node_id)) is not None and node.mesh_index:
+            kind = PathKind(tuple(probe.name for probe in result.transports), result.error)
+            to[node.mesh_index] = kind_number(kinds, kind)
+    return ProbedPaths(tuple(kinds), bytes(to))
 
 
 def with_sizes(result: ProbeResult, measured: Iterable[tuple[HostPaths, Mapping[str, int]]]) -> ProbeResult:

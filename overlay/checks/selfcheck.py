@@ -16,7 +16,9 @@ import msgspec
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Finding, NodeReport, ProbeResult, UnreachableContainer
+from pyswarm.common.types.paths import ProbedPaths
 from pyswarm.overlay.checks.hostcheck import HostCheck
+from pyswarm.overlay.checks.hosts import probed_paths
 from pyswarm.overlay.checks.pathcheck import PathCheck
 from pyswarm.overlay.dns.probe import RunningContainer, ask_resolver, failed_lookups
 from pyswarm.overlay.errors import OverlayError
@@ -72,6 +74,7 @@ class SelfCheck:
         self._inspect = check_networks
         self._check_other_parts = check_other_parts
         self._unreachable: set[str] = set()
+        self._last_probes: tuple[ProbeResult, ...] = ()
 
     async def run(self) -> None:
         """Probes the other hosts regularly, until cancelled."""
@@ -84,10 +87,14 @@ class SelfCheck:
         state = self._state()
         if state is None:
             return ()
-        reached = await self._hosts.probe(state)
+        reached = self._last_probes = await self._hosts.probe(state)
         probed = [result for result in reached if result.transports]
         self._tell(state, {result.node_id for result in probed if not result.ok}, len(probed))
         return reached
+
+    def last_paths(self) -> ProbedPaths:
+        """Returns what the last probes have found."""
+        return probed_paths(self._last_probes, self._state() or OverlayState())
 
     def _tell(self, state: OverlayState, unreachable: set[str], asked: int) -> None:
         def name(node_id: str) -> str:

@@ -121,6 +121,9 @@ CHECK_NETWORKS = Call("CheckNetworks", pb.CheckNetworksRequest, pb.ObjectReply, 
 GET_USAGE = Call("GetUsage", pb.Empty, pb.ObjectReply, READ, None, large_reply=True)
 GET_USAGE_HISTORY = Call("GetUsageHistory", pb.UsageHistoryRequest, pb.ObjectReply, READ, None)
 GET_METRICS = Call("GetMetrics", pb.Empty, pb.MetricsReply, READ, None, large_reply=True)
+GET_NETWORK_PATHS = Call(
+    "GetNetworkPaths", pb.Empty, pb.ObjectReply, READ, None, _ALL_NODES_TIMEOUT_S, large_reply=True
+)
 GET_HOST_REPORT = Call(
     "GetHostReport", pb.HostReportRequest, pb.HostReport, READ, None, _REPORT_TIMEOUT_S, large_reply=True
 )

@@ -213,6 +213,11 @@ class ControlStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.CheckNetworksRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
                 _registered_method=True)
+        self.GetNetworkPaths = channel.unary_unary(
+                '/pyswarm.v1.Control/GetNetworkPaths',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+                _registered_method=True)
         self.GetHostReport = channel.unary_unary(
                 '/pyswarm.v1.Control/GetHostReport',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.HostReportRequest.SerializeToString,
@@ -608,6 +613,13 @@ class ControlServicer:
 
     def CheckNetworks(self, request, context):
         """Every host compares, repairs and probes its part of the data plane.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetNetworkPaths(self, request, context):
+        """How hosts reach each other, from their regular probes.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -1013,6 +1025,11 @@ def add_ControlServicer_to_server(servicer, server):
             'CheckNetworks': grpc.unary_unary_rpc_method_handler(
                     servicer.CheckNetworks,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.CheckNetworksRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.SerializeToString,
+            ),
+            'GetNetworkPaths': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetNetworkPaths,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.SerializeToString,
             ),
             'GetHostReport': grpc.unary_unary_rpc_method_handler(
@@ -2133,6 +2150,33 @@ class Control:
             target,
             '/pyswarm.v1.Control/CheckNetworks',
             pyswarm_dot_proto_dot_v1_dot_control__pb2.CheckNetworksRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetNetworkPaths(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/GetNetworkPaths',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
             options,
             channel_credentials,

@@ -37,6 +37,7 @@ from pyswarm.common.types import (
     TaskState,
     TaskStatus,
 )
+from pyswarm.common.types.paths import ProbedPaths
 from pyswarm.common.types.proxy import ProxySettings
 from pyswarm.overlay.api import BandwidthLimits, LocalNetwork
 from support.deadline import Deadline
@@ -149,6 +150,7 @@ class RememberingOverlay:
         self.attachments = 0
         self.failures: list[PyswarmError] = []
         self.checked: list[tuple[str, ...]] = []
+        self.paths = ProbedPaths()
         self.finds = NodeReport()
         self.kept: set[str] | None = None
         self.in_mesh = True
@@ -179,6 +181,9 @@ class RememberingOverlay:
         """Records the question, and returns the report that the test has set."""
         self.checked.append(tuple(network_ids))
         return self.finds
+
+    def last_paths(self) -> ProbedPaths:
+        return self.paths
 
     def configure_proxy(self, settings: ProxySettings | None, certificates: Mapping[str, str]) -> None:
         self.proxy_configurations.append((settings, certificates))

@@ -277,6 +277,7 @@ FOR_VIEWERS = (
     *("GET /networks", "GET /networks/", "GET /networks/{ref}"),
     *("GET /secrets", "GET /secrets/{ref}", "GET /configs", "GET /configs/{ref}"),
     *("GET /pyswarm/services/{ref}/why", "GET /pyswarm/logs", "GET /events"),
+    "GET /pyswarm/networks/paths",
     "GET /pyswarm/backups",
     *("GET /pyswarm/usage", "GET /pyswarm/usage/history", "GET /pyswarm/metrics"),
     *("GET /pyswarm/operations", "GET /pyswarm/operations/{ref}"),

@@ -1,0 +1,48 @@
+"""How hosts reach each other, as their regular probes have found. Made on request, never stored.
+
+A swarm of 1,000 hosts has a million pairs but only a few kinds of path. So each kind is listed once, and a pair is
+one byte: the kind's position in that list, counted from 1, or 0 if there is no result.
+"""
+
+from pyswarm.common.types.base import Object
+
+QUERY = "network.paths"
+MAX_KINDS = 255
+
+
+class PathKind(Object, frozen=True, omit_defaults=False):
+    """The transports from one host to another, as `TransportProbe` names them, and why one of them fails."""
+
+    transports: tuple[str, ...] = ()
+    error: str = ""
+
+
+class ProbedPaths(Object, frozen=True):
+    """A host's answer to the leader. ``to`` has a byte for each mesh index."""
+
+    kinds: tuple[PathKind, ...] = ()
+    to: bytes = b""
+
+
+class NodePaths(Object, frozen=True, omit_defaults=False):
+    """The paths from one host. ``to`` has a byte for each node of the `SwarmPaths`, in their order. It is empty if
+    the host did not answer, and ``error`` says why."""
+
+    node_id: str = ""
+    hostname: str = ""
+    error: str = ""
+    to: bytes = b""
+
+
+class SwarmPaths(Object, frozen=True, omit_defaults=False):
+    """The paths between all hosts, which are sorted by name."""
+
+    kinds: tuple[PathKind, ...] = ()
+    nodes: tuple[NodePaths, ...] = ()
+
+
+def kind_number(kinds: dict[PathKind, int], kind: PathKind) -> int:
+    """The byte for a kind, which is added to ``kinds`` if it is new and there is room."""
+    if kind not in kinds and len(kinds) < MAX_KINDS:
+        kinds[kind] = len(kinds) + 1
+    return kinds.get(kind, 0)

@@ -1,0 +1,73 @@
+"""Collects what the hosts' regular probes have found. Unlike ``network check``, it probes and repairs nothing."""
+
+import asyncio
+import math
+from collections.abc import Iterable
+
+import msgspec
+
+from pyswarm.common.decoding import UNREADABLE_DATA
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.types import Node
+from pyswarm.common.types.paths import (
+    MAX_KINDS,
+    QUERY,
+    NodePaths,
+    PathKind,
+    ProbedPaths,
+    SwarmPaths,
+    kind_number,
+)
+from pyswarm.manager.leading.leadership import RaftLeadership
+from pyswarm.manager.nodequery import Answers, QueryBroker
+from pyswarm.manager.state import Store
+
+#: All callers within this time share one query to each node. Hosts probe a third as often.
+CACHE_S = 10.0
+
+
+class NetworkPaths:
+    """Runs on the leader only; ``get`` may raise NotLeader."""
+
+    def __init__(self, store: Store, raft: RaftLeadership, queries: QueryBroker, clock: Clock) -> None:
+        self._store = store
+        self._raft = raft
+        self._queries = queries
+        self._clock = clock
+        self._lock = asyncio.Lock()
+        self._cached = SwarmPaths()
+        self._expires_s = -math.inf
+
+    async def get(self) -> SwarmPaths:
+        """The paths between all hosts."""
+        await self._raft.read_barrier()
+        async with self._lock:
+            if self._clock.monotonic() >= self._expires_s:
+                nodes = list(self._store.view.nodes.values())
+                answers = await self._queries.ask_all(QUERY, {node.id: b"" for node in nodes})
+                self._cached = merged(nodes, answers)
+                self._expires_s = self._clock.monotonic() + CACHE_S
+            return self._cached
+
+
+def merged(nodes: Iterable[Node], answers: Answers) -> SwarmPaths:
+    """Puts the hosts' answers into one order, with one list of kinds."""
+    ordered = sorted(nodes, key=lambda node: (node.description.hostname, node.id))
+    indexes = [node.mesh_index for node in ordered]
+    size = max(indexes, default=0) + 1
+    kinds: dict[PathKind, int] = {}
+
+    def row(node: Node) -> NodePaths:
+        hostname = node.description.hostname or node.id
+        if node.id in answers.failed:
+            return NodePaths(node.id, hostname, str(answers.failed[node.id]))
+        try:
+            probed = msgspec.msgpack.decode(answers.bodies[node.id], type=ProbedPaths)
+        except UNREADABLE_DATA:
+            return NodePaths(node.id, hostname, "its response is invalid")
+        numbers = bytes([0, *(kind_number(kinds, kind) for kind in probed.kinds[:MAX_KINDS])])
+        by_index = probed.to[:size].ljust(size, b"\0").translate(numbers.ljust(MAX_KINDS + 1, b"\0"))
+        return NodePaths(node.id, hostname, to=bytes(map(by_index.__getitem__, indexes)))
+
+    rows = tuple(map(row, ordered))
+    return SwarmPaths(tuple(kinds), rows)
