@@ -169,6 +169,7 @@ _USER = {
         "help": Entry("help", "show_help", "Show help for a command"),
         "login": Entry("login", "login", "Log the swarm in to a registry"),
         "logout": Entry("login", "logout", "Log the swarm out of a registry"),
+        "status": Entry("status", "status", "Show what is broken in the swarm, and what to do"),
         "support": Entry("support.command", "support", "Write an archive for a bug report"),
         "version": Entry("system", "version", "Show the version information"),
     },

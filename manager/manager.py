@@ -69,6 +69,7 @@ from pyswarm.manager.scheduler import Scheduler
 from pyswarm.manager.standby.loop import StandbyLoop
 from pyswarm.manager.state import Store
 from pyswarm.manager.state.metrics import StoreMetrics
+from pyswarm.manager.status.collector import StatusCollector
 from pyswarm.manager.streams.hub import StreamHub
 from pyswarm.manager.usage.loop import UsageLoop
 from pyswarm.manager.usage.metrics import UsageMetrics
@@ -398,6 +399,15 @@ class Manager:
         )
         budgets = CallBudgetInterceptor(self._clock, self._collectors)
         server = grpc.aio.server(interceptors=(self._calls, interceptor, budgets), options=SERVER_OPTIONS)
+        status = StatusCollector(
+            self._store,
+            raft,
+            self._clock,
+            queries=parts.queries,
+            read_logs=parts.logs.read,
+            is_reachable=parts.group.is_reachable,
+        )
+        self._owner.spawn(status.run(), "status")
         self._control = ControlServicer(
             self._store,
             raft,
@@ -406,6 +416,7 @@ class Manager:
             clock=self._clock,
             collectors=self._collectors,
             managers=parts.group,
+            status=status,
             queries=parts.queries,
             usage=parts.usage,
             engines=self._engines,

@@ -4,7 +4,7 @@
 _READING = frozenset(
     {"capture", "config", "diff", "inspect", "list", "logs", "ls", "ps", "services", "stats", "top", "why"}
 )
-_READING_ALONE = frozenset({"events", "info", "version"})
+_READING_ALONE = frozenset({"events", "info", "status", "version"})
 _FLAGS_WITH_VALUE = frozenset({"-H", "--host", "-c", "--context", "--tlscacert", "--tlscert", "--tlskey"})
 
 

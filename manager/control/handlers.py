@@ -58,6 +58,7 @@ from pyswarm.manager.control.reads import Reads
 from pyswarm.manager.control.replies import encoded
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.control.stack_handlers import StackHandlers
+from pyswarm.manager.control.status_handlers import StatusHandlers
 from pyswarm.manager.control.support_handlers import SupportHandlers
 from pyswarm.manager.control.usage_handlers import UsageHandlers
 from pyswarm.manager.enginelinks import EngineSockets
@@ -68,12 +69,13 @@ from pyswarm.manager.nodequery import QueryBroker
 from pyswarm.manager.registries import RegistryActions
 from pyswarm.manager.standby.status import with_standbys
 from pyswarm.manager.state import Store
+from pyswarm.manager.status.collector import StatusCollector
 from pyswarm.manager.usage.loop import UsageLoop
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
-class Handlers(BackupHandlers, DomainHandlers, StackHandlers, SupportHandlers, UsageHandlers):
+class Handlers(BackupHandlers, DomainHandlers, StackHandlers, StatusHandlers, SupportHandlers, UsageHandlers):
     """Decodes each request, has it carried out, and encodes the reply."""
 
     def __init__(
@@ -88,10 +90,13 @@ class Handlers(BackupHandlers, DomainHandlers, StackHandlers, SupportHandlers, U
         usage: UsageLoop,
         engines: EngineSockets,
         backup_stores: BackupStoreActions,
+        status: StatusCollector,
         managers: Managers | None,
         progress: Callable[[str], Progress],
     ) -> None:
         self._leader = leader
+        self._status = status
+        self._raft = raft
         self._queries = queries
         self._usage = usage
         self._backup_stores = backup_stores
@@ -218,11 +223,6 @@ class Handlers(BackupHandlers, DomainHandlers, StackHandlers, SupportHandlers, U
             ca_key=request.ca_key,
         )
         return _object(cluster)
-
-    @_handles(calls.WHY)
-    async def _why(self, request: pb.WhyRequest, _context: Context) -> pb.ObjectReply:
-        """Explains why tasks of a service do not run."""
-        return _object(await self._why_actions.why(request.ref, request.slot))
 
     @_handles(calls.CREATE_SECRET)
     async def _create_secret(self, request: pb.CreateRequest, _context: Context) -> pb.ObjectReply:

@@ -22,6 +22,7 @@ from pyswarm.manager.leading.forward import NO_LEADER, LeaderCalls, forwarded_by
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.nodequery import QueryBroker
 from pyswarm.manager.state import Store
+from pyswarm.manager.status.collector import StatusCollector
 from pyswarm.manager.usage.loop import UsageLoop
 from pyswarm.proto.control.calls import CALLS, SERVICE, Call, Reply, Request
 from pyswarm.proto.errors import abort_with
@@ -50,6 +51,7 @@ class ControlServicer:
         usage: UsageLoop,
         engines: EngineSockets,
         backup_stores: BackupStoreActions,
+        status: StatusCollector,
         managers: Managers | None = None,
         progress: Callable[[str], Progress] = lambda _operation_id: Progress(),
     ) -> None:
@@ -66,6 +68,7 @@ class ControlServicer:
             usage=usage,
             engines=engines,
             backup_stores=backup_stores,
+            status=status,
             managers=managers,
             progress=progress,
         )

@@ -53,7 +53,7 @@ class LeaderCalls:
     def __init__(
         self, raft: RaftLeadership, identity: TLSIdentity, clock: Clock, no_leader: Callable[[], str]
     ) -> None:
-        self._no_leader = no_leader
+        self.no_leader = no_leader
         self._raft = raft
         self._identity = identity
         self._node_id = identity.node_id
@@ -92,7 +92,7 @@ class LeaderCalls:
                     raise
                 unknown = exc
             if self._clock.monotonic() - start_s > min(ELECTION_TIMEOUT_S, timeout_s * ELECTION_TIMEOUT_SHARE):
-                raise unknown or Leaderless(self._no_leader())
+                raise unknown or Leaderless(self.no_leader())
             await self._clock.sleep(POLL_S)
 
     async def _send(

@@ -60,12 +60,13 @@ def why_service(service: Service, nodes: Iterable[Node]) -> str:
         said.append(f"{_HALTED[update.state]}: {update.message}")
     elif waiting := waited_for(service):
         said.append(f"its update is {waiting}")
-    if service.spec.mode.is_global and (closed := _closed_to(service, list(nodes))):
+    if service.spec.mode.is_global and (closed := why_no_node(service, list(nodes))):
         said.append(closed)
     return "; ".join(said)
 
 
-def _closed_to(service: Service, nodes: Sequence[Node]) -> str:
+def why_no_node(service: Service, nodes: Sequence[Node]) -> str:
+    """Why no node takes a task of a global service; empty if one does."""
     fitness = Fitness(service, {node.id: node for node in nodes})
     counts: dict[str, int] = {}
     for node in nodes:

@@ -16,6 +16,7 @@ from pyswarm.manager.scheduler.filters import facts_of
 from pyswarm.manager.scheduler.nodes import ClusterLoad
 from pyswarm.manager.scheduler.plan import Snapshot, TaskPlacement, is_waiting, plan_placements
 from pyswarm.manager.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
+from pyswarm.manager.state.loop import Slices
 from pyswarm.manager.state.taskhistory import MAX_EVENTS, PLACED
 from pyswarm.manager.volumes import VolumeIndex, has_data_elsewhere, keep
 from pyswarm.manager.volumes.stopped import stopped_volumes, why_held
@@ -166,6 +167,22 @@ class Scheduler(StoreLoop):
             return ()
         self._snapshot.unplace(placement.task, placement.node_id)
         return [TaskPlacement(placement.task, err=TOO_LARGE)] if placement.task.status.err != TOO_LARGE else ()
+
+
+async def take_snapshot(view: View, visible: View, slices: Slices) -> Snapshot:
+    """Rebuilds what the scheduler knows, for explanations that name only what is ``visible``."""
+    cluster = ClusterLoad(list(view.nodes.values()))
+    for task in list(view.tasks.values()):
+        cluster.observe_task(None, task)
+        await slices.pause()
+    return Snapshot(
+        cluster,
+        policy_of(view.cluster),
+        VolumeIndex(view.volumes.values(), view.services.values()),
+        templated=templated_in(view),
+        visible=visible.tasks,
+        networks=view.networks.values(),
+    )
 
 
 def templated_in(view: View) -> Iterator[FileKey]:

@@ -91,6 +91,7 @@ CREATE_CONFIG = Call("CreateConfig", pb.CreateRequest, pb.ObjectReply, WRITE, "o
 UPDATE_CONFIG = Call("UpdateConfig", pb.UpdateRequest, pb.ObjectReply, WRITE, "operator")
 REMOVE_CONFIG = Call("RemoveConfig", pb.RemoveRequest, pb.Empty, WRITE, "operator", _REMOVE_TIMEOUT_S)
 WHY = Call("Why", pb.WhyRequest, pb.ObjectReply, READ, None)
+GET_STATUS = Call("GetStatus", pb.Empty, pb.ObjectReply, READ, None, large_reply=True)
 LIST_VOLUMES = Call("ListVolumes", pb.VolumesRequest, pb.ListReply, READ, None, _ALL_NODES_TIMEOUT_S)
 REMOVE_VOLUME = Call("RemoveVolume", pb.VolumesRequest, pb.Empty, WRITE, "admin", _ALL_NODES_TIMEOUT_S)
 UPDATE_VOLUME = Call(

@@ -128,6 +128,11 @@ class ControlStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.WhyRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
                 _registered_method=True)
+        self.GetStatus = channel.unary_unary(
+                '/pyswarm.v1.Control/GetStatus',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+                _registered_method=True)
         self.ListVolumes = channel.unary_unary(
                 '/pyswarm.v1.Control/ListVolumes',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.VolumesRequest.SerializeToString,
@@ -503,6 +508,13 @@ class ControlServicer:
 
     def Why(self, request, context):
         """Why the tasks of a service, or one of them, do not run.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetStatus(self, request, context):
+        """What is broken in the swarm. Without a leader, any manager answers from its own state.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -940,6 +952,11 @@ def add_ControlServicer_to_server(servicer, server):
             'Why': grpc.unary_unary_rpc_method_handler(
                     servicer.Why,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.WhyRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.SerializeToString,
+            ),
+            'GetStatus': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetStatus,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.SerializeToString,
             ),
             'ListVolumes': grpc.unary_unary_rpc_method_handler(
@@ -1691,6 +1708,33 @@ class Control:
             target,
             '/pyswarm.v1.Control/Why',
             pyswarm_dot_proto_dot_v1_dot_control__pb2.WhyRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetStatus(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/GetStatus',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
             options,
             channel_credentials,

@@ -43,6 +43,7 @@ from pyswarm.manager.images import ImageNeeds, ImagesServicer, ImageSupply, Laye
 from pyswarm.manager.logs import LogBroker, LogBrokerServicer, LogsServicer
 from pyswarm.manager.nodequery import NodeQueriesServicer, QueryBroker
 from pyswarm.manager.state import Store, Transaction
+from pyswarm.manager.status.collector import StatusCollector
 from pyswarm.manager.streams.hub import StreamHub
 from pyswarm.manager.usage.loop import UsageLoop
 from pyswarm.proto.callbudget import CallBudgetInterceptor
@@ -211,6 +212,15 @@ class TestCluster:
         links = EngineLinks(store, SystemClock())
         engines = EngineSockets(links, Path(tempfile.mkdtemp(prefix="pyswarm-engines-")))
         usage = UsageLoop(store, SystemClock(), queries)
+        logs = LogBroker(store, raft, clock=SystemClock(), collectors=collectors)
+        status = StatusCollector(
+            store,
+            raft,
+            SystemClock(),
+            queries=queries,
+            read_logs=logs.read,
+            is_reachable=lambda node_id: node_id not in self.dead,
+        )
         control = ControlServicer(
             store,
             raft,
@@ -221,6 +231,7 @@ class TestCluster:
             queries=queries,
             usage=usage,
             engines=engines,
+            status=status,
             backup_stores=BackupStoreActions(store, raft, Buckets(), list),
             managers=self.group(raft) if self.group is not None else None,
         )
@@ -237,7 +248,6 @@ class TestCluster:
             jitter_s=0.1,
             restart_grace_s=0.5,
         )
-        logs = LogBroker(store, raft, clock=SystemClock(), collectors=collectors)
         budgets = CallBudgetInterceptor(SystemClock(), collectors)
         server = grpc.aio.server(interceptors=(interceptor, budgets), options=SERVER_OPTIONS)
         control.add_to(server)

@@ -12,13 +12,11 @@ from pyswarm.manager.control.actions.volumes.copies import VolumeCopies
 from pyswarm.manager.control.task_names import tasks_in
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.orchestrator.why import last_failures, why_service, why_slot
-from pyswarm.manager.scheduler.nodes import ClusterLoad
 from pyswarm.manager.scheduler.plan import Snapshot
-from pyswarm.manager.scheduler.scheduler import policy_of, templated_in
+from pyswarm.manager.scheduler.scheduler import take_snapshot
 from pyswarm.manager.scheduler.why import waits, why_task
 from pyswarm.manager.state import Store
 from pyswarm.manager.state.loop import Slices
-from pyswarm.manager.volumes import VolumeIndex
 
 #: How many tasks are explained at most; the others are counted.
 MAX_EXPLAINED = 50
@@ -54,7 +52,7 @@ class WhyActions:
             own = why_slot(service, tasks, view.nodes.get, now)
             if waits(newest):
                 if len(found) < MAX_EXPLAINED:
-                    snapshot = snapshot or await self._snapshot()
+                    snapshot = snapshot or await take_snapshot(self._store.view, view, slices)
                     own = _waiting(why_task(newest, snapshot), own, last_failures(tasks))
                 else:
                     more += 1
@@ -73,25 +71,6 @@ class WhyActions:
             text=why_service(service, view.nodes.values()),
             copies=tuple(await self._copies.of(service, asked[0].slot if slot else None)),
             domains=() if slot else await self._domains.diagnose(service),
-        )
-
-    async def _snapshot(self) -> Snapshot:
-        view = self._store.view
-        policy, nodes, tasks = policy_of(view.cluster), list(view.nodes.values()), list(view.tasks.values())
-        slices = Slices(self._clock)
-        cluster = ClusterLoad(nodes)
-        for task in tasks:
-            cluster.observe_task(None, task)
-            await slices.pause()
-        view = self._store.view
-        volumes = VolumeIndex(view.volumes.values(), view.services.values())
-        return Snapshot(
-            cluster,
-            policy,
-            volumes,
-            templated=templated_in(view),
-            visible=callers_view(view).tasks,
-            networks=view.networks.values(),
         )
 
 

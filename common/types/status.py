@@ -1,0 +1,88 @@
+"""What is broken in a swarm, in a form that clients can show. Made on request, never stored."""
+
+from datetime import datetime
+from enum import StrEnum
+from typing import Literal
+
+from pyswarm.common.types.base import Object
+
+
+class Severity(StrEnum):
+    """``ERROR``: something does not work as it was asked to. ``WARNING``: it works, but needs attention."""
+
+    ERROR = "error"
+    WARNING = "warning"
+
+
+class Problem(Object, frozen=True, kw_only=True, omit_defaults=False):
+    """One root cause. ``id`` stays the same while it lasts. ``kind`` and ``name`` identify what is broken.
+
+    Only ``cause``, ``detail`` and ``log`` may quote an application, as ``pyswarm support`` redacts just those.
+    """
+
+    id: str
+    severity: Severity
+    kind: Literal["swarm", "node", "service", "volume", "network", "domain", "backup"]
+    name: str
+    title: str
+    since: datetime | None = None
+    cause: str
+    #: The words of an engine, a health check or a CA.
+    detail: str = ""
+    #: The last lines of the task ``task_id``, which has failed.
+    log: tuple[str, ...] = ()
+    task_id: str = ""
+    remedy: str
+    #: Quoted for a shell.
+    commands: tuple[str, ...] = ()
+    #: The names of the services that fail as a consequence.
+    affected: tuple[str, ...] = ()
+
+
+class NodeCount(Object, frozen=True):
+    """How many nodes are ready."""
+
+    ready: int
+    total: int
+
+
+class ManagerCount(Object, frozen=True):
+    """How many managers the answering one reaches, including itself."""
+
+    reachable: int
+    total: int
+
+
+class ServiceCount(Object, frozen=True):
+    """How many services have no error."""
+
+    healthy: int
+    total: int
+
+
+class TaskCount(Object, frozen=True):
+    """How many tasks run, without those of jobs."""
+
+    running: int
+    desired: int
+
+
+class Summary(Object, frozen=True):
+    """The swarm in numbers."""
+
+    nodes: NodeCount
+    managers: ManagerCount
+    services: ServiceCount
+    tasks: TaskCount
+
+
+class SwarmStatus(Object, frozen=True):
+    """``healthy``: no problem is an error. ``stale``: a manager answered without the leader, from its own state.
+    ``omitted`` counts the problems beyond the limit."""
+
+    healthy: bool
+    stale: bool
+    time: datetime
+    summary: Summary
+    problems: tuple[Problem, ...]
+    omitted: int

@@ -1,0 +1,1 @@
+"""What is broken in the swarm, since when, why, and what helps."""

@@ -1,0 +1,150 @@
+"""The problems of nodes and of the managers' quorum. Pure."""
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+from typing import NamedTuple
+
+from pyswarm.common.text import abridged
+from pyswarm.common.types import Node, NodeAvailability, NodeRole, NodeState, Volume
+from pyswarm.common.types.status import Problem, Severity
+from pyswarm.manager.dispatcher.liveness import LEFT_MESSAGE, SILENT_MESSAGE
+from pyswarm.manager.state import View
+from pyswarm.manager.status.wording import MAX_NAMED, command, node_name, node_ref, sentence
+from pyswarm.manager.volumes.stranded import down_since
+
+
+class NoLeader(NamedTuple):
+    """Why a manager answers from its own state. ``is_elected``: there is a leader, which gave no status."""
+
+    cause: str
+    since: datetime | None
+    is_elected: bool = False
+
+
+def leader_problem(missing: NoLeader, unreachable: Sequence[Node], managers: int) -> Problem:
+    """The problem of a swarm without a working leader."""
+    severity, title, cause = Severity.ERROR, "The swarm has no leader", sentence(missing.cause)
+    remedy = "Wait a few seconds for an election. If this lasts, run 'pyswarm doctor' on each manager."
+    commands: tuple[str, ...] = ()
+    if missing.is_elected:
+        severity, title = Severity.WARNING, "The leader gives no status"
+        remedy = "If this lasts, run 'pyswarm doctor' on the leader, or upgrade it if it runs an older release."
+    elif unreachable and 2 * len(unreachable) >= managers:
+        title = "The swarm has lost its quorum"
+        cause += " Tasks keep running, but nothing can be changed or restarted."
+        remedy = (
+            f"Bring back {abridged(sorted(map(node_name, unreachable)), MAX_NAMED)}: start the host and pyswarmd, "
+            "and check the network. Only if they are gone for good, make this manager the only one."
+        )
+        commands = (command("swarm", "init", "--force-new-cluster"),)
+    return Problem(
+        id="swarm/leader",
+        severity=severity,
+        kind="swarm",
+        name="",
+        title=title,
+        since=missing.since,
+        cause=cause,
+        remedy=remedy,
+        commands=commands,
+    )
+
+
+def problem_id(node_id: str) -> str:
+    """The id of the problem that keeps a node from running tasks."""
+    return f"node/{node_id}"
+
+
+def outage(view: View, node: Node, stranded: Sequence[Volume]) -> Problem | None:
+    """Why a node runs no tasks. ``stranded`` are its volumes with the data of slots."""
+    name, status = node_name(node), node.status
+    if node.description.engine_error and not status.is_away:
+        remedy = f"Start Docker on {name} with 'systemctl start docker', or see 'journalctl -u docker' there."
+        title, cause = f"Docker does not work on node {name}", "The node's daemon cannot use its engine."
+        since = status.since if status.engineless else None
+        return _problem(node, "", title, cause, remedy, detail=node.description.engine_error, since=since)
+    is_manager, is_drained = node.spec.role is NodeRole.MANAGER, node.spec.availability is NodeAvailability.DRAIN
+    if status.state is not NodeState.DOWN or (is_drained and not is_manager and not stranded):
+        return None
+    ref, has_left = node_ref(view, node), status.message == LEFT_MESSAGE
+    remedy = f"Start the host and pyswarmd, or repair its network ({status.addr or node.underlay_addr})."
+    cause = "The managers get no heartbeats from it." if status.message == SILENT_MESSAGE else ""
+    if has_left:
+        cause, remedy = "It has left the swarm.", "Join the host again."
+    cause = cause or sentence(status.message)
+    if stranded:
+        cause += f" It has the data of {abridged(sorted(each.spec.name for each in stranded), MAX_NAMED)}."
+    advice, commands = _if_gone(view, ref, stranded, is_manager=is_manager)
+    return _problem(
+        node,
+        "",
+        f"{'Manager' if is_manager else 'Node'} {name} is down",
+        cause,
+        f"{remedy} If it is gone for good, {advice}.",
+        commands=commands,
+        since=down_since(view, node),
+        severity=Severity.WARNING if (has_left or is_drained) and not stranded else Severity.ERROR,
+    )
+
+
+def _if_gone(view: View, ref: str, stranded: Sequence[Volume], *, is_manager: bool) -> tuple[str, tuple[str, ...]]:
+    """What replaces a lost node, as words and as commands."""
+    if copied := [each for each in stranded if each.replication.copied_at is not None]:
+        failovers = (command("volume", "failover", f"{ref}/{each.spec.name}") for each in copied[:MAX_NAMED])
+        return "continue with the standby", tuple(failovers)
+    demote = (command("node", "demote", ref),) if is_manager else ()
+    uids = {each.uid for each in stranded}
+    if uids and any(backup.repository.volume_id in uids for backup in view.backups.values()):
+        return "restore its volumes from their backups", (*demote, command("backup", "recover", ref))
+    advice = "remove it; its data has no backup" if stranded else "remove it"
+    return advice, (*demote, command("node", "rm", *(["--force"] if stranded else []), ref))
+
+
+def node_warnings(node: Node, *, is_unreachable: bool) -> Iterator[Problem]:
+    """What is wrong with a node that is ready. ``is_unreachable``: it is a manager that the leader does not
+    reach."""
+    if node.status.state is not NodeState.READY:
+        return
+    about, name = node.description, node_name(node)
+    doctor = f"Run 'pyswarm doctor' on {name}."
+    found: list[tuple[str, str, str, str]] = []
+    if about.role_error:
+        title = f"Node {name} does not work as a {node.spec.role.value}"
+        found.append(("role", title, sentence(about.role_error), doctor))
+    elif is_unreachable and node.manager_status is not None:
+        cause = f"The leader has no connection to its manager at {node.manager_status.addr}."
+        found.append(("role", f"Manager {name} is unreachable", cause, doctor))
+    if about.proxy_error:
+        found.append(("proxy", f"The HTTPS proxy does not work on {name}", sentence(about.proxy_error), doctor))
+    if about.volume_space is not None and about.volume_space.sizes and not about.volume_space.free_bytes:
+        cause = "It has no space for new volumes or backups."
+        remedy = "Remove unused images and volumes, or enlarge the disk."
+        found.append(("disk", f"The disk of node {name} is nearly full", cause, remedy))
+    for aspect, title, cause, remedy in found:
+        yield _problem(node, f"/{aspect}", title, cause, remedy, severity=Severity.WARNING)
+
+
+def _problem(
+    node: Node,
+    aspect: str,
+    title: str,
+    cause: str,
+    remedy: str,
+    *,
+    detail: str = "",
+    commands: tuple[str, ...] = (),
+    since: datetime | None = None,
+    severity: Severity = Severity.ERROR,
+) -> Problem:
+    return Problem(
+        id=problem_id(node.id) + aspect,
+        severity=severity,
+        kind="node",
+        name=node_name(node),
+        title=title,
+        since=since,
+        cause=cause,
+        detail=detail,
+        remedy=remedy,
+        commands=commands,
+    )
