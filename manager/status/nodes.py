@@ -12,6 +12,8 @@ from pyswarm.manager.state import View
 from pyswarm.manager.status.wording import MAX_NAMED, command, node_name, node_ref, sentence
 from pyswarm.manager.volumes.stranded import down_since
 
+LEADER_PROBLEM_ID = "swarm/leader"
+
 
 class NoLeader(NamedTuple):
     """Why a manager answers from its own state. ``is_elected``: there is a leader, which gave no status."""
@@ -38,7 +40,7 @@ def leader_problem(missing: NoLeader, unreachable: Sequence[Node], managers: int
         )
         commands = (command("swarm", "init", "--force-new-cluster"),)
     return Problem(
-        id="swarm/leader",
+        id=LEADER_PROBLEM_ID,
         severity=severity,
         kind="swarm",
         name="",
@@ -48,11 +50,6 @@ def leader_problem(missing: NoLeader, unreachable: Sequence[Node], managers: int
         remedy=remedy,
         commands=commands,
     )
-
-
-def problem_id(node_id: str) -> str:
-    """The id of the problem that keeps a node from running tasks."""
-    return f"node/{node_id}"
 
 
 def outage(view: View, node: Node, stranded: Sequence[Volume]) -> Problem | None:
@@ -73,7 +70,7 @@ def outage(view: View, node: Node, stranded: Sequence[Volume]) -> Problem | None
         cause, remedy = "It has left the swarm.", "Join the host again."
     cause = cause or sentence(status.message)
     if stranded:
-        cause += f" It has the data of {abridged(sorted(each.spec.name for each in stranded), MAX_NAMED)}."
+        cause += f" Volumes on it: {abridged(sorted(each.spec.name for each in stranded), MAX_NAMED)}."
     advice, commands = _if_gone(view, ref, stranded, is_manager=is_manager)
     return _problem(
         node,
@@ -137,7 +134,7 @@ def _problem(
     severity: Severity = Severity.ERROR,
 ) -> Problem:
     return Problem(
-        id=problem_id(node.id) + aspect,
+        id=f"node/{node.id}{aspect}",
         severity=severity,
         kind="node",
         name=node_name(node),

@@ -130,14 +130,19 @@ class _RootCauses:
             yield nodes.leader_problem(facts.no_leader, unreachable, len(managers))
         for node in view.nodes.values():
             is_unreachable = node.id in facts.unreachable_managers
-            if is_unreachable and facts.no_leader is not None:
-                continue  # the problem of the quorum names it
+            kept = stranded.get(node.id, [])
+            if is_unreachable and facts.no_leader is not None and not facts.no_leader.is_elected:
+                self._note_outage(node.id, kept, nodes.LEADER_PROBLEM_ID)
+                continue
             yield from nodes.node_warnings(node, is_unreachable=is_unreachable)
-            if (problem := nodes.outage(view, node, stranded.get(node.id, ()))) is not None:
-                self._outages[node.id] = problem.id
-                for volume in stranded.get(node.id, ()):
-                    self._stranded |= {(claim.service_id, claim.slot): problem.id for claim in volume.claims}
+            if (problem := nodes.outage(view, node, kept)) is not None:
+                self._note_outage(node.id, kept, problem.id)
                 yield problem
+
+    def _note_outage(self, node_id: str, stranded: Sequence[Volume], problem_id: str) -> None:
+        self._outages[node_id] = problem_id
+        for volume in stranded:
+            self._stranded |= {(claim.service_id, claim.slot): problem_id for claim in volume.claims}
 
     def _of_tunnels(self, facts: Facts) -> Iterator[Problem]:
         for ends, problem in tunnel_problems(self._view, facts.failed_paths):

@@ -131,9 +131,7 @@ def _unplaced(service: Service, task: Task, placement: TaskDiagnosis | None) -> 
     if len(placement.rejections) == 1 and first.filter == "constraints":
         return _unmet_constraints(service, first.hint)
     hints = "; ".join(each.hint for each in placement.rejections if each.hint)
-    return Explanation(
-        what, sentence(placement.text), f"Make room on a node, or change the service: {hints}.", (why,)
-    )
+    return Explanation(what, sentence(placement.text), f"Change the nodes or the service: {hints}.", (why,))
 
 
 def _unmet_constraints(service: Service, detail: str) -> Explanation:
