@@ -7,19 +7,10 @@ import pytest
 from support.cluster import Cluster
 from support.env import wait_until
 from support.laptop import Laptop, tls_access
-from support.shop import Shop
+from support.shop import ON_MANAGERS, Shop
 from support.steps import step
 
 pytestmark = pytest.mark.e2e
-
-#: The shop runs on the three managers. Its database is not on h1, where the images are built.
-PLACEMENT = """
-services:
-  db: {deploy: {placement: {constraints: [node.role == manager, node.hostname != h1]}}}
-  migrate: &on_managers {deploy: {placement: {constraints: [node.role == manager]}}}
-  worker: *on_managers
-  web: *on_managers
-"""
 
 
 def test_the_shop_keeps_every_order_through_an_update_a_new_password_and_a_reboot(
@@ -30,7 +21,7 @@ def test_the_shop_keeps_every_order_through_an_update_a_new_password_and_a_reboo
     with tls_access(laptop, cluster, "--role=operator", "--stack=shop"), Shop(cluster, tmp_path) as shop:
         with step("compose up, from a clean clone"):
             shop.import_base_image()
-            (tmp_path / "compose.override.yaml").write_text(PLACEMENT)
+            (tmp_path / "compose.override.yaml").write_text(ON_MANAGERS)
             shop.compose("up")
         assert sorted(task.node for task in cluster.running("shop_web")) == hosts
         assert shop.compose("up").startswith("Project shop is up to date")

@@ -17,6 +17,7 @@ from pyswarm.overlay.linux.netns import entered
 from support import debian_image
 from support.cluster import Cluster
 from support.env import wait_until
+from support.https import HttpsClient
 from support.laptop import Laptop
 from support.pages import ROOT, blocks, section
 
@@ -24,6 +25,14 @@ EXAMPLE = ROOT / "examples" / "shop"
 STACK = "shop"
 PORT = 8080
 IMAGES = {"shop-db": "db", "shop-app": "app"}
+#: A Compose file that keeps the shop on the managers, and its database off h1, where the images are built.
+ON_MANAGERS = """
+services:
+  db: {deploy: {placement: {constraints: [node.role == manager, node.hostname != h1]}}}
+  migrate: &on_managers {deploy: {placement: {constraints: [node.role == manager]}}}
+  worker: *on_managers
+  web: *on_managers
+"""
 #: Only ends what hangs, so it is long enough for a busy machine.
 _COMMAND_TIMEOUT_S = 600.0
 _REQUEST_TIMEOUT_S = 30.0
@@ -58,6 +67,8 @@ class Shop:
     def __init__(self, cluster: Cluster, directory: Path) -> None:
         self.cluster = cluster
         self.directory = directory
+        #: If set, requests go to the shop's domain instead of its published port.
+        self.https: HttpsClient | None = None
         self._loads: list[Orders] = []
         self._may_be_lost: list[tuple[float, float]] = []
         shutil.copytree(EXAMPLE, directory, dirs_exist_ok=True, ignore=shutil.ignore_patterns("*.txt"))
@@ -125,20 +136,26 @@ class Shop:
         return self.cluster.wait_running(f"{STACK}_db", 1)[0].node
 
     def request(self, host: str, method: str, path: str, form: str | None = None) -> Any:
-        """Sends a request to a host's published port from outside the cluster, and returns the response's JSON.
+        """Sends a request to a host from outside the cluster, and returns the response's JSON.
 
         Raises OSError or HTTPException unless it succeeds.
         """
-        lab = self.cluster.lab
-        with closing(http.client.HTTPConnection(lab.ip(host), PORT, timeout=_REQUEST_TIMEOUT_S)) as connection:
-            with entered(f"/run/netns/{lab.netns('sw')}"):
-                connection.connect()
+        with closing(self._connect(host)) as connection:
             connection.request(method, path, form, {"Content-Type": "application/x-www-form-urlencoded"})
             response = connection.getresponse()
             body = response.read()
         if response.status >= http.client.MULTIPLE_CHOICES:
             raise http.client.HTTPException(f"status {response.status}: {body[:200]!r}")
         return json.loads(body)
+
+    def _connect(self, host: str) -> http.client.HTTPConnection:
+        if self.https is not None:
+            return self.https.connect(host)
+        lab = self.cluster.lab
+        connection = http.client.HTTPConnection(lab.ip(host), PORT, timeout=_REQUEST_TIMEOUT_S)
+        with entered(f"/run/netns/{lab.netns('sw')}"):
+            connection.connect()
+        return connection
 
     @contextmanager
     def taking_orders(self, hosts: Sequence[str]) -> Iterator[Orders]:
