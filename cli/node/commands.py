@@ -131,6 +131,7 @@ def _print_pretty(node: Any) -> None:
         "Status:",
         f" State:\t\t\t{node['Status']['State'].capitalize()}",
         *([f" Message:\t\t{message}"] if (message := node["Status"].get("Message")) else []),
+        *([f" Proxy Error:\t\t{error}"] if (error := node["Status"].get("ProxyError")) else []),
         f" Availability:\t\t{node['Spec']['Availability'].capitalize()}",
         *([f" Drain Order:\t\t{order}"] if (order := _drain_order(node)) else []),
         f" Address:\t\t{node['Status'].get('Addr', '')}",

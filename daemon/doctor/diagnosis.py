@@ -65,8 +65,6 @@ def _programs(facts: Facts) -> Iterator[Problem]:
             "volumes with a size, backups and moves need programs that are not installed: "
             f"run 'apt-get install {' '.join(packages)}'"
         )
-    if not facts.has_haproxy and "haproxy" not in facts.node_error:
-        yield _warning("domains need haproxy, which is not installed: run 'apt-get install haproxy'")
     for feature in facts.missing_features:
         yield _broken(f"this kernel has no {feature}: use a distribution's own kernel, with all its modules")
 

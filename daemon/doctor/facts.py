@@ -70,7 +70,6 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     missing_programs: tuple[tuple[str, str], ...] = ()
     #: The Debian packages that only volumes with a size, backups and moves need.
     missing_volume_packages: tuple[str, ...] = ()
-    has_haproxy: bool = True
     #: Whether the host serves domains now.
     runs_proxy: bool = False
     missing_features: tuple[str, ...] = ()

@@ -82,7 +82,6 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> F
         config_error=config_error,
         missing_programs=tuple(preflight.missing_programs(manager=membership is None or _manages(membership))),
         missing_volume_packages=tuple(dict.fromkeys(p for name, p in PACKAGES.items() if not find_program(name))),
-        has_haproxy=find_program("haproxy") is not None,
         runs_proxy=proxy_runs(folders.run),
         missing_features=tuple(await asyncio.to_thread(lambda: list(missing_features()))),
         wireguard=await asyncio.to_thread(wireguard),

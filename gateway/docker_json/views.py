@@ -234,6 +234,8 @@ def node(obj: Node, tls_info: Json) -> Json:
     if description.role_error:
         # Not in Docker's API: tells a node whose engine is down from one whose role is not in effect.
         view["Status"]["RoleError"] = description.role_error
+    if description.proxy_error:
+        view["Status"]["ProxyError"] = description.proxy_error  # not in Docker's API
     if obj.manager_status is not None:
         view["ManagerStatus"] = {
             "Reachability": "unreachable" if obj.status.is_away else obj.manager_status.reachability,

@@ -233,9 +233,7 @@ def test_wireguards_port_follows_the_data_path_port(wireguard: str, holder: str 
     assert all(text in problem.text for text, problem in zip(says, problems, strict=True))
 
 
-def test_the_proxy_needs_haproxy_and_its_ports_only_while_it_runs() -> None:
-    (missing,) = diagnose(without(has_haproxy=False))
-    assert (missing.broken, "run 'apt-get install haproxy'" in missing.text) == (False, True)
+def test_the_proxy_needs_its_ports_only_while_it_runs() -> None:
     firewalls = (Firewall("ufw", ("4789/udp", "80"), ("+",)),)
     assert diagnose(Facts(role="worker", firewalls=firewalls)) == []
     (closed,) = diagnose(Facts(role="worker", firewalls=firewalls, runs_proxy=True))

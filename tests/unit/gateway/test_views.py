@@ -75,6 +75,14 @@ def test_a_node_is_shown_as_docker_shows_it() -> None:
     assert "ManagerStatus" not in views.node(Node(id="w"), {})
 
 
+def test_a_node_whose_proxy_does_not_run_says_why() -> None:
+    node = Node(id="w", description=NodeDescription(proxy_error="port 80 is in use"))
+    status = views.node(node, {})["Status"]
+    assert status["ProxyError"] == "port 80 is in use"
+    assert "Message" not in status, "clients would take its engine for down"
+    assert "ProxyError" not in views.node(Node(id="w"), {})["Status"]
+
+
 def test_a_node_whose_role_does_not_change_says_why() -> None:
     description = NodeDescription(hostname="h1", role_error="cannot become a manager yet: port 2379 is in use")
     node = Node(id="w", description=description)
