@@ -78,11 +78,12 @@ _TO_BACKEND = (
     "use_backend %[var(txn.route),field(1,:)]",
 )
 
-# Some frameworks read "_" in a header's name as "-".
 _FORWARDING_HEADERS = (
-    *(f"http-request del-header x{dash}forwarded -m beg" for dash in "-_"),
-    *(f"http-request del-header x{first}real{second}ip" for first in "-_" for second in "-_"),
-    "http-request del-header forwarded",
+    # Some frameworks read other punctuation in a header's name, such as "_" or ".", as "-".
+    "http-request del-header '^(x[^a-z0-9]forwarded.*|x[^a-z0-9]real[^a-z0-9]ip|forwarded)$' -m reg",
+    # A proxy in the task would remove every header that the client names here.
+    "http-request del-header connection",
+    "http-request add-header Connection Upgrade if { req.hdr(upgrade) -m found }",
     "http-request add-header X-Forwarded-For %[var(txn.client)]",
     "http-request add-header X-Real-IP %[var(txn.client)]",
     "http-request add-header X-Forwarded-Proto https",

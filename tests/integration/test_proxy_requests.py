@@ -27,7 +27,10 @@ FORGED = (
     "X_Forwarded_For: 192.0.2.66",
     "X-Real-IP: 192.0.2.66",
     "X_Real_IP: 192.0.2.66",
+    "X.Forwarded.For: 192.0.2.66",
+    "X-Real.IP: 192.0.2.66",
     "Forwarded: for=192.0.2.66",
+    "Connection: X-Forwarded-For, X-Real-IP",
 )
 
 

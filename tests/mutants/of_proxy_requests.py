@@ -11,8 +11,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "forged-forwarding-headers",
         "a client's own forwarding headers do not reach the task",
         _CONFIG,
-        'x{dash}forwarded -m beg"',
-        'x{dash}other -m beg"',
+        "x[^a-z0-9]forwarded.*",
+        "x[^a-z0-9]other.*",
         f"{_REQUESTS}::test_a_client_cannot_forge_forwarding_headers",
     ),
     safeguard(
