@@ -3,6 +3,7 @@
 The library's own polling is not used: it would go on in its thread after this manager has stopped leading.
 """
 
+import re
 import ssl
 import tempfile
 from collections.abc import Iterator
@@ -26,6 +27,10 @@ from pyswarm.common.version import VERSION
 from pyswarm.manager.domains.backoff import AcmeError
 from pyswarm.manager.domains.issuers import AcmeServer
 from pyswarm.manager.domains.pem import certified_key, load_key
+
+# Pebble reports every failed validation as "connection", without a record of it. Only its text says more.
+_UNRESOLVED = "could not resolve"
+_DIALED_ADDRESS = re.compile(r"dial tcp \[?([0-9a-f.:]+?)\]?:\d+: ")
 
 _REQUEST_TIMEOUT_S = 30
 _MAX_URL_CHARS = 2048
@@ -192,6 +197,11 @@ class AcmeClient:
 def _refusal(step: AcmeStep, error: messages.Error | None, fallback: str, address: str = "") -> AcmeError:
     """The error for an order that can never complete."""
     problem, detail = (_problem(error), str(error.detail or fallback)) if error is not None else ("", fallback)
+    if problem == "connection" and not address:
+        if _UNRESOLVED in detail.lower():
+            problem = "dns"
+        elif dialed := _DIALED_ADDRESS.search(detail):
+            address = dialed[1]
     return AcmeError(step, detail, problem=problem, address=address, is_refusal=True, ends_order=True)
 
 

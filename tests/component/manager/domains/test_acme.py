@@ -200,7 +200,7 @@ async def test_failed_validations_are_explained_and_retried(swarm: CertificateSw
     await swarm.create("late", name)
     unresolved = await failure(swarm, name)
     assert (unresolved.step, unresolved.refusals, swarm.record(name).order) == (AcmeStep.VALIDATION, 1, None)
-    assert name in unresolved.detail
+    assert (unresolved.problem, name in unresolved.detail) == ("dns", True)
 
     await swarm.remove("late")
     await swarm.create("again", name)
@@ -209,7 +209,7 @@ async def test_failed_validations_are_explained_and_retried(swarm: CertificateSw
     ca.resolve(name, "127.0.0.2")
     await swarm.skip_to(unresolved.retry_at)
     closed = await failure(swarm, name, after=unresolved)
-    assert (closed.problem, "127.0.0.2" in closed.detail, closed.refusals) == ("connection", True, 2)
+    assert (closed.problem, closed.address, closed.refusals) == ("connection", "127.0.0.2", 2)
 
     ca.resolve(name, LOOPBACK)
     await swarm.request_renewal(name)
