@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import suppress
 
-from pyswarm.common.errors import FailedPrecondition, LimitReached, PermissionDenied, PyswarmError, Unavailable
+from pyswarm.common.errors import FailedPrecondition, LimitReached, PyswarmError, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, until_first_ends, wait_at_most
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
@@ -82,7 +82,8 @@ class StreamHub:
     ) -> None:
         try:
             if node_id not in self._store.view.nodes:
-                raise PermissionDenied(f"node {node_id} is not a member of this swarm")
+                # A manager that has just started has not applied its log yet, so the caller should retry.
+                raise Unavailable(f"this manager does not know node {node_id}: it may still be catching up")
             if self._open[node_id] > MAX_STREAMS_PER_NODE:
                 raise LimitReached(f"this node has {MAX_STREAMS_PER_NODE} transfers open, which is the limit")
             await (self._join(node_id, first, stream) if first.peer else self._serve(node_id, first, stream))

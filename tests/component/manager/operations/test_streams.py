@@ -120,3 +120,12 @@ async def test_a_service_knows_its_caller_and_may_refuse_one_that_is_writing(pai
     with pytest.raises(FailedPrecondition, match='does not serve "other"'):
         async with connect_manager(pair.one, pair.addr, "other"):
             pass
+
+
+async def test_a_node_that_the_manager_does_not_know_is_refused_with_an_error_to_retry(pair: Pair) -> None:
+    store = pair.cluster.store
+    node = store.view.nodes.get(pair.one.node_id)
+    await store.update(lambda tx: tx.delete(node))
+    with pytest.raises(Unavailable, match="does not know node"):
+        async with pair.sender as stream:
+            await stream.read()
