@@ -7,7 +7,8 @@ cd "$(dirname "$0")/.."
 
 packages=(docker.io etcd-server etcd-client iproute2 nftables iptables busybox-static iperf3 tcpdump procps
   util-linux e2fsprogs python3-venv docker-registry vagrant mmdebstrap openssl openssh-client openssh-server
-  btrfs-progs xfsprogs restic rsync wireguard-go wireguard-tools qemu-system-x86 haproxy pebble)
+  btrfs-progs xfsprogs restic rsync wireguard-go wireguard-tools qemu-system-x86 haproxy pebble
+  prometheus)
 case ${1:-} in
   python) packages=() ;;
   systemd) packages+=(dpkg-dev) ;;
@@ -40,12 +41,11 @@ if ((${#missing[@]})); then
   fi
   rm -f "$log"
   # Tests run these as programs. As services they would start at the next boot.
-  if [[ " ${missing[*]} " == *" docker-registry "* ]]; then
-    update-rc.d docker-registry disable
-  fi
-  if [[ " ${missing[*]} " == *" haproxy "* ]]; then
-    update-rc.d haproxy disable
-  fi
+  for package in docker-registry haproxy prometheus; do
+    if [[ " ${missing[*]} " == *" $package "* ]]; then
+      update-rc.d "$package" disable
+    fi
+  done
   if [[ " ${missing[*]} " == *" openssh-server "* ]]; then
     update-rc.d ssh disable
   fi

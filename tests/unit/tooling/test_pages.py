@@ -97,10 +97,11 @@ def test_the_configuration_file_in_the_documentation_is_valid(tmp_path: Path) ->
     assert options_of(["--config", str(file)]).mtu == 1400
 
 
-def test_metrics_named_in_the_documentation_exist() -> None:
+@pytest.mark.parametrize("file", ["docs/monitoring.md", "deploy/monitoring/alerts.yml"])
+def test_metrics_named_in_the_documentation_exist(file: str) -> None:
     found = git("grep", "-hoE", '"pyswarm_[a-z_]+"', "--", "*.py", ":!tests")
     known = {name.strip('"').removesuffix("_total") for name in found.split()}
-    named = set(_METRIC.findall((ROOT / "docs/monitoring.md").read_text()))
+    named = set(_METRIC.findall((ROOT / file).read_text()))
     assert len(named) > 10
     assert {name.removesuffix("_total") for name in named} <= known
 
