@@ -6,10 +6,12 @@ nothing else.
 
 import http.client
 import json
+import os
 import shlex
 import signal
 import subprocess
 import sys
+import tempfile
 import time
 import urllib.parse
 from collections.abc import Callable
@@ -20,8 +22,9 @@ from lab import api
 
 ROOT = Path(__file__).resolve().parent.parent
 LAB = [str(ROOT / "deploy" / "lab" / "lab"), "--name", "demo"]
-ANSWER_LIMIT_S = 10.0
+ANSWER_LIMIT_S = 30.0
 HOSTS = ("h1", "h2", "h3", "h4")
+DOMAIN = "web.test"
 STACK = Path("deploy/hits/docker-stack.yml")
 #: Enough for the lines of new tasks to be among those shown.
 LOGS_SHOWN = 20
@@ -122,31 +125,24 @@ def make_cluster() -> None:
     run("h1", "pyswarm node ls")
 
 
-def outside(url: str) -> str:
-    """Shows and makes a request from a client that is on no host of the cluster.
+def outside(command: str, cwd: str | None = None) -> None:
+    """Shows and runs a client's command from outside the cluster.
 
-    It waits for the first answer, because hosts learn of a task a moment after it runs.
+    It waits for the first answer, because hosts learn of a task or a domain a moment after it is there.
     """
-    print(f"outside$ wget -qO- {url}", flush=True)
-    command = [
-        "nsenter",
-        f"--net=/run/netns/{value('netns', 'sw')}",
-        "timeout",
-        "5",
-        "busybox",
-        "wget",
-        "-qO-",
-        url,
-    ]
+    print(f"outside$ {command}", flush=True)
+    argv = ["nsenter", f"--net=/run/netns/{value('netns', 'sw')}", "timeout", "5", *shlex.split(command)]
+    # The lab has no route to a proxy that the user's environment names.
+    env = {"PATH": os.environ["PATH"]}
     until_s = time.monotonic() + ANSWER_LIMIT_S
     while True:
-        done = subprocess.run(command, text=True, capture_output=True, check=False)
+        done = subprocess.run(argv, text=True, capture_output=True, check=False, cwd=cwd, env=env)
         if not done.returncode or time.monotonic() > until_s:
             break
+        time.sleep(0.2)
     print(done.stdout, end="", flush=True)
     if done.returncode:
-        raise DemoFailure(f"no answer from {url}: {done.stderr.strip()}")
-    return done.stdout
+        raise DemoFailure(f"outside$ {command}: exit code {done.returncode}: {done.stderr.strip()}")
 
 
 def run_service() -> None:
@@ -168,12 +164,28 @@ def reach_it() -> None:
     """Uses the published port on every host, and the service's name in a container."""
     say("Routing mesh: every host serves the published port")
     for host in HOSTS:
-        outside(f"http://{value('ip', host)}:8080/")
+        outside(f"curl -fsS http://{value('ip', host)}:8080/")
     run("h1", "wget -qO- http://127.0.0.1:8080/")
     task = next(t for t in tasks_of("web") if t["node"] == "h1")
     say("Service discovery: web resolves to a virtual IP, tasks.web to all its tasks")
     for command in ("nslookup web", "ping -c 1 web", "wget -qO- http://web/", "nslookup tasks.web"):
         run("h1", f"docker exec {task['container']} {command}")
+
+
+def serve_https() -> None:
+    """Gives the service a domain, and asks every host for it with a client that trusts the swarm's CA."""
+    say("HTTPS: every host serves the domain, with a certificate from the swarm's own CA")
+    run("h1", f"pyswarm service update --detach --domain-add {DOMAIN} web")
+    until(lambda: "ready" in ask("h1", "pyswarm", "domain", "ls").split(), 60, f"{DOMAIN} is ready")
+    run("h1", "pyswarm domain ls")
+    with tempfile.TemporaryDirectory() as directory:
+        print("h1$ pyswarm domain ca > ca.pem", flush=True)
+        Path(directory, "ca.pem").write_text(ask("h1", "pyswarm", "domain", "ca"))
+        for host in HOSTS:
+            resolve = f"--resolve {DOMAIN}:443:{value('ip', host)}"
+            outside(f"curl -fsS --cacert ca.pem {resolve} https://{DOMAIN}/", cwd=directory)
+    say("Plain HTTP is redirected")
+    outside(f"curl -fsSI --resolve {DOMAIN}:80:{value('ip', 'h1')} http://{DOMAIN}/")
 
 
 def cross_hosts() -> None:
@@ -248,7 +260,7 @@ def deploy_stack() -> None:
     run("h1", "pyswarm secret ls")
     say("The web server finds its backend by name, reads its secret, and sees the client's IP")
     for host in HOSTS[:3]:
-        outside(f"http://{value('ip', host)}:8081/cgi-bin/hits")
+        outside(f"curl -fsS http://{value('ip', host)}:8081/cgi-bin/hits")
     run("h1", "docker stack rm hits")
 
 
@@ -294,6 +306,7 @@ def main() -> int:
         make_cluster()
         run_service()
         reach_it()
+        serve_https()
         cross_hosts()
         change_it()
         read_logs()
