@@ -4,7 +4,7 @@ PY := .venv/bin/python
 # modules again: half of what a start takes.
 unexport PYTHONDONTWRITEBYTECODE
 COMPONENTS := cli gateway manager agent overlay daemon proto common
-.PHONY: demo demo-down test test-long test-quick test-explore test-systemd test-ssh test-vm test-names test-upgrade fuzz sim mutants chaos check bench bench-compose bench-growth bench-network bench-scheduler bench-services bench-store bench-volumes proto setup format
+.PHONY: demo demo-down test test-long test-quick test-explore test-systemd test-ssh test-vm test-names test-upgrade fuzz sim mutants chaos check bench bench-compose bench-growth bench-https bench-network bench-scheduler bench-services bench-store bench-volumes proto setup format
 
 setup:
 	@deploy/setup.sh
@@ -89,6 +89,11 @@ bench: setup
 # make bench-network [ONLY=rates,paths] [REPEAT=3]: beside Docker Swarm on engines of its own, in the same run.
 bench-network: setup
 	@$(PY) benchmarks/network.py $(if $(ONLY),--only $(ONLY)) $(if $(REPEAT),--repeat $(REPEAT))
+
+# make bench-https [ONLY=requests,first,domains] [REPEAT=3]: beside a hand-configured haproxy and Traefik.
+bench-https:
+	@deploy/setup.sh bench-https
+	@$(PY) benchmarks/https.py $(if $(ONLY),--only $(ONLY)) $(if $(REPEAT),--repeat $(REPEAT))
 
 bench-compose: setup
 	@$(PY) benchmarks/compose_config.py

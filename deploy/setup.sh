@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs what the demo, the tests and the checks need, unless it is there: system tools through apt, and Python
 # packages into .venv. `setup.sh python` leaves out the system tools, and `setup.sh systemd` or `vm` adds what
-# makes hosts with systemd.
+# makes hosts with systemd. `setup.sh bench-https` adds that benchmark's server and client.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -13,6 +13,7 @@ case ${1:-} in
   python) packages=() ;;
   systemd) packages+=(dpkg-dev) ;;
   vm) packages+=(dpkg-dev libfaketime) ;;
+  bench-https) packages+=(nginx nghttp2-client) ;;
 esac
 missing=()
 for package in "${packages[@]}"; do
@@ -41,7 +42,7 @@ if ((${#missing[@]})); then
   fi
   rm -f "$log"
   # Tests run these as programs. As services they would start at the next boot.
-  for package in docker-registry haproxy prometheus; do
+  for package in docker-registry haproxy nginx prometheus; do
     if [[ " ${missing[*]} " == *" $package "* ]]; then
       update-rc.d "$package" disable
     fi
