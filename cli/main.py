@@ -163,6 +163,7 @@ _USER = {
     cls=LazyGroup,
     entries={
         "compose": Entry("compose.group", "compose", "Run Compose projects on the swarm"),
+        "dashboard": Entry("dashboard.command", "dashboard", "Show the swarm in a web browser"),
         "doctor": Entry("doctor", "doctor", "Diagnose problems on this host"),
         "events": Entry("events", "events", "Get real time events from the swarm and from this host's engine"),
         "info": Entry("system", "info", "Display system-wide information"),

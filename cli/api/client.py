@@ -1,7 +1,9 @@
 """The client of the daemon's API."""
 
 import json
+import socket
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 from urllib.parse import quote, urlencode
 
@@ -49,6 +51,12 @@ class Client:
     def close(self) -> None:
         """Closes the connection; the next request opens it again."""
         self._connection.close()
+
+    def interrupt(self) -> None:
+        """Ends a stream that another thread reads."""
+        if (sock := self._connection.sock) is not None:
+            with suppress(OSError):
+                sock.shutdown(socket.SHUT_RDWR)
 
     def request(
         self,

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from pyswarm.cli.shared.errors import CliError
 
 _DISTRIBUTION = "pyswarm-cluster"
-_SOURCE_SUFFIXES = (".py", ".pyi", ".proto")
+_SOURCE_SUFFIXES = (".py", ".pyi", ".proto", ".css", ".html", ".js", ".svg", ".txt")
 #: Where setup.py puts the files of ``deploy/``, by their suffix.
 _DATA_DIRECTORIES = {".service": "lib/systemd/system", ".timer": "lib/systemd/system", ".sh": "share/pyswarm"}
 _INSTALLER = "install.sh"

@@ -4,6 +4,7 @@ import msgspec
 from aiohttp import web
 
 from pyswarm.common.types.paths import SwarmPaths
+from pyswarm.gateway.auth.rights import USER
 from pyswarm.gateway.backend import BACKEND, Route, json_response
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -48,7 +49,16 @@ async def advertise(request: web.Request) -> web.Response:
     return json_response({"Addr": addr})
 
 
+async def whoami(request: web.Request) -> web.Response:
+    """The caller's name and rights. On the socket, a caller is an admin without a name."""
+    user = request.get(USER)
+    if user is None:
+        return json_response({"Name": "", "Role": "admin", "Stacks": [], "Allowed": []})
+    return json_response({"Name": user.name, "Role": user.role, "Stacks": user.stacks, "Allowed": user.allowed})
+
+
 ROUTES = (
+    Route("GET", "/pyswarm/whoami", whoami, "viewer"),
     Route("POST", "/pyswarm/swarm/advertise", advertise),
     Route("POST", "/pyswarm/nodes/{ref}/readmit", readmit),
     Route("GET", "/pyswarm/services/{ref}/why", why, "viewer"),

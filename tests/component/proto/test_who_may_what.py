@@ -280,6 +280,7 @@ FOR_VIEWERS = (
     *("GET /pyswarm/services/{ref}/why", "GET /pyswarm/logs", "GET /events"),
     "GET /pyswarm/networks/paths",
     "GET /pyswarm/backups",
+    "GET /pyswarm/whoami",
     *("GET /pyswarm/usage", "GET /pyswarm/usage/history", "GET /pyswarm/metrics"),
     *("GET /pyswarm/operations", "GET /pyswarm/operations/{ref}"),
     *("GET /containers/{ref}/json", "GET /containers/{ref}/stats"),

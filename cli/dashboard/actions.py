@@ -1,0 +1,66 @@
+"""The changes that the page can make to services and nodes.
+
+The page never sends a spec: it could then change anything, and JavaScript would round large numbers in it.
+"""
+
+from typing import Any
+
+from pyswarm.cli.dashboard.request import Request, Route
+from pyswarm.cli.node.update import change_node
+from pyswarm.cli.service.options.mode import scaled
+from pyswarm.cli.shared.errors import UsageError
+
+
+def scale(request: Request) -> Any:
+    """As ``service scale``."""
+    replicas = request.json().get("Replicas")
+    if type(replicas) is not int or replicas < 0:
+        raise UsageError("replicas must be a whole number, 0 or more")
+    with request.swarm.client() as client:
+        service = client.one("services", request.params["ref"])
+        spec = {**service["Spec"], "Mode": scaled(service["Spec"], replicas)}
+        return client.post(f"/services/{service['ID']}/update", spec, **_update_query(service))
+
+
+def restart(request: Request) -> Any:
+    """As ``service update --force``."""
+    with request.swarm.client() as client:
+        service = client.one("services", request.params["ref"])
+        service["Spec"]["TaskTemplate"]["ForceUpdate"] += 1
+        return client.post(f"/services/{service['ID']}/update", service["Spec"], **_update_query(service))
+
+
+def roll_back(request: Request) -> Any:
+    """As ``service rollback``. ``Version`` is that of the service which the user saw: after another update, the
+    previous spec is another one."""
+    version = str(request.json().get("Version"))
+    with request.swarm.client() as client:
+        service = client.one("services", request.params["ref"])
+        path = f"/services/{service['ID']}/update"
+        return client.post(path, service["Spec"], version=version, rollback="previous")
+
+
+def set_availability(request: Request) -> None:
+    """As ``node update --availability``."""
+    availability = request.json().get("Availability")
+    if availability not in ("active", "drain"):
+        raise UsageError("availability must be active or drain")
+
+    def put(spec: Any) -> bool:
+        spec["Availability"] = availability
+        return True
+
+    with request.swarm.client() as client:
+        change_node(client, request.params["ref"], put)
+
+
+def _update_query(service: Any) -> dict[str, str]:
+    return {"version": str(service["Version"]["Index"]), "registryAuthFrom": "spec", "resolveImage": "0"}
+
+
+ROUTES = (
+    Route("POST", "/services/{ref}/scale", scale),
+    Route("POST", "/services/{ref}/restart", restart),
+    Route("POST", "/services/{ref}/rollback", roll_back),
+    Route("POST", "/nodes/{ref}/availability", set_availability),
+)

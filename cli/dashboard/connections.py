@@ -1,0 +1,56 @@
+"""The dashboard's connections to the swarm, shared by all its pages."""
+
+import threading
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from http import HTTPStatus
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.host import Host
+from pyswarm.cli.shared.errors import DaemonError
+
+_POOL_SIZE = 4
+_TIMEOUT_S = 30.0
+#: A page that changes its view opens the next stream before the end of the last one is noticed.
+_STREAM_WAIT_S = 3.0
+
+
+class Connections:
+    """Stays within what the transport allows, as each connection is an SSH session. Events take one more."""
+
+    def __init__(self, host: Host) -> None:
+        self.host = host
+        self._idle: list[Client] = []
+        self._calls = threading.Semaphore(_POOL_SIZE)
+        self._max_streams = host.transport.max_parallel - _POOL_SIZE
+        self._streams = threading.Semaphore(self._max_streams)
+
+    @contextmanager
+    def client(self) -> Iterator[Client]:
+        """Lends a client for short requests, and waits for one if all are in use."""
+        with self._calls:
+            try:
+                client = self._idle.pop()
+            except IndexError:
+                client = Client(self.host, _TIMEOUT_S)
+            try:
+                yield client
+            finally:
+                self._idle.append(client)
+
+    @contextmanager
+    def stream_client(self) -> Iterator[Client]:
+        """A new client for a stream, closed afterwards. Raises DaemonError if too many are open."""
+        if not self._streams.acquire(timeout=_STREAM_WAIT_S):
+            text = f"this connection allows {self._max_streams} logs and shells at a time: close one"
+            raise DaemonError(HTTPStatus.TOO_MANY_REQUESTS, text)
+        try:
+            with closing(Client(self.host, _TIMEOUT_S)) as client:
+                yield client
+        finally:
+            self._streams.release()
+
+    def close(self) -> None:
+        """Closes the idle connections."""
+        for client in self._idle:
+            client.close()

@@ -1,0 +1,74 @@
+"""All that the page may ask for. The swarm checks the user's role as for any other client."""
+
+from typing import Any
+from urllib.parse import quote
+
+from pyswarm.cli.dashboard import actions
+from pyswarm.cli.dashboard.request import Request, Route
+from pyswarm.cli.shared.errors import UsageError
+
+#: Passed to the swarm's API with their query, and without a body. None returns tokens, keys or secrets.
+PASSED_ON = (
+    "GET /nodes",
+    "GET /services",
+    "GET /tasks/{ref}",
+    "GET /pyswarm/status",
+    "GET /pyswarm/usage",
+    "GET /pyswarm/usage/history",
+    "GET /pyswarm/volumes",
+    "GET /pyswarm/backups",
+    "GET /pyswarm/operations",
+    "GET /pyswarm/operations/{ref}",
+    "GET /pyswarm/domains",
+    "GET /pyswarm/domains/ca",
+    "GET /pyswarm/networks/paths",
+    "POST /pyswarm/volumes/{name}/backup",
+    "POST /pyswarm/domains/renew",
+)
+#: Short, as the request of a page that was closed waits as long.
+_POLL_TIMEOUT_S = 20.0
+
+
+def _passed_on(method: str, template: str) -> Route:
+    def handler(request: Request) -> Any:
+        path = template.format_map({name: quote(value, safe="") for name, value in request.params.items()})
+        with request.swarm.client() as client:
+            return client.request(method, path, request.pairs)
+
+    return Route(method, template, handler)
+
+
+def session(request: Request) -> Any:
+    """Which swarm this is, and who the user is there."""
+    with request.swarm.client() as client:
+        return {**client.get("/pyswarm/whoami"), "Endpoint": str(client.host)}
+
+
+def changes(request: Request) -> Any:
+    """Waits for the events from the number ``next`` on; without it, returns the present number."""
+    try:
+        number = int(request.query.get("next", "-1"))
+    except ValueError:
+        raise UsageError("next must be a number") from None
+    return request.changes.since(number, _POLL_TIMEOUT_S)
+
+
+def tasks(request: Request) -> Any:
+    """Lists tasks without their specs, networks and histories, which are most of their size."""
+    with request.swarm.client() as client:
+        found = client.request("GET", "/tasks", request.pairs)
+    for task in found:
+        spec = task["Spec"]
+        task["Spec"] = {"ContainerSpec": {"Image": spec["ContainerSpec"]["Image"]}, "Resources": spec["Resources"]}
+        task.pop("NetworksAttachments", None)
+        task["Pyswarm"].pop("History", None)
+    return found
+
+
+ROUTES = (
+    Route("GET", "/session", session),
+    Route("GET", "/changes", changes),
+    Route("GET", "/tasks", tasks),
+    *(_passed_on(*call.split()) for call in PASSED_ON),
+    *actions.ROUTES,
+)

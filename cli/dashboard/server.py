@@ -1,0 +1,207 @@
+"""The dashboard's HTTP server, and the guards that keep other users of this machine and other sites out.
+
+The page has the token in its URL's fragment and sends it in a header. A cookie would also go to every other server
+on 127.0.0.1, as cookies ignore ports. The static files are public, so they need no token.
+"""
+
+import json
+import re
+import secrets
+import socket
+import threading
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from http import HTTPStatus
+from http.server import BaseHTTPRequestHandler
+from pathlib import Path
+from socketserver import ThreadingTCPServer
+from typing import Any
+from urllib.parse import parse_qsl
+
+from pyswarm.cli.api.host import Host
+from pyswarm.cli.dashboard.changes import Changes
+from pyswarm.cli.dashboard.connections import Connections
+from pyswarm.cli.dashboard.request import Request
+from pyswarm.cli.dashboard.routes import ROUTES
+from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon, NotPyswarm
+
+STATIC = Path(__file__).with_name("static")
+_CONTENT_TYPES = {
+    ".css": "text/css; charset=utf-8",
+    ".html": "text/html; charset=utf-8",
+    ".js": "text/javascript; charset=utf-8",
+    ".svg": "image/svg+xml",
+    ".txt": "text/plain; charset=utf-8",
+}
+#: With any port, as `ssh -L` may forward another one. Another name is a site that has pointed its DNS here.
+_LOOPBACK_HOST = re.compile(r"(127\.0\.0\.1|localhost)(:[0-9]+)?")
+_POLICY = (
+    "default-src 'none'; script-src 'self'; style-src 'self' 'nonce-{nonce}'; connect-src 'self'; img-src 'self'; "
+    "base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+)
+_HEADERS = {
+    "Cache-Control": "no-store",
+    "Cross-Origin-Opener-Policy": "same-origin",
+    "Cross-Origin-Resource-Policy": "same-origin",
+    "Referrer-Policy": "same-origin",
+    "X-Content-Type-Options": "nosniff",
+}
+_MAX_BODY_BYTES = 1 << 20
+_IDLE_TIMEOUT_S = 60.0
+
+
+class DashboardServer(ThreadingTCPServer):
+    """Serves the page for the swarm at ``host``. Raises OSError if the port is taken."""
+
+    allow_reuse_address = True
+    daemon_threads = True
+    request_queue_size = 64
+
+    def __init__(self, host: Host, port: int) -> None:
+        self.token = secrets.token_urlsafe(32)
+        self.swarm = Connections(host)
+        self.changes = Changes(host)
+        self.files = {
+            f"/{path.relative_to(STATIC).as_posix()}": path
+            for path in STATIC.rglob("*")
+            if path.suffix in _CONTENT_TYPES
+        } | {"/": STATIC / "index.html"}
+        super().__init__(("127.0.0.1", port), _Handler)
+
+    @property
+    def url(self) -> str:
+        """The page's address, with the token."""
+        return f"http://127.0.0.1:{self.server_address[1]}/#token={self.token}"
+
+    def server_close(self) -> None:
+        super().server_close()
+        self.changes.close()
+        self.swarm.close()
+
+
+class _Refused(Exception):
+    def __init__(self, status: HTTPStatus, message: str) -> None:
+        super().__init__(message)
+        self.status = status
+
+
+class _Handler(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+    timeout = _IDLE_TIMEOUT_S
+    server: DashboardServer
+    _is_streaming = False
+
+    def handle(self) -> None:
+        with suppress(ConnectionError):
+            super().handle()
+
+    def log_message(self, format: str, *args: Any) -> None:
+        """Prints nothing: the page shows errors, and requests are of no interest."""
+
+    def do_GET(self) -> None:
+        path, _, query = self.path.partition("?")
+        try:
+            self._check_site()
+            if path.startswith("/api/"):
+                self._check_token()
+                self._call(path.removeprefix("/api"), query)
+            else:
+                self._send_file(path)
+        except _Refused as exc:
+            # Its body has not been read.
+            self.close_connection = True
+            self._send_json(exc.status, {"message": str(exc)})
+
+    def do_POST(self) -> None:
+        self.do_GET()
+
+    def _check_site(self) -> None:
+        host, origin = self.headers.get("Host", ""), self.headers.get("Origin")
+        if not _LOOPBACK_HOST.fullmatch(host):
+            raise _Refused(HTTPStatus.FORBIDDEN, "the dashboard answers only as 127.0.0.1 or localhost")
+        if origin not in (None, f"http://{host}"):
+            raise _Refused(HTTPStatus.FORBIDDEN, "the dashboard answers only to its own page")
+
+    def _check_token(self) -> None:
+        given = self.headers.get("Authorization", "")
+        if not secrets.compare_digest(given.encode(), f"Bearer {self.server.token}".encode()):
+            raise _Refused(HTTPStatus.UNAUTHORIZED, "open the address that 'pyswarm dashboard' printed")
+
+    def _send_file(self, path: str) -> None:
+        file = self.server.files.get(path)
+        if file is None or self.command != "GET":
+            raise _Refused(HTTPStatus.NOT_FOUND, "page not found")
+        # xterm.js writes style elements, which the policy allows only with the page's nonce.
+        nonce = secrets.token_urlsafe(16)
+        body = file.read_bytes()
+        if file.suffix == ".html":
+            body = body.replace(b"{nonce}", nonce.encode())
+        self._send(HTTPStatus.OK, _CONTENT_TYPES[file.suffix], body, nonce)
+
+    def _call(self, path: str, query: str) -> None:
+        for route in ROUTES:
+            if (params := route.match(self.command, path)) is not None:
+                break
+        else:
+            raise _Refused(HTTPStatus.NOT_FOUND, "the dashboard does not pass this request on")
+        server = self.server
+        request = Request(params, parse_qsl(query), self._body(), server.swarm, server.changes, self._stream)
+        try:
+            status, answer = int(HTTPStatus.OK), route.handler(request)
+        except DaemonError as exc:
+            status, answer = exc.status, {"message": str(exc), "code": exc.code}
+        except (NoDaemon, NotPyswarm) as exc:
+            status, answer = HTTPStatus.BAD_GATEWAY, {"message": str(exc), "code": "unreachable"}
+        except CliError as exc:
+            status, answer = HTTPStatus.BAD_REQUEST, {"message": str(exc)}
+        # A stream that has failed lacks its last chunk, which is how the page knows.
+        if not self._is_streaming:
+            self._send_json(status, answer)
+
+    def _body(self) -> bytes:
+        length = self.headers.get("Content-Length", "0")
+        if "Transfer-Encoding" in self.headers or not re.fullmatch(r"[0-9]{1,9}", length):
+            raise _Refused(HTTPStatus.LENGTH_REQUIRED, "the request needs a valid Content-Length")
+        if int(length) > _MAX_BODY_BYTES:
+            raise _Refused(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"a request may have {_MAX_BODY_BYTES} bytes")
+        return self.rfile.read(int(length))
+
+    def _stream(self, chunks: Iterable[bytes], on_hangup: Callable[[], None]) -> None:
+        self._is_streaming = self.close_connection = True
+        self._send_head(HTTPStatus.OK, "application/octet-stream", {"Transfer-Encoding": "chunked"})
+        self.connection.settimeout(None)
+        ended = threading.Event()
+
+        def await_hangup() -> None:
+            with suppress(OSError):
+                self.connection.recv(1)
+            if not ended.is_set():
+                on_hangup()
+
+        threading.Thread(target=await_hangup, name="hangup", daemon=True).start()
+        try:
+            for chunk in filter(None, chunks):
+                self.wfile.write(b"%x\r\n%b\r\n" % (len(chunk), chunk))
+            self.wfile.write(b"0\r\n\r\n")
+        finally:
+            ended.set()
+            with suppress(OSError):
+                self.connection.shutdown(socket.SHUT_RDWR)
+
+    def _send_json(self, status: int, value: Any) -> None:
+        self._send(status, "application/json", json.dumps(value, separators=(",", ":")).encode())
+
+    def _send(self, status: int, content_type: str, body: bytes, nonce: str = "") -> None:
+        self._send_head(status, content_type, {"Content-Length": str(len(body))}, nonce)
+        self.wfile.write(body)
+
+    def _send_head(self, status: int, content_type: str, length: dict[str, str], nonce: str = "") -> None:
+        self.send_response_only(status)
+        policy = _POLICY.format(nonce=nonce or secrets.token_urlsafe(16))
+        headers = {**_HEADERS, **length, "Content-Type": content_type, "Content-Security-Policy": policy}
+        if self.close_connection:
+            headers["Connection"] = "close"
+        for name, value in headers.items():
+            self.send_header(name, value)
+        self.end_headers()

@@ -1,0 +1,74 @@
+// A change to the swarm: a button, and a dialog that shows the equivalent command and asks first.
+
+import { may, refresh, status, useSession } from "../lib/api.js";
+import { capitalized } from "../lib/format.js";
+import { html, store, useEffect, useId, useLayoutEffect, useRef, useState } from "../lib/ui.js";
+import { Command } from "./parts.js";
+
+const TOAST_MS = 5000;
+const toast = store(null);
+
+export function Toast() {
+  const shown = toast.use();
+  useEffect(() => {
+    const timer = shown && setTimeout(() => toast.set(null), TOAST_MS);
+    return () => clearTimeout(timer);
+  }, [shown]);
+  return html`<div role="status">${shown && html`<p class="toast">${shown.text}</p>`}</div>`;
+}
+
+/**
+ * `run` makes the change, and `done` is shown afterwards. `disabled` is a reason why it cannot be made now. The
+ * children explain the change, and may have its inputs.
+ */
+export function Action({ role = "operator", disabled, onOpen, ...props }) {
+  const user = useSession();
+  const isStale = status.use().data?.Stale;
+  const [isOpen, setOpen] = useState(false);
+  const refusal = !may(user, role) ? `Needs the role ${role}` : isStale ? "Needs a quorum of managers" : disabled;
+  const open = () => {
+    onOpen?.();
+    setOpen(true);
+  };
+  // Unlike a disabled button, this one can be focused, so that its reason is read out.
+  return html`
+    <button type="button" aria-disabled=${Boolean(refusal)} title=${refusal || undefined} onClick=${refusal ? undefined : open}>${props.label}</button>
+    ${isOpen && html`<${Confirmation} ...${props} onClose=${() => setOpen(false)} />`}`;
+}
+
+function Confirmation({ label, title, command, danger, run, done, children, onClose }) {
+  const dialog = useRef();
+  const titleId = useId();
+  const [attempt, setAttempt] = useState({});
+  useLayoutEffect(() => dialog.current.showModal(), []);
+
+  async function submit(event) {
+    event.preventDefault();
+    setAttempt({ isRunning: true });
+    let text;
+    try {
+      text = [done, ...((await run())?.Warnings ?? [])].filter(Boolean).join(" ");
+      dialog.current?.close();
+    } catch (error) {
+      if (dialog.current) setAttempt({ error });
+      else text = capitalized(error.message);
+    }
+    if (text) toast.set({ text });
+    refresh();
+  }
+
+  // Cancel has the focus, unless an input before it asks for it.
+  return html`
+    <dialog ref=${dialog} aria-labelledby=${titleId} onClose=${onClose}>
+      <form onSubmit=${submit}>
+        <h2 id=${titleId}>${title ?? label}</h2>
+        <div>${children}</div>
+        <div><p class="label">Equivalent command</p><${Command} text=${command} /></div>
+        ${attempt.error && html`<p class="notice error" role="alert">${capitalized(attempt.error.message)}</p>`}
+        <div class="toolbar">
+          <button type="button" autofocus onClick=${() => dialog.current.close()}>Cancel</button>
+          <button type="submit" class=${danger ? "danger" : "primary"} disabled=${attempt.isRunning}>${label}</button>
+        </div>
+      </form>
+    </dialog>`;
+}

@@ -1,0 +1,65 @@
+// The problems of `pyswarm status`.
+
+import { status } from "../lib/api.js";
+import { capitalized, count } from "../lib/format.js";
+import { href } from "../lib/router.js";
+import { html } from "../lib/ui.js";
+import { Icon } from "./icon.js";
+import { Ago, Command } from "./parts.js";
+
+const MAX_AFFECTED = 12;
+/** Beyond these, problems start folded, so that the titles of all fit on the screen. */
+const MAX_UNFOLDED = 4;
+const serviceHref = (name) => href(`/services/${encodeURIComponent(name)}`);
+const PLACES = {
+  service: (name) => [serviceHref(name), "Open the service"],
+  node: (name) => [href(`/nodes/${encodeURIComponent(name)}`), "Open the node"],
+  swarm: () => [href("/nodes"), "Open the nodes"],
+  volume: () => [href("/volumes"), "Open the volumes"],
+  backup: () => [href("/volumes"), "Open the volumes"],
+  domain: () => [href("/domains"), "Open the domains"],
+  network: () => [href("/map"), "Open the map"],
+};
+
+function Problem({ problem, isUnfolded }) {
+  const { Severity, Title, Since, Cause, Detail, Log, Remedy, Commands, Affected } = problem;
+  const [to, label] = PLACES[problem.Kind]?.(problem.Name) ?? [];
+  const output = [Detail, ...Log].filter(Boolean).join("\n");
+  return html`
+    <details class="card problem ${Severity}" open=${isUnfolded}>
+      <summary>
+        <${Icon} name=${Severity} />
+        <h2><span class="unseen">${Severity}: </span>${capitalized(Title)}</h2>
+        ${Since && html`<span class="muted">began <${Ago} time=${Since} /></span>`}
+      </summary>
+      <div class="problem-body">
+        <div>
+          <h3 class="label">Why</h3>
+          <p>${capitalized(Cause)}</p>
+          ${output && html`<pre>${output}</pre>`}
+          ${Affected.length > 0 && html`
+            <p class="chips">
+              <span class="muted">Affects</span>
+              ${Affected.slice(0, MAX_AFFECTED).map((name) => html`<a href=${serviceHref(name)}>${name}</a>`)}
+              ${Affected.length > MAX_AFFECTED && html`<span class="muted">and ${count(Affected.length - MAX_AFFECTED)} more</span>`}
+            </p>`}
+        </div>
+        <div>
+          <h3 class="label">What to do</h3>
+          <p>${capitalized(Remedy)}</p>
+          ${Commands.map((text) => html`<${Command} key=${text} text=${text} />`)}
+          ${to && to !== location.hash && html`<p><a href=${to}>${label}</a></p>`}
+        </div>
+      </div>
+    </details>`;
+}
+
+export const Problems = ({ problems }) =>
+  problems.map((problem, index) => html`<${Problem} key=${problem.ID} problem=${problem} isUnfolded=${index < MAX_UNFOLDED} />`);
+
+/** The problems of the things of one kind with these names, or that affect services with these names. */
+export function useProblems(kind, names) {
+  const concerns = ({ Kind, Name, Affected }) =>
+    (Kind === kind && names.includes(Name)) || (kind === "service" && Affected.some((name) => names.includes(name)));
+  return status.use().data?.Problems.filter(concerns) ?? [];
+}

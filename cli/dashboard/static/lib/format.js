@@ -1,0 +1,43 @@
+// Numbers, times and commands as text. A missing value is a dash.
+
+const NONE = "–";
+const BYTE_UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
+const TIME_UNITS = [["d", 86400], ["h", 3600], ["min", 60], ["s", 1]];
+const whole = new Intl.NumberFormat("en");
+const short = new Intl.NumberFormat("en", { maximumSignificantDigits: 3, maximumFractionDigits: 3, roundingPriority: "lessPrecision" });
+
+export const count = (value) => (value == null ? NONE : whole.format(value));
+
+export const decimal = (value) => (value == null ? NONE : short.format(value));
+
+export const plural = (number, word, many = `${word}s`) => `${count(number)} ${number === 1 ? word : many}`;
+
+export function bytes(value) {
+  if (value == null) return NONE;
+  const power = Math.min(Math.floor(Math.log2(Math.max(value, 1)) / 10), BYTE_UNITS.length - 1);
+  const scaled = value / 1024 ** power;
+  return `${scaled < 1000 ? decimal(scaled) : Math.round(scaled)} ${BYTE_UNITS[power]}`;
+}
+
+export const cores = (value) => (value == null ? NONE : `${decimal(value)} ${value === 1 ? "core" : "cores"}`);
+
+/** Seconds, in the largest unit that they fill. */
+export function duration(seconds) {
+  const [unit, size] = TIME_UNITS.find(([, size]) => seconds >= size) ?? TIME_UNITS.at(-1);
+  return `${Math.floor(Math.max(seconds, 0) / size)} ${unit}`;
+}
+
+/** "5 min ago" or "in 30 d". A few seconds ahead count as now, as clocks differ. */
+export function ago(time) {
+  if (!time) return NONE;
+  const seconds = (Date.now() - new Date(time)) / 1000;
+  return seconds < -10 ? `in ${duration(-seconds)}` : seconds < 1 ? "just now" : `${duration(seconds)} ago`;
+}
+
+export const dateTime = (time) => (time ? new Date(time).toLocaleString([], { dateStyle: "medium", timeStyle: "medium" }) : NONE);
+
+export const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+
+/** Words as a shell reads them. */
+export const command = (...words) =>
+  words.map(String).map((word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`)).join(" ");

@@ -1,0 +1,41 @@
+// A view's URL is the fragment, such as #/services/web?q=failed.
+
+import { store } from "./ui.js";
+
+function parse() {
+  const [, path, query] = location.hash.match(/^#?([^?]*)\??(.*)$/);
+  return { path: path.startsWith("/") ? path : "/", query: Object.fromEntries(new URLSearchParams(query)) };
+}
+
+export const route = store(parse());
+addEventListener("hashchange", () => route.set(parse()));
+
+/** `?a=1`, without empty values. An array repeats its name. */
+export function queryString(query = {}) {
+  const pairs = Object.entries(query).flatMap(([name, value]) => [value].flat().map((each) => [name, each]));
+  const text = new URLSearchParams(pairs.filter(([, value]) => (value ?? "") !== "")).toString();
+  return text && `?${text}`;
+}
+
+export const href = (path, query) => `#${path}${queryString(query)}`;
+
+export function go(path, query) {
+  location.hash = href(path, query);
+}
+
+/** Changes parameters of the present URL, without an entry in the history. */
+export function setQuery(changes) {
+  const { path, query } = route.get();
+  history.replaceState(null, "", href(path, { ...query, ...changes }));
+  route.set(parse());
+}
+
+/** The values of the `:names` in `pattern`, or null if the path is another. */
+export function match(pattern, path) {
+  const found = path.match(new RegExp(`^${pattern.replace(/:(\w+)/g, "(?<$1>[^/]+)")}$`));
+  try {
+    return found && Object.fromEntries(Object.entries(found.groups ?? {}).map(([k, v]) => [k, decodeURIComponent(v)]));
+  } catch {
+    return null; // a stray % in the URL
+  }
+}

@@ -1,0 +1,47 @@
+// The first screen: what is broken, since when, why, and what to do.
+
+import { Icon } from "../components/icon.js";
+import { Loaded, Page } from "../components/page.js";
+import { Problems } from "../components/problems.js";
+import { status } from "../lib/api.js";
+import { count, plural } from "../lib/format.js";
+import { href } from "../lib/router.js";
+import { html } from "../lib/ui.js";
+
+function Tile({ label, to, value, total, word }) {
+  const tone = value >= total ? "ok" : value ? "warning" : "error";
+  return html`
+    <a class="card tile ${tone}" href=${href(to)}>
+      <span class="label">${label}</span>
+      <span><strong>${count(value)}</strong> <span class="muted">of ${count(total)} ${word}</span></span>
+      <span class="bar"><span style=${{ width: `${total ? Math.min(value / total, 1) * 100 : 0}%` }}></span></span>
+    </a>`;
+}
+
+function Verdict({ report: { Problems: problems, Omitted }, isOutdated }) {
+  const errors = problems.filter((problem) => problem.Severity === "error").length;
+  const warnings = problems.length - errors;
+  const counts = [errors && plural(errors, "problem"), warnings && plural(warnings, "warning"), Omitted && `${count(Omitted)} more`];
+  const text = counts.filter(Boolean).join(", ") || "Nothing is broken";
+  const tone = errors ? "error" : warnings ? "warning" : "ok";
+  if (isOutdated) return html`<span class="verdict neutral" role="status">Unknown. At the last update: ${text.toLowerCase()}</span>`;
+  return html`<span class="verdict ${tone}" role="status"><${Icon} name=${tone} />${text}</span>`;
+}
+
+export function Status() {
+  const { data, error } = status.use();
+  if (!data && error) return html`<${Page} title="Status" />`;
+  return html`
+    <${Page} title="Status" badge=${data && html`<${Verdict} report=${data} isOutdated=${Boolean(error)} />`}>
+      <${Loaded} result=${{ data }}>${({ Summary: { Nodes, Managers, Services, Tasks }, Problems: problems, Omitted }) => html`
+        <div class="tiles">
+          <${Tile} label="Nodes" to="/nodes" value=${Nodes.Ready} total=${Nodes.Total} word="ready" />
+          <${Tile} label="Managers" to="/nodes?q=manager" value=${Managers.Reachable} total=${Managers.Total} word="reachable" />
+          <${Tile} label="Services" to="/services" value=${Services.Healthy} total=${Services.Total} word="healthy" />
+          <${Tile} label="Tasks" to="/services" value=${Tasks.Running} total=${Tasks.Desired} word="running" />
+        </div>
+        <${Problems} problems=${problems} />
+        ${Omitted > 0 && html`<p class="notice">${plural(Omitted, "more problem")} will be listed as these are solved.</p>`}`}
+      <//>
+    <//>`;
+}
