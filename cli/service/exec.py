@@ -88,7 +88,7 @@ def execute(
         "AttachStdout": not detach,
         "AttachStderr": not detach,
     }
-    exec_id = _created(client, tasks, wanted)
+    exec_id = create_process(client, tasks, wanted)
     if detach:
         client.post(f"/exec/{exec_id}/start", {"Detach": True, "Tty": tty})
         return
@@ -119,7 +119,7 @@ def _end(client: Client, exec_id: str, *, may_detach: bool) -> None:
         raise RemoteExit(int(ended["ExitCode"]))
 
 
-def _created(client: Client, tasks: list[RunningTask], wanted: dict[str, Any]) -> str:
+def create_process(client: Client, tasks: list[RunningTask], wanted: dict[str, Any]) -> str:
     """Prepares the process in the first task that still runs, as tasks may end meanwhile."""
     for number, task in enumerate(tasks, 1):
         try:

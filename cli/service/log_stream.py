@@ -68,16 +68,16 @@ class LogLines:
     def of(self, data: bytes) -> Iterator[tuple[int, bytes]]:
         """The output for the received data in its order, each piece with its stream; the daemon's warnings have
         SYSTEM. Raises CliError with the daemon's error in it."""
-        for stream, frames in groupby(self._frames(data), key=itemgetter(0)):
+        for stream, frames in groupby(self.frames(data), key=itemgetter(0)):
             texts = [text for _, text in frames]
             if stream == SYSTEM:
-                yield stream, b"".join(map(_notice, texts))
+                yield stream, b"".join(map(notice_of, texts))
             elif self._prefix is None:
                 yield stream, b"".join(texts)
             else:
                 yield stream, b"".join([self._formatted(text, self._prefix) for text in texts])
 
-    def _frames(self, data: bytes) -> list[tuple[int, bytes]]:
+    def frames(self, data: bytes) -> list[tuple[int, bytes]]:
         """The stream and text of each frame that is complete now."""
         data = self._rest + data if self._rest else data
         frames = []
@@ -99,11 +99,12 @@ class LogLines:
         context, _, text = text.partition(b" ")
         head = self._heads.get(context)
         if head is None:
-            head = self._heads[context] = prefix(_origin(context.decode(errors="replace"))).encode()
+            head = self._heads[context] = prefix(origin_of(context.decode(errors="replace"))).encode()
         return head + time_text + text if self._prefix_first else time_text + head + text
 
 
-def _origin(context: str) -> Origin:
+def origin_of(context: str) -> Origin:
+    """Reads the details that come before the text of a line."""
     given = (pair.partition("=")[::2] for pair in context.split(","))
     pairs = {unquote_plus(key): unquote_plus(value) for key, value in given}
     if not {_NODE, _SERVICE, _TASK} <= pairs.keys():
@@ -111,7 +112,7 @@ def _origin(context: str) -> Origin:
     return Origin(pairs.pop(_NODE), pairs.pop(_SERVICE), pairs.pop(_TASK), pairs)
 
 
-def _notice(said: bytes) -> bytes:
+def notice_of(said: bytes) -> bytes:
     """The line for the daemon's message at the end of a stream. Raises CliError if that is an error."""
     text = said.decode(errors="replace").strip().removeprefix(_SAID)
     if not text.startswith(_NOTICE):

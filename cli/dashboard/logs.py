@@ -1,0 +1,133 @@
+"""Follows logs for the page, as one JSON value per line.
+
+``[time, task id, is stderr, text]`` is a line of a log. An object says ``Connected``, names a task before its
+first line, or has a ``Warning`` or the ``Error`` that ends the stream.
+"""
+
+import json
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.dashboard.connections import Connections
+from pyswarm.cli.dashboard.request import Request, Route
+from pyswarm.cli.service.log_stream import LogLines, notice_of, origin_of, received
+from pyswarm.cli.service.running_tasks import node_names
+from pyswarm.cli.service.task_table import slot_of
+from pyswarm.cli.shared.errors import CliError, DaemonError, UsageError
+from pyswarm.cli.shared.output import truncated_id
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.log_frames import STDERR, SYSTEM
+
+#: As many as the page keeps, shared out among the tasks.
+EARLIER_LINES = 5000
+MAX_LINE_BYTES = 4096
+
+
+class _Source(NamedTuple):
+    """``services`` has names by id. With ``task_id``, the lines of other tasks are left out."""
+
+    path: str
+    services: dict[str, str]
+    tasks: list[Any]
+    task_id: str = ""
+
+
+def follow(request: Request) -> None:
+    """The logs of a ``task``, a ``service`` or a ``stack``."""
+    with request.swarm.client() as client:
+        source, nodes = _source(client, request.query), node_names(client)
+    query = [
+        *(("service", service_id) for service_id in source.services),
+        *((name, "1") for name in ("stdout", "stderr", "details", "timestamps", "follow")),
+        ("tail", str(max(EARLIER_LINES // max(len(source.tasks), 1), 1))),
+    ]
+    with request.swarm.stream_client() as client:
+        data = received(client, client.stream(source.path, query))
+        request.stream(_encoded(data, source, _Names(request.swarm, source, nodes)), client.interrupt)
+
+
+def _source(client: Client, query: dict[str, str]) -> _Source:
+    if "task" in query:
+        task = client.one("tasks", query["task"])
+        service = client.one("services", task["ServiceID"])
+        # With a terminal, a task's own endpoint sends no frames.
+        path = "/pyswarm/logs" if task["Spec"]["ContainerSpec"].get("TTY") else f"/tasks/{task['ID']}/logs"
+        return _Source(path, {service["ID"]: service["Spec"]["Name"]}, [task], task["ID"])
+    if "service" in query:
+        found = [client.one("services", query["service"])]
+    elif "stack" in query:
+        found = client.listed("services", {"label": [f"{STACK_LABEL}={query['stack']}"]})
+        if not found:
+            raise DaemonError(404, f"stack {query['stack']} not found")
+    else:
+        raise UsageError("name a task, a service or a stack")
+    services = {service["ID"]: service["Spec"]["Name"] for service in found}
+    return _Source("/pyswarm/logs", services, client.listed("tasks", {"service": list(services)}))
+
+
+class _Names:
+    """Names the tasks of a source, also those that start later."""
+
+    def __init__(self, swarm: Connections, source: _Source, nodes: dict[str, str]) -> None:
+        self._swarm = swarm
+        self._services = source.services
+        self._slots = {task["ID"]: slot_of(task) for task in source.tasks}
+        self._nodes = nodes
+
+    def of(self, task_id: str, service_id: str, node_id: str) -> dict[str, str]:
+        """Ids stand in for what the swarm no longer knows."""
+        slot = self._slots.get(task_id)
+        if slot is None or node_id not in self._nodes:
+            with self._swarm.client() as client, suppress(CliError):
+                if node_id not in self._nodes:
+                    self._nodes = node_names(client)
+                slot = slot_of(client.one("tasks", task_id))
+        slot = slot or truncated_id(task_id)
+        # A global service's slot is its node, which is shown anyway.
+        name = self._services.get(service_id, service_id) + ("" if slot == node_id else f".{slot}")
+        return {"Task": task_id, "Name": name, "Node": self._nodes.get(node_id, truncated_id(node_id))}
+
+
+def _encoded(data: Iterator[bytes], source: _Source, names: _Names) -> Iterator[bytes]:
+    splitter = LogLines(None, timestamps=True)
+    task_ids: dict[bytes, str] = {}
+
+    def values(stream: int, frame: bytes) -> Iterator[Any]:
+        if stream == SYSTEM:
+            yield {"Warning": notice_of(frame).decode().strip().removeprefix("warning: ")}
+            return
+        time, _, rest = frame.partition(b" ")
+        context, _, text = rest.partition(b" ")
+        if context not in task_ids:
+            origin = origin_of(context.decode(errors="replace"))
+            task_ids[context] = origin.task_id
+            yield names.of(origin.task_id, origin.service_id, origin.node_id)
+        if source.task_id in ("", task_ids[context]):
+            yield [time.decode(errors="replace"), task_ids[context], stream == STDERR, _shortened(text)]
+
+    yield _json_lines([{"Connected": True}])
+    batch: list[Any] = []
+    try:
+        for part in data:
+            for stream, frame in splitter.frames(part):
+                batch += values(stream, frame)
+            yield _json_lines(batch)
+            batch.clear()
+    except CliError as exc:
+        yield _json_lines([*batch, {"Error": str(exc)}])
+
+
+def _shortened(text: bytes) -> str:
+    text = text.rstrip(b"\r\n")
+    more_bytes = len(text) - MAX_LINE_BYTES
+    rest = f" … and {more_bytes:,} more bytes" if more_bytes > 0 else ""
+    return text[:MAX_LINE_BYTES].decode(errors="replace") + rest
+
+
+def _json_lines(values: list[Any]) -> bytes:
+    return "".join(f"{json.dumps(value)}\n" for value in values).encode()
+
+
+ROUTES = (Route("GET", "/logs", follow),)

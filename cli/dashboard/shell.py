@@ -1,0 +1,88 @@
+"""A shell in a task, as ``service exec -it`` gives one. Its output is one long response, and keys are posted."""
+
+import json
+import shlex
+from contextlib import suppress
+from http import HTTPStatus
+from itertools import chain
+from typing import Any
+from urllib.parse import quote
+
+from pyswarm.cli.api.http import Stream
+from pyswarm.cli.dashboard.request import Request, Route
+from pyswarm.cli.service.exec import create_process
+from pyswarm.cli.service.log_stream import received
+from pyswarm.cli.service.running_tasks import running_tasks
+from pyswarm.cli.shared.errors import CliError, DaemonError, UsageError
+
+_TERMINAL = {
+    **dict.fromkeys(("Tty", "AttachStdin", "AttachStdout", "AttachStderr"), True),
+    "Env": ["TERM=xterm-256color"],
+    # The default, Ctrl-P Ctrl-Q, would hold back each Ctrl-P until the next key.
+    "DetachKeys": "ctrl-^,ctrl-_,ctrl-^",
+}
+#: The connection of each open shell, by the id of its process.
+_inputs: dict[str, Stream] = {}
+
+
+def start(request: Request) -> None:
+    """Runs ``Command`` in the task or service ``Target``. Sends the ``ID`` as a line of JSON, then the output."""
+    body = request.json()
+    words = _words(body.get("Command"))
+    with request.swarm.stream_client() as client:
+        tasks = running_tasks(client, str(body.get("Target", "")))
+        exec_id = create_process(client, tasks, {**_TERMINAL, "Cmd": words})
+        reply, _inputs[exec_id] = client.hijack(f"/exec/{exec_id}/start", {"Detach": False, "Tty": True})
+        try:
+            head = json.dumps({"ID": exec_id}).encode() + b"\n"
+            request.stream(chain([head], received(client, reply)), client.interrupt)
+        finally:
+            del _inputs[exec_id]
+            _hang_up(request, exec_id)
+
+
+def _words(command: object) -> list[str]:
+    try:
+        words = shlex.split(command) if isinstance(command, str) else []
+    except ValueError as exc:
+        raise UsageError(f"the command cannot be read: {str(exc).lower()}") from None
+    if not words:
+        raise UsageError("name a command, such as sh")
+    return words
+
+
+def _hang_up(request: Request, exec_id: str) -> None:
+    """The engine would keep the process of a closed page running for as long as its container."""
+    with request.swarm.client() as client, suppress(CliError):
+        if client.get(f"/exec/{exec_id}/json")["Running"]:
+            client.post(f"/pyswarm/exec/{exec_id}/kill", signal="SIGHUP")
+
+
+def send_input(request: Request) -> None:
+    """Passes the body on to the process."""
+    if (connection := _inputs.get(request.params["id"])) is not None:
+        with suppress(OSError):
+            connection.sendall(request.body)
+            return
+    raise DaemonError(HTTPStatus.GONE, "this shell has ended")
+
+
+def resize(request: Request) -> None:
+    """Gives the terminal ``h`` rows and ``w`` columns."""
+    with request.swarm.client() as client:
+        client.request("POST", f"/exec/{quote(request.params['id'], safe='')}/resize", request.pairs)
+
+
+def result(request: Request) -> Any:
+    """Whether the process still runs, and its exit code."""
+    with request.swarm.client() as client:
+        found = client.get(f"/exec/{quote(request.params['id'], safe='')}/json")
+    return {"Running": found["Running"], "ExitCode": found["ExitCode"]}
+
+
+ROUTES = (
+    Route("POST", "/shell", start),
+    Route("GET", "/shell/{id}", result),
+    Route("POST", "/shell/{id}/input", send_input),
+    Route("POST", "/shell/{id}/resize", resize),
+)

@@ -1,0 +1,140 @@
+// What has happened in the swarm, and who has changed what.
+
+import { Card, Empty, Loaded, Page } from "../components/page.js";
+import { Badge, Command } from "../components/parts.js";
+import { Table } from "../components/table.js";
+import { useApi } from "../lib/api.js";
+import { capitalized } from "../lib/format.js";
+import { href, setQuery } from "../lib/router.js";
+import { html, useMemo, useState, useStylesheet } from "../lib/ui.js";
+
+const TYPES = ["service", "task", "node", "network", "secret", "config", "backup", "operation", "standby"];
+const PERIODS = { "1h": "Last hour", "24h": "Last day", "168h": "Last week", "": "All" };
+const PAST_TENSE = { create: "created", update: "updated", remove: "removed" };
+const NOT_DETAILS = new Set(["name", "service.id", "service.name", "node.id", "standby.id"]);
+const TONES = {
+  error: ["failed", "rejected", "down", "unreachable", "unhealthy", "paused", "rollback_paused"],
+  warning: ["rollback_started", "rollback_completed", "disconnected", "drain", "orphaned", "cancelled"],
+  ok: ["current", "running", "ready", "completed", "complete", "reachable"],
+  busy: ["updating"],
+};
+const moment = new Intl.DateTimeFormat([], { month: "short", day: "numeric", hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" });
+
+const timeColumn = {
+  title: "Time",
+  sort: (row) => row.timeMs,
+  cell: (row) => html`<time class="muted" datetime=${new Date(row.timeMs).toISOString()}>${moment.format(row.timeMs)}</time>`,
+};
+
+/** The newest first. */
+const rowsOf = (events, describe) =>
+  events.map((event, index) => ({ key: index, timeMs: event.timeNano / 1e6, type: event.Type, ...describe(event, event.Actor.Attributes) })).reverse();
+
+/** `replicas 1 → 3` for the attributes `replicas.old` and `replicas.new`. */
+function details(attributes, shownElsewhere) {
+  const names = new Set(Object.keys(attributes).map((key) => key.replace(/\.(old|new)$/, "")));
+  return [...names].filter((name) => !NOT_DETAILS.has(name) && name !== shownElsewhere).sort().map((name) => {
+    if (name in attributes) return name === "error" ? attributes.error : `${name} ${attributes[name]}`;
+    const [before, after] = [attributes[`${name}.old`], attributes[`${name}.new`]];
+    return `${name} ${before ? `${before} → ` : ""}${after ?? "none"}`;
+  }).join(", ");
+}
+
+function describeEvent({ Type, Action, Actor }, attributes) {
+  const changed = Action === "update" && ["state", "updatestate", "reachability", "availability"].find((name) => attributes[`${name}.new`]);
+  const state = changed ? attributes[`${changed}.new`] : attributes["unhealthy.new"] ? "unhealthy" : Action === "update" && attributes.state;
+  const isOfTask = Type === "task" && Action !== "update";
+  const path = { service: `/services/${Actor.ID}`, task: `/services/${attributes["service.id"]}`, node: `/nodes/${Actor.ID}`, backup: "/volumes", operation: "/volumes", standby: "/volumes" }[Type];
+  return {
+    name: attributes.name ?? Actor.ID,
+    path: Action !== "remove" && path,
+    what: state ? `${changed === "updatestate" && !/^(updating|rollback)/.test(state) ? "update " : ""}${state.replace("_", " ")}` : PAST_TENSE[Action] ?? Action,
+    tone: Object.keys(TONES).find((tone) => TONES[tone].includes(state)),
+    details: isOfTask ? "" : details(attributes, changed || "state"),
+  };
+}
+
+const Choice = ({ label, name, value, options }) => html`
+  <select aria-label=${label} value=${value} onChange=${(event) => setQuery({ [name]: event.target.value })}>
+    ${Object.entries(options).map(([key, text]) => html`<option value=${key}>${text}</option>`)}
+  </select>`;
+
+/** Keeps `rows` as they are while paused, so that they can be read. */
+function usePause(rows) {
+  const [held, setHeld] = useState(null);
+  const button = html`<button type="button" class=${held ? "primary" : ""} onClick=${() => setHeld(held ? null : rows)}>${held ? "Follow" : "Pause"}</button>`;
+  return [held ?? rows, button];
+}
+
+export function Events({ query }) {
+  useStylesheet("views/events.css");
+  const result = useApi("/history", { on: () => true, everyMs: 10000 });
+  const [rows, pause] = usePause(useMemo(() => rowsOf(result.data ?? [], describeEvent), [result.data]));
+  const type = query.type ?? "";
+  // Each task passes many states, of which only the failures are news.
+  const shown = rows.filter((row) => (type ? type === "all" || row.type === type : row.type !== "task" || row.tone === "error"));
+  const options = { "": "Changes and failures", all: "All events", ...Object.fromEntries(TYPES.map((each) => [each, `${capitalized(each)}s`])) };
+  const columns = [
+    timeColumn,
+    { title: "Type", wide: true, sort: (row) => row.type, cell: (row) => row.type },
+    { title: "Name", sort: (row) => row.name, cell: (row) => (row.path ? html`<a href=${href(row.path)}>${row.name}</a>` : row.name) },
+    { title: "Event", sort: (row) => row.what, cell: (row) => html`<${Badge} tone=${row.tone}>${row.what}<//>` },
+    { title: "Details", cell: (row) => html`<span class="event-details">${row.details}</span>` },
+  ];
+  return html`
+    <${Page} title="Events" actions=${html`<${Choice} label="Type of events" name="type" value=${type} options=${options} />${pause}`}>
+      <${Loaded} result=${result}>${() => html`
+        <${Card} flush>
+          <${Table} label="events" rows=${shown} rowKey=${(row) => row.key} columns=${columns}
+            search=${(row) => `${row.type} ${row.name} ${row.what} ${row.details}`}
+            empty=${html`<${Empty} title="No such events yet">They appear here when something changes, such as the replicas of a <a href=${href("/services")}>service</a>.<//>`} />
+        <//>`}
+      <//>
+      <p class="muted">A manager remembers the last 1,000 events of tasks and 1,000 others, since it started.</p>
+      <${Command} text="pyswarm events --since 1h${TYPES.includes(type) ? ` --filter type=${type}` : ""}" />
+    <//>`;
+}
+
+const describeChange = ({ Action, Actor }, attributes) => ({
+  ...Object.fromEntries(["who", "from", "manager", "result", "count"].map((name) => [name, attributes[name] ?? ""])),
+  action: Action,
+  name: attributes.name || attributes.request || Actor.ID,
+});
+
+export function Audit({ query }) {
+  useStylesheet("views/events.css");
+  const since = query.since === "all" ? "" : Object.hasOwn(PERIODS, query.since) ? query.since : "24h";
+  // Refusals make no events, so only the interval shows them.
+  const result = useApi("/audit", { query: { since }, on: (event) => event.Type !== "task", everyMs: 5000 });
+  const [rows, pause] = usePause(useMemo(() => rowsOf(result.data ?? [], describeChange), [result.data]));
+  const columns = [
+    timeColumn,
+    { title: "Who", sort: (row) => row.who, cell: (row) => row.who },
+    { title: "Change", sort: (row) => `${row.type} ${row.action}`, cell: (row) => `${row.type} ${row.action}` },
+    { title: "Name", sort: (row) => row.name, cell: (row) => html`<span class="event-details">${row.name}</span>` },
+    {
+      title: "Result",
+      sort: (row) => row.result,
+      cell: (row) => html`<${Badge} tone=${row.result === "ok" ? "ok" : "error"}>${row.result.replaceAll("_", " ")}${row.count && ` ×${row.count}`}<//>`,
+    },
+    { title: "From", wide: true, sort: (row) => row.from, cell: (row) => html`<span class="event-details muted" title=${row.from}>${row.from.startsWith("/") ? "local socket" : row.from}</span>` },
+    { title: "Manager", wide: true, sort: (row) => row.manager, cell: (row) => row.manager },
+  ];
+  const periods = Object.fromEntries(Object.entries(PERIODS).map(([key, text]) => [key || "all", text]));
+  const actions = html`
+    <${Choice} label="Result" name="result" value=${query.result ?? ""} options=${{ "": "Changes and refusals", ok: "Changes", refused: "Refusals" }} />
+    <${Choice} label="Period" name="since" value=${since || "all"} options=${periods} />
+    ${pause}`;
+  return html`
+    <${Page} title="Audit" actions=${actions}>
+      <${Loaded} result=${result}>${() => html`
+        <${Card} flush>
+          <${Table} label="changes" rowKey=${(row) => row.key} columns=${columns}
+            rows=${rows.filter((row) => !query.result || (row.result === "ok") === (query.result === "ok"))}
+            search=${(row) => [row.who, row.type, row.action, row.name, row.result, row.from, row.manager].join(" ")}
+            empty=${html`<${Empty} title="Nothing in this period">Choose a longer one. The swarm keeps its last 10,000 changes and 10,000 refusals.<//>`} />
+        <//>`}
+      <//>
+      <${Command} text="pyswarm events --audit${since && ` --since ${since}`}" />
+    <//>`;
+}

@@ -1,0 +1,147 @@
+// Volumes of all nodes with their usage, standbys and backups.
+
+import { Action } from "../components/action.js";
+import { Card, Empty, Loaded, Page } from "../components/page.js";
+import { Ago, Badge, Meter } from "../components/parts.js";
+import { compare, Table } from "../components/table.js";
+import { may, post, useApi, useSession } from "../lib/api.js";
+import { bytes, capitalized, command, duration } from "../lib/format.js";
+import { href } from "../lib/router.js";
+import { html } from "../lib/ui.js";
+
+const MAX_NOTICES = 5;
+const RECENT_MS = 24 * 3600 * 1000;
+const NONE = html`<span class="muted">–</span>`;
+const STATE_TONES = { running: "busy", aborting: "warning", completed: "ok", failed: "error" };
+
+const refOf = (volume) => `${volume.Pyswarm.Hostname}/${volume.Name}`;
+const slotsOf = (volume) => volume.Pyswarm.Claims.map((claim) => [claim.ServiceID, claim.Slot ? `${claim.ServiceName}.${claim.Slot}` : claim.ServiceName]);
+const isRunning = (operation) => operation.State === "running" || operation.State === "aborting";
+const shortName = (name) => (/^[0-9a-f]{64}$/.test(name) ? name.slice(0, 12) : name);
+
+function usedBy(volume) {
+  const containers = volume.Pyswarm.UsedBy.length;
+  if (!volume.Pyswarm.Claims.length) return html`<span class="muted">${containers ? `${containers} container${containers > 1 ? "s" : ""}` : "unused"}</span>`;
+  return slotsOf(volume).map(([id, name], index) => html`${index > 0 && ", "}<a href=${href(`/services/${id}`)}>${name}</a>`);
+}
+
+function usage({ Name, Pyswarm: { Usage } }) {
+  if (Usage?.IsDamaged) return html`<${Badge} tone="error">damaged<//>`;
+  if (!Usage?.SizeBytes) return html`<span class="muted" title="Only volumes with a size are measured">no size</span>`;
+  return html`<${Meter} value=${Usage.UsedBytes} max=${Usage.SizeBytes} label="Usage of ${Name}" text="${bytes(Usage.UsedBytes)} of ${bytes(Usage.SizeBytes)}" />`;
+}
+
+function lastBackup({ Pyswarm: { LastBackupAt, Settings } }) {
+  const everyS = Settings?.BackupEvery;
+  const isOverdue = everyS && LastBackupAt && Date.now() - new Date(LastBackupAt) > 2000 * everyS;
+  return html`
+    ${LastBackupAt ? html`<${Ago} time=${LastBackupAt} />` : html`<span class="muted">never</span>`}
+    ${isOverdue ? html` <${Badge} tone="warning">overdue<//>` : everyS ? html`<span class="muted wide">, every ${duration(everyS)}</span>` : ""}`;
+}
+
+function standby({ Pyswarm: { Standby } }) {
+  if (Standby?.Age === undefined) return Standby?.IsWanted ? html`<${Badge} tone=${Standby.Warnings ? "warning" : "busy"}>pending<//>` : NONE;
+  return html`<${Badge} tone=${Standby.Warnings ? "warning" : "ok"}>${Standby.Hostname}, ${duration(Standby.Age)} old<//>`;
+}
+
+const BackUp = ({ volume, isBusy }) => html`
+  <${Action} label="Back up" title="Back up ${refOf(volume)}" command=${command("pyswarm", "volume", "backup", refOf(volume))}
+    disabled=${isBusy && "Another operation on this volume is running"} done="The backup has started."
+    run=${() => post(`/pyswarm/volumes/${encodeURIComponent(volume.Name)}/backup`, { query: { node: volume.Pyswarm.NodeID, "max-pause": "5m" } })}>
+    ${volume.Pyswarm.Usage?.FileSystem === "btrfs"
+      ? html`<p>The backup is read from a snapshot, so tasks keep running.</p>`
+      : html`<p class="notice warning">This volume has no snapshots. Containers that write to it are paused while the last changes are copied, for up to 5 minutes.</p>`}
+  <//>`;
+
+function VolumeList({ data, operations }) {
+  const busy = new Set(operations.filter(isRunning).map((operation) => operation.Name));
+  const problems = data.Volumes.flatMap(({ Pyswarm }) => [Pyswarm.Usage?.Problem, ...(Pyswarm.Standby?.Warnings ?? [])]);
+  const notices = [...new Set([...data.Warnings, ...problems].filter(Boolean))];
+  const columns = [
+    { title: "Name", sort: (volume) => volume.Name, cell: (volume) => html`<strong title=${volume.Name}>${shortName(volume.Name)}</strong>` },
+    { title: "Node", sort: (volume) => volume.Pyswarm.Hostname, cell: ({ Pyswarm }) => html`<a href=${href(`/nodes/${Pyswarm.NodeID}`)}>${Pyswarm.Hostname}</a>` },
+    { title: "Used by", wide: true, cell: usedBy },
+    { title: "Usage", sort: ({ Pyswarm: { Usage } }) => Usage?.UsedBytes / Usage?.SizeBytes || null, cell: usage },
+    { title: "Last backup", sort: (volume) => Date.parse(volume.Pyswarm.LastBackupAt) || null, cell: lastBackup },
+    { title: "Standby", cell: standby },
+    { title: "Action", cell: (volume) => html`<${BackUp} volume=${volume} isBusy=${busy.has(refOf(volume))} />` },
+  ];
+  // Those in which services keep data come first.
+  const rows = data.Volumes.toSorted((a, b) => !a.Pyswarm.Claims.length - !b.Pyswarm.Claims.length || compare(a.Name, b.Name));
+  return html`
+    ${notices.slice(0, MAX_NOTICES).map((text) => html`<p class="notice warning" key=${text}>${capitalized(text)}</p>`)}
+    ${notices.length > MAX_NOTICES && html`<p class="muted">And ${notices.length - MAX_NOTICES} more warnings, which <code>pyswarm volume ls</code> prints.</p>`}
+    <${Card} flush>
+      <${Table} label="volumes" rows=${rows} rowKey=${(volume) => `${volume.Pyswarm.NodeID}/${volume.Name}`} columns=${columns}
+        search=${(volume) => `${refOf(volume)} ${slotsOf(volume).map(([, name]) => name).join(" ")}`}
+        empty=${html`
+          <${Empty} title="No volumes" command="pyswarm service update --mount-add type=volume,source=data,target=/data SERVICE">
+            A volume is created when a service first mounts it.
+          <//>`} />
+    <//>`;
+}
+
+function progress({ State, Step, Progress, Error, Warnings }) {
+  if (State !== "running") return capitalized(Error || Warnings?.join(" ") || "");
+  if (Progress.WaitsFor) return `${capitalized(Step)}, waiting for ${Progress.WaitsFor}`;
+  if (!Progress.TotalBytes) return `${capitalized(Step)}${Progress.DoneBytes ? `, ${bytes(Progress.DoneBytes)}` : ""}`;
+  return html`<${Meter} tone="busy" value=${Progress.DoneBytes} max=${Progress.TotalBytes} label="Progress" text="${bytes(Progress.DoneBytes)} of ${bytes(Progress.TotalBytes)}" />`;
+}
+
+const OPERATION_COLUMNS = [
+  { title: "Operation", cell: (operation) => `${capitalized(operation.Kind)} of ${operation.Name}` },
+  { title: "State", cell: ({ State }) => html`<${Badge} tone=${STATE_TONES[State]}>${State}<//>` },
+  { title: "Started", wide: true, cell: (operation) => html`<${Ago} time=${operation.CreatedAt} />` },
+  { title: "Details", cell: progress },
+];
+
+const BACKUP_COLUMNS = [
+  { title: "Volume", sort: (backup) => backup.Volume, cell: (backup) => `${backup.Hostname}/${shortName(backup.Volume)}` },
+  { title: "Created", sort: (backup) => Date.parse(backup.CreatedAt), cell: (backup) => html`<${Ago} time=${backup.CreatedAt} />` },
+  { title: "Size", numeric: true, sort: (backup) => backup.SizeBytes, cell: (backup) => bytes(backup.SizeBytes) },
+  { title: "Added", numeric: true, wide: true, sort: (backup) => backup.AddedBytes, cell: (backup) => bytes(backup.AddedBytes) },
+  { title: "Store", sort: (backup) => backup.Store, cell: (backup) => backup.Store },
+  { title: "Trigger", wide: true, cell: (backup) => (backup.Scheduled ? "schedule" : "manual") },
+  { title: "Verified", wide: true, cell: (backup) => (backup.VerifiedAt ? html`<${Ago} time=${backup.VerifiedAt} />` : NONE) },
+  { title: "ID", wide: true, cell: (backup) => html`<code>${backup.ID.slice(0, 12)}</code>` },
+];
+
+/** Those that run, and those that failed lately unless a later one has made up for them. The newest come first. */
+function noteworthy(operations) {
+  const seen = new Set();
+  return operations.filter((operation) => {
+    const isLatest = seen.size < seen.add(`${operation.Kind} ${operation.Name}`).size;
+    return isRunning(operation) || (isLatest && operation.State === "failed" && Date.now() - new Date(operation.UpdatedAt) < RECENT_MS);
+  });
+}
+
+export function Volumes({ query }) {
+  const mayList = may(useSession(), "operator");
+  const on = ["backup", "operation", "standby", "service"];
+  const volumes = useApi(mayList ? "/pyswarm/volumes" : null, { on, everyMs: 15000 });
+  const backups = useApi("/pyswarm/backups", { on });
+  const operations = useApi("/pyswarm/operations", { on, everyMs: 2000 }).data ?? [];
+  const shown = noteworthy(operations);
+  const words = (query.q ?? "").toLowerCase().split(/\s+/);
+  const matches = (backup) => words.every((word) => `${backup.Hostname}/${backup.Volume}`.toLowerCase().includes(word));
+  return html`
+    <${Page} title="Volumes">
+      ${mayList
+        ? html`<${Loaded} result=${volumes}>${(data) => html`<${VolumeList} data=${data} operations=${operations} />`}<//>`
+        : html`<p class="notice">Listing volumes needs the role operator, which an admin can give you with <code>pyswarm user update</code>. Viewers see backups and operations.</p>`}
+      ${shown.length > 0 && html`
+        <${Card} flush title="Running and failed operations">
+          <${Table} label="operations" rows=${shown} rowKey=${(operation) => operation.ID} columns=${OPERATION_COLUMNS} />
+        <//>`}
+      <${Card} flush title="Backups">
+        <${Loaded} result=${backups}>${(data) => html`
+          <${Table} label="backups" rowKey=${(backup) => backup.ID} columns=${BACKUP_COLUMNS}
+            rows=${data.filter(matches).sort((a, b) => Date.parse(b.CreatedAt) - Date.parse(a.CreatedAt))}
+            empty=${html`
+              <${Empty} title=${data.length ? "No backups match the filter" : "No backups"} command="pyswarm volume update VOLUME --backup-every 6h">
+                Choose Back up beside a volume, or give it a schedule.
+              <//>`} />`}
+        <//>
+      <//>
+    <//>`;
+}
