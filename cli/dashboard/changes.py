@@ -15,7 +15,7 @@ from pyswarm.cli.api.host import Host
 from pyswarm.cli.shared.errors import CliError
 
 _TYPES = ("backup", "config", "network", "node", "operation", "secret", "service", "standby", "task")
-_FILTERS = json.dumps({"type": dict.fromkeys(_TYPES, True), "scope": {"swarm": True}})
+EVENT_FILTERS = json.dumps({"type": dict.fromkeys(_TYPES, True), "scope": {"swarm": True}})
 _KEPT_EVENTS = 1000
 _RETRY_S = 2.0
 _CONNECT_TIMEOUT_S = 30.0
@@ -57,7 +57,7 @@ class Changes:
             self._stopped.wait(_RETRY_S)
 
     def _follow(self) -> None:
-        reply = self._client.stream("/events", {"filters": _FILTERS})
+        reply = self._client.stream("/events", {"filters": EVENT_FILTERS})
         with self._changed:
             # Skipping a number marks the time without a connection as missed.
             self._events.clear()

@@ -5,12 +5,10 @@ import time
 from typing import Any
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.dashboard.changes import EVENT_FILTERS
 from pyswarm.cli.dashboard.request import Request, Route
 from pyswarm.cli.shared.errors import UsageError
 from pyswarm.common.moments import parse_moment
-
-_TYPES = ("backup", "config", "network", "node", "operation", "secret", "service", "standby", "task")
-_FILTERS = json.dumps({"type": dict.fromkeys(_TYPES, True), "scope": {"swarm": True}})
 
 
 def events(request: Request) -> Any:
@@ -18,7 +16,7 @@ def events(request: Request) -> Any:
     with request.swarm.client() as client:
         # By the manager's clock: with a time in its future, the answer would wait until then.
         now = parse_moment(client.get("/info").get("SystemTime") or "0s", time.time())
-        return _read(client, "/events", {"filters": _FILTERS, "until": now})
+        return _read(client, "/events", {"filters": EVENT_FILTERS, "until": now})
 
 
 def audit(request: Request) -> Any:

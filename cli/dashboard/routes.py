@@ -3,7 +3,7 @@
 from typing import Any
 from urllib.parse import quote
 
-from pyswarm.cli.dashboard import actions
+from pyswarm.cli.dashboard import actions, history, logs, shell
 from pyswarm.cli.dashboard.request import Request, Route
 from pyswarm.cli.shared.errors import UsageError
 
@@ -71,4 +71,7 @@ ROUTES = (
     Route("GET", "/tasks", tasks),
     *(_passed_on(*call.split()) for call in PASSED_ON),
     *actions.ROUTES,
+    *history.ROUTES,
+    *logs.ROUTES,
+    *shell.ROUTES,
 )
