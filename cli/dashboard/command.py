@@ -19,7 +19,7 @@ from pyswarm.cli.shared.output import emit
 from pyswarm.common.text import escaped
 
 
-@command("dashboard", "pyswarm dashboard\npyswarm -H ssh://root@h1 dashboard --port 9000 --no-open")
+@command("dashboard", "pyswarm dashboard\npyswarm dashboard --port 9000 --no-open")
 @click.option("--no-open", is_flag=True, help="Print the address without opening a browser")
 @click.option("-p", "--port", type=click.IntRange(0, 65535), default=0, help="Port on 127.0.0.1 [a free one]")
 @pass_client
