@@ -22,12 +22,14 @@ def test_operators_change_only_services_networks_secrets_and_configs() -> None:
     free = {call.name for call in CALLS if call.role == "operator" and not call.permission}
     backups = {"BackupVolume", "RestoreVolume", "VerifyBackup", "DownloadBackup", "RemoveBackup"}
     volumes = {"UpdateVolume", "PlanFailover", "FailoverVolume", "CancelOperation"}
-    assert free - backups - volumes == {verb + kind for kind in kinds for verb in verbs} - {"UpdateNetwork"}
+    others = backups | volumes | {"RenewDomain"}
+    assert free - others == {verb + kind for kind in kinds for verb in verbs} - {"UpdateNetwork"}
 
 
-def test_only_calls_that_store_no_object_go_unchecked() -> None:
+def test_only_calls_that_store_nothing_of_the_callers_go_unchecked() -> None:
     unchecked = {call.name for call in CALLS if call.role is None and call.effect is not Effect.READ}
-    assert unchecked == {"AuditRefusal", "GiveImage"}
+    # GetDomainCA creates the swarm's CA for domains on first use.
+    assert unchecked == {"AuditRefusal", "GetDomainCA", "GiveImage"}
 
 
 def test_a_call_with_a_role_is_never_answered_without_the_leaders_check() -> None:
