@@ -1,0 +1,39 @@
+"""Runs ``pyswarm dashboard`` for a browser of ``support/browser.py``."""
+
+import subprocess
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager
+
+from lab.processes import clean_environment
+from playwright.sync_api import Page
+
+from support.lab import Lab
+
+
+@contextmanager
+def dashboard(*client: str, env: dict[str, str] | None = None) -> Iterator[str]:
+    """Gives the page's URL, with its token. ``client`` is the command up to the word ``dashboard``."""
+    with subprocess.Popen(
+        [*client, "dashboard", "--no-open"],
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        text=True,
+        env=env or clean_environment(),
+    ) as process:
+        try:
+            assert process.stdout is not None
+            url = process.stdout.readline().strip()
+            assert url, "the dashboard has ended without printing its address"
+            yield url
+        finally:
+            process.terminate()
+
+
+def dashboard_of(lab: Lab, host: str) -> AbstractContextManager[str]:
+    """The dashboard on a host's socket. It runs outside of the host's namespaces, as the browser does."""
+    return dashboard("pyswarm", "-H", f"unix://{lab.socket(host)}")
+
+
+def visit(page: Page, view: str) -> None:
+    """Goes to a view, such as ``/services/web``, as a link would."""
+    page.goto(f"{page.url.partition('#')[0]}#{view}")
