@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from pyswarm.common.errors import NotLeader
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import TaskDiagnosis, User, timestamp
-from pyswarm.common.types.status import SwarmStatus
+from pyswarm.common.types.status import Severity, SwarmStatus
 from pyswarm.manager.access import view_for
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.nodequery import QueryBroker
@@ -68,7 +68,7 @@ class StatusCollector:
         self._lock = asyncio.Lock()
         #: By the stacks to which callers are limited, and whether it is stale.
         self._cached: dict[tuple[tuple[str, ...], bool], _Cached] = {}
-        self._first_seen: dict[str, datetime] = {}
+        self._first_seen: dict[tuple[str, Severity], datetime] = {}
         self._leaderless_since: datetime | None = None
 
     async def run(self) -> None:
@@ -116,7 +116,7 @@ class StatusCollector:
             end_s = self._clock.monotonic()
             self._cached[key] = _Cached(status, index, end_s, end_s - start_s)
             if key == ((), False):
-                self._first_seen = {each.id: each.since for each in status.problems if each.since is not None}
+                self._first_seen = {(each.id, each.severity): each.since for each in status.problems if each.since}
             return status
 
     async def _collect(self, view: View, no_leader: NoLeader | None) -> SwarmStatus:

@@ -10,7 +10,7 @@ from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.dispatcher.liveness import LEFT_MESSAGE, SILENT_MESSAGE
 from pyswarm.manager.state import View
 from pyswarm.manager.status.wording import MAX_NAMED, command, node_name, node_ref, sentence
-from pyswarm.manager.volumes.stranded import down_since
+from pyswarm.manager.volumes.stranded import down_since, is_gone
 
 LEADER_PROBLEM_ID = "swarm/leader"
 
@@ -86,14 +86,17 @@ def outage(view: View, node: Node, stranded: Sequence[Volume]) -> Problem | None
 
 def _if_gone(view: View, ref: str, stranded: Sequence[Volume], *, is_manager: bool) -> tuple[str, tuple[str, ...]]:
     """What replaces a lost node, as words and as commands."""
-    if copied := [each for each in stranded if each.replication.copied_at is not None]:
+    if copied := [each for each in stranded if not is_gone(view, each.replication.standby_node_id)]:
         failovers = (command("volume", "failover", f"{ref}/{each.spec.name}") for each in copied[:MAX_NAMED])
         return "continue with the standby", tuple(failovers)
     demote = (command("node", "demote", ref),) if is_manager else ()
     uids = {each.uid for each in stranded}
-    if uids and any(backup.repository.volume_id in uids for backup in view.backups.values()):
+    repositories = (backup.repository for backup in view.backups.values() if not backup.is_removed)
+    if uids and any(
+        each.volume_id in uids and (each.store or not is_gone(view, each.node_id)) for each in repositories
+    ):
         return "restore its volumes from their backups", (*demote, command("backup", "recover", ref))
-    advice = "remove it; its data has no backup" if stranded else "remove it"
+    advice = "remove it; its data has no backup elsewhere" if stranded else "remove it"
     return advice, (*demote, command("node", "rm", *(["--force"] if stranded else []), ref))
 
 

@@ -37,7 +37,8 @@ _KINDS = ("swarm", "node", "network", "volume", "service", "domain", "backup")
 @dataclass(frozen=True)
 class Facts:
     """What is known beside the store. ``placements`` has the scheduler's explanations by service id, ``usages``
-    those of nearly full volumes by their ids, and ``first_seen`` the earliest known time of earlier problems."""
+    those of nearly full volumes by their ids, and ``first_seen`` the earliest known time of earlier problems, by
+    id and severity, as an error has not begun with the warning before it."""
 
     now: datetime
     services: Sequence[ServiceHealth]
@@ -46,7 +47,7 @@ class Facts:
     no_leader: nodes.NoLeader | None = None
     failed_paths: Sequence[FailedPath] = ()
     usages: Mapping[str, VolumeUsage] = field(default_factory=dict)
-    first_seen: Mapping[str, datetime] = field(default_factory=dict)
+    first_seen: Mapping[tuple[str, Severity], datetime] = field(default_factory=dict)
 
 
 def swarm_status(view: View, facts: Facts) -> SwarmStatus:
@@ -62,12 +63,10 @@ def swarm_status(view: View, facts: Facts) -> SwarmStatus:
         elif problem := service_problem(view, health, facts.placements.get(health.service.id), facts.now):
             own.append(problem)
             broken += problem.severity is Severity.ERROR
-    found = (
-        *causes.problems,
-        *own,
-        *certificate_problems(view, facts.now),
-        *volumes.copy_problems(view, facts.now),
-    )
+    found = [*causes.problems, *own, *certificate_problems(view, facts.now)]
+    # Without a leader no copy is made, which is no problem of its own.
+    if facts.no_leader is None or facts.no_leader.is_elected:
+        found += volumes.copy_problems(view, facts.now)
     problems = sorted((_completed(each, affected.get(each.id, ()), facts) for each in found), key=_rank)
     return SwarmStatus(
         healthy=all(each.severity is not Severity.ERROR for each in problems),
@@ -81,10 +80,10 @@ def swarm_status(view: View, facts: Facts) -> SwarmStatus:
 
 def _completed(problem: Problem, affected: Sequence[str], facts: Facts) -> Problem:
     """The store forgets old tasks and has no time for some problems, so the earliest one that was seen is kept."""
-    since = min(problem.since or facts.now, facts.first_seen.get(problem.id, facts.now))
     if affected:
         problem = replace(problem, affected=tuple(sorted(affected)), severity=Severity.ERROR)
-    return replace(problem, since=since)
+    seen_at = facts.first_seen.get((problem.id, problem.severity), facts.now)
+    return replace(problem, since=min(problem.since or facts.now, seen_at))
 
 
 def _rank(problem: Problem) -> tuple[bool, int, datetime, str]:

@@ -7,6 +7,7 @@ from pyswarm.common.types import Service, ServiceStatus, Task, TaskDiagnosis, Ta
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.orchestrator import plan_rollback as rollback
 from pyswarm.manager.orchestrator.details import ended_unasked
+from pyswarm.manager.orchestrator.fitness import Fitness
 from pyswarm.manager.orchestrator.why import why_no_node, why_slot
 from pyswarm.manager.state import View
 from pyswarm.manager.state.statuses import status_of
@@ -40,7 +41,8 @@ class ServiceHealth(NamedTuple):
     @property
     def is_down(self) -> bool:
         """Whether the services that depend on this one cannot work."""
-        return bool(self.troubles) and (self.service.spec.mode.is_job or not self.counts.running_tasks)
+        is_in_trouble = bool(self.troubles or self.no_node)
+        return is_in_trouble and (self.service.spec.mode.is_job or not self.counts.running_tasks)
 
 
 def examine(view: View, service: Service, now: datetime) -> ServiceHealth:
@@ -65,7 +67,7 @@ def service_problem(
         told = _with_context(health, _explain(view, service, trouble, placement, now))
         return _problem(service, told, trouble.since, next(iter(trouble.failures), None), severity)
     if health.no_node:
-        return _problem(service, _no_node(service, health.no_node), service.updated_at)
+        return _problem(service, _no_node(view, service, health.no_node), service.updated_at)
     return _update_problem(view, service, now)
 
 
@@ -147,8 +149,8 @@ def _unmet_constraints(service: Service, detail: str) -> Explanation:
     )
 
 
-def _no_node(service: Service, why: str) -> Explanation:
-    if "," not in why.partition(", ")[2] and why.endswith("constraints"):
+def _no_node(view: View, service: Service, why: str) -> Explanation:
+    if not any(map(Fitness(service, {}).matches, view.nodes.values())):
         return _unmet_constraints(service, "")
     remedy = "Make a node available that meets its constraints."
     return Explanation("has no node to run on", sentence(why), remedy, (command("node", "ls"),))

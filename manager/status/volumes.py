@@ -53,8 +53,11 @@ def space_problem(view: View, node: Node, volume: Volume, usages: Mapping[str, V
 def copy_problems(view: View, now: datetime) -> Iterator[Problem]:
     """The backups and standbys that fail or are late. Those of a lost node are part of its problem."""
     backups = records.by_volume(records.listed(view))
-    ended = (op for op in view.operations.values() if op.spec.kind == records.BACKUP and op.state.ended)
-    attempts = {each: op for op in sorted(ended, key=lambda op: op.created_at) for each in op.spec.volumes}
+    operations = sorted(
+        (op for op in view.operations.values() if op.spec.kind == records.BACKUP), key=lambda op: op.created_at
+    )
+    attempts = {each: op for op in operations if op.state.ended for each in op.spec.volumes}
+    running_since = {each: op.created_at for op in operations if not op.state.ended for each in op.spec.volumes}
     for volume in view.volumes.values():
         node = view.nodes.get(volume.node_id)
         if node is None or node.status.is_away:
@@ -62,8 +65,9 @@ def copy_problems(view: View, now: datetime) -> Iterator[Problem]:
         if standby := _standby_problem(view, node, volume, now):
             yield standby
         made = (backup.started_at for backup in backups.get(volume.uid, ()))
+        began_at = running_since.get(volume.id) or max(made, default=volume.created_at + FIRST_BACKUP_AFTER)
         attempt, every = attempts.get(volume.id), timedelta(seconds=volume.settings.backup_every_s)
-        late_at = max(made, default=volume.updated_at + FIRST_BACKUP_AFTER) + 2 * every
+        late_at = began_at + 2 * every
         if attempt is not None and attempt.state is OperationState.FAILED:
             yield _backup_problem(view, node, volume, "has failed", sentence(attempt.error), attempt.updated_at)
         elif every and volume.has_data and now > late_at:
@@ -92,14 +96,17 @@ def _standby_problem(view: View, node: Node, volume: Volume, now: datetime) -> P
         return None
     is_lost = bool(state.standby_node_id) and is_gone(view, state.standby_node_id)
     cause = state.error or ("its node is down" if is_lost else "a round is still sending the changes")
+    title, risk = f"The standby of volume {name} is out of date", "A failover would lose the writes since then."
+    if state.copied_at is None:
+        title, risk = f"Volume {name} has no standby", "A failover is not possible."
     return Problem(
         id=f"volume/{volume.id}/standby",
         severity=Severity.WARNING,
         kind="volume",
         name=f"{node_name(node)}/{name}",
-        title=f"The standby of volume {name} is out of date",
+        title=title,
         since=state.copied_at,
-        cause=f"It was not updated: {cause}. A failover would lose the writes since then.",
+        cause=f"The copy was not made: {cause}. {risk}",
         remedy="Make sure that another node is up, meets the service's constraints, and has space for the copy.",
         commands=(command("volume", "inspect", f"{node_ref(view, node)}/{name}"),),
     )

@@ -38,6 +38,7 @@ import of_routed
 import of_scheduler
 import of_sizes
 import of_standbys
+import of_status
 import of_store
 import of_support
 import of_transport_options
@@ -88,4 +89,5 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_proxy_requests.MUTANTS,
     *of_domain_status.MUTANTS,
     *of_support.MUTANTS,
+    *of_status.MUTANTS,
 )

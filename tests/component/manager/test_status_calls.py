@@ -1,0 +1,67 @@
+"""Who gets which status from a manager, also when the leader gives none."""
+
+import asyncio
+import json
+from pathlib import Path
+
+import grpc.aio
+import msgspec
+from support.managers import Seat, TestCluster, running_cluster
+from support.state_objects import add
+from support.status_world import service, titles
+from support.user_api import serving_users
+
+from pyswarm.common.types import Service, UpdateStatus
+from pyswarm.common.types.base import EPOCH
+from pyswarm.common.types.status import SwarmStatus
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2 as pb
+
+
+def paused(name: str) -> Service:
+    template = service(name, stack=name, update_status=UpdateStatus(state="paused", started_at=EPOCH))
+    task_spec = msgspec.structs.replace(template.spec.task_template, networks=())
+    return msgspec.structs.replace(template, spec=msgspec.structs.replace(template.spec, task_template=task_spec))
+
+
+async def status_from(cluster: TestCluster, manager: int) -> SwarmStatus:
+    reply = await cluster.client(manager).call(calls.GET_STATUS, pb.Empty())
+    return msgspec.msgpack.decode(reply.object, type=SwarmStatus)
+
+
+async def test_a_limited_user_does_not_get_the_status_that_was_kept_for_an_admin(tmp_path: Path) -> None:
+    async with serving_users(tmp_path) as api:
+        await add(api.cluster.store, paused("shop"), paused("blog"))
+        admin, limited = await api.new_user("a", "admin"), await api.new_user("v", "viewer", "--stack=blog")
+        for user, names in ((admin, {"shop", "blog"}), (limited, {"blog"})):
+            with api.client(user) as client:
+                answer = await asyncio.to_thread(client.get, f"{client.base_url}/pyswarm/status")
+            assert {each["Name"] for each in answer.json()["Problems"]} == names
+        code, printed, _ = await api.pyswarm("status", "--format=json")
+        assert (code, json.loads(printed)["Healthy"]) == (1, False)
+
+
+async def test_a_follower_answers_itself_if_the_leader_has_a_release_without_the_call() -> None:
+    async with running_cluster(managers=2) as cluster:
+        await add(cluster.store, paused("shop"))
+        assert not (await status_from(cluster, 1)).stale
+
+        leader, old = cluster.managers[0], grpc.aio.server()
+        port = old.add_secure_port("127.0.0.1:0", leader.identity.server_credentials())
+        await old.start()
+        cluster.raft.leader = Seat(leader.seat.node_id, f"127.0.0.1:{port}")
+        try:
+            status = await status_from(cluster, 1)
+        finally:
+            await old.stop(None)
+        assert status.stale
+        assert [*titles(status)] == ["Service shop has a paused update", "The leader gives no status"]
+        assert "older release" in status.problems[1].cause
+
+
+async def test_a_follower_does_not_wait_for_a_leader_that_it_cannot_reach() -> None:
+    async with running_cluster(managers=3) as cluster:
+        cluster.dead = {each.seat.node_id for each in cluster.managers[:2]}
+        (problem,) = (await status_from(cluster, 2)).problems
+        assert problem.title == "The swarm has lost its quorum"
+        assert "m1, m2" in problem.remedy

@@ -1,0 +1,49 @@
+"""Safeguards of the swarm's status."""
+
+from safeguard import Mutant, safeguard
+
+_CALLS = "component/manager/test_status_calls.py"
+_CAUSES = "unit/manager/status/test_status_causes.py"
+
+MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "status-is-shared-by-all-users",
+        "a user who is limited to stacks does not get the status that was kept for another",
+        "manager/status/collector.py",
+        "caller.stacks if caller is not None else ()",
+        "()",
+        _CALLS,
+    ),
+    safeguard(
+        "status-shows-all-stacks",
+        "the status has only the caller's stacks",
+        "manager/status/collector.py",
+        "view_for(caller, self._store.view)",
+        "self._store.view",
+        _CALLS,
+    ),
+    safeguard(
+        "status-suggests-a-new-cluster-during-an-election",
+        "--force-new-cluster is suggested only if no quorum is left",
+        "manager/status/nodes.py",
+        "elif unreachable and 2 * len(unreachable) >= managers:",
+        "elif unreachable:",
+        _CAUSES,
+    ),
+    safeguard(
+        "status-blames-a-dependency-for-everything",
+        "only a failure of the application is listed under another problem",
+        "manager/status/report.py",
+        "if not explain_trouble(self._view, health.service, trouble).is_in_application:",
+        "if False:",
+        _CAUSES,
+    ),
+    safeguard(
+        "status-forgets-a-crash-loop-between-crashes",
+        "a task that has only just started does not end a crash loop",
+        "manager/status/slots.py",
+        "return len(failures) < 2 or",
+        "return True or",
+        "unit/manager/status/test_status_services.py",
+    ),
+)

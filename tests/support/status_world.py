@@ -1,0 +1,143 @@
+"""States of a swarm, for tests of its status."""
+
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.types import (
+    Cluster,
+    ContainerSpec,
+    ManagerStatus,
+    Node,
+    NodeDescription,
+    NodeRole,
+    NodeSpec,
+    NodeState,
+    NodeStatus,
+    Placement,
+    Service,
+    ServiceSpec,
+    Task,
+    TaskSpec,
+    TaskState,
+    TaskStatus,
+    Volume,
+    VolumeClaim,
+    VolumeSpec,
+)
+from pyswarm.common.types.service import Dependency, NetworkAttachmentConfig, ServiceExtras
+from pyswarm.common.types.status import SwarmStatus
+from pyswarm.common.types.task import ContainerStatus
+from pyswarm.manager.dispatcher.liveness import SILENT_MESSAGE
+from pyswarm.manager.orchestrator import actions
+from pyswarm.manager.state import Stored, View
+from pyswarm.manager.state.view import LiveView
+from pyswarm.manager.status.report import Facts, swarm_status
+from pyswarm.manager.status.services import examine
+from pyswarm.manager.volumes import volume_id
+
+NOW = datetime(2030, 1, 1, tzinfo=UTC)
+DAY_S = 24 * 3600
+
+
+def ago(seconds: float) -> datetime:
+    return NOW - timedelta(seconds=seconds)
+
+
+def node(name: str, *, is_down: bool = False, is_manager: bool = False, **description: Any) -> Node:
+    state, message = (NodeState.DOWN, SILENT_MESSAGE) if is_down else (NodeState.READY, "")
+    return Node(
+        id=name,
+        spec=NodeSpec(role=NodeRole.MANAGER if is_manager else NodeRole.WORKER),
+        description=NodeDescription(hostname=name, **description),
+        status=NodeStatus(state=state, message=message, addr="192.0.2.1", since=ago(60)),
+        manager_status=ManagerStatus(addr="192.0.2.1:2377") if is_manager else None,
+    )
+
+
+def service(name: str, *, needs: str = "", on: str = "", stack: str = "shop", **fields: Any) -> Service:
+    """A service with one replica, which depends on the service ``needs`` and is constrained to the node ``on``."""
+    template = TaskSpec(
+        container_spec=ContainerSpec(image="app"),
+        placement=Placement(constraints=(f"node.hostname=={on}",) if on else ()),
+        networks=(NetworkAttachmentConfig(target="net"),),
+    )
+    extras = ServiceExtras(depends_on=(Dependency(service=needs),) if needs else ())
+    spec = ServiceSpec(name=name, labels={STACK_LABEL: stack}, task_template=template, pyswarm=extras)
+    return Service(id=name, spec=spec, **fields)
+
+
+def task(of: Service, status: TaskStatus, *, age_s: float = 3600, on: str = "h1", **fields: Any) -> Task:
+    return Task(
+        id=f"{of.id}-{age_s}",
+        created_at=ago(age_s),
+        service_id=of.id,
+        service_name=of.spec.name,
+        slot=1,
+        node_id=on,
+        spec=of.spec.task_template,
+        status=status,
+        **fields,
+    )
+
+
+def running(of: Service, *, age_s: float = 3600, **fields: Any) -> Task:
+    return task(of, TaskStatus(state=TaskState.RUNNING, running_since=ago(age_s)), age_s=age_s, **fields)
+
+
+def unplaced(of: Service, *, age_s: float = 60) -> Task:
+    return task(of, TaskStatus(state=TaskState.PENDING, err="no suitable node"), age_s=age_s, on="")
+
+
+def failed(of: Service, *, age_s: float, err: str = "task: non-zero exit (3)", on: str = "h1") -> Task:
+    """A task that ran for a second."""
+    status = TaskStatus(
+        state=TaskState.FAILED,
+        err=err,
+        container_status=ContainerStatus(exit_code=3),
+        running_since=ago(age_s),
+        ended_at=ago(age_s - 1),
+    )
+    return task(of, status, age_s=age_s, on=on, desired_state=TaskState.SHUTDOWN, stop_reason=actions.ENDED)
+
+
+def crashing(of: Service, **failure: Any) -> list[Stored]:
+    """The service with two failed tasks, and a third that waits for the restart delay."""
+    waiting = task(of, TaskStatus(state=TaskState.READY), age_s=2, restarts=2)
+    return [of, failed(of, age_s=20, **failure), failed(of, age_s=10, **failure), waiting]
+
+
+def volume(on: str, **fields: Any) -> Volume:
+    """The volume ``data`` of the service ``db``."""
+    return Volume(
+        id=volume_id(on, "data"),
+        created_at=ago(30 * DAY_S),
+        updated_at=NOW,
+        spec=VolumeSpec(name="data", labels={STACK_LABEL: "shop"}),
+        node_id=on,
+        uid="uid",
+        has_data=True,
+        claims=(VolumeClaim(service_id="db", service_name="db", slot=1),),
+        **fields,
+    )
+
+
+def view_of(*objects: Stored) -> View:
+    """Has the objects, and the nodes h1 to h3 unless they are among them."""
+    view = LiveView()
+    for each in {(type(o), o.id): o for o in (Cluster(id="c"), *map(node, ("h1", "h2", "h3")), *objects)}.values():
+        view.tables[type(each).__name__.lower()].put(each)
+    return view
+
+
+def status_in(view: View, **facts: Any) -> SwarmStatus:
+    return swarm_status(view, Facts(NOW, [examine(view, each, NOW) for each in view.services.values()], **facts))
+
+
+def status_of(*objects: Stored, **facts: Any) -> SwarmStatus:
+    return status_in(view_of(*objects), **facts)
+
+
+def titles(status: SwarmStatus) -> dict[str, tuple[str, ...]]:
+    """The title of each problem, with the services that it affects."""
+    return {each.title: each.affected for each in status.problems}

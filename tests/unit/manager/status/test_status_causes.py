@@ -1,0 +1,128 @@
+"""The problems below services, and which services are listed under them."""
+
+import pytest
+from msgspec.structs import replace
+from support.status_world import (
+    ago,
+    crashing,
+    node,
+    running,
+    service,
+    status_in,
+    status_of,
+    titles,
+    unplaced,
+    view_of,
+    volume,
+)
+
+from pyswarm.common.types import NodeAvailability, NodeSpec, User
+from pyswarm.common.types.node import VolumeSpace
+from pyswarm.common.types.paths import PathKind
+from pyswarm.common.types.service import GlobalService, ServiceMode
+from pyswarm.common.types.volume import VolumeUsage
+from pyswarm.manager.access import view_for
+from pyswarm.manager.status.nodes import NoLeader
+from pyswarm.manager.status.tunnels import FailedPath
+
+DB, WORKER, WEB = service("db"), service("worker", needs="db"), service("web", needs="worker")
+LOST = node("h3", is_down=True)
+MANAGERS = [node(name, is_manager=True, is_down=name == "h3") for name in ("h1", "h2", "h3")]
+NO_IMAGE = "No such image: app"
+
+
+def test_a_lost_node_is_one_problem_with_the_services_that_need_it() -> None:
+    pinned, picky = service("pinned", on="h3"), service("picky", on="h9")
+    waiting = (each for one in (DB, pinned, picky) for each in (one, unplaced(one)))
+    status = status_of(LOST, volume("h3"), *waiting, *crashing(WORKER))
+    assert [*titles(status).items()] == [
+        ("Node h3 is down", ("db", "pinned", "worker")),
+        ("Service picky has no node to run on", ()),
+    ]
+    assert (status.summary.nodes.ready, status.summary.services.healthy) == (2, 0)
+
+
+def test_a_drained_node_may_be_down_unless_it_has_data() -> None:
+    drained = replace(LOST, spec=NodeSpec(availability=NodeAvailability.DRAIN))
+    assert not status_of(drained).problems
+    assert not status_of(drained, volume("h3")).healthy
+
+
+def test_a_node_without_its_engine_is_not_called_down() -> None:
+    broken = node("h3", is_down=True, engine_error="connection refused")
+    broken = replace(broken, status=replace(broken.status, engineless=True))
+    (problem,) = status_of(broken, DB, running(DB, on="h3")).problems
+    assert (problem.title, problem.detail) == ("Docker does not work on node h3", "connection refused")
+    assert problem.since == ago(60)
+
+
+def test_the_last_engine_error_of_a_lost_node_is_not_its_cause() -> None:
+    assert [*titles(status_of(node("h3", is_down=True, engine_error="refused")))] == ["Node h3 is down"]
+
+
+def test_a_command_names_a_node_by_its_id_if_its_host_has_joined_again() -> None:
+    (problem,) = status_of(replace(LOST, id="old")).problems
+    assert problem.commands == ("pyswarm node rm old",)
+
+
+def test_services_are_listed_under_the_dependency_that_is_down() -> None:
+    root = {"Service db is in a crash loop": ("web", "worker")}
+    assert titles(status_of(*crashing(DB), *crashing(WORKER), *crashing(WEB))) == root
+    root = {"Service db is in a crash loop": ("web",)}
+    assert titles(status_of(*crashing(DB), WORKER, running(WORKER), *crashing(WEB))) == root
+
+
+def test_a_global_dependency_without_a_node_is_down() -> None:
+    db = service("db", on="h9")
+    db = replace(db, spec=replace(db.spec, mode=ServiceMode(everywhere=GlobalService())))
+    assert titles(status_of(db, *crashing(WORKER))) == {"Service db has no node to run on": ("worker",)}
+
+
+def test_a_dependency_does_not_explain_a_missing_image() -> None:
+    assert len(status_of(*crashing(DB), *crashing(WORKER, err=NO_IMAGE)).problems) == 2
+
+
+@pytest.mark.parametrize(
+    ("used", "expected"),
+    [
+        (96, {"Volume data on h1 is full": ("db",)}),
+        (85, {"Service db is in a crash loop": (), "Volume data on h1 is nearly full": ()}),
+    ],
+)
+def test_only_a_full_volume_explains_a_crash(used: int, expected: dict[str, tuple[str, ...]]) -> None:
+    host, data = node("h1", volume_space=VolumeSpace(1, (), {"data": 100 << 20}, ("data",))), volume("h1")
+    status = status_of(host, data, *crashing(DB), usages={data.id: VolumeUsage(100, used)})
+    assert titles(status) == expected
+    assert status.problems[-1].commands == ("pyswarm volume update --size 200M h1/data",)
+
+
+@pytest.mark.parametrize(("transport", "port"), [("vxlan", 4789), ("wireguard", 4790)])
+def test_the_host_with_most_failing_paths_is_blamed(transport: str, port: int) -> None:
+    paths = [FailedPath(source, "h3", PathKind((transport,), "no answer")) for source in ("h1", "h2")]
+    status = status_of(*crashing(DB), failed_paths=paths)
+    assert titles(status) == {"The tunnel between h3 and h1, h2 is blocked": ("db",)}
+    assert f"Allow {port}/udp" in status.problems[0].remedy
+    assert [*titles(status_of(LOST, failed_paths=paths))] == ["Node h3 is down"]
+
+
+@pytest.mark.parametrize(
+    ("unreachable", "title"),
+    [({"h3"}, "The swarm has no leader"), ({"h2", "h3"}, "The swarm has lost its quorum")],
+)
+def test_a_new_cluster_is_suggested_only_without_a_quorum(unreachable: set[str], title: str) -> None:
+    missing = NoLeader("no leader", ago(5))
+    status = status_of(
+        *MANAGERS, volume("h3"), DB, unplaced(DB), no_leader=missing, unreachable_managers=unreachable
+    )
+    assert titles(status) == {title: ("db",)}
+    assert (status.stale, status.summary.managers.reachable) == (True, 3 - len(unreachable))
+    assert bool(status.problems[0].commands) is ("quorum" in title)
+
+
+def test_a_user_who_is_limited_to_a_stack_learns_nothing_of_others() -> None:
+    blog = service("blog", stack="blog", on="h3")
+    view = view_of(LOST, volume("h3"), DB, unplaced(DB), *crashing(service("web")), blog, unplaced(blog))
+    status = status_in(view_for(User(name="u", stacks=("blog",)), view))
+    assert titles(status) == {"Node h3 is down": ("blog",)}
+    assert "data" not in repr(status)
+    assert (status.summary.services.total, status.summary.tasks.desired) == (1, 1)
