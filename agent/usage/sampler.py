@@ -29,11 +29,13 @@ class RunningContainer(NamedTuple):
 
 
 class _Reading(NamedTuple):
-    """The counters at one moment. ``requests`` has the requests and errors so far, by the name of a service."""
+    """The counters at one moment. ``requests`` has the requests and errors so far, by the name of a service.
+    ``unreadable`` says why the other containers have no counters."""
 
     at_s: float
     host: Counters
     containers: dict[RunningContainer, Counters]
+    unreadable: dict[RunningContainer, str]
     requests: Mapping[str, tuple[int, int]]
     disk_used_bytes: int
     disk_size_bytes: int
@@ -61,6 +63,7 @@ class UsageSampler:
         self._offset_s = clock.now() - clock.monotonic()
         self._cgroups: dict[RunningContainer, Cgroup] = {}
         self._previous: _Reading | None = None
+        self._has_warned = False
         #: Encoded, they take a third of the memory.
         self._samples: deque[tuple[float, msgspec.Raw]] = deque(maxlen=STEPS)
 
@@ -77,12 +80,23 @@ class UsageSampler:
         try:
             reading = await asyncio.to_thread(self._read, *sources)
         except (OSError, ValueError) as exc:
-            log.debug("cannot read the host's usage", reason=str(exc))
+            self._warn_once("cannot read the host's usage, so plots and metrics lack this node", str(exc))
             return
         if self._previous is not None:
+            # A single failure is that of a container that has just ended.
+            if lasting := reading.unreadable.keys() & self._previous.unreadable.keys():
+                reason = reading.unreadable[min(lasting)]
+                self._warn_once("cannot read the cgroups of containers, so plots and metrics lack them", reason)
+            else:
+                self._has_warned = False
             encoded = msgspec.msgpack.encode(_sample(self._previous, reading))
             self._samples.append((reading.at_s, msgspec.Raw(encoded)))
         self._previous = reading
+
+    def _warn_once(self, text: str, reason: str) -> None:
+        if not self._has_warned:
+            log.warning(text, reason=reason)
+        self._has_warned = True
 
     def page(self, query: SampleQuery) -> SamplePage[msgspec.Raw]:
         """The oldest samples that the leader does not have."""
@@ -108,17 +122,18 @@ class UsageSampler:
         engine_dir: str,
     ) -> _Reading:
         known, self._cgroups = self._cgroups, {}
-        counters = {}
+        counters, unreadable = {}, {}
         for container in containers:
-            # It may have ended just now.
-            with suppress(OSError, ValueError):
+            try:
                 cgroup = known.get(container) or self._kernel.find_cgroup(container.id, container.pid)
                 counters[container] = self._kernel.of_cgroup(cgroup)
                 self._cgroups[container] = cgroup
+            except (OSError, ValueError) as exc:
+                unreadable[container] = str(exc)
         size_bytes = used_bytes = 0
         with suppress(OSError):
             size_bytes, used_bytes, _ = shutil.disk_usage(engine_dir)
-        return _Reading(at_s, self._kernel.of_host(), counters, requests, used_bytes, size_bytes)
+        return _Reading(at_s, self._kernel.of_host(), counters, unreadable, requests, used_bytes, size_bytes)
 
 
 def _sample(before: _Reading, after: _Reading) -> Sample:

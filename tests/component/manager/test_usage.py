@@ -7,6 +7,7 @@ from typing import Any
 
 import msgspec
 import pytest
+from support import virtual_clock
 from support.fake_engine import FakeEngine
 from support.feed_hosts import FeedHost, all_ready
 from support.managers import eventually
@@ -41,6 +42,9 @@ class World:
         self.api, self.store = api, api.cluster.store
         self.clocks = [VirtualClock(START_S + skew_s) for skew_s in (1, 0, -4000)]
         self.hosts = [SampledHost(folder / f"w{i}", self.clocks[i]) for i in (1, 2)]
+        for host in self.hosts:
+            host.set_container("b", "blog-id", 0)
+            host.set_container("c", "removed-id", 0)
         self.node_ids: list[str] = []
         self._steps = 0
 
@@ -55,8 +59,6 @@ class World:
         for host in self.hosts:
             host.set_host(self._steps * STEP_S)
             host.set_container("a", "shop-id", self._steps * STEP_S / 2)
-            host.set_container("b", "blog-id", 0)
-            host.set_container("c", "removed-id", 0)
             host.requests["shop"] = (self._steps * 30, self._steps * 3)
             await host.sampler.sample()
 
@@ -94,6 +96,8 @@ async def test_a_new_leader_gets_the_hour_and_counts_from_zero(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sampler, "PAGE_BYTES", 10_000)
+    # Nothing sleeps on these clocks, and an hour of steps would take 90,000 rounds.
+    monkeypatch.setattr(virtual_clock, "SETTLE_ROUNDS", 0)
     for _ in range(STEPS + 10):
         await world.step()
     leader = world.new_leader()
@@ -145,8 +149,13 @@ async def test_a_limited_user_gets_only_their_own_stacks(world: World) -> None:
     for query in ("service=shop", "stack=shop", f"node={world.node_ids[0]}"):
         history = (await get(api, ann, f"usage/history?{query}")).json()
         assert (history["StepSeconds"], history["CPU"][-3:]) == (STEP_S, [None, 1.0, 1.0])
-    for query, status in (("service=blog-id", 404), ("stack=blog", 404), ("", 400), ("stack=shop&node=x", 400)):
-        assert (await get(api, ann, f"usage/history?{query}")).status_code == status
+    refused = {
+        404: ("service=blog-id", "service=blo", "stack=blog", "node=%ff%00%0a", f"stack={'é' * 1000}"),
+        400: ("", "service=", "stack=shop&node=x", "node=same-name"),
+    }
+    for status, queries in refused.items():
+        for query in queries:
+            assert (await get(api, ann, f"usage/history?{query}")).status_code == status, query
     text = (await get(api, ann, "metrics")).text
     assert values(text, service="shop", stack="shop")["service_memory_bytes"] == 2 * MIB
     assert "blog" not in text
