@@ -87,9 +87,9 @@ def domain_warnings(view: View, service: Service) -> Iterator[str]:
     if endpoint.domains and not any(map(may_run_proxy, view.nodes.values())):
         yield f"every node has the label {PROXY_LABEL}=false: no host serves the domains"
     for name, other in sharing_names(view, service.id, names_of(endpoint.domains)):
-        if other.endpoint.domain_certificate not in ("", endpoint.domain_certificate):
+        if other.endpoint.domain_certificate != endpoint.domain_certificate:
             yield (
-                f"service {other.spec.name} has {name} too, with a certificate that this service does not name: "
+                f"service {other.spec.name} has {name} too, and does not name the same certificate: "
                 "the newest secret among the services of a name serves all its paths"
             )
             return

@@ -137,6 +137,15 @@ async def test_services_that_share_a_name_change_its_certificate_in_turn(world: 
     assert await put(world, service("api", "a.test/api", "new")) == ""
 
 
+@pytest.mark.parametrize("certificates", [("tls", ""), ("", "tls")])
+async def test_a_certificate_that_serves_another_service_too_is_a_warning_whichever_comes_first(
+    world: StackWorld, certificates: tuple[str, str]
+) -> None:
+    await add_secret(world, "tls", own_certificate("a.test"))
+    assert await put(world, service("api", "a.test/api", certificates[0])) == ""
+    assert (await put(world, service("web", "a.test", certificates[1]))).startswith("service api has a.test too")
+
+
 async def test_a_limited_operator_gets_only_granted_names_that_no_other_stack_has(world: StackWorld) -> None:
     async def claim(domain: str, **fields: Any) -> str:
         return await put(world, service("shop_web", domain, **fields), "operator")
