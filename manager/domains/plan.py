@@ -75,9 +75,9 @@ def pruned(record: DomainCertificate, wanted: Wanted | None, now: datetime) -> D
     if failure and (server is None or failure.settings_digest != server.digest or failure.at > now + _MAX_SKEW):
         failure = None
     record = replace(record, is_used=True, order=order, failure=failure)
-    if wanted.secret_id:
-        return replace(record, is_renewal_requested=False)
-    return replace(record, own=None, own_error=None)
+    if server is None:
+        record = replace(record, is_renewal_requested=False)
+    return record if wanted.secret_id else replace(record, own=None, own_error=None)
 
 
 def schedule(record: DomainCertificate, wanted: Wanted | None, now: datetime) -> dict[Action, datetime]:
@@ -90,7 +90,7 @@ def schedule(record: DomainCertificate, wanted: Wanted | None, now: datetime) ->
             return {Action.READ_SECRET: EPOCH}
         if record.own is not None:
             return {}
-    due = {Action.SIGN: _signing_time(record, wanted, now)}
+    due = {Action.SIGN: _signing_time(record, now)}
     if wanted.server is not None and record.issued is not None:
         is_current = record.issued.directory == wanted.server.directory
         if record.failure is not None:
@@ -103,9 +103,9 @@ def schedule(record: DomainCertificate, wanted: Wanted | None, now: datetime) ->
     return due
 
 
-def _signing_time(record: DomainCertificate, wanted: Wanted, now: datetime) -> datetime:
+def _signing_time(record: DomainCertificate, now: datetime) -> datetime:
     issued = record.issued
-    if issued is None or (record.is_renewal_requested and wanted.server is None):
+    if issued is None:
         return EPOCH
     if issued.directory:
         # Browsers trust it, so it stays to its end, also if the consent to ACME was taken back.
@@ -131,10 +131,10 @@ def with_issued(record: DomainCertificate, issued: CertifiedKey, now: datetime) 
     # Counted from now: by ``not_before``, a back-dated certificate could be due as soon as it arrives.
     renew_at = now + (issued.not_after - now) * _RENEWAL_SHARE
     record = replace(record, issued=issued, renew_at=renew_at)
-    if issued.directory:
-        record = replace(record, order=None, failure=None, renewal_info_at=now + RENEWAL_INFO_INTERVAL)
-    # During a backoff the request is for the ACME CA, and an interim certificate does not meet it.
-    return record if record.failure is not None else replace(record, is_renewal_requested=False)
+    if not issued.directory:
+        return record
+    info_at = now + RENEWAL_INFO_INTERVAL
+    return replace(record, order=None, failure=None, is_renewal_requested=False, renewal_info_at=info_at)
 
 
 def with_renewal_info(record: DomainCertificate, suggested: datetime | None, now: datetime) -> DomainCertificate:

@@ -9,9 +9,13 @@ from pyswarm.common.errors import FailedPrecondition, NotFound, PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import Service, timestamp
+from pyswarm.common.types.domain_certificate import DomainCertificate
 from pyswarm.common.types.domain_status import DomainProblem, DomainStatus, Listener
 from pyswarm.manager.access import callers_view, require_caller
+from pyswarm.manager.domains import local_ca
+from pyswarm.manager.domains.issuers import acme_server
 from pyswarm.manager.domains.keys import ensure_keys
+from pyswarm.manager.domains.plan import with_issued
 from pyswarm.manager.domains.status import DomainStatuses, serving_tasks, why_port
 from pyswarm.manager.leading.leadership import RaftLeadership
 from pyswarm.manager.nodequery import QueryBroker
@@ -89,12 +93,25 @@ class DomainActions:
                 raise FailedPrecondition(
                     f"the certificate of {name} comes from a secret: replace it with 'pyswarm secret update'"
                 )
-            record = tx.view.domain_certificates.get(name)
-            if record is None:
+            record, cluster = tx.view.domain_certificates.get(name), tx.view.cluster
+            if record is None or cluster is None:
                 return []  # its first certificate is about to be issued
+            if acme_server(cluster.spec.pyswarm.https, name) is None:
+                return _sign_again(tx, record)
             tx.update(replace(record, is_renewal_requested=True))
             if record.failure is not None and tx.now < record.failure.blocked_until:
                 return [f"the CA accepts no order for {name} before {record.failure.blocked_until:%F %R} UTC"]
             return []
 
         return await self._store.update(build, reason=f"renew the certificate of {name}")
+
+
+def _sign_again(tx: Transaction, record: DomainCertificate) -> list[str]:
+    """Gives a name a new certificate of the swarm's CA. Returns warnings."""
+    tx.update(with_issued(record, local_ca.sign(ensure_keys(tx), record.name, tx.now), tx.now))
+    if record.issued is None or not record.issued.directory:
+        return []
+    return [
+        f"{record.name} had a certificate from {record.issued.issuer}, and now has one from the swarm's own CA: "
+        "'pyswarm swarm update --acme-email' resumes orders"
+    ]

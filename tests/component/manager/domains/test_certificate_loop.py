@@ -77,11 +77,8 @@ async def test_it_is_renewed_after_two_thirds_of_its_time_and_not_by_a_change_of
     verify(swarm, NAME)
 
 
-async def test_it_is_renewed_on_request_and_if_a_wrong_clock_made_it(swarm: CertificateSwarm) -> None:
+async def test_it_is_renewed_if_a_wrong_clock_made_it(swarm: CertificateSwarm) -> None:
     await swarm.create("shop", NAME)
-    first = swarm.record(NAME).served
-    await swarm.request_renewal(NAME)
-    assert (swarm.record(NAME).served != first, swarm.record(NAME).is_renewal_requested) == (True, False)
     swarm.clock.set_back(DAY_S)
     await swarm.change_leader()
     assert swarm.record(NAME).served.not_before < timestamp(swarm.clock.now())

@@ -49,7 +49,7 @@ async def deploy(api: UserApi, name: str, domain: str, *, is_healthy: bool = Tru
         endpoint = Endpoint(domains=(Domain(domain), Domain(domain, "/api")))
         tx.create(Service(id=name, spec=ServiceSpec(name=name, labels=labels), endpoint=endpoint))
         issued = CertifiedKey(chain=b"chain", key=b"PRIVATE", issuer="Test CA", not_after=END)
-        tx.create(DomainCertificate(id=domain, name=domain, issued=issued, **record))
+        tx.create(DomainCertificate(id=domain, name=domain, **{"issued": issued, **record}))
         if is_healthy:
             status, node = TaskStatus(state=TaskState.RUNNING), api.cluster.managers[0].seat.node_id
             fields = {"service_id": name, "service_name": name, "node_id": node}
@@ -69,13 +69,14 @@ def record_of(api: UserApi, name: str) -> DomainCertificate:
     return found
 
 
-async def test_domains_are_listed_with_their_state_and_explained(api: UserApi) -> None:
-    def consent(tx: Transaction) -> None:
-        cluster = tx.view.cluster
-        assert cluster is not None
-        extras = replace(cluster.spec.pyswarm, https=HttpsSettings(SERVER.email, SERVER.directory))
-        tx.update(replace(cluster, spec=replace(cluster.spec, pyswarm=extras)))
+def consent(tx: Transaction) -> None:
+    cluster = tx.view.cluster
+    assert cluster is not None
+    extras = replace(cluster.spec.pyswarm, https=HttpsSettings(SERVER.email, SERVER.directory))
+    tx.update(replace(cluster, spec=replace(cluster.spec, pyswarm=extras)))
 
+
+async def test_domains_are_listed_with_their_state_and_explained(api: UserApi) -> None:
     await api.cluster.store.update(consent)
     failure = AcmeFailure(AcmeStep.VALIDATION, "dns", "NXDOMAIN\x1b", retry_at=END, settings_digest=SERVER.digest)
     await deploy(api, "shop", "shop.example.org", failure=failure)
@@ -117,7 +118,25 @@ async def test_a_limited_user_sees_and_renews_only_their_own_domains(api: UserAp
     assert err.splitlines()[1:] == [
         f"Error response from daemon: domain {n}.test not found" for n in ("blog", "none")
     ]
-    assert [record_of(api, name).is_renewal_requested for name in ("shop.test", "blog.test")] == [True, False]
+    assert [record_of(api, name).issued.issuer[:7] for name in ("shop.test", "blog.test")] == [
+        "pyswarm",
+        "Test CA",
+    ]
+
+
+async def test_a_renewal_warns_if_it_has_to_wait_or_leaves_the_acme_ca(api: UserApi) -> None:
+    trusted = CertifiedKey(issuer="Test CA", not_after=END, directory=SERVER.directory)
+    limited = AcmeFailure(problem="rateLimited", blocked_until=END, settings_digest=SERVER.digest)
+    await deploy(api, "blog", "blog.example.org", issued=trusted)
+    await deploy(api, "shop", "shop.example.org", issued=trusted, failure=limited)
+    _, _, err = await api.pyswarm("domain", "renew", "blog.example.org")
+    assert "had a certificate from Test CA, and now has one from the swarm's own CA" in err
+
+    await api.cluster.store.update(consent)
+    _, _, err = await api.pyswarm("domain", "renew", "shop.example.org")
+    assert err == f"WARNING: the CA accepts no order for shop.example.org before {END:%F %R} UTC\n"
+    record = record_of(api, "shop.example.org")
+    assert (record.is_renewal_requested, record.issued) == (True, trusted)
 
 
 async def test_the_root_is_created_once_but_not_by_a_viewer(api: UserApi) -> None:

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from pyswarm.common.formats import format_of
-from pyswarm.common.types import EPOCH, Cluster, HttpsSettings
+from pyswarm.common.types import Cluster, HttpsSettings
 from pyswarm.common.types.domain_certificate import (
     AcmeFailure,
     AcmeOrder,
@@ -92,7 +92,7 @@ def test_the_ca_may_move_the_renewal_but_not_to_the_end(suggested: datetime | No
 def test_without_consent_or_without_a_service_a_trusted_certificate_stays_until_it_expires() -> None:
     assert plan.schedule(RECORD, Wanted(), NOW) == {Action.SIGN: ISSUED.not_after}
     assert plan.schedule(RECORD, None, NOW) == {Action.DELETE: ISSUED.not_after}
-    assert plan.schedule(replace(RECORD, is_renewal_requested=True), Wanted(), NOW) == {Action.SIGN: EPOCH}
+    assert plan.pruned(replace(RECORD, is_renewal_requested=True), Wanted(), NOW) == RECORD
 
 
 def test_an_order_is_given_up_after_a_day_or_with_its_directory() -> None:
