@@ -67,7 +67,7 @@ class AcmeFailure(Object, frozen=True):
     """Why the last attempt to get a certificate failed, and when the next one is made."""
 
     step: AcmeStep = AcmeStep.ORDER
-    #: The CA's type of error (RFC 8555, 6.7), such as ``dns`` or ``rateLimited``; empty if it gave none.
+    #: The CA's type of error (RFC 8555, 6.7), such as ``dns`` or ``rateLimited``, or the leader's own; or empty.
     problem: str = ""
     #: One line, mostly the CA's.
     detail: str = ""
@@ -106,6 +106,7 @@ class DomainCertificate(Object, frozen=True):
     renew_at: datetime = EPOCH
     #: When to ask the CA whether it suggests another ``renew_at`` (RFC 9773).
     renewal_info_at: datetime = EPOCH
+    #: A user has asked for a new one from the ACME CA.
     is_renewal_requested: bool = False
     order: AcmeOrder | None = None
     failure: AcmeFailure | None = None

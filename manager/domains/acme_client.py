@@ -6,9 +6,11 @@ The library's own polling is not used: it would go on in its thread after this m
 import re
 import ssl
 import tempfile
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from datetime import datetime
+from email.utils import mktime_tz, parsedate_tz
 from typing import Any, cast
 
 import requests
@@ -24,7 +26,7 @@ from msgspec.structs import replace
 from pyswarm.common.security.own_certificate import MAX_CHAIN_BYTES
 from pyswarm.common.types.domain_certificate import AcmeOrder, AcmeStep, CertifiedKey
 from pyswarm.common.version import VERSION
-from pyswarm.manager.domains.backoff import AcmeError
+from pyswarm.manager.domains.backoff import NO_DIRECTORY, UNTRUSTED_SERVER, AcmeError
 from pyswarm.manager.domains.issuers import AcmeServer
 from pyswarm.manager.domains.pem import certified_key, load_key
 
@@ -74,17 +76,21 @@ class AcmeClient:
     @property
     def retry_after_s(self) -> float:
         """How long the CA's last response asks to wait."""
-        if self._response is None:
-            return 0
+        # The library takes a date in this header for local time.
+        text = self._response.headers.get("Retry-After", "").strip() if self._response is not None else ""
+        if text.isdecimal():
+            return float(text)
         try:
-            return max((client.ClientV2.retry_after(self._response, 0) - datetime.now()).total_seconds(), 0)
-        except OverflowError:
-            return float("inf")
+            return max(mktime_tz(date) - time.time(), 0) if (date := parsedate_tz(text)) else 0
+        except (ValueError, OverflowError):
+            return 0
 
     def connect(self) -> None:
         """Reads the CA's directory."""
         with self._step(AcmeStep.DIRECTORY):
             directory = client.ClientV2.get_directory(self._server.directory, self._net)
+            for resource in ("newNonce", "newAccount", "newOrder"):
+                directory[resource]  # raises KeyError for other JSON
             self._client = client.ClientV2(directory, self._net)
 
     def log_in(self) -> None:
@@ -179,13 +185,14 @@ class AcmeClient:
         except AcmeError:
             raise
         except (requests.ConnectionError, requests.Timeout) as exc:
-            raise AcmeError(step, f"cannot reach {self._server.directory}: {_root_cause(exc)}") from exc
+            raise _connection_error(step, self._server.directory, exc) from exc
         except Exception as exc:  # for a malformed response the library raises nearly anything
             status = self._response.status_code if self._response is not None else 0
-            problem = _problem(exc) if isinstance(exc, messages.Error) else ""
+            problem = _request_problem(step, exc, status)
             is_refusal = 400 <= status < 500 and problem not in _PASSING_PROBLEMS
             raise AcmeError(
-                step,
+                # For a challenge it means a wrong answer. For a request it is about the account.
+                AcmeStep.ACCOUNT if (step, problem) == (AcmeStep.VALIDATION, "unauthorized") else step,
                 _detail(exc, status),
                 problem=problem,
                 retry_after_s=self.retry_after_s if status >= 400 else 0,
@@ -206,7 +213,15 @@ def _refusal(step: AcmeStep, error: messages.Error | None, fallback: str, addres
 
 
 def _problem(error: messages.Error) -> str:
-    return str(error.typ).rpartition(":")[2]
+    """The type of an ACME error. The library reads any JSON object as an error, of the type ``about:blank``."""
+    return str(error.typ).partition(":acme:error:")[2]
+
+
+def _request_problem(step: AcmeStep, error: Exception, status: int) -> str:
+    problem = _problem(error) if isinstance(error, messages.Error) else ""
+    if status == 429:
+        return problem or "rateLimited"
+    return NO_DIRECTORY if step is AcmeStep.DIRECTORY and status < 500 else problem
 
 
 def _detail(error: Exception, status: int) -> str:
@@ -217,11 +232,14 @@ def _detail(error: Exception, status: int) -> str:
     return f"the CA's answer is not valid ACME ({type(error).__name__}: {error})"
 
 
-def _root_cause(error: BaseException) -> str:
-    """``Connection refused``, without the layers of requests and urllib3."""
+def _connection_error(step: AcmeStep, directory: str, error: BaseException) -> AcmeError:
+    """It has the cause, such as ``Connection refused``, without the layers of requests and urllib3."""
     while (cause := error.__cause__ or error.__context__) is not None:
         error = cause
-    return (error.strerror if isinstance(error, OSError) else None) or str(error)
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return AcmeError(step, f"{directory}: {error.verify_message}", problem=UNTRUSTED_SERVER)
+    reason = (error.strerror if isinstance(error, OSError) else None) or str(error)
+    return AcmeError(step, f"cannot reach {directory}: {reason}")
 
 
 def _address_used(authorization: dict[str, Any]) -> str:

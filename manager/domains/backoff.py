@@ -15,6 +15,9 @@ from pyswarm.common.types import EPOCH
 from pyswarm.common.types.domain_certificate import AcmeFailure, AcmeStep, DomainCertificate
 from pyswarm.manager.domains.issuers import AcmeServer
 
+#: Types of error that the leader finds itself, beside those that a CA reports.
+UNTRUSTED_SERVER, NO_DIRECTORY, UNFINISHED_ORDER = "untrusted server", "no directory", "unfinished order"
+
 _MAX_DETAIL_CHARS = 500
 _MAX_WORD_CHARS = 64
 #: The longest window of Let's Encrypt's rate limits.

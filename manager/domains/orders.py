@@ -16,7 +16,7 @@ from pyswarm.common.runtime.threads import run_in_own_thread
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.domain_certificate import AcmeOrder, AcmeStep, CertifiedKey, DomainCertificate
 from pyswarm.manager.domains import plan
-from pyswarm.manager.domains.backoff import AcmeError, with_failure
+from pyswarm.manager.domains.backoff import UNFINISHED_ORDER, AcmeError, with_failure
 from pyswarm.manager.domains.issuers import AcmeServer
 from pyswarm.manager.domains.keys import ensure_keys
 from pyswarm.manager.domains.pem import key_pem, new_key
@@ -97,8 +97,8 @@ class Orders:
         while isinstance(result := await _call(partial(client.advance, order)), AcmeStep):
             wait_s = max(pause_s, client.retry_after_s)
             if self._clock.monotonic() + wait_s > deadline_s:
-                detail = f"the CA has not finished the {result.value} yet"
-                raise AcmeError(result, detail, retry_after_s=client.retry_after_s)
+                detail = f"the order is {order.url}"
+                raise AcmeError(result, detail, problem=UNFINISHED_ORDER, retry_after_s=client.retry_after_s)
             await self._clock.sleep(wait_s)
             pause_s = min(pause_s * 1.5, _LONGEST_POLL_S)
         if result.not_after <= self._now():

@@ -9,7 +9,8 @@ from pyswarm.common.text import abridged
 from pyswarm.common.types import Node
 from pyswarm.common.types.domain_certificate import AcmeFailure, AcmeStep, CertifiedKey, DomainCertificate
 from pyswarm.common.types.domain_status import DomainProblem, DomainState
-from pyswarm.manager.domains.issuers import AcmeServer
+from pyswarm.manager.domains.backoff import NO_DIRECTORY, UNFINISHED_ORDER, UNTRUSTED_SERVER
+from pyswarm.manager.domains.issuers import LETS_ENCRYPT, AcmeServer
 
 #: A user's own certificate is not renewed by the swarm, so its end is announced.
 _EXPIRY_NOTICE = timedelta(days=14)
@@ -79,14 +80,32 @@ def _cause(failure: AcmeFailure, name: str, server: AcmeServer, nodes: Sequence[
     """What went wrong, and what would help."""
     if failure.step is AcmeStep.PROXY:
         return "no proxy answers the challenge, so the CA was not asked", "run 'pyswarm doctor' on the hosts"
+    if failure.problem == UNTRUSTED_SERVER:
+        return "the TLS certificate of the CA's server is not trusted", _trust(server)
+    if failure.problem == NO_DIRECTORY:
+        return (
+            f"{server.directory} is not an ACME directory",
+            "correct it with 'pyswarm swarm update --acme-directory'",
+        )
+    if failure.problem == UNFINISHED_ORDER:
+        return (
+            f"the CA has not finished the {failure.step.value} yet",
+            "wait; the swarm goes on with the same order",
+        )
     if failure.problem == "dns":
         return "the name does not resolve", _point_at(name, nodes)
     if failure.step is AcmeStep.VALIDATION and failure.problem in _NOT_ANSWERED | _WRONG_ANSWER:
         return _unanswered(failure, name, nodes)
     if failure.problem == "serverInternal" or not failure.problem:
-        hint = f"check that the managers reach {server.directory}, and --acme-directory and --acme-ca"
+        hint = f"check that the managers reach {server.directory}"
         return f"the CA is unreachable or failed, at the {failure.step.value} step", hint
     return f"the CA refused: {failure.problem}", _REFUSAL_HINTS.get(failure.problem, "")
+
+
+def _trust(server: AcmeServer) -> str:
+    if server.directory == LETS_ENCRYPT and not server.roots:
+        return "update the package ca-certificates on the managers, and check their clocks"
+    return "give its root with 'pyswarm swarm update --acme-ca FILE', and check the host name in --acme-directory"
 
 
 def _unanswered(failure: AcmeFailure, name: str, nodes: Sequence[Node]) -> tuple[str, str]:

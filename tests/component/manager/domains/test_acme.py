@@ -2,8 +2,10 @@
 
 import asyncio
 import json
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from datetime import timedelta
+from email.utils import formatdate
 from itertools import pairwise
 
 import pytest
@@ -29,8 +31,10 @@ from pyswarm.common.errors import Unavailable
 from pyswarm.common.security.own_certificate import read_own_certificate
 from pyswarm.common.types import HttpsSettings, timestamp
 from pyswarm.common.types.domain_certificate import AcmeFailure, AcmeStep, CertifiedKey
+from pyswarm.common.types.domain_status import DomainProblem
 from pyswarm.manager.domains.loop import MAX_ACME_JOBS
 from pyswarm.manager.domains.served import served_pem
+from pyswarm.manager.domains.status import DomainStatuses
 
 NAME = "shop.example.org"
 Forward = Callable[[], Awaitable[web.Response]]
@@ -88,6 +92,20 @@ async def failure(swarm: CertificateSwarm, name: str = NAME, after: AcmeFailure 
     return await swarm.until(lambda: (found := swarm.record(name).failure) != after and found, "an attempt fails")
 
 
+def explained(swarm: CertificateSwarm) -> DomainProblem:
+    """What ``service why shop`` says about the certificate."""
+    view = swarm.store.view
+    (status,) = DomainStatuses(view, timestamp(swarm.clock.now())).of(view.services.find("shop"))
+    return next(found for found in status.problems if found.due)
+
+
+def answer(status: int, text: str, **headers: str) -> Fault:
+    async def respond(_request: web.Request, _forward: Forward) -> web.Response:
+        return web.Response(status=status, text=text, headers=headers, content_type="application/json")
+
+    return respond
+
+
 def problem(status: int, kind: str, detail: str = "no", **headers: str) -> Fault:
     async def respond(_request: web.Request, _forward: Forward) -> web.Response:
         body = {"type": f"urn:ietf:params:acme:error:{kind}", "detail": detail}
@@ -103,6 +121,13 @@ def rewritten(change: Callable[[bytes], bytes]) -> Fault:
         return response
 
     return respond
+
+
+async def still_processing(_request: web.Request, forward: Forward) -> web.Response:
+    response = await forward()
+    response.body = json.dumps(json.loads(response.body) | {"status": "processing"}).encode()
+    response.headers["Retry-After"] = "600"
+    return response
 
 
 async def hang(_request: web.Request, _forward: Forward) -> web.Response:
@@ -232,6 +257,45 @@ async def test_retry_after_holds_even_if_a_user_asks_for_a_renewal(
     assert path.requests["order-plz"] == 2
 
 
+@pytest.fixture
+def far_east() -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("TZ", "JST-9")
+        time.tzset()
+        yield
+    time.tzset()
+
+
+@pytest.mark.usefixtures("far_east")
+async def test_retry_after_may_be_a_date_in_any_time_zone(swarm: CertificateSwarm, path: FaultyPath) -> None:
+    date = formatdate(time.time() + 3600, usegmt=True)
+    path.faults["order-plz"] = problem(429, "rateLimited", **{"Retry-After": date})
+    await swarm.create("shop", NAME)
+    limited = await failure(swarm)
+    assert (limited.blocked_until - limited.at).total_seconds() == pytest.approx(3600, abs=120)
+
+
+@pytest.mark.parametrize(
+    ("kind", "fault", "cause"),
+    [
+        ("dir", answer(404, '{"message": "Not Found"}'), "/dir is not an ACME directory"),
+        ("dir", answer(200, "{}"), "/dir is not an ACME directory"),
+        ("dir", answer(502, '{"error": "bad gateway"}'), "unreachable or failed, at the directory step"),
+        ("dir", answer(429, "slow down", **{"Retry-After": "1 Jan 99999 00:00"}), "the CA refused: rateLimited"),
+        ("authZ", problem(403, "unauthorized", "the account is deactivated"), "the CA refused: unauthorized"),
+        ("my-order", still_processing, "the CA has not finished the finalization yet"),
+    ],
+    ids=["wrong path", "other JSON", "gateway", "plain 429", "account", "slow"],
+)
+async def test_a_failure_is_explained_by_its_cause(
+    swarm: CertificateSwarm, path: FaultyPath, kind: str, fault: Fault, cause: str
+) -> None:
+    path.faults[kind] = fault
+    await swarm.create("shop", NAME)
+    await failure(swarm)
+    assert explained(swarm).text.endswith(cause)
+
+
 async def test_a_ca_that_is_away_leaves_the_certificate_in_service_until_it_expires(
     swarm: CertificateSwarm, path: FaultyPath
 ) -> None:
@@ -297,7 +361,9 @@ async def test_the_ca_is_verified_and_new_settings_end_the_backoff(
     await swarm.configure(replace(path.settings, acme_ca=""))
     await swarm.create("shop", NAME)
     untrusted = await failure(swarm)
-    assert ("certificate verify failed" in untrusted.detail, path.requests) == (True, {})
+    assert (untrusted.detail, path.requests) == (f"{path.url}/dir: unable to get local issuer certificate", {})
+    assert explained(swarm).text == "the TLS certificate of the CA's server is not trusted"
+    assert "--acme-ca FILE" in explained(swarm).hint
     await swarm.configure(path.settings)
     await issued(swarm)
     assert timestamp(swarm.clock.now()) < untrusted.retry_at
@@ -324,7 +390,6 @@ async def test_without_consent_the_ca_is_left_alone_and_its_certificate_stays_to
     path.faults["my-order"] = hang
     await swarm.request_renewal(NAME)
     await swarm.until(lambda: swarm.record(NAME).order, "a renewal is under way")
-    await swarm.store.update(lambda tx: tx.update(replace(swarm.record(NAME), is_renewal_requested=False)))
     await swarm.configure(HttpsSettings())
     assert (swarm.record(NAME).served, swarm.record(NAME).order) == (first, None)
     assert not [task for task in asyncio.all_tasks() if task.get_name() == f"certificates.{NAME}"]

@@ -15,7 +15,8 @@ from pyswarm.common.types.domain_certificate import (
     SecretError,
 )
 from pyswarm.common.types.domain_status import DomainProblem, DomainState, Listener
-from pyswarm.manager.domains.issuers import AcmeServer
+from pyswarm.manager.domains.backoff import UNTRUSTED_SERVER
+from pyswarm.manager.domains.issuers import LETS_ENCRYPT, AcmeServer
 from pyswarm.manager.domains.status import why_port
 from pyswarm.manager.domains.why import why_certificate
 
@@ -63,6 +64,7 @@ def failure(step: str = "validation", problem: str = "dns", **fields: Any) -> Ac
         ("account", "unauthorized", "", "the CA refused: unauthorized", ""),
         ("order", "rateLimited", "", "the CA refused: rateLimited", "wait"),
         ("directory", "", "", "the CA is unreachable or failed, at the directory step", SERVER.directory),
+        ("directory", UNTRUSTED_SERVER, "", "certificate of the CA's server is not trusted", "--acme-ca FILE"),
         ("proxy", "", "", "no proxy answers the challenge", "doctor"),
     ],
 )
@@ -74,6 +76,13 @@ def test_a_failed_order_has_a_cause_and_a_remedy(
     assert (found.state, found.detail, found.due) == (DomainState.FAILED, "said the CA", NOW + DAY)
     assert text in found.text
     assert hint in found.hint
+
+
+def test_lets_encrypts_server_is_verified_with_the_systems_roots_so_those_are_the_remedy() -> None:
+    server = SERVER._replace(directory=LETS_ENCRYPT)
+    found = why(server, failure=failure("directory", UNTRUSTED_SERVER, settings_digest=server.digest))
+    assert found is not None
+    assert "ca-certificates" in found.hint
 
 
 def test_a_name_is_ready_only_with_a_valid_certificate_of_the_intended_issuer() -> None:
