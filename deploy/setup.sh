@@ -42,7 +42,7 @@ if ((${#missing[@]})); then
   fi
   rm -f "$log"
   # Tests run these as programs. As services they would start at the next boot.
-  for package in docker-registry haproxy nginx prometheus; do
+  for package in docker-registry haproxy nginx prometheus prometheus-alertmanager; do
     if [[ " ${missing[*]} " == *" $package "* ]]; then
       update-rc.d "$package" disable
     fi

@@ -1,17 +1,27 @@
-# Alert rules for a Prometheus that scrapes the metrics port of every node.
+# Alert rules for a Prometheus that scrapes the metrics port of every node as in prometheus.yml: the job is called
+# `pyswarm`, and `instance` is the node's hostname.
 #
 # Only the leader reports on services and nodes. Aggregating keeps an alert the same one when the leader changes.
 # Every manager reports on backups, standbys and domains, but one that is cut off is stale, so only the leader counts.
 groups:
-  - name: pyswarm
+  - name: pyswarm-managers
     rules:
+      # Asks the agents, because a manager that is locked or does not run reports nothing.
       - alert: PyswarmNoLeader
-        expr: max(pyswarm_raft_is_leader) == 0
+        expr: max(pyswarm_agent_session_connected) == 0 unless max(pyswarm_raft_is_leader) == 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: The swarm has no leader. Tasks keep running, but none is replaced.
-          remedy: Bring back the managers that are missing in `pyswarm node ls --stale`.
+          remedy: Run `pyswarm status` on a manager, and start or unlock the managers that are missing.
+
+      - alert: PyswarmManagerMissing
+        expr: max(pyswarm_raft_members and pyswarm_raft_is_leader == 1) - count(pyswarm_raft_members) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Managers that do not report: {{ $value }}. The swarm is closer to losing its quorum."
+          remedy: Find them with `pyswarm node ls`, and run `pyswarm doctor` on each.
 
       - alert: PyswarmManagerDiskFull
         expr: pyswarm_raft_storage_full == 1
@@ -20,6 +30,8 @@ groups:
           summary: The manager {{ $labels.instance }} has no space for its log.
           remedy: Free some space for /var/lib/pyswarm there. The manager resumes by itself.
 
+  - name: pyswarm-nodes
+    rules:
       - alert: PyswarmNodeDown
         expr: max by (node, node_id) (pyswarm_node_up) == 0
         for: 1m
@@ -54,14 +66,8 @@ groups:
           summary: The disk of {{ $labels.node }} is {{ $value | humanizePercentage }} full.
           remedy: See what takes the space with `docker system df` there. `pyswarm image prune` removes unused images.
 
-      - alert: PyswarmServiceMetricsMissing
-        expr: max(pyswarm_raft_is_leader) == 1 unless count(pyswarm_node_up)
-        for: 2m
-        labels: {severity: warning}
-        annotations:
-          summary: The leader serves no metrics of services and nodes, so their alerts cannot fire.
-          remedy: On the managers, require a token for the metrics port, or set service-metrics = "on".
-
+  - name: pyswarm-services
+    rules:
       # Counts the scrapes that saw new restarts, so that many replicas which fail once together are no loop.
       - alert: PyswarmServiceCrashLooping
         expr: sum by (service, stack) (changes(pyswarm_service_restarts_total[10m]) - resets(pyswarm_service_restarts_total[10m])) >= 4
@@ -105,6 +111,8 @@ groups:
             Read `pyswarm service logs {{ $labels.service }}`, and run it again with
             `pyswarm service update --force {{ $labels.service }}`.
 
+  - name: pyswarm-https
+    rules:
       - alert: PyswarmHttpErrors
         expr: |-
           sum by (service) (rate(pyswarm_service_http_requests_total{code=~"5.."}[5m]))
@@ -123,13 +131,43 @@ groups:
           summary: "Domains in the state {{ $labels.state }}: {{ $value }}."
           remedy: "`pyswarm domain ls` names them, with the reason."
 
+      - alert: PyswarmCertificateExpiring
+        expr: |-
+          max by (service, domain) (
+            pyswarm_service_certificate_expiry_timestamp_seconds and on (instance) pyswarm_raft_is_leader == 1
+          ) - time() < 14 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The certificate of {{ $labels.domain }} expires within 14 days, or has expired.
+          remedy: >-
+            `pyswarm domain ls` says why it was not renewed. Fix that, and run
+            `pyswarm domain renew {{ $labels.domain }}`. If the certificate is your own, update its secret.
+
+      - alert: PyswarmAccessLogDropping
+        expr: increase(pyswarm_proxy_access_log_dropped_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The proxy on {{ $labels.instance }} drops lines of its access log.
+          remedy: The disk of /var/lib/pyswarm is full or too slow. Free some space, or turn the access log off.
+
+  - name: pyswarm-volumes
+    rules:
       - alert: PyswarmVolumeNearlyFull
         expr: pyswarm_volume_used_bytes / pyswarm_volume_size_bytes > 0.8
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: The volume {{ $labels.volume }} on {{ $labels.instance }} is {{ $value | humanizePercentage }} full.
-          remedy: Grow it with `pyswarm volume update --size SIZE HOST/{{ $labels.volume }}`.
+          remedy: Grow it with `pyswarm volume update --size SIZE {{ $labels.instance }}/{{ $labels.volume }}`.
+
+      - alert: PyswarmNoSpaceForVolumes
+        expr: pyswarm_volume_free_bytes == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The node {{ $labels.instance }} has no space for new volumes or backups.
+          remedy: Look for what you can remove in `pyswarm volume ls` and `pyswarm backup ls`, or enlarge its disk.
 
       - alert: PyswarmBackupFailed
         expr: max by (host, volume) (pyswarm_volume_backup_failed and on (instance) pyswarm_raft_is_leader == 1) == 1
@@ -161,3 +199,138 @@ groups:
         annotations:
           summary: A failover of {{ $labels.volume }} would lose more than a minute of writes.
           remedy: "`pyswarm volume ls` prints the cause."
+
+      # The series begins with the first failure, which increase() cannot see.
+      - alert: PyswarmOperationFailed
+        expr: |-
+          max by (kind) (
+            increase(pyswarm_operations_total{result="failed"}[15m]) > 0
+              or (pyswarm_operations_total{result="failed"} unless pyswarm_operations_total offset 15m)
+                and on (instance) pyswarm_raft_term offset 15m
+          )
+        labels: {severity: warning}
+        annotations:
+          summary: An operation of the kind {{ $labels.kind }} has failed.
+          remedy: "`pyswarm operation ls` has the volume and the reason."
+
+  - name: pyswarm-networks
+    rules:
+      - alert: PyswarmEtcdUnavailable
+        expr: pyswarm_etcd_connected == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: etcd has no quorum or is unreachable from {{ $labels.instance }}, whose networks are not updated.
+          remedy: Run `pyswarm doctor` on that host and on the managers.
+
+      # One alert for the host that does not answer, however many have probed it.
+      - alert: PyswarmPeerUnreachable
+        expr: count by (node) (label_replace(pyswarm_overlay_peer_unreachable, "node", "$1", "host", "(.*)"))
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Hosts that cannot reach {{ $labels.node }} through the tunnel: {{ $value }}."
+          remedy: "`pyswarm network check` shows the pairs. Open 4789/udp and 4790/udp between them."
+
+      - alert: PyswarmTasksUnreachable
+        expr: pyswarm_overlay_containers_silent > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Tasks on other hosts that do not answer {{ $labels.instance }}: {{ $value }}."
+          remedy: "`pyswarm network check` and the daemon's log name them."
+
+      - alert: PyswarmWireguardPeersMissing
+        expr: pyswarm_wireguard_peers - pyswarm_wireguard_peers_connected > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Hosts without a WireGuard handshake with {{ $labels.instance }}: {{ $value }}."
+          remedy: They are down, or 4790/udp is blocked. `pyswarm network check` names them.
+
+      - alert: PyswarmWireguardFailing
+        expr: increase(pyswarm_wireguard_starts_total[10m]) > 3 or increase(pyswarm_wireguard_failures_total[10m]) > 3
+        labels: {severity: warning}
+        annotations:
+          summary: On {{ $labels.instance }}, wireguard-go keeps ending or the tunnel cannot be set up.
+          remedy: Read `journalctl -u pyswarmd` there.
+
+      - alert: PyswarmNetworkRepairFailing
+        expr: pyswarm_overlay_check_age_seconds > 60 or pyswarm_vip_failing > 0 or pyswarm_limits_failing > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The node {{ $labels.instance }} cannot apply its networks, virtual IPs or bandwidth limits.
+          remedy: "`pyswarm network check` and `journalctl -u pyswarmd` on that host give the reason."
+
+      # A single repair, as after a reload of the firewall, needs nobody.
+      - alert: PyswarmNetworkChangedFromOutside
+        expr: |-
+          sum by (instance) (changes(pyswarm_overlay_repaired_total[1h])) > 5
+            or sum by (instance) (changes(pyswarm_vip_repairs_total[1h])) > 5
+            or sum by (instance) (changes(pyswarm_limits_repairs_total[1h])) > 5
+        labels: {severity: warning}
+        annotations:
+          summary: Another program on {{ $labels.instance }} keeps changing pyswarm's rules or devices.
+          remedy: "`pyswarm network check` says what was repaired. Often a firewall flushes all rules."
+
+      - alert: PyswarmDnsDown
+        expr: pyswarm_dns_up == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Containers on {{ $labels.instance }} cannot resolve the names of services.
+          remedy: Run `pyswarm doctor` there.
+
+      - alert: PyswarmDnsRefusing
+        expr: rate(pyswarm_dns_refused_total[2m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: DNS on {{ $labels.instance }} refuses queries, because too many are pending.
+          remedy: Check that the host's DNS servers answer, and look for a container that floods them.
+
+  - name: pyswarm-monitoring
+    rules:
+      - alert: Watchdog
+        expr: vector(1)
+        labels: {severity: none}
+        annotations:
+          summary: This alert always fires, to show that alerting works.
+          remedy: Send it to an outside service that raises an alarm when it stops. See alertmanager.yml.
+
+      - alert: PyswarmNoNodesDiscovered
+        expr: absent(up{job="pyswarm"})
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Prometheus finds no nodes, so no other alert can fire.
+          remedy: Read its error in `pyswarm service logs monitoring_prometheus`.
+
+      - alert: PyswarmMetricsUnreachable
+        expr: label_replace(up{job="pyswarm"} == 0, "node", "$1", "instance", "(.*)")
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Prometheus cannot read the metrics of {{ $labels.node }}.
+          remedy: >-
+            Prometheus's page Targets has the error. Open 9323/tcp to Prometheus's host, and give all hosts the same
+            metrics token.
+
+      - alert: PyswarmServiceMetricsMissing
+        expr: max(pyswarm_agent_session_connected) == 1 unless count(pyswarm_node_up)
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Prometheus gets no metrics of services and nodes from the leader, so their alerts cannot fire.
+          remedy: >-
+            Check that Prometheus reaches the leader. On the managers, set metrics-token-file or service-metrics = "on" in
+            /etc/pyswarm/pyswarmd.toml, and restart pyswarmd.
+
+      - alert: PyswarmTaskMetricsUnreachable
+        expr: max by (service, stack, node) (up{job="tasks"} == 0)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Prometheus cannot read the metrics of {{ $labels.service }} on {{ $labels.node }}.
+          remedy: Prometheus's page Targets has the error. Check the labels prometheus.io/port and prometheus.io/path.

@@ -1,9 +1,14 @@
-"""Reads the pages of the documentation and their blocks of code."""
+"""Reads the pages of the documentation and their blocks of code, and checks what they name."""
 
 import re
 import shlex
 from collections.abc import Iterator
 from pathlib import Path
+
+import click
+
+from pyswarm.cli.main import root
+from support.repository import git
 
 ROOT = Path(__file__).resolve().parents[2]
 _OUTSIDE_DOCS = ("README.md", "CONTRIBUTING.md", "vagrant/README.md", "examples/shop/README.md")
@@ -30,3 +35,23 @@ def commands(text: str) -> Iterator[list[str]]:
         for line in block.replace("\\\n", "").splitlines():
             if line.startswith("pyswarm "):
                 yield shlex.split(line, comments=True)[1:]
+
+
+def parse_command(argv: list[str]) -> None:
+    """Fails unless ``pyswarm`` accepts these arguments. Runs nothing."""
+    command: click.Command = root
+    rest = argv
+    while isinstance(command, click.Group):
+        # A group's own options, as in `compose -f FILE up`, all take a value.
+        while any(rest[0] in param.opts for param in command.params):
+            rest = rest[2:]
+        found = command.get_command(click.Context(command), rest[0])
+        assert found is not None, argv
+        command, rest = found, rest[1:]
+    command.make_context(command.name, [*rest])
+
+
+def metrics() -> set[str]:
+    """Returns the names of the metrics in the source, without ``_total``."""
+    found = git("grep", "-hoE", '"pyswarm_[a-z_]+"', "--", "*.py", ":!tests")
+    return {name.strip('"').removesuffix("_total") for name in found.split()}

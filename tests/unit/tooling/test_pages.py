@@ -4,15 +4,13 @@ import re
 from functools import cache
 from pathlib import Path
 
-import click
 import pytest
-from support.pages import PAGES, ROOT, blocks, commands, section
+from support.pages import PAGES, ROOT, blocks, commands, metrics, parse_command, section
 from support.repository import git
 
 from pyswarm.cli.composefile import references
 from pyswarm.cli.composefile.load import load
 from pyswarm.cli.composefile.support import check_supported
-from pyswarm.cli.main import root
 from pyswarm.daemon.options import options_of
 from pyswarm.gateway.app import ROUTES
 
@@ -65,16 +63,7 @@ def test_tests_named_in_the_documentation_exist(page: Path) -> None:
 @pages
 def test_commands_in_the_documentation_are_valid(page: Path) -> None:
     for argv in commands(page.read_text()):
-        command: click.Command = root
-        rest = argv
-        while isinstance(command, click.Group):
-            # A group's own options, as in `compose -f FILE up`, all take a value.
-            while any(rest[0] in param.opts for param in command.params):
-                rest = rest[2:]
-            found = command.get_command(click.Context(command), rest[0])
-            assert found is not None, argv
-            command, rest = found, rest[1:]
-        command.make_context(command.name, [*rest])
+        parse_command(argv)
 
 
 @pages
@@ -97,13 +86,10 @@ def test_the_configuration_file_in_the_documentation_is_valid(tmp_path: Path) ->
     assert options_of(["--config", str(file)]).mtu == 1400
 
 
-@pytest.mark.parametrize("file", ["docs/monitoring.md", "deploy/monitoring/alerts.yml"])
-def test_metrics_named_in_the_documentation_exist(file: str) -> None:
-    found = git("grep", "-hoE", '"pyswarm_[a-z_]+"', "--", "*.py", ":!tests")
-    known = {name.strip('"').removesuffix("_total") for name in found.split()}
-    named = set(_METRIC.findall((ROOT / file).read_text()))
+def test_metrics_named_in_the_documentation_exist() -> None:
+    named = set(_METRIC.findall((ROOT / "docs/monitoring.md").read_text()))
     assert len(named) > 10
-    assert {name.removesuffix("_total") for name in named} <= known
+    assert {name.removesuffix("_total") for name in named} <= metrics()
 
 
 def test_the_api_page_lists_every_endpoint_of_pyswarm_with_its_role() -> None:
