@@ -4,7 +4,7 @@ PY := .venv/bin/python
 # modules again: half of what a start takes.
 unexport PYTHONDONTWRITEBYTECODE
 COMPONENTS := cli gateway manager agent overlay daemon proto common
-.PHONY: demo demo-down test test-long test-quick test-explore test-systemd test-ssh test-vm test-names test-upgrade fuzz sim mutants chaos check bench bench-compose bench-growth bench-https bench-network bench-scheduler bench-services bench-store bench-volumes proto setup format
+.PHONY: demo demo-down test test-long test-quick test-explore test-systemd test-ssh test-vm test-names test-upgrade fuzz sim mutants chaos check bench bench-compose bench-growth bench-https bench-monitoring bench-network bench-scheduler bench-services bench-store bench-volumes proto setup format
 
 setup:
 	@deploy/setup.sh
@@ -94,6 +94,11 @@ bench-network: setup
 bench-https:
 	@deploy/setup.sh bench-https
 	@$(PY) benchmarks/https.py $(if $(ONLY),--only $(ONLY)) $(if $(REPEAT),--repeat $(REPEAT))
+
+# make bench-monitoring [ONLY=failure,usage,idle,scrape,views,dashboards,memory] [REPEAT=3] [NODES=100]
+bench-monitoring: setup
+	@$(PY) benchmarks/monitoring.py $(if $(ONLY),--only $(ONLY)) $(if $(REPEAT),--repeat $(REPEAT)) \
+		$(if $(NODES),--nodes $(NODES))
 
 bench-compose: setup
 	@$(PY) benchmarks/compose_config.py

@@ -43,7 +43,7 @@ AT_ONCE = 8
 JOINS_PER_ADDRESS = 40
 
 
-class _NoWorker:
+class NoWorker:
     """A worker without tasks."""
 
     async def complete(self, assignments: Sequence[Assignment]) -> None:
@@ -142,8 +142,13 @@ class Agents:
         reply = msgspec.json.decode(body, type=CertificateReply)
         return TLSIdentity(self._root_pem, reply.certificate_pem.encode(), key_pem), number
 
+    def worker_and_queries(self, reports: StatusReports) -> tuple[NoWorker, QueryFeed]:
+        """Returns what takes one agent's assignments, and what answers its queries."""
+        return NoWorker(), QueryFeed(self._engine, self._clock)
+
     def _session(self, identity: TLSIdentity, number: int, opened: asyncio.Event) -> LeaderSession:
-        logs, queries = LogFeed(self._engine, self._clock), QueryFeed(self._engine, self._clock)
+        logs, reports = LogFeed(self._engine, self._clock), StatusReports()
+        worker, queries = self.worker_and_queries(reports)
         folder = Path(self._folder.name) / str(number)
         identity.save(folder / "certs")
         description = with_credentials(NodeDescription(hostname=_hostname(number)), credentials_in(identity))
@@ -175,8 +180,8 @@ class Agents:
             manager_port=0,
             etcd_version=_no_etcd,
             describe=lambda: description,
-            worker=_NoWorker(),
-            reports=StatusReports(),
+            worker=worker,
+            reports=reports,
             applied=AppliedFence(),
             clock=self._clock,
             metrics=self._metrics,
