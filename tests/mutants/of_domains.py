@@ -101,6 +101,22 @@ MUTANTS: tuple[Mutant, ...] = (
         "component/manager/domains/test_acme.py::test_a_change_of_leader_at_each_step_orders_no_second_certificate",
     ),
     safeguard(
+        "order-ends-with-its-service",
+        "a service that is removed and created again goes on with its order",
+        _PLAN,
+        "times.append(record.order.created_at + ORDER_LIFETIME)",
+        "pass",
+        f"{_PLANS}::test_an_order_outlives_its_service",
+    ),
+    safeguard(
+        "rate-limit-ends-the-order",
+        "a rate limit leads to no second order",
+        "manager/domains/acme_client.py",
+        " and status != 429",
+        "",
+        "component/manager/domains/test_acme.py::test_a_rate_limit_does_not_end_the_order",
+    ),
+    safeguard(
         "https-keys-to-clients",
         "clients get neither the key of the CA for domains nor that of the ACME account",
         "manager/control/replies.py",

@@ -326,6 +326,16 @@ async def test_a_ca_that_is_away_leaves_the_certificate_in_service_until_it_expi
     await issued(swarm)
 
 
+async def test_a_rate_limit_does_not_end_the_order(swarm: CertificateSwarm, path: FaultyPath) -> None:
+    path.faults["my-order"] = problem(429, "rateLimited")
+    await swarm.create("shop", NAME)
+    limited = await failure(swarm)
+    path.faults.clear()
+    await swarm.skip_to(limited.retry_at)
+    await issued(swarm)
+    assert path.requests["order-plz"] == 1
+
+
 async def test_an_order_that_the_ca_has_forgotten_is_replaced(swarm: CertificateSwarm, path: FaultyPath) -> None:
     path.faults["my-order"] = problem(404, "malformed")
     await swarm.create("shop", NAME)

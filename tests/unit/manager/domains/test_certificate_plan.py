@@ -102,6 +102,11 @@ def test_an_order_is_given_up_after_a_day_or_with_its_directory() -> None:
     assert plan.pruned(record, Wanted(server=SERVER._replace(directory="https://127.0.0.2")), NOW) == RECORD
 
 
+def test_an_order_outlives_its_service() -> None:
+    record = DomainCertificate(id=NAME, order=AcmeOrder(directory=SERVER.directory, created_at=NOW))
+    assert plan.schedule(record, None, NOW) == {Action.DELETE: NOW + DAY}
+
+
 def test_an_interim_certificate_does_not_meet_a_request_to_retry() -> None:
     record = replace(with_failure(RECORD, REFUSAL, SERVER, NOW), is_renewal_requested=True)
     assert plan.with_issued(record, replace(ISSUED, directory=""), NOW).is_renewal_requested
