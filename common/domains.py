@@ -108,6 +108,12 @@ def may_run_proxy(node: Node) -> bool:
 def _name(name: str, given: str) -> str:
     if "*" in name:
         raise _invalid(given, "wildcards are not supported, give each name")
+    if "," in name or len(name.split()) > 1:
+        raise _invalid(
+            given, f"give one name to each option; in the label {DOMAIN_LABEL}, put commas between them"
+        )
+    if name.count(":") > 1:
+        raise _invalid(given, "it must be a name, not an IP address")
     if ":" in name:
         raise _invalid(
             given, f"it must not have a port; --domain-port or the label {DOMAIN_PORT_LABEL} names the tasks'"

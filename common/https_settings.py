@@ -1,7 +1,7 @@
 """Checks the swarm's settings for HTTPS. Pure, and shared by the client and the managers."""
 
 import re
-from ipaddress import ip_network
+from ipaddress import ip_interface
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -15,7 +15,8 @@ MAX_TRUSTED_PROXIES: Final = 1_000
 MAX_ACME_CA_CHARS: Final = 256 * 1024
 
 _EMAIL = re.compile(r"[A-Za-z0-9.!$&'*+/=^_`{|}~-]{1,64}@(?=.{1,253}$)[A-Za-z0-9-]+(?:\.[A-Za-z0-9-]+)+")
-_URL = re.compile(r"[!-~]{1,2048}")
+_MAX_URL_CHARS = 2048
+_URL = re.compile(rf"[!-~]{{1,{_MAX_URL_CHARS}}}")
 # Python also reads masks in dotted form, and any text as the zone of an IPv6 address.
 _CIDR = re.compile(r"[0-9A-Fa-f:.]{2,45}(?:/[0-9]{1,3})?")
 
@@ -25,7 +26,8 @@ def check_https(settings: HttpsSettings) -> None:
     if settings.acme_email and not _EMAIL.fullmatch(settings.acme_email):
         raise _invalid("--acme-email", settings.acme_email, "give one address in ASCII, such as admin@example.org")
     if settings.acme_directory and not _is_https_url(settings.acme_directory):
-        raise _invalid("--acme-directory", settings.acme_directory, "give an https:// URL without a password")
+        shown = re.sub("//.*@", "//...@", settings.acme_directory[:_MAX_URL_CHARS])
+        raise _invalid("--acme-directory", shown, "give an https:// URL without a password")
     if settings.acme_ca:
         _check_roots(settings)
     if len(settings.trusted_proxies) > MAX_TRUSTED_PROXIES:
@@ -33,8 +35,7 @@ def check_https(settings: HttpsSettings) -> None:
             f"{len(settings.trusted_proxies)} trusted proxies are given, at most {MAX_TRUSTED_PROXIES} are allowed"
         )
     for text in settings.trusted_proxies:
-        if not _is_network(text):
-            raise _invalid("--trusted-proxy", text, "give an IP address, or a network such as 192.0.2.0/24")
+        _check_network(text)
 
 
 def _is_https_url(text: str) -> bool:
@@ -46,12 +47,15 @@ def _is_https_url(text: str) -> bool:
     return bool(_URL.fullmatch(text)) and url.scheme == "https" and has_host and "@" not in url.netloc
 
 
-def _is_network(text: str) -> bool:
+def _check_network(text: str) -> None:
     try:
-        ip_network(text)
+        given = ip_interface(text) if _CIDR.fullmatch(text) else None
     except ValueError:
-        return False
-    return bool(_CIDR.fullmatch(text))
+        given = None
+    if given is None:
+        raise _invalid("--trusted-proxy", text, "give an IP address, or a network such as 192.0.2.0/24")
+    if given.ip != given.network.network_address:
+        raise _invalid("--trusted-proxy", text, f"give the address alone, or the network {given.network}")
 
 
 def _check_roots(settings: HttpsSettings) -> None:

@@ -83,7 +83,7 @@ class DomainActions:
     async def renew(self, ref: str) -> list[str]:
         """Has a name's certificate replaced without waiting for its renewal time or a backoff. Returns
         warnings."""
-        name = parse_name(ref.partition("/")[0])
+        name = parse_name(ref.removeprefix("https://").partition("/")[0])
 
         def build(tx: Transaction) -> list[str]:
             services = [s for s in callers_view(tx.view).services.values() if name in names_of(s.endpoint.domains)]

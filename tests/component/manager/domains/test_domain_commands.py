@@ -113,8 +113,8 @@ async def test_a_limited_user_sees_and_renews_only_their_own_domains(api: UserAp
     ann = await api.new_user("ann", "operator", "--stack", "shop")
     _, out, _ = await as_user(api, ann, "domain", "ls", "--format", "json")
     assert [json.loads(line)["Name"] for line in out.splitlines()] == ["shop.test", "shop.test/api"]
-    code, out, err = await as_user(api, ann, "domain", "renew", "blog.test", "none.test", "Shop.Test./api")
-    assert (code, out) == (1, "Shop.Test./api\n")
+    code, out, err = await as_user(api, ann, "domain", "renew", "blog.test", "none.test", "https://Shop.Test./api")
+    assert (code, out) == (1, "https://Shop.Test./api\n")
     assert err.splitlines()[1:] == [
         f"Error response from daemon: domain {n}.test not found" for n in ("blog", "none")
     ]
