@@ -26,12 +26,13 @@ class ProbedPaths(Object, frozen=True):
 
 class NodePaths(Object, frozen=True, omit_defaults=False):
     """The paths from one host. ``to`` has a byte for each node of the `SwarmPaths`, in their order. It is empty if
-    the host did not answer, and ``error`` says why."""
+    the host did not answer, and ``error`` says why, or if its release is too old to report them."""
 
     node_id: str = ""
     hostname: str = ""
     error: str = ""
     to: bytes = b""
+    is_too_old: bool = False
 
 
 class SwarmPaths(Object, frozen=True, omit_defaults=False):

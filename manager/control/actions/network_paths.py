@@ -7,6 +7,7 @@ from collections.abc import Iterable
 import msgspec
 
 from pyswarm.common.decoding import UNREADABLE_DATA
+from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Node
 from pyswarm.common.types.paths import (
@@ -59,6 +60,9 @@ def merged(nodes: Iterable[Node], answers: Answers) -> SwarmPaths:
 
     def row(node: Node) -> NodePaths:
         hostname = node.description.hostname or node.id
+        # This is how an agent refuses a query that it does not know.
+        if isinstance(answers.failed.get(node.id), InvalidArgument):
+            return NodePaths(node.id, hostname, is_too_old=True)
         if node.id in answers.failed:
             return NodePaths(node.id, hostname, str(answers.failed[node.id]))
         try:
