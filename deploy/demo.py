@@ -328,6 +328,9 @@ def main() -> int:
         "  deploy/lab/lab --name demo status                 what runs where\n"
         "  make demo-down                                    remove all of it"
     )
+    # On a host, its port would be in that host's network namespace, which a browser does not reach.
+    say("To see them in a browser, open the dashboard:")
+    print(f"  .venv/bin/pyswarm -H unix://{value('socket', 'h1')} dashboard")
     return 0
 
 
