@@ -15,7 +15,7 @@ def events(request: Request) -> Any:
     """The events that the manager remembers, the oldest first."""
     with request.swarm.client() as client:
         # By the manager's clock: with a time in its future, the answer would wait until then.
-        now = parse_moment(client.get("/info").get("SystemTime") or "0s", time.time())
+        now = parse_moment(client.get("/info", stale="1").get("SystemTime") or "0s", time.time())
         return _read(client, "/events", {"filters": EVENT_FILTERS, "until": now})
 
 

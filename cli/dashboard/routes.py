@@ -1,11 +1,14 @@
 """All that the page may ask for. The swarm checks the user's role as for any other client."""
 
+from contextlib import suppress
 from typing import Any
-from urllib.parse import quote
+from urllib.parse import quote, urlsplit
 
-from pyswarm.cli.dashboard import actions, history, logs, shell
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.endpoint import DEFAULT_CONTEXT
+from pyswarm.cli.dashboard import actions, history, logs, rolling_update, shell
 from pyswarm.cli.dashboard.request import Request, Route
-from pyswarm.cli.shared.errors import UsageError
+from pyswarm.cli.shared.errors import DaemonError, UsageError
 
 #: Passed to the swarm's API with their query, and without a body. None returns tokens, keys or secrets.
 PASSED_ON = (
@@ -41,7 +44,20 @@ def _passed_on(method: str, template: str) -> Route:
 def session(request: Request) -> Any:
     """Which swarm this is, and who the user is there."""
     with request.swarm.client() as client:
-        return {**client.get("/pyswarm/whoami"), "Endpoint": str(client.host)}
+        return {**client.get("/pyswarm/whoami"), "Endpoint": str(client.host), "Swarm": _swarm_name(client)}
+
+
+def _swarm_name(client: Client) -> str:
+    """The name that the user knows it by: that of the context, or else of the host."""
+    endpoint = client.host.endpoint
+    if endpoint.context != DEFAULT_CONTEXT:
+        return f"context {endpoint.context}"
+    if endpoint.is_remote:
+        return f"host {urlsplit(endpoint.url).hostname}"
+    # This fails while the host's engine is down.
+    with suppress(DaemonError):
+        return f"host {client.get('/info', stale='1')['Name']}"
+    return endpoint.url
 
 
 def changes(request: Request) -> Any:
@@ -73,5 +89,6 @@ ROUTES = (
     *actions.ROUTES,
     *history.ROUTES,
     *logs.ROUTES,
+    *rolling_update.ROUTES,
     *shell.ROUTES,
 )

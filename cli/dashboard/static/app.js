@@ -96,7 +96,7 @@ function Sidebar({ path }) {
         <span class="connection ${tone}">${state}</span>
         ${user && html`
           <span class="wide">${[user.Name, user.Role].filter(Boolean).join(", ")}${user.Stacks.length > 0 && ` of ${user.Stacks.join(", ")}`}</span>
-          <span class="wide endpoint">${user.Endpoint}</span>`}
+          <span class="wide" title=${user.Endpoint}>${user.Swarm}</span>`}
         <${Theme} />
       </div>
     </header>`;

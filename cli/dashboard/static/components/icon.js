@@ -4,6 +4,7 @@ const CIRCLE = "M21 12a9 9 0 1 1-18 0 9 9 0 0 1 18 0";
 const PATHS = {
   status: "M3 12h4l3-8 4 16 3-8h4",
   nodes: "M4 4h16v7H4zM4 13h16v7H4zM8 7.5h.01M8 16.5h.01",
+  stacks: "m12 3 9 5-9 5-9-5zM3 12l9 5 9-5M3 16l9 5 9-5",
   services: "m12 3 8 4.5v9L12 21l-8-4.5v-9zM4 7.5l8 4.5 8-4.5M12 12v9",
   logs: "M4 6h16M4 10h10M4 14h16M4 18h7",
   events: `${CIRCLE}M12 7v5l3 2`,

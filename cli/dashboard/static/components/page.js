@@ -42,8 +42,9 @@ export const Empty = ({ title, command, children }) => html`
     ${command && html`<${Command} text=${command} />`}
   </div>`;
 
-/** Calls its child with the data of a result of `useApi`, once there is any. */
-export function Loaded({ result: { data, error }, children }) {
+/** Calls its child with the data of a result of `useApi`, once there is any. `what` names that data. */
+export function Loaded({ result: { data, error }, what = "This view", children }) {
+  if (error?.code === "leaderless") return html`<p class="notice">${what} needs a leader, and returns with it.</p>`;
   // The frame reports a lost connection, once for the whole page.
   const isReported = ["unreachable", "stopped", "token"].includes(error?.code);
   const notice = error && !isReported && html`<p class="notice error" role="alert">${capitalized(error.message)}</p>`;

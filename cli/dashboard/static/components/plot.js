@@ -14,12 +14,14 @@ const hasValues = (values) => values.some((value) => value != null);
 /** `of` is `{service}`, `{stack}` or `{node}`. */
 export function UsagePlots({ of }) {
   const result = useApi("/pyswarm/usage/history", { query: of, everyMs: SAMPLE_INTERVAL_MS });
-  return html`<${Loaded} result=${result}>${(history) => {
+  return html`<${Loaded} result=${result} what="The last hour's usage">${(history) => {
     if (![history.CPU, history.MemoryBytes].some(hasValues)) {
       return html`<${Card}><${Empty} title="No usage yet">Nodes measure every 15 seconds. Plots of the last hour appear here once something runs.<//><//>`;
     }
     const times = history.CPU.map((_, index) => history.Start + index * history.StepSeconds);
-    const requests = [{ values: history.RequestsPerSecond }, { values: history.ErrorsPerSecond, label: "errors", color: "--error" }];
+    // A red line along the axis would look like trouble.
+    const errors = history.ErrorsPerSecond.some(Boolean) ? history.ErrorsPerSecond : times.map(() => null);
+    const requests = [{ values: history.RequestsPerSecond }, { values: errors, label: "errors", color: "--error" }];
     return html`
       <div class="plots">
         <${Plot} title="CPU" times=${times} series=${[{ values: history.CPU }]} format=${cores} tick=${decimal} least=${0.01} />
@@ -43,7 +45,7 @@ function Plot({ title, times, series, format, tick, steps, least }) {
     // A canvas does not follow CSS, so colours are read at each drawing, and a new theme needs one.
     const themed = new MutationObserver(() => made.redraw());
     const color = (name, alpha = "") => () => getComputedStyle(document.documentElement).getPropertyValue(name).trim() + alpha;
-    const axis = { stroke: color("--muted"), font: "11px system-ui, sans-serif", ticks: { show: false }, grid: { stroke: color("--border"), width: 1 } };
+    const axis = { stroke: color("--muted"), font: `11px ${getComputedStyle(document.body).fontFamily}`, ticks: { show: false }, grid: { stroke: color("--border"), width: 1 } };
     import("../vendor/uplot.js").then(({ default: UPlot }) => {
       if (isEnded) return;
       const line = ({ color: name = "--accent" }) => ({ stroke: color(name), fill: color(name, "22"), width: 1.5, points: { size: 4 } });
@@ -76,7 +78,7 @@ function Plot({ title, times, series, format, tick, steps, least }) {
 
   // The newest samples may still be on their way.
   const valueOf = (values) => (pointed == null ? values.slice(-3).findLast((value) => value != null) : values[pointed]);
-  const readings = series.map(({ values, label }) => html`
+  const readings = series.filter(({ values, label }) => !label || hasValues(values)).map(({ values, label }) => html`
     <span class=${label ? "secondary" : ""}>${valueOf(values) == null ? "–" : format(valueOf(values))} ${label}</span>`);
   const heading = html`${pointed != null && html`<span class="muted">${clock(times[pointed], "medium")}</span>`}<span class="reading">${readings}</span>`;
   return html`

@@ -1,6 +1,6 @@
 // Keeps what the page shows up to date: the swarm's events say when to read something again.
 
-import { get } from "./http.js";
+import { ApiError, get } from "./http.js";
 import { store, useEffect, useRef, useState } from "./ui.js";
 
 export { get, lines, post, stream } from "./http.js";
@@ -11,6 +11,8 @@ const DEFAULT_INTERVAL_MS = 30000;
 const MIN_PAUSE_MS = 250;
 /** After a request, the page pauses this many times as long, so that a large list cannot keep a manager busy. */
 const PAUSE_FACTOR = 4;
+/** Without a quorum, requests for these would wait for a leader, and hold up the others. */
+const NEEDS_LEADER = /^\/(audit|tasks\/|pyswarm\/(usage|operations|networks))/;
 const ROLES = ["viewer", "operator", "admin"];
 
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
@@ -85,7 +87,9 @@ export function useApi(path, { query, on = [], everyMs = DEFAULT_INTERVAL_MS } =
         let pauseMs = RETRY_MS;
         try {
           // Without a quorum, only this manager's own state can be read.
-          const data = await get(path, { ...query, stale: status.get().data?.Stale ? 1 : null }, ended.signal);
+          const isStale = status.get().data?.Stale;
+          if (isStale && NEEDS_LEADER.test(path)) throw new ApiError("this needs a leader", 503, "leaderless");
+          const data = await get(path, { ...query, stale: isStale ? 1 : null }, ended.signal);
           setResult({ key, data, readAt: Date.now() });
           pauseMs = Math.max(MIN_PAUSE_MS, Math.min((performance.now() - startedMs) * PAUSE_FACTOR, everyMs));
         } catch (error) {

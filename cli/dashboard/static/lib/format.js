@@ -38,6 +38,11 @@ export const dateTime = (time) => (time ? new Date(time).toLocaleString([], { da
 
 export const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 
+/** Without the node's ID, which the tasks of a global service have in place of a slot. */
+export const taskName = (name) => name.replace(/\.[0-9a-z]{25}$/, "");
+
+export const taskError = (text) => text.replace(/^task: /, "");
+
 /** Words as a shell reads them. */
 export const command = (...words) =>
   words.map(String).map((word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`)).join(" ");

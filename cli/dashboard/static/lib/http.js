@@ -13,7 +13,7 @@ function takeToken() {
 takeToken();
 addEventListener("hashchange", () => takeToken() && location.reload());
 
-/** `code` is the API's, or "unreachable" (the swarm), "stopped" (the command) or "token". */
+/** `code` is the API's, or "unreachable" (the swarm), "stopped" (the command), "token" or "leaderless". */
 export class ApiError extends Error {
   constructor(message, status, code) {
     super(message);

@@ -4,7 +4,7 @@ import { Card, Empty, Loaded, Page } from "../components/page.js";
 import { Badge, Command } from "../components/parts.js";
 import { Table } from "../components/table.js";
 import { useApi } from "../lib/api.js";
-import { capitalized } from "../lib/format.js";
+import { capitalized, taskError, taskName } from "../lib/format.js";
 import { href, setQuery } from "../lib/router.js";
 import { html, useMemo, useState, useStylesheet } from "../lib/ui.js";
 
@@ -34,7 +34,7 @@ const rowsOf = (events, describe) =>
 function details(attributes, shownElsewhere) {
   const names = new Set(Object.keys(attributes).map((key) => key.replace(/\.(old|new)$/, "")));
   return [...names].filter((name) => !NOT_DETAILS.has(name) && name !== shownElsewhere).sort().map((name) => {
-    if (name in attributes) return name === "error" ? attributes.error : `${name} ${attributes[name]}`;
+    if (name in attributes) return name === "error" ? taskError(attributes.error) : `${name} ${attributes[name]}`;
     const [before, after] = [attributes[`${name}.old`], attributes[`${name}.new`]];
     return `${name} ${before ? `${before} → ` : ""}${after ?? "none"}`;
   }).join(", ");
@@ -46,7 +46,7 @@ function describeEvent({ Type, Action, Actor }, attributes) {
   const isOfTask = Type === "task" && Action !== "update";
   const path = { service: `/services/${Actor.ID}`, task: `/services/${attributes["service.id"]}`, node: `/nodes/${Actor.ID}`, backup: "/volumes", operation: "/volumes", standby: "/volumes" }[Type];
   return {
-    name: attributes.name ?? Actor.ID,
+    name: taskName(attributes.name ?? Actor.ID),
     path: Action !== "remove" && path,
     what: state ? `${changed === "updatestate" && !/^(updating|rollback)/.test(state) ? "update " : ""}${state.replace("_", " ")}` : PAST_TENSE[Action] ?? Action,
     tone: Object.keys(TONES).find((tone) => TONES[tone].includes(state)),

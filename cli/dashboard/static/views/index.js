@@ -5,8 +5,9 @@ import { Audit, Events } from "./events.js";
 import { Logs } from "./logs.js";
 import { HostMap } from "./map.js";
 import { NodeDetails, Nodes } from "./nodes.js";
-import { ServiceDetails, Services } from "./services.js";
+import { RollingUpdate, ServiceDetails, Services } from "./services.js";
 import { Shell } from "./shell.js";
+import { StackDetails, Stacks } from "./stacks.js";
 import { Status } from "./status.js";
 import { Volumes } from "./volumes.js";
 
@@ -14,8 +15,11 @@ export const VIEWS = [
   { path: "/", title: "Status", icon: "status", view: Status },
   { path: "/nodes", title: "Nodes", icon: "nodes", view: Nodes },
   { path: "/nodes/:ref", title: "Node", view: NodeDetails },
+  { path: "/stacks", title: "Stacks", icon: "stacks", view: Stacks },
+  { path: "/stacks/:name", title: "Stack", view: StackDetails },
   { path: "/services", title: "Services", icon: "services", view: Services },
   { path: "/services/:ref", title: "Service", view: ServiceDetails },
+  { path: "/services/:ref/update", title: "Rolling update", view: RollingUpdate },
   { path: "/logs", title: "Logs", icon: "logs", view: Logs },
   { path: "/events", title: "Events", icon: "events", view: Events },
   { path: "/audit", title: "Audit", icon: "audit", view: Audit, role: "admin" },

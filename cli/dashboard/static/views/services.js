@@ -1,53 +1,27 @@
-// The list of services, and one service.
+// The list of services, one service, and its rolling update.
 
 import { Action } from "../components/action.js";
 import { Card, Empty, Facts, Loaded, Page } from "../components/page.js";
-import { Ago, Badge } from "../components/parts.js";
+import { Ago } from "../components/parts.js";
 import { UsagePlots } from "../components/plot.js";
 import { Problems, useProblems } from "../components/problems.js";
-import { compare, Table } from "../components/table.js";
-import { Tasks } from "../components/tasks.js";
-import { post, useApi } from "../lib/api.js";
-import { bytes, command, cores } from "../lib/format.js";
+import { imageOf, modeOf, nameOf, ServiceState, ServiceTable, stackHref, stackOf, useServices } from "../components/services.js";
+import { Table } from "../components/table.js";
+import { Tasks, TaskState, useHostnames } from "../components/tasks.js";
+import { inOrder, phaseOf, PHASES, UpdateSummary, useUpdate } from "../components/update.js";
+import { post } from "../lib/api.js";
+import { capitalized, command, taskError } from "../lib/format.js";
 import { href } from "../lib/router.js";
 import { html, useState } from "../lib/ui.js";
 
-const MODES = { Replicated: "replicated", Global: "global", ReplicatedJob: "replicated job", GlobalJob: "global job" };
-const useServices = () => useApi("/services", { query: { status: true }, on: ["service", "task"] });
-const nameOf = (service) => service.Spec.Name;
-const modeOf = (service) => MODES[Object.keys(service.Spec.Mode)[0]];
-const imageOf = (service) => service.Spec.TaskTemplate.ContainerSpec.Image.split("@")[0];
-
-function stateOf(service) {
-  const { RunningTasks: running, DesiredTasks: desired, CompletedTasks: completed } = service.ServiceStatus;
-  if (modeOf(service).endsWith("job")) return html`<${Badge}>${running} running, ${completed} completed<//>`;
-  return html`<${Badge} tone=${!desired ? "neutral" : running >= desired ? "ok" : running ? "warning" : "error"}>${running}/${desired} running<//>`;
-}
+/** For so long, a service's page shows an update that has completed. */
+const RECENT_MS = 10 * 60 * 1000;
 
 export function Services() {
-  const result = useServices();
-  const usage = useApi("/pyswarm/usage", { everyMs: 15000 }).data?.Services ?? {};
-  const used = (title, field, format) => {
-    const sort = (service) => usage[service.ID]?.[field];
-    return { title, numeric: true, wide: true, sort, cell: (service) => format(sort(service)) };
-  };
-  const columns = [
-    { title: "Name", sort: nameOf, cell: (service) => html`<a href=${href(`/services/${service.ID}`)}>${nameOf(service)}</a>` },
-    { title: "Tasks", sort: ({ ServiceStatus }) => ServiceStatus.RunningTasks - ServiceStatus.DesiredTasks, cell: stateOf },
-    { title: "Mode", wide: true, sort: modeOf, cell: modeOf },
-    { title: "Image", sort: imageOf, cell: imageOf },
-    used("CPU", "CPU", cores),
-    used("Memory", "MemoryBytes", bytes),
-  ];
+  const empty = html`<${Empty} title="No services yet" command="pyswarm service create --name web nginx">Create one, or deploy a Compose file with <code>pyswarm compose up</code>.<//>`;
   return html`
     <${Page} title="Services">
-      <${Loaded} result=${result}>${(services) => html`
-        <${Card} flush>
-          <${Table} label="Services" rows=${[...services].sort((a, b) => compare(nameOf(a), nameOf(b)))} rowKey=${(service) => service.ID} columns=${columns}
-            search=${(service) => `${nameOf(service)} ${imageOf(service)}`}
-            empty=${html`<${Empty} title="No services yet" command="pyswarm service create --name web nginx" />`} />
-        <//>`}
-      <//>
+      <${Loaded} result=${useServices()}>${(services) => html`<${Card} flush><${ServiceTable} services=${services} empty=${empty} hasFilter /><//>`}<//>
     <//>`;
 }
 
@@ -71,26 +45,88 @@ function Actions({ service }) {
       run=${change("rollback", { Version: version })}>The service returns to the spec that it had before its last update.<//>`;
 }
 
-export function ServiceDetails({ params: { ref } }) {
+/** The service with this ID or name, its problems, and the result of the request. */
+function useService(ref) {
   const result = useServices();
   const service = result.data?.find((each) => [each.ID, nameOf(each)].includes(ref));
-  const problems = useProblems("service", service ? [nameOf(service)] : []);
+  return { result, service, problems: useProblems("service", service ? [nameOf(service)] : []) };
+}
+
+const NoService = () => html`<${Card}><${Empty} title="No such service">It may have been removed. See all <a href=${href("/services")}>services</a>.<//><//>`;
+
+const portsOf = ({ Endpoint }) =>
+  Endpoint?.Ports?.map((port) => `${port.PublishedPort ?? "any"} → ${port.TargetPort}/${port.Protocol}`).join(", ");
+
+export function ServiceDetails({ params: { ref } }) {
+  const { result, service, problems } = useService(ref);
+  const last = service?.UpdateStatus;
+  const isNews = last && (last.State !== "completed" || Date.now() - new Date(last.CompletedAt) < RECENT_MS);
+  const update = useUpdate(isNews && service).data;
   return html`
-    <${Page} title=${service ? nameOf(service) : ref} parent=${{ title: "Services", href: href("/services") }} badge=${service && stateOf(service)}
-      actions=${service && html`<${Actions} service=${service} />`}>
-      <${Loaded} result=${result}>${() => !service ? html`<${Card}><${Empty} title="No such service" /><//>` : html`
+    <${Page} title=${service ? nameOf(service) : ref} parent=${{ title: "Services", href: href("/services") }}
+      badge=${service && html`<${ServiceState} service=${service} />`} actions=${service && html`<${Actions} service=${service} />`}>
+      <${Loaded} result=${result}>${() => !service ? html`<${NoService} />` : html`
         <${Problems} problems=${problems} />
+        ${update && html`<${UpdateSummary} service=${service} update=${update} isLinked />`}
         <${Card}>
           <${Facts} items=${[
             ["Image", imageOf(service)],
             ["Mode", modeOf(service)],
-            ["Stack", service.Spec.Labels?.["com.docker.stack.namespace"]],
+            ["Stack", stackOf(service) && html`<a href=${stackHref(stackOf(service))}>${stackOf(service)}</a>`],
+            ["Published ports", portsOf(service)],
             ["Updated", html`<${Ago} time=${service.UpdatedAt} />`],
-            ["Last update", service.UpdateStatus?.Message],
           ]} />
         <//>
         <${UsagePlots} of=${{ service: service.ID }} />
         <${Tasks} filter="service" id=${service.ID} />`}
+      <//>
+    <//>`;
+}
+
+function Slots({ slots }) {
+  const hostname = useHostnames();
+  const cell = (task) => !task ? html`<span class="muted">–</span>` : html`
+    <div class="toolbar">
+      <${TaskState} state=${task.State} desired=${task.DesiredState} />
+      <span class="muted wide">${task.NodeID && `on ${hostname(task)}, `}<${Ago} time=${task.Since} /></span>
+      ${task.NodeID && html`<a href=${href("/logs", { task: task.ID })}>Logs</a>`}
+    </div>
+    ${(task.Error || task.WaitingFor) && html`<p class="task-note">${capitalized(taskError(task.Error || task.WaitingFor))}</p>`}`;
+  const rank = (slot) => Object.keys(PHASES).indexOf(phaseOf(slot));
+  const columns = [
+    { title: slots[0]?.Slot ? "Slot" : "Node", cell: (slot) => html`<strong>${slot.Slot ?? hostname(slot.New ?? slot.Old)}</strong>` },
+    { title: "Progress", wide: true, sort: rank, cell: (slot) => capitalized(phaseOf(slot)) },
+    { title: "Old task", cell: (slot) => cell(slot.Old) },
+    { title: "New task", cell: (slot) => cell(slot.New) },
+  ];
+  return html`
+    <${Card} flush>
+      <div class="slot-table">
+        <${Table} label="Slots" rows=${inOrder(slots)} rowKey=${(slot) => slot.Slot ?? (slot.New ?? slot.Old).NodeID} columns=${columns}
+          empty=${html`<${Empty} title="The service has no tasks" />`} />
+      </div>
+    <//>`;
+}
+
+export function RollingUpdate({ params: { ref } }) {
+  const { result, service, problems } = useService(ref);
+  const name = service ? nameOf(service) : ref;
+  const progress = useUpdate(service);
+  const none = html`
+    <${Card}>
+      <${Empty} title="No update is under way" command=${command("pyswarm", "service", "update", "--image", "IMAGE", name)}>
+        Start one, and its tasks appear here as they are replaced.
+      <//>
+    <//>`;
+  return html`
+    <${Page} title="Update of ${name}" parent=${{ title: name, href: href(`/services/${encodeURIComponent(ref)}`) }}
+      badge=${service && html`<${ServiceState} service=${service} />`} actions=${service && html`<${Actions} service=${service} />`}>
+      <${Loaded} result=${result}>${() => !service ? html`<${NoService} />` : html`
+        <${Loaded} result=${progress}>${(update) => !update ? none : html`
+          <${UpdateSummary} service=${service} update=${update} />
+          <${Slots} slots=${update.Slots} />`}
+        <//>
+        <${Problems} problems=${problems} />`}
       <//>
     <//>`;
 }

@@ -4,7 +4,7 @@ import { Action } from "../components/action.js";
 import { Card, Empty, Loaded, Page } from "../components/page.js";
 import { Ago, Badge, Meter } from "../components/parts.js";
 import { compare, Table } from "../components/table.js";
-import { may, post, useApi, useSession } from "../lib/api.js";
+import { may, post, status, useApi, useSession } from "../lib/api.js";
 import { bytes, capitalized, command, duration } from "../lib/format.js";
 import { href } from "../lib/router.js";
 import { html } from "../lib/ui.js";
@@ -57,13 +57,17 @@ function VolumeList({ data, operations }) {
   const busy = new Set(operations.filter(isRunning).map((operation) => operation.Name));
   const problems = data.Volumes.flatMap(({ Pyswarm }) => [Pyswarm.Usage?.Problem, ...(Pyswarm.Standby?.Warnings ?? [])]);
   const notices = [...new Set([...data.Warnings, ...problems].filter(Boolean))];
+  // Only the leader knows these.
+  const measured = status.use().data?.Stale ? [] : [
+    { title: "Usage", sort: ({ Pyswarm: { Usage } }) => Usage?.UsedBytes / Usage?.SizeBytes || null, cell: usage },
+    { title: "Last backup", sort: (volume) => Date.parse(volume.Pyswarm.LastBackupAt) || null, cell: lastBackup },
+    { title: "Standby", wide: true, cell: standby },
+  ];
   const columns = [
     { title: "Name", sort: (volume) => volume.Name, cell: (volume) => html`<strong title=${volume.Name}>${shortName(volume.Name)}</strong>` },
     { title: "Node", sort: (volume) => volume.Pyswarm.Hostname, cell: ({ Pyswarm }) => html`<a href=${href(`/nodes/${Pyswarm.NodeID}`)}>${Pyswarm.Hostname}</a>` },
     { title: "Used by", wide: true, cell: usedBy },
-    { title: "Usage", sort: ({ Pyswarm: { Usage } }) => Usage?.UsedBytes / Usage?.SizeBytes || null, cell: usage },
-    { title: "Last backup", sort: (volume) => Date.parse(volume.Pyswarm.LastBackupAt) || null, cell: lastBackup },
-    { title: "Standby", cell: standby },
+    ...measured,
     { title: "Action", cell: (volume) => html`<${BackUp} volume=${volume} isBusy=${busy.has(refOf(volume))} />` },
   ];
   // Those in which services keep data come first.

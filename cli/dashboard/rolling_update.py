@@ -1,0 +1,92 @@
+"""A service's latest update or rollback, slot by slot."""
+
+from collections import defaultdict
+from collections.abc import Set
+from datetime import datetime
+from typing import Any
+
+from pyswarm.cli.dashboard.request import Request, Route
+
+_FAILED = ("failed", "rejected")
+
+
+def rolling_update(request: Request) -> Any:
+    """The service's ``UpdateStatus`` as ``Status``, with what ``progress`` returns; None if it has none."""
+    service_id = request.params["id"]
+    query = {"stale": "1"} if request.query.get("stale") else {}
+    with request.swarm.client() as client:
+        # Only lists can be read without a quorum.
+        services = client.listed("services", {"id": [service_id]}, **query)
+        status = services[0].get("UpdateStatus") if services else None
+        if not status:
+            return None
+        # In this order, a task that is created in between is not taken for an old one.
+        tasks = client.listed("tasks", {"service": [service_id]}, **query)
+        new = client.listed("tasks", {"service": [service_id], "_up-to-date": ["true"]}, **query)
+    return {"Status": status, **progress(tasks, {task["ID"] for task in new}, status.get("StartedAt"))}
+
+
+def progress(tasks: list[Any], up_to_date: Set[str], started_at: str | None) -> dict[str, Any]:
+    """``Slots`` with the ``Old`` and the ``New`` task of each, and the ``Change`` between their specs in words.
+
+    A global service has a slot on each node. In a rollback, the new tasks are those of the restored spec.
+    """
+    ordered = sorted((task for task in tasks if task["DesiredState"] != "remove"), key=_created_at)
+    by_slot = defaultdict(list)
+    for task in ordered:
+        by_slot[task.get("Slot") or task.get("NodeID")].append(task)
+    slots = (_slot(of_slot, up_to_date, started_at) for of_slot in by_slot.values())
+    made = [task for task in ordered if task["Pyswarm"].get("Reason") == "update"]
+    history = made[-1]["Pyswarm"].get("History") if made else None
+    return {"Slots": list(filter(None, slots)), "Change": history[0].get("Detail", "") if history else ""}
+
+
+def _slot(tasks: list[Any], up_to_date: Set[str], started_at: str | None) -> dict[str, Any] | None:
+    """None for a slot that the service no longer has, as on a drained node. ``tasks`` are sorted by age."""
+    outdated = [task for task in tasks if task["ID"] not in up_to_date]
+    old = _current(outdated)
+    # An earlier update may have had the same spec, and left its tasks in the history.
+    since = tasks.index(outdated[-1]) if outdated else 0
+    attempts = [t for i, t in enumerate(tasks) if t["ID"] in up_to_date and (i >= since or _is_wanted(t))]
+    new = _current(attempts)
+    if not (any(map(_is_wanted, tasks)) or (new and new["Status"]["State"] in _FAILED)):
+        return None
+    if old and new and started_at and not _is_wanted(old):
+        is_history = _created_at(old) < _created_at(new) < datetime.fromisoformat(started_at)
+        old = None if is_history else old
+    return {
+        "Slot": tasks[0].get("Slot"),
+        "Old": _shown(old, outdated[-2:]) if old else None,
+        "New": _shown(new, attempts) if new else None,
+    }
+
+
+def _current(tasks: list[Any]) -> Any:
+    return next(reversed([task for task in tasks if _is_wanted(task)] or tasks), None)
+
+
+def _shown(task: Any, attempts: list[Any]) -> dict[str, Any]:
+    """A task that was restarted has the error of the attempt before it, until it runs."""
+    state = task["Status"]["State"]
+    errors = [each["Status"]["Err"] for each in (*attempts, task) if each["Status"].get("Err")]
+    return {
+        "ID": task["ID"],
+        "Name": task["Pyswarm"]["Name"],
+        "NodeID": task.get("NodeID"),
+        "State": state,
+        "DesiredState": task["DesiredState"],
+        "Since": task["Status"]["Timestamp"],
+        "Error": errors[-1] if errors and state != "running" else "",
+        "WaitingFor": task["Pyswarm"].get("WaitingFor", ""),
+    }
+
+
+def _is_wanted(task: Any) -> bool:
+    return task["DesiredState"] in ("ready", "running")
+
+
+def _created_at(task: Any) -> datetime:
+    return datetime.fromisoformat(task["CreatedAt"])
+
+
+ROUTES = (Route("GET", "/services/{id}/progress", rolling_update),)

@@ -1,0 +1,83 @@
+// A service's latest update or rollback.
+
+import { useApi } from "../lib/api.js";
+import { capitalized, count, taskError, taskName } from "../lib/format.js";
+import { href } from "../lib/router.js";
+import { html } from "../lib/ui.js";
+import { Card, Facts } from "./page.js";
+import { Ago, Badge } from "./parts.js";
+import { compare } from "./table.js";
+
+/** Beyond this, the bar has a part for each phase instead of each slot. */
+const MAX_BAR_SLOTS = 60;
+const STATES = {
+  updating: ["busy", "updating"],
+  paused: ["error", "update paused"],
+  completed: ["ok", "update completed"],
+  rollback_started: ["warning", "rolling back"],
+  rollback_paused: ["error", "rollback paused"],
+  rollback_completed: ["warning", "rolled back"],
+};
+/** The tone of each phase of a slot. */
+export const PHASES = { "up to date": "ok", "in progress": "busy", failing: "error", outdated: "neutral" };
+
+export function phaseOf({ New }) {
+  if (!New) return "outdated";
+  return New.Error ? "failing" : ["running", "complete"].includes(New.State) ? "up to date" : "in progress";
+}
+
+export const useUpdate = (service) =>
+  useApi(service ? `/services/${service.ID}/progress` : null, { on: ({ Actor }) => [Actor.ID, Actor.Attributes["service.id"]].includes(service?.ID) });
+
+const slotName = ({ Old, New }) => (New ?? Old).Name;
+export const inOrder = (slots) => slots.toSorted((a, b) => compare(slotName(a), slotName(b)));
+
+export function UpdateBadge({ status }) {
+  const [tone, text] = STATES[status.State] ?? ["neutral", status.State];
+  return html`<${Badge} tone=${tone}>${text}<//>`;
+}
+
+/** The task that has stopped the update and its error, or else the message, unless that only repeats the state. */
+function reasonOf({ Status: { State, Message = "" }, Slots }) {
+  const failed = /^rollback|paused/.test(State) ? Slots.flatMap(({ Old, New }) => [New, Old]).filter((task) => task?.Error) : [];
+  const task = failed.find(({ ID }) => Message.includes(ID)) ?? failed[0];
+  const isPlain = /^(update|rollback) (in progress|completed)$/.test(Message) || (task && Message.includes("early termination"));
+  return [!isPlain && `${capitalized(Message)}.`, task && `${taskName(task.Name)} failed: ${taskError(task.Error)}`].filter(Boolean).join(" ");
+}
+
+function Bar({ slots }) {
+  const phases = inOrder(slots).map(phaseOf);
+  const totals = Object.keys(PHASES).map((phase) => [phase, phases.filter((each) => each === phase).length]).filter(([, total]) => total);
+  const parts = slots.length > MAX_BAR_SLOTS ? totals : phases.map((phase) => [phase, 1]);
+  return html`
+    <div>
+      <div class="slots" aria-hidden="true">${parts.map(([phase, total]) => html`<span class=${PHASES[phase]} style=${{ flexGrow: total }}></span>`)}</div>
+      <p class="toolbar" role="status">${totals.map(([phase, total]) => html`<${Badge} tone=${PHASES[phase]}>${count(total)} ${phase}<//>`)}</p>
+    </div>`;
+}
+
+function settingsOf({ Spec, UpdateStatus }) {
+  const config = Spec[UpdateStatus?.State.startsWith("rollback") ? "RollbackConfig" : "UpdateConfig"] ?? { Parallelism: 1 };
+  const pace = config.Parallelism ? `${config.Parallelism} at a time` : "All at once";
+  return [pace, config.Delay && `${config.Delay / 1e9} s apart`, config.Order || "stop-first"].filter(Boolean).join(", ");
+}
+
+/** `update` is the data of `useUpdate`. With `isLinked`, the card leads to the slots. */
+export function UpdateSummary({ service, update, isLinked }) {
+  const { Status, Slots, Change } = update;
+  const reason = reasonOf(update);
+  const link = isLinked && html`<a href=${href(`/services/${service.ID}/update`)}>Slot by slot</a>`;
+  return html`
+    <${Card} title=${html`Rolling update <${UpdateBadge} status=${Status} />`} actions=${link}>
+      <div class="update">
+        ${reason && html`<p class="notice ${STATES[Status.State]?.[0]}">${reason}</p>`}
+        <${Bar} slots=${Slots} />
+        <${Facts} items=${[
+          ["Change", Change.replace(/@sha256:(\w{12})\w*/g, "@$1").replace(" -> ", " → ").replace(/^ForceUpdate$/, "Restart")],
+          ["Pace", settingsOf(service)],
+          ["Started", Status.StartedAt && html`<${Ago} time=${Status.StartedAt} />`],
+          ["Completed", Status.CompletedAt && html`<${Ago} time=${Status.CompletedAt} />`],
+        ]} />
+      </div>
+    <//>`;
+}

@@ -1,0 +1,54 @@
+// The list of stacks, and one stack. A stack is the services that have its label.
+
+import { Card, Empty, Loaded, Page } from "../components/page.js";
+import { UsagePlots } from "../components/plot.js";
+import { Problems, useProblems } from "../components/problems.js";
+import { nameOf, Running, ServiceTable, STACK_LABEL, stackHref, stackOf, useServices, useUsageColumns } from "../components/services.js";
+import { compare, Table } from "../components/table.js";
+import { count } from "../lib/format.js";
+import { href } from "../lib/router.js";
+import { html } from "../lib/ui.js";
+
+export function Stacks() {
+  const result = useServices({ label: { [STACK_LABEL]: true } });
+  const stacks = new Map();
+  for (const service of result.data?.filter(stackOf) ?? []) {
+    const name = stackOf(service);
+    if (!stacks.has(name)) stacks.set(name, { name, services: [] });
+    stacks.get(name).services.push(service);
+  }
+  const columns = [
+    { title: "Name", sort: (stack) => stack.name, cell: ({ name }) => html`<a class="long" href=${stackHref(name)}>${name}</a>` },
+    { title: "Tasks", cell: ({ services }) => html`<${Running} services=${services} />` },
+    { title: "Services", numeric: true, sort: ({ services }) => services.length, cell: ({ services }) => count(services.length) },
+    ...useUsageColumns((stack) => stack.services),
+  ];
+  return html`
+    <${Page} title="Stacks">
+      <${Loaded} result=${result}>${() => html`
+        <${Card} flush>
+          <${Table} label="Stacks" rows=${[...stacks.values()].sort((a, b) => compare(a.name, b.name))} rowKey=${(stack) => stack.name} columns=${columns}
+            search=${(stack) => stack.name}
+            empty=${html`<${Empty} title="No stacks yet" command="pyswarm compose up">Run this in a directory with a Compose file.<//>`} />
+        <//>`}
+      <//>
+    <//>`;
+}
+
+export function StackDetails({ params: { name } }) {
+  const result = useServices({ label: { [`${STACK_LABEL}=${name}`]: true } });
+  const services = result.data ?? [];
+  const problems = useProblems("service", services.map(nameOf));
+  const exists = services.length > 0;
+  return html`
+    <${Page} title=${name} parent=${{ title: "Stacks", href: href("/stacks") }} badge=${exists && html`<${Running} services=${services} />`}
+      actions=${exists && html`<a class="button" href=${href("/logs", { stack: name })}>Logs</a>`}>
+      <${Loaded} result=${result}>${() => !exists
+        ? html`<${Card}><${Empty} title="No such stack">It may have been removed. See all <a href=${href("/stacks")}>stacks</a>.<//><//>`
+        : html`
+          <${Problems} problems=${problems} />
+          <${Card} title="Services" flush><${ServiceTable} services=${services} /><//>
+          <${UsagePlots} of=${{ stack: name }} />`}
+      <//>
+    <//>`;
+}
