@@ -63,6 +63,8 @@ def timed_page(browser: Browser, url: str) -> Iterator[Page]:
     """Opens the first screen in a new profile, with the scripts that take the times."""
     with opened(browser, "about:blank") as page:
         page.add_init_script(_HELPERS)
+        # The browser is still busy with the new profile.
+        time.sleep(REST_S)
         page.goto(url)
         yield page
 
