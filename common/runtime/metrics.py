@@ -1,8 +1,10 @@
 """Prometheus metrics: one set of collectors per process, and how a child's metrics get into the daemon's
 ``/metrics``."""
 
+import asyncio
 from collections.abc import Iterable
 from pathlib import Path
+from typing import NamedTuple
 
 from aiohttp import web
 from prometheus_client import CollectorRegistry, Metric, ProcessCollector, generate_latest
@@ -28,12 +30,26 @@ class CurrentMetrics:
         return self.collectors.collect() if self.collectors is not None else ()
 
 
+class _Collected(NamedTuple):
+    """Metrics in the form that ``generate_latest`` takes."""
+
+    metrics: Iterable[Metric]
+
+    def collect(self) -> Iterable[Metric]:
+        return self.metrics
+
+
+async def metrics_text(metrics: Iterable[Metric]) -> bytes:
+    """Prometheus's text format. A thread writes it, as that of a large swarm would hold up Raft's heartbeats."""
+    return await asyncio.to_thread(generate_latest, _Collected(tuple(metrics)))
+
+
 async def serve_child_metrics(collectors: CollectorRegistry, socket_path: str) -> web.AppRunner:
     """Serves a child's metrics on a unix socket, for the daemon to add to its own."""
     app = web.Application()
 
     async def metrics(_request: web.Request) -> web.Response:
-        return web.Response(body=generate_latest(collectors))
+        return web.Response(body=await metrics_text(collectors.collect()))
 
     app.router.add_get("/metrics", metrics)
     runner = web.AppRunner(app, access_log=None, shutdown_timeout=0.5)

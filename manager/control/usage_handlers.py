@@ -3,15 +3,10 @@
 They wait at no read barrier: samples are seconds old anyway.
 """
 
-import asyncio
-from collections.abc import Iterable
-from typing import NamedTuple
-
-from prometheus_client import Metric, generate_latest
-
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import InvalidArgument, NotFound
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.metrics import metrics_text
 from pyswarm.common.types import Service
 from pyswarm.common.types.usage import Usage
 from pyswarm.manager.access import callers_view
@@ -24,15 +19,6 @@ from pyswarm.manager.usage.loop import UsageLoop
 from pyswarm.manager.usage.metrics import node_metrics, service_metrics
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
-
-
-class _Collected(NamedTuple):
-    """Metrics in the form that ``generate_latest`` takes."""
-
-    metrics: Iterable[Metric]
-
-    def collect(self) -> Iterable[Metric]:
-        return self.metrics
 
 
 class UsageHandlers:
@@ -73,7 +59,7 @@ class UsageHandlers:
             *domain_metrics(view, now_s),
             *backup_metrics(view, now_s),
         )
-        return pb.MetricsReply(text=await asyncio.to_thread(generate_latest, _Collected(metrics)))
+        return pb.MetricsReply(text=await metrics_text(metrics))
 
 
 def _of_stack(view: View, stack: str) -> list[Service]:
