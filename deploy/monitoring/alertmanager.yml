@@ -22,3 +22,5 @@ inhibit_rules:
   - source_matchers: ['alertname =~ "PyswarmServiceCrashLooping|PyswarmServiceDown"']
     target_matchers: [alertname = PyswarmServiceDegraded]
     equal: [service]
+  - source_matchers: [alertname = PyswarmBackupFailed]
+    target_matchers: [alertname = PyswarmOperationFailed, kind = backup]
