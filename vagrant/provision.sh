@@ -19,7 +19,24 @@ join() {
   return 1
 }
 
+# With a token, the metrics port serves the metrics of services and nodes too.
+require_metrics_token() {
+  local config=/etc/pyswarm/pyswarmd.toml file=/etc/pyswarm/metrics-token
+  # The daemon reads the file for each request, and the setting only when it starts.
+  install -D -m 600 tokens/metrics "$file"
+  grep -qs '^metrics-token-file' "$config" && return
+  echo "metrics-token-file = \"$file\"" >>"$config"
+  systemctl restart pyswarmd
+}
+
 ../deploy/install.sh --with-packages --upgrade
+
+if [[ $address == "${managers[0]}" ]]; then
+  # The Vagrantfile copies this folder's files to the other machines.
+  mkdir -p -m 700 tokens
+  [[ -e tokens/metrics ]] || od -An -N32 -tx1 /dev/urandom | tr -d ' \n' >tokens/metrics
+fi
+[[ ! -e tokens/metrics ]] || require_metrics_token
 
 if [[ $(pyswarm info --format '{{.Swarm.LocalNodeState}}') == inactive ]] && ! join; then
   if [[ $address != "${managers[0]}" ]]; then
@@ -30,10 +47,11 @@ if [[ $(pyswarm info --format '{{.Swarm.LocalNodeState}}') == inactive ]] && ! j
 fi
 
 if [[ $address == "${managers[0]}" ]]; then
-  # The Vagrantfile copies these to the other machines.
-  mkdir -p -m 700 tokens
   for kind in manager worker; do
     pyswarm swarm join-token --quiet "$kind" >"tokens/$kind"
   done
   pyswarm stack deploy --compose-file stack.yml sample
+  MONITORING_HOST=$(uname -n) GRAFANA_ADDRESS=$address \
+    METRICS_TOKEN_FILE=$PWD/tokens/metrics GRAFANA_PASSWORD_FILE=$PWD/tokens/grafana \
+    pyswarm compose --file ../deploy/monitoring/compose.yaml up --detach
 fi

@@ -22,6 +22,14 @@ ASK = """
 import sys, urllib.request as u
 for _ in range(20): print(*u.urlopen('http://' + sys.argv[1] + ':8080/', timeout=5).read().decode().split())
 """
+#: Prints the status of a request for a host's metrics with each token.
+SCRAPE = """
+import sys, http.client as h
+for token in sys.argv[2:]:
+    c = h.HTTPConnection(sys.argv[1], 9323)
+    c.request('GET', '/metrics', headers={'Authorization': 'Bearer ' + token})
+    print(c.getresponse().status)
+"""
 VOLUME_DIRECTORY = "/var/lib/pyswarm-volumes"
 MOUNT = "source=data,target=/data,volume-opt=size=256M"
 #: Where pyswarm leaves something on a host while it is installed.
@@ -64,14 +72,20 @@ def tell(manager: Host, worker: Host) -> None:
         for host, role in ((manager, "manager"), (worker, "worker")):
             if host is worker:
                 host.sh("mkdir -m 700 /pyswarm/vagrant/tokens")
-                for kind in ("manager", "worker"):
+                for kind in ("manager", "worker", "metrics"):
                     token = manager.sh(f"cat /pyswarm/vagrant/tokens/{kind}").strip()
                     host.sh(f"echo {token} >/pyswarm/vagrant/tokens/{kind}")
             own, first = ADDRESSES[host.name], ADDRESSES[manager.name]
             print(host.sh(f"/pyswarm/vagrant/provision.sh {role} {own} {first} 2>&1"), flush=True)
             if host is manager and host.heartbeat:
                 manager.sh(f"pyswarm swarm update --dispatcher-heartbeat {host.heartbeat}")
+            if host is manager:
+                remove_monitoring(manager)
         wait_until_all_answer(manager, worker)
+    with step("the metrics of both need the same token"):
+        token = manager.sh("cat /pyswarm/vagrant/tokens/metrics").strip()
+        for address in ADDRESSES.values():
+            assert manager.sh(f'python3 -c "{SCRAPE}" {address} wrong {token}').split() == ["401", "200"]
     with step("the daily backup is made, on the manager alone"):
         for host in (manager, worker):
             host.sh("systemctl is-active pyswarm-backup.timer && systemctl start pyswarm-backup.service")
@@ -102,6 +116,13 @@ def tell(manager: Host, worker: Host) -> None:
         assert all(VOLUME_DIRECTORY in line for line in traces), traces
         by_hand = "(mountpoint -q mnt || mount -o loop,nodiscard disk.img mnt) && cat mnt/live/order"
         assert worker.sh(f"cd {VOLUME_DIRECTORY}/volumes/data && {by_hand}") == "42\n"
+
+
+def remove_monitoring(manager: Host) -> None:
+    """Checks that the stack was created. Without a registry its tasks would fail for the rest of the run."""
+    services = manager.sh("pyswarm stack services --quiet monitoring").split()
+    assert len(services) == 4, services
+    manager.sh("test -s /pyswarm/vagrant/tokens/grafana && pyswarm compose -p monitoring down 2>&1")
 
 
 def use_volume(manager: Host, worker: Host) -> None:
