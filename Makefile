@@ -4,7 +4,7 @@ PY := .venv/bin/python
 # modules again: half of what a start takes.
 unexport PYTHONDONTWRITEBYTECODE
 COMPONENTS := cli gateway manager agent overlay daemon proto common
-.PHONY: demo demo-down test test-long test-quick test-explore test-systemd test-ssh test-vm test-names test-upgrade fuzz sim mutants chaos check bench bench-compose bench-growth bench-https bench-monitoring bench-network bench-scheduler bench-services bench-store bench-volumes proto setup format
+.PHONY: demo demo-down test test-long test-long-pytest test-quick test-explore test-systemd test-ssh test-vm test-names test-upgrade fuzz sim mutants chaos check bench bench-compose bench-growth bench-https bench-monitoring bench-network bench-scheduler bench-services bench-store bench-volumes proto setup format
 
 setup:
 	@deploy/setup.sh
@@ -21,10 +21,14 @@ test: setup
 	@$(PY) -m pytest tests -m "not long" -n $(WORKERS) --dist loadgroup
 
 # make test-long [PART=tests/e2e/test_ports.py]: the tests that `make test` leaves out. Without PART, the upgrades,
-# systemd and the virtual machines follow, one after the other because each needs a quiet machine.
-test-long: setup
+# systemd and the virtual machines follow, one after the other because each needs a quiet machine. They run even
+# after a failure, so that one run of over an hour finds all that is broken.
+test-long:
+	@$(MAKE) --no-print-directory -j1 --keep-going test-long-pytest \
+		$(if $(PART),,test-upgrade test-systemd test-ssh test-vm)
+
+test-long-pytest: setup
 	@$(PY) -m pytest $(or $(PART),tests) -m long -n $(WORKERS) --dist loadgroup
-	@$(if $(PART),,$(MAKE) --no-print-directory -j1 test-upgrade test-systemd test-ssh test-vm)
 
 # Those that need neither root nor a server.
 test-quick:
