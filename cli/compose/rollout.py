@@ -10,7 +10,7 @@ from pyswarm.cli.compose.plan import Choices, Plan, Planner
 from pyswarm.cli.compose.snapshot import Snapshot
 from pyswarm.cli.composefile.cluster.translate import Translation
 from pyswarm.cli.composefile.project.model import Project
-from pyswarm.cli.service.options.domains import warn_if_not_served
+from pyswarm.cli.service.options.domains import warn_if_not_served, warn_if_unavailable
 from pyswarm.cli.shared.output import emit, table, warn
 from pyswarm.common.text import escaped
 
@@ -42,6 +42,7 @@ def print_addresses(client: Client, names: list[str], snapshot: Snapshot) -> Non
     """Prints where those of the services are reached that have domains or publish ports."""
     for name in names:
         warn_if_not_served(snapshot.services[name])
+        warn_if_unavailable(client, snapshot.services[name])
     swarm = swarm_address(client.host.endpoint.url, snapshot)
     rows = [
         [name, address] for name in names for address in addresses_of(snapshot.services[name], snapshot, swarm)

@@ -90,6 +90,24 @@ def warn_if_not_served(service: Any) -> None:
         warn(None, [f"this swarm's release ignores the domains of {name}: upgrade it, then update the service"])
 
 
+def warn_if_unavailable(client: Client, service: Any) -> bool:
+    """Warns if requests for the domains do not reach the healthy tasks, as with a wrong port. Returns whether it
+    did."""
+    if not served_domains(service):
+        return False
+    try:
+        domain, *_ = client.get(f"/pyswarm/services/{service['ID']}/why").get("Domains") or [None]
+    except CliError:
+        return False  # the deployment has succeeded, also if the leader changes just now
+    # Port and proxies are the same for all domains of a service. Without tasks, it was scaled to 0.
+    if domain is None or not domain["Ports"] or domain["State"] != "unavailable":
+        return False
+    worst = domain["Problems"][0]
+    reason = "; ".join(filter(None, (worst["Text"], worst.get("Detail"), worst.get("Hint"))))
+    warn(None, [f"{url_of(domain['Name'] + domain['Path'])} is unavailable: {reason}"])
+    return True
+
+
 def address_lines(client: Client, service_id: str, added: Sequence[str]) -> list[str]:
     """What ``service create`` and ``service update`` end with when they have added domains."""
     if not added:

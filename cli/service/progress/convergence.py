@@ -12,6 +12,7 @@ from typing import Any
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.outages import asked_again
+from pyswarm.cli.service.options.domains import warn_if_unavailable
 from pyswarm.cli.service.progress.tasks import ProgressView, ServiceSnapshot, view_of
 from pyswarm.cli.service.progress.update_outcome import UpdateOutcome
 from pyswarm.cli.shared.errors import CliError, DaemonError
@@ -71,18 +72,20 @@ def wait_converged(
 ) -> bool:
     """Returns once every wanted task of the current spec has run for the monitor period, or a job is complete.
     Raises CliError for tasks that failed for good, for an update that is paused or leaves tasks failing, and for
-    one that is rolled back, unless a rollback was requested. ``last_lines`` are shown after success.
+    one that is rolled back, unless a rollback was requested. ``last_lines`` are shown after success, unless the
+    service's domains are unavailable.
 
     An interrupt ends the wait, as with docker, and returns False; the service goes on converging.
     """
     display = Display(quiet)
     try:
-        _watch(client, service_id, display, UpdateOutcome(client, service_id, asked_back))
+        service = _watch(client, service_id, display, UpdateOutcome(client, service_id, asked_back))
+        is_unavailable = warn_if_unavailable(client, service)
     except KeyboardInterrupt:
         display.say("Operation continuing in background.")
         display.say(f"Use `pyswarm service ps {service_id}` to check progress.")
         return False
-    for line in last_lines:
+    for line in () if is_unavailable else last_lines:
         display.say(line)
     return True
 
@@ -100,7 +103,8 @@ def wait_all_converged(client: Client, services: dict[str, str], quiet: bool = F
     return errors
 
 
-def _watch(client: Client, service_id: str, display: Display, outcome: UpdateOutcome) -> None:
+def _watch(client: Client, service_id: str, display: Display, outcome: UpdateOutcome) -> Any:
+    """Returns the service as it was last seen."""
     view: ProgressView | None = None
     since = settled_since = 0.0
     done = False
@@ -111,18 +115,18 @@ def _watch(client: Client, service_id: str, display: Display, outcome: UpdateOut
         view = view or view_of(service)
         if outcome.observe(service, done, display):
             outcome.tell(False, display)
-            return
+            return service
         monitor_s = ((service["Spec"].get("UpdateConfig") or {}).get("Monitor") or 0) / 10**9 or _MONITOR_S
         now = time.monotonic()
         seen = ServiceSnapshot(service, tasks, nodes, outcome.is_going_back)
         if view.show(seen, display):
             if done and now - since >= monitor_s:
                 outcome.tell(True, display)
-                return
+                return service
             if service.get("JobStatus") is not None:
                 # Jobs need no verification, as a completed task stays complete.
                 display.say("job complete")
-                return
+                return service
             if not done:
                 done, since = True, now
             wait_s = math.ceil(monitor_s - (now - since))

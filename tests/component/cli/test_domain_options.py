@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 from click.testing import CliRunner
 from msgspec.structs import replace
@@ -15,6 +16,8 @@ from pyswarm.cli.service.options.domains import warn_if_not_served
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.formats import NEWEST_FORMAT
 from pyswarm.common.node_formats import with_format
+from pyswarm.common.types.domain_status import Listener
+from pyswarm.manager.nodequery import QueryBroker
 from pyswarm.manager.state import Transaction
 
 CREATE = ("service", "create", "--name=app_web", "--no-resolve-image", "--update-monitor=1ms")
@@ -77,6 +80,34 @@ async def test_domains_are_added_shown_and_removed(swarm: ComposeSwarm) -> None:
     await swarm.pyswarm(*UPDATE, "--detach", "--domain-rm=b.test", "--domain-rm=shop.test")
     assert swarm.service("web").spec.labels == {}
     assert "DOMAINS" not in await swarm.pyswarm("service", "ls")
+
+
+@pytest.fixture
+def listens_on_8000(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def ask(_broker: QueryBroker, _node_id: str, kind: str, *_more: Any, **_options: Any) -> bytes:
+        assert kind == "container.listeners"
+        return msgspec.msgpack.encode([Listener(8000, is_loopback=False)])
+
+    monkeypatch.setattr(QueryBroker, "ask", ask)
+
+
+@pytest.mark.usefixtures("listens_on_8000")
+async def test_a_port_on_which_no_task_listens_is_reported(swarm: ComposeSwarm) -> None:
+    output = await swarm.pyswarm(*CREATE, "--domain=shop.test", "--domain-port=81", "web")
+    assert "Serving" not in output
+    assert (
+        "WARNING: https://shop.test is unavailable: requests go to port 81, on which task app_web.1 does not "
+        "listen; it listens on 8000: 'pyswarm service update --domain-port 8000 app_web'\n"
+    ) in output
+    assert "WARNING" not in await swarm.pyswarm(*UPDATE, "--domain-port=8000")
+    assert "requests go to port 81" in await swarm.pyswarm("service", "rollback", "--quiet", "app_web")
+    assert "WARNING" not in await swarm.pyswarm("service", "scale", "app_web=0")
+
+
+@pytest.mark.usefixtures("listens_on_8000")
+async def test_compose_up_reports_a_wrong_port(swarm: ComposeSwarm) -> None:
+    swarm.write(web(**{"pyswarm.domain": "shop.test", "pyswarm.domain.port": "81"}))
+    assert "WARNING: https://shop.test is unavailable: requests go to port 81" in await swarm.compose("up")
 
 
 @pytest.mark.parametrize("option", ["--quiet", "--detach"])
