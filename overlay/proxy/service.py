@@ -135,6 +135,8 @@ class ProxyService:
         return withdrawn
 
     async def _apply(self, settings: ProxySettings) -> list[ServerKey]:
+        if self._routes is None and self._reconciler.state is None:
+            return []  # it would answer 404, whereas a client that is refused tries another host
         present = self._reconciler.state or ProxyState(settings)
         routes, now_s = self._routes, self._clock.monotonic()
         versions, pems = present.certificates, dict[str, str]()

@@ -224,6 +224,16 @@ async def test_a_new_daemon_goes_on_without_a_leader_and_without_a_reload(bench:
     assert await bench.worker() == worker
 
 
+async def test_a_proxy_starts_only_once_it_has_routes(bench: ProxyBench) -> None:
+    app = await bench.app("a")
+    # Without certificates to check, the service has dealt with the settings before the test goes on.
+    bench.service.configure(bench.settings, {})
+    await asyncio.sleep(0)
+    assert not bench.process.running
+    await bench.serve(route("shop", "shop.test", app))
+    assert await bench.task_of("shop.test") == "a"
+
+
 async def test_an_unusable_certificate_harms_nothing(bench: ProxyBench) -> None:
     app = await bench.app("app")
     routes = route("shop", SHOP, app), route("blog", f"{BLOG},broken.test", app)
