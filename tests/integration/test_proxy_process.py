@@ -69,9 +69,11 @@ def status(pid: int) -> dict[str, str]:
 
 def has_ended(pid: int) -> bool:
     try:
-        return status(pid)["State"].startswith("Z")
+        found = status(pid)
     except (FileNotFoundError, ProcessLookupError):
         return True
+    # The first thread is a zombie while the others still hold the ports.
+    return found["State"].startswith("Z") and int(found["Threads"]) == 1
 
 
 @pytest.fixture
