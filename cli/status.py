@@ -94,7 +94,7 @@ def _problem_lines(problem: Any, now: datetime) -> list[str]:
         "Detail": [problem["Detail"]],
         "Log": problem["Log"],
         "Affects": [abridged(problem["Affected"])],
-        "Remedy": [problem["Remedy"]],
+        "Remedy": [problem["Remedy"], problem["LastResort"]],
     }
     lines = _wrapped(problem["Severity"].upper(), problem["Title"])
     for label, texts in fields.items():

@@ -33,6 +33,8 @@ class Problem(Object, frozen=True, kw_only=True, omit_defaults=False):
     log: tuple[str, ...] = ()
     task_id: str = ""
     remedy: str
+    #: What to do if the remedy is not possible. If it is set, ``commands`` do that, and cannot be undone.
+    last_resort: str = ""
     #: Quoted for a shell.
     commands: tuple[str, ...] = ()
     #: The names of the services that fail as a consequence.

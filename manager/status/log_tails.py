@@ -67,4 +67,5 @@ class LogTails:
                     texts = (line.text for chunk in message.chunks for line in log_frames.lines(chunk.frames))
                     lines += (one_line(text.decode(errors="replace"), MAX_EXCERPT_CHARS) for text in texts)
                     del lines[:-TAIL_LINES]
-        return tuple(filter(None, lines))
+        # Lines that only underline or point at another one mean nothing without their indentation.
+        return tuple(line for line in lines if any(map(str.isalnum, line)))

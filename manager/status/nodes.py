@@ -27,18 +27,20 @@ def leader_problem(missing: NoLeader, unreachable: Sequence[Node], managers: int
     """The problem of a swarm without a working leader."""
     severity, title, cause = Severity.ERROR, "The swarm has no leader", sentence(missing.cause)
     remedy = "Wait a few seconds for an election. If this lasts, run 'pyswarm doctor' on each manager."
-    commands: tuple[str, ...] = ()
+    last_resort = ""
     if missing.is_elected:
         severity, title = Severity.WARNING, "The leader gives no status"
         remedy = "If this lasts, run 'pyswarm doctor' on the leader, or upgrade it if it runs an older release."
     elif unreachable and 2 * len(unreachable) >= managers:
         title = "The swarm has lost its quorum"
         cause += " Tasks keep running, but nothing can be changed or restarted."
-        remedy = (
-            f"Bring back {abridged(sorted(map(node_name, unreachable)), MAX_NAMED)}: start the host and pyswarmd, "
-            "and check the network. Only if they are gone for good, make this manager the only one."
+        needed = managers // 2 + 1 - (managers - len(unreachable))
+        names = abridged(sorted(map(node_name, unreachable)), MAX_NAMED)
+        some = names if needed == len(unreachable) else f"at least {needed} of {names}"
+        remedy = f"Bring back {some}: start the host and pyswarmd, or repair its network."
+        last_resort = (
+            "Only if that is impossible, run this on one of the remaining managers to make it the only one."
         )
-        commands = (command("swarm", "init", "--force-new-cluster"),)
     return Problem(
         id=LEADER_PROBLEM_ID,
         severity=severity,
@@ -48,7 +50,8 @@ def leader_problem(missing: NoLeader, unreachable: Sequence[Node], managers: int
         since=missing.since,
         cause=cause,
         remedy=remedy,
-        commands=commands,
+        last_resort=last_resort,
+        commands=(command("swarm", "init", "--force-new-cluster"),) if last_resort else (),
     )
 
 
@@ -77,7 +80,8 @@ def outage(view: View, node: Node, stranded: Sequence[Volume]) -> Problem | None
         "",
         f"{'Manager' if is_manager else 'Node'} {name} is down",
         cause,
-        f"{remedy} If it is gone for good, {advice}.",
+        remedy,
+        last_resort=f"Only if it is gone for good, {advice}.",
         commands=commands,
         since=down_since(view, node),
         severity=Severity.WARNING if (has_left or is_drained) and not stranded else Severity.ERROR,
@@ -132,6 +136,7 @@ def _problem(
     remedy: str,
     *,
     detail: str = "",
+    last_resort: str = "",
     commands: tuple[str, ...] = (),
     since: datetime | None = None,
     severity: Severity = Severity.ERROR,
@@ -146,5 +151,6 @@ def _problem(
         cause=cause,
         detail=detail,
         remedy=remedy,
+        last_resort=last_resort,
         commands=commands,
     )

@@ -1,9 +1,10 @@
 """Examines a service, and describes its problem. Pure."""
 
+from collections.abc import Iterable
 from datetime import datetime, timedelta
 from typing import NamedTuple
 
-from pyswarm.common.types import Service, ServiceStatus, Task, TaskDiagnosis, TaskState
+from pyswarm.common.types import Service, ServiceStatus, Task, TaskDiagnosis, TaskState, UpdateStatus
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.orchestrator import plan_rollback as rollback
 from pyswarm.manager.orchestrator.details import ended_unasked
@@ -121,7 +122,8 @@ def _explain(
     found = why_slot(service, [task], view.nodes.get, now)
     cause = f"Task {task.name} is still {found.what if found is not None else task.status.state.value}."
     remedy = "Check whether its image arrives, and whether its health check passes."
-    return Explanation("is slow to start", cause, remedy, (why,), found.text if found is not None else "")
+    detail = found.text if found is not None and found.text not in cause else ""
+    return Explanation("is slow to start", cause, remedy, (why,), detail)
 
 
 def _unplaced(service: Service, task: Task, placement: TaskDiagnosis | None) -> Explanation:
@@ -190,16 +192,16 @@ def _update_problem(view: View, service: Service, now: datetime) -> Problem | No
     if update is None or update.started_at is None:
         return None
     if rollback.is_halted(service):
-        commands = [command("service", "update", "--force", name)]
-        commands += [command("service", "rollback", name)] if service.previous_spec is not None else []
-        what, remedy = f"has a paused {_update_or_rollback(service)}", "Start the update again, or undo it."
-        told = Explanation(what, sentence(update.message), remedy, tuple(commands))
-        return _problem(service, told, update.started_at)
+        return _halted_problem(view, service, update)
     # A rollback that a user asked for keeps a previous spec.
     is_rolled_back = update.state in (rollback.ROLLBACK_STARTED, rollback.ROLLBACK_COMPLETED)
     if not is_rolled_back or service.previous_spec is not None or now - update.started_at > ROLLBACK_NOTICE:
         return None
-    failed = _failed_update_task(view, service, update.started_at)
+    failed = _last_failed(
+        task
+        for task in view.tasks.by_service(service.id)
+        if task.created_at <= update.started_at and task.spec != service.spec.task_template
+    )
     if failed is None:
         tasks = command("service", "ps", "--no-trunc", name)
         told = Explanation("was rolled back", sentence(update.message), "Fix the update, and repeat it.", (tasks,))
@@ -210,12 +212,29 @@ def _update_problem(view: View, service: Service, now: datetime) -> Problem | No
     return _problem(service, told, update.started_at, failed, Severity.WARNING)
 
 
-def _failed_update_task(view: View, service: Service, rolled_back_at: datetime) -> Task | None:
+def _halted_problem(view: View, service: Service, update: UpdateStatus) -> Problem:
+    """The old tasks still run, as the new one has failed before it replaced any."""
+    name, what = service.spec.name, f"has a paused {_update_or_rollback(service)}"
+    commands = [command("service", "update", "--force", name)]
+    commands += [command("service", "rollback", name)] if service.previous_spec is not None else []
+    tasks = view.tasks.by_service(service.id)
+    failed = _last_failed(task for task in tasks if task.spec == service.spec.task_template)
+    if failed is None:
+        told = Explanation(what, sentence(update.message), "Start the update again, or undo it.", tuple(commands))
+    else:
+        told = _failure(view, service, failed, is_repeated=False)
+        told = told._replace(
+            what=f"{what}: a new task {told.what}",
+            remedy=f"{told.remedy} Then start the update again, or undo it.",
+            commands=(*told.commands, *commands),
+        )
+    return _problem(service, told, update.started_at, failed)
+
+
+def _last_failed(tasks: Iterable[Task]) -> Task | None:
     failed = (
         task
-        for task in view.tasks.by_service(service.id)
-        if task.created_at <= rolled_back_at
-        and task.spec != service.spec.task_template
-        and (ended_unasked(task) or task.status.state in (TaskState.FAILED, TaskState.REJECTED))
+        for task in tasks
+        if ended_unasked(task) or task.status.state in (TaskState.FAILED, TaskState.REJECTED)
     )
     return max(failed, key=lambda task: task.created_at, default=None)

@@ -1,151 +1,253 @@
-"""``pyswarm status`` names the cause of a fault and the next step, and forgets it once it is fixed."""
+"""The example shop is broken in ten ways. Each time, ``pyswarm status`` and the dashboard's first screen name the
+cause and the next step, and forget the problem once it is fixed.
 
-import json
+The screenshots go into ``$PYSWARM_SCREENSHOTS``, or else pytest's temporary directory.
+"""
+
+import os
 import re
 from collections.abc import Iterator
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 import pytest
+from playwright.sync_api import Page, expect
+from support.browser import chromium, opened
 from support.cluster import Cluster
+from support.dashboard import dashboard_of
+from support.deadline import crowd
 from support.env import wait_until
 from support.outside import Outside
 from support.pebble import pebble
 from support.shop import Shop
+from support.support_archive import files_of, leaks
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(900)]  # the first test builds the images
 
-IDLE = 'trap "exit 0" TERM; sleep 3600 & wait'
+API_KEY = "key-of-the-parcel-service"
+#: On a busy machine, Python takes longer to start than the shop allows.
+OVERRIDE = f"""
+services:
+  db: {{deploy: {{placement: {{constraints: [node.hostname == h3]}}}}}}
+  worker: {{healthcheck: {{start_period: 5m}}, environment: {{API_KEY: {API_KEY}}}}}
+  web: {{healthcheck: {{start_period: 5m}}}}
+volumes:
+  data: {{driver_opts: {{size: 300M, fs: xfs}}}}
+"""
+NO_TABLE = 'relation "orders" does not exist'
+#: Hosts probe each other every 30 s, and not before they have been ready for 45 s.
+TIMEOUT_S = 90
+
+
+@dataclass
+class Operator:
+    """Somebody with a terminal on h1, and the dashboard open in a window of 1280x800."""
+
+    shop: Shop
+    page: Page
+    screenshots: Path
+
+    def pyswarm(self, *argv: str) -> str:
+        return self.shop.run("pyswarm", *argv)
+
+    def update(self, service: str, *options: str) -> None:
+        self.pyswarm("service", "update", "--detach", *options, service)
+
+    def sees(self, fault: str, title: str, *, cause: str, step: str, exit_code: int = 1) -> list[str]:
+        """Waits until the only problem has these texts, on the page and in the terminal. Returns its commands."""
+        problem = self.page.locator(".problem")
+        texts = (problem.locator("h2"), problem.locator(".why"), problem.locator(".remedy"))
+
+        def is_shown() -> bool:
+            shown = [each.all_inner_texts() for each in texts]
+            return all(
+                len(found) == 1 and text in found[0]
+                for found, text in zip(shown, (title, cause, step), strict=True)
+            )
+
+        def is_printed() -> bool:
+            done = self.shop.cluster.lab.sh("h1", "pyswarm", "status", check=False)
+            print(done.stdout)
+            assert all(len(line) <= 80 or line.startswith("  $ ") for line in done.stdout.splitlines())
+            unwrapped = " ".join(done.stdout.split())
+            return done.returncode == exit_code and all(text in unwrapped for text in (title, cause, step))
+
+        try:
+            wait_until(is_shown, TIMEOUT_S, f"the page shows only: {title}", interval_s=0.5)
+        finally:
+            self.page.screenshot(path=self.screenshots / f"{fault}.png")
+        expect(problem).to_be_in_viewport(ratio=1)
+        commands = problem.locator(".command code").all_text_contents()
+        wait_until(is_printed, 30, f"pyswarm status prints: {title}", interval_s=1.0)
+        return commands
+
+    def repairs(self, *commands: str) -> None:
+        """Runs the commands, and waits until nothing is broken."""
+        for command in commands:
+            self.shop.run("sh", "-c", command)
+        expect(self.page.locator(".verdict")).to_have_text("Nothing is broken", timeout=TIMEOUT_S * 1000 * crowd())
+        for service, tasks in (("shop_db", 1), ("shop_worker", 1), ("shop_web", len(self.shop.cluster.hosts))):
+            self.shop.cluster.wait_running(service, tasks)
+        wait_until(self._is_settled, TIMEOUT_S, "all updates have ended, and no problem is left", interval_s=0.5)
+
+    def _is_settled(self) -> bool:
+        get = self.shop.cluster.get
+        states = {each.get("UpdateStatus", {}).get("State") for each in get("/services")}
+        return states.isdisjoint({"updating", "rollback_started"}) and not get("/pyswarm/status")["Problems"]
+
+    def checks_support_archive(self, hosts: set[str]) -> dict[str, str]:
+        """Asserts that it has the logs of these hosts' daemons and nothing private, and returns its files."""
+        self.pyswarm("support", "--output=support.tar.gz")
+        files = files_of(self.shop.directory / "support.tar.gz")
+        logs = {name.split("/")[1]: text for name, text in files.items() if name.endswith("/pyswarmd.log")}
+        assert {host for host, text in logs.items() if '"level": "info"' in text} == hosts, sorted(files)
+        passwords = [each.read_text().strip().rpartition(":")[2] for each in self.shop.directory.glob("*.txt")]
+        assert len(passwords) == 2
+        tokens = [self.pyswarm("swarm", "join-token", "-q", role).strip() for role in ("worker", "manager")]
+        token_secrets = [token.rpartition("-")[2] for token in tokens]
+        assert not leaks(files, [*passwords, *token_secrets, API_KEY, "UndefinedTable", "PRIVATE KEY"])
+        return files
 
 
 @pytest.fixture(scope="module")
-def swarm() -> Iterator[Cluster]:
-    with Cluster.on_a_new_lab("stat", hosts=3, managers=3) as formed:
-        yield formed
+def deployed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Shop, str]]:
+    """The shop on three managers, and what ``status --watch`` printed while it was deployed and updated."""
+    with Cluster.on_a_new_lab("stat", hosts=3, managers=3) as swarm:
+        shop = Shop(swarm, tmp_path_factory.mktemp("shop"))
+        (shop.directory / "compose.override.yaml").write_text(OVERRIDE)
+        shop.import_base_image()
+        with swarm.lab.popen("h1", "pyswarm", "status", "--watch") as watch:
+            try:
+                shop.compose("up")
+                shop.run("pyswarm", "service", "update", "--force", "shop_web")
+            finally:
+                watch.terminate()
+            screens = watch.communicate()[0]
+        yield shop, screens
 
 
-def pyswarm(swarm: Cluster, *argv: str) -> None:
-    swarm.lab.sh("h1", "pyswarm", *argv)
+@pytest.fixture(scope="module")
+def operator(deployed: tuple[Shop, str], tmp_path_factory: pytest.TempPathFactory) -> Iterator[Operator]:
+    shop, _ = deployed
+    screenshots = Path(os.environ.get("PYSWARM_SCREENSHOTS") or tmp_path_factory.mktemp("screenshots"))
+    with dashboard_of(shop.cluster.lab, "h1") as url, chromium() as browser, opened(browser, url) as page:
+        yield Operator(shop, page, screenshots)
 
 
-def create(swarm: Cluster, name: str, script: str, *options: str, image: str = "busybox:latest") -> None:
-    common = ("service", "create", "-d", "--no-resolve-image", "--restart-delay=2s", f"--name={name}")
-    pyswarm(swarm, *common, *options, image, "sh", "-c", script)
-
-
-def problem(swarm: Cluster, title: str, having: str = "Cause") -> Any:
-    """Waits for the problem with this title, and for a field of it."""
-
-    def find() -> Any:
-        problems = swarm.get("/pyswarm/status")["Problems"]
-        return next((each for each in problems if title in each["Title"] and each[having]), None)
-
-    return wait_until(find, 60, f"the status says: {title}")
-
-
-def wait_healthy(swarm: Cluster) -> None:
-    wait_until(lambda: not swarm.get("/pyswarm/status")["Problems"], 60, "the status has no problem")
-    assert json.loads(swarm.lab.sh("h1", "pyswarm", "status", "--format=json").stdout)["Healthy"]
-
-
-def check_screen(swarm: Cluster) -> None:
-    done = swarm.lab.sh("h1", "pyswarm", "status", check=False)
-    print(done.stdout)
-    assert done.returncode == 1
-    assert max(map(len, done.stdout.splitlines())) <= 80
-
-
-def test_faults_of_services(swarm: Cluster) -> None:
-    wait_healthy(swarm)
-    create(swarm, "job", "true", "--mode=replicated-job")
-    create(swarm, "back", IDLE, "--update-failure-action=rollback")
-    create(swarm, "crash", "echo no database >&2; exit 3")
-    create(swarm, "image", IDLE, image="127.0.0.1:1/missing")
-    create(swarm, "memory", "sleep 1; tail /dev/zero", "--limit-memory=16M")
-    create(swarm, "sick", IDLE, "--health-cmd=echo not ready; false", "--health-interval=1s")
-    create(swarm, "picky", IDLE, "--constraint=node.labels.gpu==yes")
-    swarm.wait_running("back", 1)
-    pyswarm(swarm, "service", "update", "-d", "--no-resolve-image", "--image=127.0.0.1:1/missing", "back")
-
-    crash = problem(swarm, "crash is in a crash loop", "Log")
-    assert "exit code 3" in crash["Cause"]
-    assert crash["Log"] == ["no database"]
-    assert "127.0.0.1:1/missing" in problem(swarm, "image cannot get its image")["Cause"]
-    assert problem(swarm, "back was rolled back: the new version cannot get its image")["Severity"] == "warning"
-    assert "--limit-memory 32M" in problem(swarm, "memory runs out of memory")["Commands"][0]
-    assert problem(swarm, "sick fails its health check")["Detail"] == "not ready"
-    assert "--constraint-rm node.labels.gpu==yes" in problem(swarm, "picky has no node")["Commands"][0]
-    assert "job" not in [each["Name"] for each in swarm.get("/pyswarm/status")["Problems"]]
-    check_screen(swarm)
-
-    pyswarm(swarm, "service", "update", "-d", "--constraint-rm=node.labels.gpu==yes", "picky")
-    pyswarm(swarm, "service", "rm", "back", "crash", "image", "memory", "sick")
-    wait_healthy(swarm)
-
-
-def test_a_full_volume(swarm: Cluster) -> None:
-    mount = "--mount=source=small,target=/data,volume-opt=size=300M,volume-opt=fs=xfs"
-    create(swarm, "writer", f"cat /dev/zero > /data/file; {IDLE}", mount, "--constraint=node.hostname==h2")
-    (command,) = problem(swarm, "Volume small on h2 is full")["Commands"]
-    check_screen(swarm)
-    swarm.lab.sh("h1", "sh", "-c", command)
-    wait_healthy(swarm)
-    pyswarm(swarm, "service", "rm", "writer")
-
-
-def test_a_failed_certificate(swarm: Cluster, tmp_path: Path) -> None:
-    with pebble(tmp_path, Outside(swarm.lab).addr, swarm.lab.netns("sw")) as ca:
-        acme = (f"--acme-directory={ca.directory_url}", f"--acme-ca={ca.ca_file}")
-        pyswarm(swarm, "swarm", "update", "--acme-email=admin@example.org", *acme)
-        create(swarm, "site", IDLE, "--label=pyswarm.domain=shop.example.org")
-        failed = problem(swarm, "shop.example.org has no valid certificate")
-        check_screen(swarm)
-        assert "A and AAAA records" in failed["Remedy"]
-        ca.resolve("shop.example.org", swarm.lab.ip("h1"))
-        swarm.lab.sh("h1", "sh", "-c", failed["Commands"][0])
-        wait_until(lambda: ca.issued, 60, "the CA issues the certificate")
-        wait_healthy(swarm)
-        pyswarm(swarm, "service", "rm", "site")
-
-
-def test_the_shop_has_no_problem_while_it_is_deployed_and_updated(swarm: Cluster, tmp_path: Path) -> None:
-    with Shop(swarm, tmp_path) as shop, swarm.lab.popen("h1", "pyswarm", "status", "--watch") as watch:
-        try:
-            shop.import_base_image()
-            shop.compose("up")
-            shop.run("pyswarm", "service", "update", "--force", "shop_web")
-        finally:
-            watch.terminate()
-        screens = watch.communicate()[0]
+def test_a_deployment_and_an_update_are_no_problem(deployed: tuple[Shop, str]) -> None:
+    _, screens = deployed
     assert "Services 4/4   Tasks 5/5" in screens
-    # Building and copying images can stall a small machine until the managers really hold an election.
-    titles = re.findall(r"^(?:ERROR|WARNING) +(.*)", screens, re.MULTILINE)
-    assert set(titles) <= {"The swarm has no leader", "The leader gives no status"}, screens
+    assert not re.search(r"^(ERROR|WARNING)", screens, re.MULTILINE), screens
 
 
-def test_a_blocked_tunnel(swarm: Cluster) -> None:
-    chain = "add chain inet fault in { type filter hook input priority -10; }"
-    swarm.lab.sh("h3", "nft", f"add table inet fault; {chain}; add rule inet fault in udp dport 4789 drop")
+def test_a_bad_image(operator: Operator) -> None:
+    operator.update("shop_web", "--no-resolve-image", "--image=localhost:5000/shop-app:2")
+    (command,) = operator.sees(
+        "bad-image",
+        "Service shop_web was rolled back: the new version cannot get its image",
+        cause="cannot pull the image localhost:5000/shop-app:2",
+        step="pyswarm service update --image IMAGE shop_web",
+        exit_code=0,
+    )
+    operator.repairs(command.replace("IMAGE", "shop-app"))
+
+
+def test_a_crash_loop(operator: Operator) -> None:
+    psql = "pyswarm service exec shop_db psql shop --command"
+    operator.shop.run("sh", "-c", f"{psql} 'ALTER TABLE orders RENAME TO sales'")
+    step = "pyswarm service logs --tail 50 shop_worker"
+    operator.sees("crash-loop", "Service shop_worker is in a crash loop", cause=NO_TABLE, step=step)
+    files = operator.checks_support_archive(set(operator.shop.cluster.hosts))
+    assert "Service shop_worker" in files["swarm/status.json"]
+    operator.repairs(f"{psql} 'ALTER TABLE sales RENAME TO orders'", "pyswarm service update --force shop_worker")
+
+
+def test_out_of_memory(operator: Operator) -> None:
+    operator.update(
+        "shop_worker", "--limit-memory=6M", "--update-order=stop-first", "--update-failure-action=pause"
+    )
+    commands = operator.sees(
+        "out-of-memory",
+        "Service shop_worker runs out of memory",
+        cause="at its memory limit of 6",
+        step="pyswarm service update --limit-memory",
+    )
+    operator.repairs(commands[-1])
+
+
+def test_an_impossible_constraint(operator: Operator) -> None:
+    operator.update("shop_worker", "--constraint-add=node.labels.disk==ssd")
+    commands = operator.sees(
+        "impossible-constraint",
+        "Service shop_worker has no node to run on",
+        cause="No node meets its constraints: node.labels.disk==ssd",
+        step="pyswarm service update --constraint-rm node.labels.disk==ssd shop_worker",
+    )
+    operator.repairs(commands[0])
+
+
+def test_a_failing_health_check(operator: Operator) -> None:
+    check = "--health-cmd=curl --fail --silent --show-error http://127.0.0.1:8000/healthz"
+    operator.update("shop_web", check, "--health-start-period=3s", "--update-failure-action=pause")
+    commands = operator.sees(
+        "failing-health-check",
+        "Service shop_web has a paused update: a new task fails its health check",
+        cause="The requested URL returned error: 404",
+        step="pyswarm service rollback shop_web",
+    )
+    operator.repairs(commands[-1])
+
+
+def test_a_full_volume(operator: Operator) -> None:
+    fill = "cat /dev/zero > /var/lib/postgresql/dump.sql"
+    operator.shop.run("pyswarm", "service", "exec", "shop_db", "sh", "-c", fill, check=False)
+    step = "pyswarm volume update --size 600M h3/shop_data"
+    operator.repairs(
+        *operator.sees("full-volume", "Volume shop_data on h3 is full", cause="writes fail", step=step)
+    )
+
+
+def test_a_failed_certificate(operator: Operator, tmp_path: Path) -> None:
+    lab, name = operator.shop.cluster.lab, "shop.example.org"
+    with pebble(tmp_path, Outside(lab).addr, lab.netns("sw")) as ca:
+        ca.resolve(name, Outside(lab).addr)
+        acme = (f"--acme-directory={ca.directory_url}", f"--acme-ca={ca.ca_file}")
+        operator.pyswarm("swarm", "update", "--acme-email=admin@example.org", *acme)
+        operator.update("shop_web", f"--label-add=pyswarm.domain={name}")
+        commands = operator.sees(
+            "failed-certificate",
+            f"Domain {name} has no valid certificate",
+            cause=f"The name resolves to {Outside(lab).addr}",
+            step=f"Point the A and AAAA records of {name} at the hosts",
+        )
+        ca.resolve(name, lab.ip("h1"))
+        operator.repairs(*commands)
+        wait_until(lambda: ca.issued, 60, "the CA issues the certificate")
+        operator.update("shop_web", "--label-add=pyswarm.domain=shop.test")
+
+
+def test_a_blocked_tunnel(operator: Operator) -> None:
+    lab, chain = operator.shop.cluster.lab, "add chain inet fault in { type filter hook input priority -10; }"
+    lab.sh("h3", "nft", f"add table inet fault; {chain}; add rule inet fault in udp dport 4789 drop")
     try:
-        assert "4789/udp" in problem(swarm, "The tunnel between h3 and h1, h2 is blocked")["Remedy"]
-        check_screen(swarm)
+        title = "The tunnel between h3 and h1, h2 is blocked"
+        operator.sees("blocked-tunnel", title, cause="probes through the tunnel fail", step="Allow 4789/udp")
     finally:
-        swarm.lab.sh("h3", "nft", "delete table inet fault")
-    wait_healthy(swarm)
+        lab.sh("h3", "nft", "delete table inet fault")
+    operator.repairs()
 
 
-def test_a_lost_node_and_a_lost_quorum(swarm: Cluster) -> None:
-    create(swarm, "db", IDLE, "--constraint=node.hostname==h3", "--mount=source=data,target=/data")
-    swarm.wait_running("db", 1)
-    swarm.lab.off("h3")
-    lost = problem(swarm, "h3 is down", "Affected")
-    assert lost["Affected"] == ["db"]
-    assert "pyswarm node rm --force h3" in lost["Commands"]
-    check_screen(swarm)
+def test_a_lost_node_and_a_lost_quorum(operator: Operator) -> None:
+    shop, lab = operator.shop, operator.shop.cluster.lab
+    lab.off("h3")
+    operator.sees("lost-node", "Manager h3 is down", cause="shop_db", step="Start the host and pyswarmd")
+    assert "host h3" in operator.checks_support_archive({"h1", "h2"})["summary.txt"]
 
-    swarm.lab.off("h2")
-    quorum = problem(swarm, "lost its quorum")
-    assert "Bring back h2, h3" in quorum["Remedy"]
-    assert quorum["Affected"] == ["db"]
-    assert swarm.get("/pyswarm/status")["Stale"]
-    check_screen(swarm)
+    lab.off("h2")
+    step = "Bring back at least 1 of h2, h3"
+    operator.sees("lost-quorum", "The swarm has lost its quorum", cause="nothing can be changed", step=step)
+
+    lab.up(3)
+    operator.repairs()
+    with shop.taking_orders(shop.cluster.hosts):
+        shop.check_orders()

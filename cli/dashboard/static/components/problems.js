@@ -22,8 +22,9 @@ const PLACES = {
 };
 
 function Problem({ problem, isUnfolded }) {
-  const { Severity, Title, Since, Cause, Detail, Log, Remedy, Commands, Affected } = problem;
+  const { Severity, Title, Since, Cause, Detail, Log, Remedy, LastResort, Commands, Affected } = problem;
   const [to, label] = PLACES[problem.Kind]?.(problem.Name) ?? [];
+  const isOpen = to === location.hash || (problem.isOwn && location.hash.startsWith(href(`/${problem.Kind}s/`)));
   const output = [Detail, ...Log].filter(Boolean).join("\n");
   return html`
     <details class="card problem ${Severity}" open=${isUnfolded}>
@@ -33,7 +34,7 @@ function Problem({ problem, isUnfolded }) {
         ${Since && html`<span class="muted">began <${Ago} time=${Since} /></span>`}
       </summary>
       <div class="problem-body">
-        <div>
+        <div class="why">
           <h3 class="label">Why</h3>
           <p>${capitalized(Cause)}</p>
           ${output && html`<pre>${output}</pre>`}
@@ -44,11 +45,12 @@ function Problem({ problem, isUnfolded }) {
               ${Affected.length > MAX_AFFECTED && html`<span class="muted">and ${count(Affected.length - MAX_AFFECTED)} more</span>`}
             </p>`}
         </div>
-        <div>
+        <div class="remedy">
           <h3 class="label">What to do</h3>
           <p>${capitalized(Remedy)}</p>
+          ${LastResort && html`<h3 class="label">Last resort</h3><p>${LastResort}</p>`}
           ${Commands.map((text) => html`<${Command} key=${text} text=${text} />`)}
-          ${to && to !== location.hash && html`<p><a href=${to}>${label}</a></p>`}
+          ${to && !isOpen && html`<p><a href=${to}>${label}</a></p>`}
         </div>
       </div>
     </details>`;
@@ -59,7 +61,7 @@ export const Problems = ({ problems }) =>
 
 /** The problems of the things of one kind with these names, or that affect services with these names. */
 export function useProblems(kind, names) {
-  const concerns = ({ Kind, Name, Affected }) =>
-    (Kind === kind && names.includes(Name)) || (kind === "service" && Affected.some((name) => names.includes(name)));
-  return status.use().data?.Problems.filter(concerns) ?? [];
+  return (status.use().data?.Problems ?? [])
+    .map((problem) => ({ ...problem, isOwn: problem.Kind === kind && names.includes(problem.Name) }))
+    .filter(({ isOwn, Affected }) => isOwn || (kind === "service" && Affected.some((name) => names.includes(name))));
 }

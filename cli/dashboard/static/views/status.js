@@ -1,7 +1,7 @@
 // The first screen: what is broken, since when, why, and what to do.
 
 import { Icon } from "../components/icon.js";
-import { Loaded, Page } from "../components/page.js";
+import { Card, Empty, Loaded, Page } from "../components/page.js";
 import { Problems } from "../components/problems.js";
 import { status } from "../lib/api.js";
 import { count, plural } from "../lib/format.js";
@@ -28,6 +28,12 @@ function Verdict({ report: { Problems: problems, Omitted }, isOutdated }) {
   return html`<span class="verdict ${tone}" role="status"><${Icon} name=${tone} />${text}</span>`;
 }
 
+const NoProblems = ({ hasServices }) => html`
+  <${Card}>${hasServices
+    ? html`<${Empty} title="Nothing to do">A problem of a node, a tunnel, a service, a volume, a backup or a certificate appears here by itself.<//>`
+    : html`<${Empty} title="No services yet" command="pyswarm compose up">Deploy a Compose file from its directory.<//>`}
+  <//>`;
+
 export function Status() {
   const { data, error } = status.use();
   if (!data && error) return html`<${Page} title="Status" />`;
@@ -41,6 +47,7 @@ export function Status() {
           <${Tile} label="Tasks" to="/services" value=${Tasks.Running} total=${Tasks.Desired} word="running" />
         </div>
         <${Problems} problems=${problems} />
+        ${problems.length === 0 && !error && html`<${NoProblems} hasServices=${Services.Total > 0} />`}
         ${Omitted > 0 && html`<p class="notice">${plural(Omitted, "more problem")} will be listed as these are solved.</p>`}`}
       <//>
     <//>`;

@@ -85,6 +85,16 @@ def test_a_paused_update_stays_an_error_while_the_old_tasks_run() -> None:
     assert "pyswarm service rollback web" in problem.commands
 
 
+def test_a_paused_update_has_the_failure_of_its_new_task() -> None:
+    update = UpdateStatus(state="paused", started_at=ago(9))
+    paused = service("web", on="h1", previous_spec=WEB.spec, update_status=update)
+    (problem,) = status_of(
+        paused, running(WEB), failed(paused, age_s=8, err="No such image: app: denied")
+    ).problems
+    assert problem.title == "Service web has a paused update: a new task cannot get its image"
+    assert (problem.detail, problem.commands[-1]) == ("denied", "pyswarm service rollback web")
+
+
 def test_only_an_automatic_rollback_is_a_warning_and_only_for_a_day() -> None:
     done = UpdateStatus(state="rollback_completed", started_at=ago(60))
     tasks = (running(WEB), failed(service("web", on="h1"), age_s=70, err="No such image: app"))
