@@ -21,7 +21,7 @@ _PRIVATE_FIELDS = frozenset(
 _MAP_FIELDS = frozenset({"Labels", "Options", "DriverOpts"})
 _PUBLIC_KEYS = ("com.docker.", "pyswarm.")
 #: Fields of the status that may quote a part of an application's output or of its health check.
-_OUTPUT_FIELDS = frozenset({"Cause", "Detail", "Log"})
+_OUTPUT_FIELDS = frozenset({"Detail", "Log"})
 #: Fields that never quote a private value. One that equals such a text says nothing more than that does.
 _NAME_FIELDS = frozenset(
     {"ID", "Name", "Hostname", "Image", "Addr", "State", "DesiredState", "Role", "Aliases", "Target", "Source"}
@@ -31,6 +31,9 @@ _PATTERNS = re.compile(
     r"(?:(?<=SWMTKN-1-)|(?<=SWMKEY-1-)|(?<=PYSWARM-RECOVERY-1-))[\w+/=-]+"
     r"|(?<=://)[^/\s\"]+(?=@)"  # the user and password in a URL
     r"|(?<=the health check printed ).+"  # an application's output
+    # The engine's errors have these in another form than the spec, so that the values are not found.
+    r"|(?<=, data: ).+(?=: )"  # a volume's mount options, without those that are flags
+    r'|(?<=exec: ")(?:[^"\\]|\\.)+'  # a command, as Go quotes it
 )
 _PRIVATE_KEY = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----[\w\s+/=\\]*(?:-----END [A-Z ]*PRIVATE KEY-----)?")
 _HEALTH_OUTPUT = re.compile(r'the health check printed "(.+)"')

@@ -21,7 +21,7 @@ STATE = {
         }
     ],
     "nodes": [{"Spec": {"Labels": {"zone": "europe-west"}}}],
-    "status": {"Problems": [{"Title": "shop_db is unhealthy", "Detail": "output", "Log": ["a line"]}]},
+    "status": {"Problems": [{"Cause": "No first line.", "Detail": "output", "Log": ["a line"]}]},
 }
 
 
@@ -35,6 +35,11 @@ STATE = {
         ("via http://ann:p@ss@proxy:3128/a", "via http://<redacted>@proxy:3128/a"),
         ("-----BEGIN EC PRIVATE KEY-----\nab+/\n-----END EC PRIVATE KEY-----\nnext", "<redacted>\nnext"),
         ('the health check printed "a "b" c...', "the health check printed <redacted>"),
+        (
+            "mount //nas/a:/b, flags: 0x1, data: username=ann,password=a: b,vers=3.0: permission denied",
+            "mount //nas/a:/b, flags: 0x1, data: <redacted>: permission denied",
+        ),
+        (r'exec: "app --key=\"a\x1b\"": not found', 'exec: "<redacted>": not found'),
         ("bad: first line, zweite Zeile ä, zweite Zeile \\u00e4", "bad: <redacted>, <redacted>, <redacted>"),
         ('{"cut": "first line', '{"cut": "<redacted>'),
         ('{"level": "warning", "reason": "warning"}', '{"level": "warning", "reason": "<redacted>"}'),
@@ -54,7 +59,7 @@ def test_state_keeps_its_names_and_the_labels_that_place_tasks() -> None:
         "Env": ["HOST=<redacted>", "LEVEL=<redacted>", "DEBUG=<redacted>", "KEY=<redacted>", "EMPTY="],
     }
     assert redacted["status"]["Problems"] == [
-        {"Title": "shop_db is unhealthy", "Detail": "<redacted>", "Log": ["<redacted>"]}
+        {"Cause": "No <redacted>.", "Detail": "<redacted>", "Log": ["<redacted>"]}
     ]
 
 
