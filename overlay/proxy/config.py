@@ -73,10 +73,8 @@ _FIND_ROUTE = (
     " unless { var(txn.host) -m sub / }",
 )
 # A connection that could not be made is still retried for every method: the task has seen nothing of the request.
-_TO_BACKEND = (
-    "http-request disable-l7-retry unless { method GET HEAD OPTIONS TRACE PUT DELETE }",
-    "use_backend %[var(txn.route),field(1,:)]",
-)
+_LIMIT_RETRIES = "http-request disable-l7-retry unless { method GET HEAD OPTIONS TRACE PUT DELETE }"
+_TO_BACKEND = "use_backend %[var(txn.route),field(1,:)]"
 
 _FORWARDING_HEADERS = (
     # Some frameworks read other punctuation in a header's name, such as "_" or ".", as "-".
@@ -155,7 +153,9 @@ def _configuration(state: ProxyState) -> Iterator[str]:
     yield from _section("frontend web", *_web(state.settings))
     # After a reload the old worker can no longer be told about tasks, and still has idle connections. It hands
     # each further request to the worker that now listens on this socket.
-    yield from _section("frontend handover", f"bind {_HANDOVER_SOCKET} mode 600", *_FIND_ROUTE, *_TO_BACKEND)
+    yield from _section(
+        "frontend handover", f"bind {_HANDOVER_SOCKET} mode 600", *_FIND_ROUTE, _LIMIT_RETRIES, _TO_BACKEND
+    )
     yield from _section(
         "backend successor",
         "option http-server-close",
@@ -190,8 +190,9 @@ def _web(settings: ProxySettings) -> Iterator[str]:
     yield "http-request deny deny_status 404 if no_service"
     yield f"http-request deny deny_status 400 if {{ path_reg -i '{_PARENT_SEGMENT}' }}"
     yield from _FORWARDING_HEADERS
+    yield _LIMIT_RETRIES
     yield "use_backend successor if { stopping }"
-    yield from _TO_BACKEND
+    yield _TO_BACKEND
 
 
 def _client(trusted_proxies: tuple[str, ...]) -> Iterator[str]:

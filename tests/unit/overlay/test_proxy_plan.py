@@ -11,6 +11,7 @@ from pyswarm.common.types.proxy import ProxySettings
 from pyswarm.overlay.etcd.model import Synced
 from pyswarm.overlay.proxy import config, plan
 from pyswarm.overlay.proxy.drain import DRAIN_TIMEOUT_S, Drains
+from pyswarm.overlay.proxy.names import CONFIG_FILE
 from pyswarm.overlay.proxy.state import ProxyState
 from pyswarm.overlay.types.proxy import ProxyRoute, ProxyServer
 
@@ -147,3 +148,12 @@ def test_writes_are_reported_in_order_and_in_time() -> None:
     assert drains.finish({(0, "a"), (0, "b")}, DRAIN_TIMEOUT_S) == [first, second]
     assert drains.servers == {(0, "b")}
     assert drains.finish(set(), DRAIN_TIMEOUT_S) == [third]
+
+
+def test_no_rule_for_requests_follows_the_choice_of_a_backend() -> None:
+    """haproxy warns of that order at every start and reload."""
+    text = config.files(after(EMPTY, route("web", "", TASK)))[CONFIG_FILE]
+    frontends = [section for section in text.split("\n\n") if section.startswith("frontend")]
+    assert len(frontends) == 2
+    for frontend in frontends:
+        assert frontend.rindex("http-request") < frontend.index("use_backend")
