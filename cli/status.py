@@ -1,8 +1,11 @@
 """``pyswarm status``: what is broken, since when, why, and what to do."""
 
+import math
+import shutil
 import sys
 import textwrap
 import time
+from contextlib import closing
 from datetime import datetime
 from typing import Any
 
@@ -19,6 +22,8 @@ WIDTH = 80
 _PATH = "/pyswarm/status"
 _INDENT = " " * 11
 _WATCH_INTERVAL_S = 1.0
+#: How long an old verdict can stay on the screen after the connection was cut.
+_WATCH_TIMEOUT_S = 15.0
 
 
 @command("status", "pyswarm status\npyswarm status --watch\npyswarm status --format json")
@@ -30,7 +35,9 @@ def status(client: Client, form: str | None, watch: bool) -> None:
     code is 1 if there is an error; warnings do not count."""
     found = client.get(_PATH)
     if watch:
-        _watch(client, found, form)
+        client.close()
+        with closing(Client(client.host, _WATCH_TIMEOUT_S)) as watcher:
+            _watch(watcher, found, form)
     _show(found, form)
     if not found["Healthy"]:
         raise ReportedError
@@ -54,6 +61,8 @@ def _watch(client: Client, found: Any, form: str | None) -> None:
         if redraws or state != shown:
             if isinstance(found, str):
                 click.echo(f"No status: {found}", err=True)
+            elif redraws:
+                emit_lines(fitted(status_lines(found), *shutil.get_terminal_size()))
             else:
                 _show(found, form)
             click.echo(nl=False)  # flushes
@@ -63,6 +72,16 @@ def _watch(client: Client, found: Any, form: str | None) -> None:
             found = client.get(_PATH)
         except (NoDaemon, DaemonError) as exc:
             found = str(exc)
+
+
+def fitted(lines: list[str], columns: int, rows: int) -> list[str]:
+    """As many of the first lines as a terminal shows without scrolling, since the worst problems come first."""
+    free_rows = rows - 2  # for the note and the cursor
+    for count, line in enumerate(lines):
+        free_rows -= max(math.ceil(len(line) / columns), 1)
+        if free_rows < 0:
+            return [*lines[: max(count, 1)], "More: pyswarm status"]
+    return lines
 
 
 def status_lines(found: Any) -> list[str]:

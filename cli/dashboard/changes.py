@@ -7,7 +7,6 @@ import json
 import threading
 from collections import deque
 from contextlib import closing, suppress
-from itertools import islice
 from typing import Any
 
 from pyswarm.cli.api.client import Client
@@ -41,7 +40,7 @@ class Changes:
                 self._thread.start()
             self._changed.wait_for(lambda: self._next != number, timeout_s)
             first = self._next - len(self._events)
-            events = list(islice(self._events, max(number - first, 0), None)) if number >= 0 else []
+            events = list(self._events)[max(number - first, 0) :] if number >= 0 else []
             return {"Next": self._next, "Events": events, "Missed": number >= 0 and number < first}
 
     def close(self) -> None:

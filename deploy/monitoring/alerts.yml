@@ -40,7 +40,7 @@ groups:
           summary: The node {{ $labels.node }} is down.
           remedy: >-
             Start the host, and run `pyswarm doctor` on it. If it is gone for good, run
-            `pyswarm node rm {{ $labels.node_id }}`.
+            `pyswarm node rm {{ $labels.node_id }}`. For planned maintenance, silence this alert.
 
       - alert: PyswarmNodeDisconnected
         expr: pyswarm_agent_session_connected == 0
