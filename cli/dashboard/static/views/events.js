@@ -79,7 +79,7 @@ export function Events({ query }) {
     { title: "Type", wide: true, sort: (row) => row.type, cell: (row) => row.type },
     { title: "Name", sort: (row) => row.name, cell: (row) => (row.path ? html`<a href=${href(row.path)}>${row.name}</a>` : row.name) },
     { title: "Event", sort: (row) => row.what, cell: (row) => html`<${Badge} tone=${row.tone}>${row.what}<//>` },
-    { title: "Details", cell: (row) => html`<span class="event-details">${row.details}</span>` },
+    { title: "Details", cell: (row) => html`<span class="event-details sentence">${row.details}</span>` },
   ];
   return html`
     <${Page} title="Events" actions=${html`<${Choice} label="Type of events" name="type" value=${type} options=${options} />${pause}`}>
