@@ -2,7 +2,7 @@
 
 import { useApi } from "../lib/api.js";
 import { bytes, cores, decimal } from "../lib/format.js";
-import { html, useEffect, useRef, useState } from "../lib/ui.js";
+import { html, useEffect, useLayoutEffect, useRef, useState } from "../lib/ui.js";
 import { Card, Empty, Loaded } from "./page.js";
 
 const HEIGHT_PX = 150;
@@ -38,7 +38,8 @@ function Plot({ title, times, series, format, tick, steps, least }) {
   const [plot, setPlot] = useState(null);
   const [pointed, setPointed] = useState(null);
 
-  useEffect(() => {
+  // Unlike that of useEffect, its cleanup runs as soon as the element is gone.
+  useLayoutEffect(() => {
     let made;
     let isEnded = false;
     const resized = new ResizeObserver(() => made.setSize({ width: element.current?.clientWidth ?? 0, height: HEIGHT_PX }));
