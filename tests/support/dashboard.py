@@ -7,7 +7,10 @@ from contextlib import AbstractContextManager, contextmanager
 from lab.processes import clean_environment
 from playwright.sync_api import Page
 
+from pyswarm.overlay.linux.netns import entered
+from support.browser import chromium, opened
 from support.lab import Lab
+from support.laptop import Laptop
 
 
 @contextmanager
@@ -32,6 +35,18 @@ def dashboard(*client: str, env: dict[str, str] | None = None) -> Iterator[str]:
 def dashboard_of(lab: Lab, host: str) -> AbstractContextManager[str]:
     """The dashboard on a host's socket. It runs outside of the host's namespaces, as the browser does."""
     return dashboard("pyswarm", "-H", f"unix://{lab.socket(host)}")
+
+
+@contextmanager
+def page_on(laptop: Laptop, *flags: str) -> Iterator[Page]:
+    """Runs the dashboard with these flags of ``pyswarm``, and a browser, on a laptop beside the lab."""
+    with (
+        entered(f"/run/netns/{laptop.lab.netns('sw')}"),
+        dashboard("pyswarm", *flags, env=laptop.env) as url,
+        chromium() as browser,
+        opened(browser, url) as page,
+    ):
+        yield page
 
 
 def visit(page: Page, view: str) -> None:

@@ -141,7 +141,7 @@ function Log({ kind, target, query }) {
   const [tone, state] = { live: paused ? ["warning", "Paused"] : ["ok", "Following"], ended: ["neutral", "Ended"], failed: ["error", "Not connected"] }[log.phase] ?? ["busy", "Connecting"];
   const words = kind === "stack" ? ["compose", "-p", target, "logs"] : ["service", "logs"];
   return html`
-    ${log.error && html`<p class="notice error" role="alert">${capitalized(log.error.message)}. Trying again.</p>`}
+    ${log.error && html`<p class="notice error" role="alert">${capitalized(log.error.message).replace(/\.$/, "")}. Trying again.</p>`}
     ${log.warning && html`<p class="notice warning" role="status">${capitalized(log.warning)}</p>`}
     <${Card} flush>
       <div class="table-bar log-bar">

@@ -1,0 +1,310 @@
+"""The dashboard's views, actions, roles and connections, in a browser."""
+
+import re
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Locator, Page, expect
+from support.browser import chromium, opened
+from support.cluster import Cluster
+from support.dashboard import dashboard_of, page_on, visit
+from support.env import wait_until
+from support.laptop import Laptop, ssh_access, tls_access
+
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
+
+STACK = """
+x-idle: &idle
+  image: busybox:latest
+  command:
+    - sh
+    - -c
+    - >-
+      trap "exit 0" TERM; [ -z "$$BROKEN" ] || exit 3;
+      echo order taken; echo "<b>database</b> is slow" >&2; sleep 3600 & wait
+services:
+  web:
+    <<: *idle
+    deploy: {replicas: 2, labels: {pyswarm.domain: shop.test, pyswarm.domain.port: "80"}}
+  db:
+    <<: *idle
+    volumes: ["data:/data"]
+    deploy: {placement: {constraints: [node.hostname == h2]}}
+volumes: {data: {}}
+"""
+#: The URL of each view, and a text that it shows once it has its data.
+VIEWS = {
+    "/": "of 3 ready",
+    "/nodes": "manager, leader",
+    "/nodes/h2": "shop_db.1",
+    "/stacks": "3/3 running",
+    "/stacks/shop": "shop_db",
+    "/services": "shop_web",
+    "/services/shop_web": "shop_web.2",
+    "/services/shop_db/update": "No update is under way",
+    "/logs?stack=shop": "order taken",
+    "/events": "shop_web",
+    "/audit": "service create",
+    "/volumes": "shop_data",
+    "/domains": "shop.test",
+    "/map": "VXLAN",
+    "/shell?service=shop_web": "Not started",
+    "/stacks/none": "No such stack",
+    "/services/none": "No such service",
+    "/nodes/none": "No such node",
+    "/none": "No such page",
+}
+
+
+@pytest.fixture(scope="module")
+def empty_swarm() -> Iterator[Cluster]:
+    with Cluster.on_a_new_lab("dash", hosts=3, managers=3) as formed:
+        yield formed
+
+
+@pytest.fixture(scope="module")
+def swarm(empty_swarm: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Cluster:
+    """With the stack ``shop``, and the service ``other`` outside of it."""
+    file = tmp_path_factory.mktemp("stack") / "compose.yaml"
+    file.write_text(STACK)
+    pyswarm(empty_swarm, "service", "create", "-d", "--name=other", "--replicas=0", "busybox:latest")
+    pyswarm(empty_swarm, "stack", "deploy", "--detach=false", f"--compose-file={file}", "shop")
+    return empty_swarm
+
+
+@pytest.fixture
+def page(empty_swarm: Cluster) -> Iterator[Page]:
+    with dashboard_of(empty_swarm.lab, "h1") as url, chromium() as browser, opened(browser, url) as page:
+        yield page
+
+
+def pyswarm(swarm: Cluster, *argv: str) -> str:
+    return swarm.lab.sh("h1", "pyswarm", *argv).stdout
+
+
+def shows(page: Page, view: str, text: str) -> None:
+    """Goes to a view, which has to show the text and no error."""
+    visit(page, view)
+    expect(page.get_by_role("main")).to_contain_text(text)
+    expect(page.get_by_role("main").get_by_text("Loading…")).to_have_count(0)
+    expect(page.get_by_role("main").get_by_role("alert")).to_have_count(0)
+
+
+def button(within: Page | Locator, name: str) -> Locator:
+    return within.get_by_role("button", name=name, exact=True)
+
+
+def act(page: Page, action: str, command: str) -> None:
+    """Chooses an action, whose dialog has to show the command, and confirms it."""
+    button(page, action).click()
+    dialog = page.get_by_role("dialog")
+    expect(dialog).to_contain_text(command)
+    button(dialog, action).click()
+    expect(dialog).to_have_count(0)
+
+
+def use_shell(page: Page) -> None:
+    visit(page, "/services/shop_db")
+    page.get_by_role("link", name="Shell in shop_db.1").click()
+    button(page, "Start").click()
+    expect(page.get_by_role("main")).to_contain_text("Connected")
+    page.keyboard.type("echo $((6 * 7)) in $(ls -d /data)\n")
+    expect(page.get_by_role("main")).to_contain_text("42 in /data")
+    page.keyboard.press("Shift+Escape")
+    expect(button(page, "Close")).to_be_focused()
+    page.locator(".xterm").click()
+    page.keyboard.type("exit 5\n")
+    expect(page.get_by_role("main")).to_contain_text("Exited with code 5")
+
+
+def test_empty_views_say_what_to_do(page: Page) -> None:
+    shows(page, "/", "Nothing is broken")
+    shows(page, "/stacks", "pyswarm compose up")
+    shows(page, "/services", "pyswarm service create")
+    shows(page, "/logs", "pyswarm compose up")
+    shows(page, "/volumes", "--mount-add")
+    shows(page, "/domains", "--domain-add")
+
+
+@pytest.mark.usefixtures("swarm")
+def test_each_view_has_a_url_and_fits_a_narrow_window(page: Page) -> None:
+    page.set_viewport_size({"width": 400, "height": 800})
+    for view, text in VIEWS.items():
+        shows(page, view, text)
+        assert page.evaluate("document.documentElement.scrollWidth") <= 400, view
+    visit(page, "/stacks/shop")
+    page.reload()
+    expect(page.get_by_role("img", name="Memory in the last hour")).to_be_visible()
+    expect(page.get_by_role("banner")).to_contain_text("host h1")
+
+
+def test_the_theme_follows_the_system_until_one_is_chosen(page: Page) -> None:
+    root = page.locator("html")
+    expect(root).to_have_css("color-scheme", "light")
+    page.emulate_media(color_scheme="dark")
+    expect(root).to_have_css("color-scheme", "dark")
+    page.get_by_label("Theme").select_option("light")
+    expect(root).to_have_css("color-scheme", "light")
+    page.reload()
+    expect(root).to_have_css("color-scheme", "light")
+
+
+def test_an_update_is_followed_slot_by_slot_paused_and_rolled_back(swarm: Cluster, page: Page) -> None:
+    main, slots = page.get_by_role("main"), page.get_by_role("table", name="Slots").locator("tbody tr")
+    shows(page, "/services/shop_web/update", "No update is under way")
+    act(page, "Restart", "pyswarm service update --force shop_web")
+    expect(main).to_contain_text("update completed")
+    expect(slots).to_have_text([re.compile("Up to date.*shutdown.*running")] * 2)
+
+    pyswarm(swarm, "service", "update", "-d", "--env-add=BROKEN=1", "shop_web")
+    expect(main).to_contain_text("update paused")
+    expect(main).to_contain_text(re.compile(r"shop_web.\d failed: non-zero exit \(3\)"))
+    expect(slots.filter(has_text="Failing").first).to_contain_text("exit (3)")
+
+    act(page, "Roll back", "pyswarm service rollback shop_web")
+    expect(main).to_contain_text("rolled back")
+    expect(slots).to_have_text([re.compile("Up to date")] * 2)
+    assert "BROKEN=1" not in str(swarm.get("/services/shop_web")["Spec"])
+
+
+def test_a_service_is_scaled_with_the_keyboard_alone(swarm: Cluster, page: Page) -> None:
+    def tab_to(target: Locator) -> None:
+        expect(target).to_be_visible()
+        for _ in range(30):
+            page.keyboard.press("Tab")
+            if target.evaluate("element => element === document.activeElement"):
+                return
+        pytest.fail(f"Tab does not reach {target}")
+
+    tab_to(page.get_by_role("navigation").get_by_role("link", name="Services"))
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("link", name="shop_web")).to_be_visible()
+    page.keyboard.press("/")
+    page.keyboard.type("oth")
+    expect(page.get_by_role("link", name="shop_web")).to_have_count(0)
+    tab_to(page.get_by_role("link", name="other"))
+    page.keyboard.press("Enter")
+    tab_to(button(page, "Scale"))
+    page.keyboard.press("Enter")
+    expect(page.get_by_label("Replicas")).to_be_focused()
+    page.keyboard.press("Escape")
+    expect(page.get_by_role("dialog")).to_have_count(0)
+    expect(button(page, "Scale")).to_be_focused()
+    page.keyboard.press("Enter")
+    expect(page.get_by_label("Replicas")).to_be_focused()
+    page.keyboard.press("ArrowUp")
+    expect(page.get_by_role("dialog")).to_contain_text("pyswarm service scale other=1")
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("status").filter(has_text="Scaling other")).to_be_attached()
+    assert swarm.get("/services/other")["Spec"]["Mode"] == {"Replicated": {"Replicas": 1}}
+    pyswarm(swarm, "service", "scale", "-d", "other=0")
+
+
+def test_a_node_is_drained_and_a_volume_backed_up(swarm: Cluster, page: Page) -> None:
+    visit(page, "/nodes/h3")
+    act(page, "Drain", "pyswarm node update --availability drain")
+    assert swarm.get("/nodes/h3")["Spec"]["Availability"] == "drain"
+    act(page, "Activate", "pyswarm node update --availability active")
+    assert swarm.get("/nodes/h3")["Spec"]["Availability"] == "active"
+
+    visit(page, "/volumes")
+    act(page, "Back up", "pyswarm volume backup h2/shop_data")
+    expect(page.get_by_role("table", name="backups")).to_contain_text("h2/shop_data")
+    assert pyswarm(swarm, "backup", "ls", "-q", "shop_data")
+
+
+@pytest.mark.usefixtures("swarm")
+def test_logs_are_searched_and_a_shell_is_used(page: Page) -> None:
+    log = page.get_by_role("log")
+    shows(page, "/logs?service=shop_db", "order taken")
+    page.get_by_label("Search the logs").fill("slow")
+    expect(log).not_to_contain_text("order taken")
+    expect(log).to_contain_text("<b>database</b> is slow")
+    assert page.url.endswith("q=slow")
+    use_shell(page)
+
+
+def test_over_tls_users_have_their_roles_and_stacks(swarm: Cluster, tmp_path: Path) -> None:
+    laptop = Laptop(swarm.lab, tmp_path)
+    with tls_access(laptop, swarm, "--role=viewer"), page_on(laptop) as page:
+        expect(page.get_by_role("banner")).to_contain_text("ann, viewer")
+        expect(page.get_by_role("navigation")).not_to_contain_text("Audit")
+        needs = {"/audit": "role admin", "/volumes": "role operator", "/shell?service=shop_web": "role operator"}
+        for view in ("/", "/nodes/h2", "/stacks/shop", "/logs?stack=shop", "/domains", "/map", *needs):
+            shows(page, view, needs.get(view) or VIEWS[view])
+        visit(page, "/services/shop_web")
+        expect(button(page, "Scale")).to_be_disabled()
+        expect(button(page, "Scale")).to_have_accessible_description("Needs the role operator")
+
+        pyswarm(swarm, "user", "update", "ann", "--role=operator", "--stack=shop")
+        page.reload()
+        expect(page.get_by_role("banner")).to_contain_text("ann, operator of shop")
+        for view in (
+            "/",
+            "/nodes",
+            "/nodes/h2",
+            "/stacks/shop",
+            "/logs?stack=shop",
+            "/volumes",
+            "/domains",
+            "/map",
+        ):
+            shows(page, view, VIEWS[view])
+        shows(page, "/shell?service=shop_web", "needs the permission exec")
+        shows(page, "/services/other", "No such service")
+        visit(page, "/nodes/h2")
+        expect(button(page, "Drain")).to_be_disabled()
+        visit(page, "/services/shop_web")
+        act(page, "Restart", "pyswarm service update --force shop_web")
+        expect(page.get_by_role("main")).to_contain_text("update completed")
+
+
+def test_over_ssh_a_lost_connection_is_shown_until_it_is_back(swarm: Cluster, tmp_path: Path) -> None:
+    laptop = Laptop(swarm.lab, tmp_path / "laptop")
+    laptop.run("docker", "context", "create", "far", "--docker", f"host=ssh://root@manager{swarm.socket('h3')}")
+    with ssh_access(laptop, "h3", tmp_path / "sshd") as log, page_on(laptop, "--context=far") as page:
+        expect(page.get_by_role("banner")).to_contain_text("context far")
+        shows(page, "/logs?stack=shop", "order taken")
+        use_shell(page)
+        shows(page, "/services", "shop_web")
+        assert log.read_text().count("Accepted publickey") == 1
+
+        swarm.lab.cut("h3")
+        try:
+            expect(page.get_by_role("alert").first).to_contain_text("Connection lost")
+            pyswarm(swarm, "service", "create", "-d", "--name=meanwhile", "--replicas=0", "busybox:latest")
+        finally:
+            swarm.lab.heal("h3")
+        expect(page.get_by_role("link", name="meanwhile")).to_be_visible()
+        expect(page.get_by_role("alert")).to_have_count(0)
+    swarm.wait_ready()
+
+
+def test_without_a_quorum_the_last_state_is_shown_and_nothing_can_be_changed(swarm: Cluster) -> None:
+    for host in ("h2", "h3"):
+        swarm.lab.kill(host, "daemon", "TERM")
+    wait_until(lambda: swarm.get("/pyswarm/status")["Stale"], 60, "h1 has no leader")
+    with dashboard_of(swarm.lab, "h1") as url, chromium() as browser, opened(browser, url) as page:
+        expect(page.get_by_role("alert")).to_contain_text("The managers have no leader")
+        shows(page, "/", "quorum")
+        for view in ("/nodes/h2", "/stacks/shop", "/volumes", "/domains", "/services/shop_db/update"):
+            shows(page, view, VIEWS[view])
+        expect(button(page, "Scale")).to_have_accessible_description("Needs a quorum of managers")
+        shows(page, "/map", "needs a leader")
+
+        swarm.lab.mend(swarm.hosts)
+        expect(page.get_by_role("alert")).to_have_count(0)
+        expect(page.get_by_role("main")).to_contain_text("3 hosts")
+
+
+def test_the_page_says_that_the_command_has_ended(empty_swarm: Cluster) -> None:
+    with (
+        chromium() as browser,
+        ExitStack() as command,
+        opened(browser, command.enter_context(dashboard_of(empty_swarm.lab, "h1"))) as page,
+    ):
+        expect(page.get_by_role("banner")).to_contain_text("Live")
+        command.close()
+        expect(page.get_by_role("alert")).to_contain_text("pyswarm dashboard is no longer running")
