@@ -8,7 +8,7 @@ cd "$(dirname "$0")/.."
 packages=(docker.io etcd-server etcd-client iproute2 nftables iptables busybox-static iperf3 tcpdump procps curl
   util-linux e2fsprogs python3-venv docker-registry vagrant mmdebstrap openssl openssh-client openssh-server
   btrfs-progs xfsprogs restic rsync wireguard-go wireguard-tools qemu-system-x86 haproxy pebble
-  prometheus chromium)
+  prometheus prometheus-alertmanager chromium)
 case ${1:-} in
   python) packages=() ;;
   systemd) packages+=(dpkg-dev) ;;
