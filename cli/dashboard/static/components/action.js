@@ -24,16 +24,18 @@ export function Toast() {
 export function Action({ role = "operator", disabled, onOpen, ...props }) {
   const user = useSession();
   const isStale = status.use().data?.Stale;
-  const [isOpen, setOpen] = useState(false);
+  // A dialog's close event comes late, when a quick key may have opened the next one already.
+  const [dialogKey, setDialogKey] = useState(null);
   const refusal = !may(user, role) ? `Needs the role ${role}` : isStale ? "Needs a quorum of managers" : disabled;
   const open = () => {
     onOpen?.();
-    setOpen(true);
+    setDialogKey(Symbol());
   };
+  const close = () => setDialogKey((current) => (current === dialogKey ? null : current));
   // Unlike a disabled button, this one can be focused, so that its reason is read out.
   return html`
     <button type="button" aria-disabled=${Boolean(refusal)} title=${refusal || undefined} onClick=${refusal ? undefined : open}>${props.label}</button>
-    ${isOpen && html`<${Confirmation} ...${props} onClose=${() => setOpen(false)} />`}`;
+    ${dialogKey && html`<${Confirmation} key=${dialogKey} ...${props} onClose=${close} />`}`;
 }
 
 function Confirmation({ label, title, command, danger, run, done, children, onClose }) {
