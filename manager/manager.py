@@ -448,6 +448,7 @@ class Manager:
             progress=parts.operations.progress,
             backup_stores=BackupStoreControl(self._store, raft, self._buckets, parts.store_sync.statuses),
             stores_read=parts.catalog.wait_until_read,
+            has_replayed=lambda: raft.has_replayed,
         )
         self._control.add_to(server)
         SynchronousServicer(parts.synchronous).add_to(server)

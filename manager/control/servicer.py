@@ -53,7 +53,13 @@ from pyswarm.manager.monitoring.status.collector import StatusCollector
 from pyswarm.manager.monitoring.usage.loop import UsageLoop
 from pyswarm.manager.nodes.enginelinks import EngineSockets
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.store.leading.forward import NO_LEADER, LeaderCalls, forwarded_by
+from pyswarm.manager.store.leading.forward import (
+    ELECTION_TIMEOUT_SHARE,
+    NO_LEADER,
+    POLL_S,
+    LeaderCalls,
+    forwarded_by,
+)
 from pyswarm.manager.store.leading.leadership import RaftLeadership
 from pyswarm.manager.store.state import Store
 from pyswarm.manager.tasks.images import ImageCopies
@@ -65,6 +71,8 @@ from pyswarm.proto.v1 import calls_pb2
 
 #: For callers that set no deadline.
 DEFAULT_TIMEOUT_S = 30.0
+#: For this long after its start, a manager expects to hear from a leader. Later it answers from what it has.
+REPLAY_TIMEOUT_S = 10.0
 
 
 class ControlServicer:
@@ -88,8 +96,11 @@ class ControlServicer:
         status: StatusCollector,
         managers: Managers | None = None,
         progress: Callable[[str], Progress] = lambda _operation_id: Progress(),
+        has_replayed: Callable[[], bool] = lambda: True,
     ) -> None:
         self._clock = clock
+        self._has_replayed = has_replayed
+        self._replay_deadline_s = clock.monotonic() + REPLAY_TIMEOUT_S
         no_leader = managers.no_leader if managers is not None else lambda: NO_LEADER
         self._leader = LeaderCalls(raft, identity, clock, no_leader)
         self._node_id = identity.node_id
@@ -207,6 +218,7 @@ class ControlServicer:
         try:
             ORIGIN.set(origin_in(grpc_context.invocation_metadata() or ()))
             if handler.local(request):
+                await self._wait_for_replay(timeout_s)
                 reply = await handle()
             else:
                 reply = await self._leader.call(
@@ -217,6 +229,13 @@ class ControlServicer:
             await abort_with(grpc_context, exc)
         self._count(call.name, "ok", start_s)
         return reply
+
+    async def _wait_for_replay(self, timeout_s: float) -> None:
+        """Each new certificate restarts a manager. Its last snapshot would reject the users who were created since,
+        and accept those who were removed."""
+        deadline_s = min(self._replay_deadline_s, self._clock.monotonic() + timeout_s * ELECTION_TIMEOUT_SHARE)
+        while not self._has_replayed() and self._clock.monotonic() < deadline_s:
+            await self._clock.sleep(POLL_S)
 
     def _count(self, method: str, code: str, start_s: float) -> None:
         """Counts a call. This is done before the caller gets the answer, so that it finds the call counted."""

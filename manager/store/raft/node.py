@@ -87,6 +87,7 @@ class RaftNode:
         self._disk_watchdog: asyncio.TimerHandle | None = None
         self._changing = asyncio.Lock()
         self._outstanding = 0
+        self._last_index_at_start = 0
         self._limits: set[asyncio.Timeout] = set()
         #: Why nothing can be stored here at the moment, or empty.
         self.trouble = ""
@@ -129,6 +130,7 @@ class RaftNode:
             storage.close()
             raise
         self._storage = storage
+        self._last_index_at_start = storage.journal.last_index
         self._applier = Applier(
             self._config,
             self._machine,
@@ -426,6 +428,13 @@ class RaftNode:
     def applied_index(self) -> int:
         """The newest entry the state machine has applied."""
         return self._applier.applied_index if self._applier is not None else 0
+
+    @property
+    def has_replayed(self) -> bool:
+        """Whether the state is as new as before this node's start. It begins as that of the last snapshot, as only
+        a leader can tell which of the later entries are committed."""
+        # A leader may have replaced the end of the log by fewer entries.
+        return self.applied_index >= min(self._last_index_at_start, self._status.last_index)
 
     def on_leader(self, callback: Callable[[], None]) -> None:
         """Has ``callback()`` called on the loop when ``leader`` has become another, or none."""
