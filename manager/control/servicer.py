@@ -231,8 +231,8 @@ class ControlServicer:
         return reply
 
     async def _wait_for_replay(self, timeout_s: float) -> None:
-        """Each new certificate restarts a manager. Its last snapshot would reject the users who were created since,
-        and accept those who were removed."""
+        """Each new certificate restarts a manager. Its last snapshot would reject the users who were created
+        since, and accept those who were removed."""
         deadline_s = min(self._replay_deadline_s, self._clock.monotonic() + timeout_s * ELECTION_TIMEOUT_SHARE)
         while not self._has_replayed() and self._clock.monotonic() < deadline_s:
             await self._clock.sleep(POLL_S)
