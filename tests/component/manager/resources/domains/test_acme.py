@@ -5,7 +5,7 @@ import json
 import threading
 import time
 from base64 import urlsafe_b64decode
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from datetime import timedelta
 from email.utils import formatdate
 from itertools import pairwise
@@ -16,6 +16,7 @@ from aiohttp import web
 from cryptography import x509
 from cryptography.x509.verification import PolicyBuilder, Store
 from msgspec.structs import replace
+from support.acme_faults import Forward, answer, hang, problem, rewritten, still_processing
 from support.certificate_swarm import (
     DAY_S,
     LOOPBACK,
@@ -41,7 +42,6 @@ from pyswarm.manager.resources.domains.served import served_pem
 from pyswarm.manager.resources.domains.status import DomainStatuses
 
 NAME = "shop.example.org"
-Forward = Callable[[], Awaitable[web.Response]]
 #: Pebble's URLs in the order of their first use.
 STEPS = {
     "dir": AcmeStep.DIRECTORY,
@@ -101,41 +101,6 @@ def explained(swarm: CertificateSwarm) -> DomainProblem:
     view = swarm.store.view
     (status,) = DomainStatuses(view, timestamp(swarm.clock.now())).of(view.services.find("shop"))
     return next(found for found in status.problems if found.due)
-
-
-def answer(status: int, text: str, **headers: str) -> Fault:
-    async def respond(_request: web.Request, _forward: Forward) -> web.Response:
-        return web.Response(status=status, text=text, headers=headers, content_type="application/json")
-
-    return respond
-
-
-def problem(status: int, kind: str, detail: str = "no", **headers: str) -> Fault:
-    async def respond(_request: web.Request, _forward: Forward) -> web.Response:
-        body = {"type": f"urn:ietf:params:acme:error:{kind}", "detail": detail}
-        return web.json_response(body, status=status, headers=headers, content_type="application/problem+json")
-
-    return respond
-
-
-def rewritten(change: Callable[[bytes], bytes]) -> Fault:
-    async def respond(_request: web.Request, forward: Forward) -> web.Response:
-        response = await forward()
-        response.body = change(response.body)
-        return response
-
-    return respond
-
-
-async def still_processing(_request: web.Request, forward: Forward) -> web.Response:
-    response = await forward()
-    response.body = json.dumps(json.loads(response.body) | {"status": "processing"}).encode()
-    response.headers["Retry-After"] = "600"
-    return response
-
-
-async def hang(_request: web.Request, _forward: Forward) -> web.Response:
-    return await asyncio.get_running_loop().create_future()
 
 
 async def test_a_name_gets_a_trusted_certificate_and_keeps_it_when_its_service_is_created_again(
