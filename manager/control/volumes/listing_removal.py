@@ -43,7 +43,6 @@ from pyswarm.manager.resources.volumes.successors import successor_uid
 from pyswarm.manager.storage.backups.protection import with_protection
 from pyswarm.manager.storage.operations.preemption import preempt
 from pyswarm.manager.storage.operations.steps import require_idle, unfinished
-from pyswarm.manager.storage.roles.nodes import standby_id
 from pyswarm.manager.storage.standby.status import with_standbys
 from pyswarm.manager.store.leading.leadership import RaftLeadership
 from pyswarm.manager.store.state import Store, Transaction, View
@@ -188,9 +187,7 @@ class VolumeControl:
         query = VolumeQuery(name=volume.name, force=force)
         forget: Callable[[Transaction, str, str], None] = release_volume
         is_lost = volume.usage is not None and volume.usage.is_damaged
-        has_standby = volume.stored is not None and bool(
-            volume.stored.replication.standby_node_id or standby_id(volume.stored)
-        )
+        has_standby = volume.stored is not None and bool(volume.stored.replication.any_standby_id)
         if has_standby and (is_lost or failed is not None) and not force:
             raise FailedPrecondition(
                 f"remove {volume.name}: its standby may be the last copy; continue with it by 'pyswarm volume "
