@@ -8,7 +8,7 @@ import grpc
 import grpc.aio
 from prometheus_client import CollectorRegistry, Counter, Histogram
 
-from pyswarm.common.errors import PyswarmError
+from pyswarm.common.errors import PyswarmError, Unavailable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN, origin_in
 from pyswarm.common.security.tls import TLSIdentity
@@ -71,7 +71,7 @@ from pyswarm.proto.v1 import calls_pb2
 
 #: For callers that set no deadline.
 DEFAULT_TIMEOUT_S = 30.0
-#: For this long after its start, a manager expects to hear from a leader. Later it answers from what it has.
+#: For this long after its start, a manager expects to hear from a leader. Later it gives up waiting.
 REPLAY_TIMEOUT_S = 10.0
 
 
@@ -231,11 +231,16 @@ class ControlServicer:
         return reply
 
     async def _wait_for_replay(self, timeout_s: float) -> None:
-        """Each new certificate restarts a manager. Its last snapshot would reject the users who were created
-        since, and accept those who were removed."""
+        """Waits while a restarted manager has only its last snapshot, as after each new certificate. Raises
+        Unavailable for a user if that lasts: the snapshot does not know who was removed since."""
         deadline_s = min(self._replay_deadline_s, self._clock.monotonic() + timeout_s * ELECTION_TIMEOUT_SHARE)
         while not self._has_replayed() and self._clock.monotonic() < deadline_s:
             await self._clock.sleep(POLL_S)
+        if not self._has_replayed() and (origin := ORIGIN.get()) is not None and origin.certificate:
+            raise Unavailable(
+                "this manager restarted without a leader and cannot check users yet: "
+                "ask one that was not restarted, or run the command on its host"
+            )
 
     def _count(self, method: str, code: str, start_s: float) -> None:
         """Counts a call. This is done before the caller gets the answer, so that it finds the call counted."""

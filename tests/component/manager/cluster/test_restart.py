@@ -11,7 +11,7 @@ from support.etcd_lab import free_port
 from support.managers import eventually
 from support.whole_manager import running_manager, whole_manager
 
-from pyswarm.common.errors import PermissionDenied
+from pyswarm.common.errors import PermissionDenied, Unavailable
 from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.origin import ORIGIN, Origin
 from pyswarm.common.security.tls import TLSIdentity
@@ -69,9 +69,11 @@ async def test_users_are_checked_against_the_whole_log(stopped: Stopped) -> None
     assert isinstance(asked["bob"].exception(), PermissionDenied)
 
 
-async def test_without_a_leader_the_snapshot_answers_in_the_end(
+async def test_without_a_leader_the_snapshot_answers_the_host_but_no_user(
     stopped: Stopped, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(servicer, "REPLAY_TIMEOUT_S", 0.2)
     async with running_manager(*stopped.managers[1]) as client:
         assert len(await client.reading(stale=True).list_nodes()) == 2
+        with pytest.raises(Unavailable, match="cannot check users yet"):
+            await asyncio.create_task(ask_as(client, stopped.origins["bob"]))
