@@ -49,7 +49,8 @@ def plan_reap(
         else:
             kept.append(task)
     if service is not None and history_limit >= 0:
-        steps.extend(Step(None, (act.DeleteTask(task),)) for task in _too_old(kept, service, history_limit, now_s))
+        old = _of_removed_node(kept, service, nodes) or _too_old(kept, service, history_limit, now_s)
+        steps.extend(Step(None, (act.DeleteTask(task),)) for task in old)
     return tuple(steps)
 
 
@@ -75,6 +76,14 @@ def _is_over(task: Task, service: Service | None) -> bool:
     if not task.is_placed:
         return unwanted or not task.is_wanted
     return unwanted and task.status.state.ended
+
+
+def _of_removed_node(kept: Sequence[Task], service: Service, nodes: Mapping[str, Node]) -> Sequence[Task]:
+    """The ended tasks of a global service whose slot, a node, is gone. No later task would displace them. Those of
+    a job go with its next run."""
+    if service.spec.mode.everywhere is None:
+        return ()
+    return [t for t in kept if t.node_id not in nodes and t.status.state.ended and not finds_data(service.spec, t)]
 
 
 def _too_old(kept: Sequence[Task], service: Service, history_limit: int, now_s: float) -> Sequence[Task]:

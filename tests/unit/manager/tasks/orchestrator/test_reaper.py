@@ -37,6 +37,18 @@ def test_the_reaper_deletes_only_what_has_ended() -> None:
     assert reaped(plan_reap([lost], service, NODES, 5, NOW_S)) == [("orphan", "t1")]
 
 
+def test_a_global_service_keeps_no_history_of_a_removed_node() -> None:
+    service = service_of(mode_of("global"))
+    here, gone = (
+        task_of(service, "t1", 0, "shutdown", node, desired_state=TaskState.SHUTDOWN) for node in ("n1", "n9")
+    )
+    assert reaped(plan_reap([gone], service, NODES, 5, NOW_S)) == [("delete", "t1")]
+    assert reaped(plan_reap([gone], service, NODES, -1, NOW_S)) == []
+    assert reaped(plan_reap([here], service, NODES, 5, NOW_S)) == []
+    job = service_of(mode_of("global-job"))
+    assert reaped(plan_reap([task_of(job, "t1", 0, "complete", "n9")], job, NODES, 5, NOW_S)) == []
+
+
 def failing(count: int, window_s: float | None = None, attempts: int | None = None) -> tuple[Service, list[Task]]:
     """A service with one slot, and the records of its tasks, of which one was made each second."""
     window_ns = None if window_s is None else int(window_s * SECOND_NS)
