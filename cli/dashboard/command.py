@@ -2,6 +2,7 @@
 
 import html
 import os
+import signal
 import sys
 import tempfile
 import threading
@@ -35,6 +36,10 @@ def dashboard(client: Client, no_open: bool, port: int) -> None:
         server = DashboardServer(client.host, port)
     except OSError as exc:
         raise CliError(f"cannot listen on 127.0.0.1:{port}: {exc.strerror}. Choose another --port") from exc
+    # A closed terminal has to end the open shells as Ctrl-C does. Under nohup it ends nothing.
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(number) is signal.SIG_DFL:
+            signal.signal(number, signal.default_int_handler)
     with server, ExitStack() as cleanup, suppress(KeyboardInterrupt):
         click.echo(escaped(f"Dashboard of {client.host}. Press Ctrl-C to stop."), err=True)
         emit(server.url)

@@ -23,6 +23,7 @@ from pyswarm.cli.dashboard.changes import Changes
 from pyswarm.cli.dashboard.connections import Connections
 from pyswarm.cli.dashboard.request import Request
 from pyswarm.cli.dashboard.routes import ROUTES
+from pyswarm.cli.dashboard.shell import hang_up_all
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon, NotPyswarm
 
 STATIC = Path(__file__).with_name("static")
@@ -77,6 +78,7 @@ class DashboardServer(ThreadingTCPServer):
 
     def server_close(self) -> None:
         super().server_close()
+        hang_up_all(self.swarm.host)
         self.changes.close()
         self.swarm.close()
 

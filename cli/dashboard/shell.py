@@ -8,6 +8,7 @@ from itertools import chain
 from typing import Any
 from urllib.parse import quote
 
+from pyswarm.cli.api.host import Host
 from pyswarm.cli.api.http import Stream
 from pyswarm.cli.commands.service.exec import create_process
 from pyswarm.cli.dashboard.request import Request, Route
@@ -58,6 +59,12 @@ def _hang_up(request: Request, exec_id: str) -> None:
         if client.get(f"/exec/{exec_id}/json")["ExitCode"] is not None:
             return
     send_signal(request.swarm.host, exec_id, "SIGHUP")
+
+
+def hang_up_all(host: Host) -> None:
+    """Ends the open shells, as the threads that serve them end with the dashboard without cleaning up."""
+    for exec_id in list(_inputs):
+        send_signal(host, exec_id, "SIGHUP")
 
 
 def send_input(request: Request) -> None:

@@ -303,17 +303,31 @@ def test_logs_are_searched_and_a_shell_is_used(page: Page) -> None:
     use_shell(page)
 
 
-def test_a_shell_ends_when_its_view_is_left(swarm: Cluster, page: Page) -> None:
-    def is_running() -> bool:
-        return "sleep 4711" in pyswarm(swarm, "service", "exec", "shop_db", "ps")
+def is_sleeping(swarm: Cluster) -> bool:
+    return "sleep 4711" in pyswarm(swarm, "service", "exec", "shop_db", "ps")
 
+
+def sleep_in_shell(swarm: Cluster, page: Page) -> None:
     visit(page, "/shell?service=shop_db")
     button(page, "Start").click()
     expect(page.get_by_role("main")).to_contain_text("Connected")
     page.keyboard.type("exec sleep $((4700 + 11))\n")
-    wait_until(is_running, 30, "the command runs")
+    wait_until(lambda: is_sleeping(swarm), 30, "the command runs")
+
+
+def test_a_shell_ends_when_its_view_is_left(swarm: Cluster, page: Page) -> None:
+    sleep_in_shell(swarm, page)
     visit(page, "/")
-    wait_until(lambda: not is_running(), 30, "the command has ended")
+    wait_until(lambda: not is_sleeping(swarm), 30, "the command has ended")
+
+
+def test_a_shell_ends_with_the_dashboard(swarm: Cluster) -> None:
+    with ExitStack() as running, chromium() as browser:
+        url = running.enter_context(dashboard_of(swarm.lab, "h1"))
+        with opened(browser, url) as page:
+            sleep_in_shell(swarm, page)
+            running.close()
+    wait_until(lambda: not is_sleeping(swarm), 30, "the command has ended")
 
 
 def test_over_tls_users_have_their_roles_and_stacks(swarm: Cluster, tmp_path: Path) -> None:
