@@ -21,6 +21,8 @@ from pyswarm.common.runtime.parent_pipe import EXIT_FATAL, EXIT_IDLE, REPLACE_SI
 log = get_logger("children")
 
 _RESTART_FIRST_S, _RESTART_LONGEST_S = 0.1, 5.0
+#: The delay after the third failure in a row.
+_CRASH_LOOP_DELAY_S = 4 * _RESTART_FIRST_S
 #: After a child has run this long, its next restart is quick again.
 _HEALTHY_AFTER_S = 10.0
 #: How long a process may take to end.
@@ -30,7 +32,8 @@ _STOP_TIMEOUT_S = 10.0
 class Child:
     """One supervised process: ``python -m MODULE ARGS --parent-pipe FD``. It also inherits ``fds``.
 
-    One that ends with ``EXIT_IDLE`` is started again when ``needed`` returns.
+    One that ends with ``EXIT_IDLE`` is started again when ``needed`` returns. ``on_crash_loop`` is called with the
+    reason whenever it has ended soon after its start again.
     """
 
     def __init__(
@@ -43,6 +46,7 @@ class Child:
         failure_file: Path | None = None,
         fds: Sequence[int] = (),
         needed: Callable[[], Awaitable[None]] | None = None,
+        on_crash_loop: Callable[[str], None] = lambda _reason: None,
     ) -> None:
         self.name = name
         self._module = module
@@ -52,6 +56,7 @@ class Child:
         self._failure_file = failure_file
         self._fds = fds
         self._needed = needed
+        self._on_crash_loop = on_crash_loop
         self._owner = TaskGroupOwner(name)
         self._process: ChildProcess | None = None
         #: Set when the process has ended, or has released what the next one needs.
@@ -131,6 +136,8 @@ class Child:
                 log.warning("child not started", child=self.name, reason=self._not_started, delay_s=delay_s)
             else:
                 log.warning("child ended; restarting it", child=self.name, exit_code=code, delay_s=delay_s)
+            if delay_s >= _CRASH_LOOP_DELAY_S:
+                self._on_crash_loop(self.trouble)
             await asyncio.sleep(delay_s)
 
     @property

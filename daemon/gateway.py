@@ -8,9 +8,11 @@ import asyncio
 import socket
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from http import HTTPStatus
 
+from pyswarm.common.docker.raw_errors import raw_error
 from pyswarm.common.node_control import NodeInfo
-from pyswarm.common.system.listener import bind_socket
+from pyswarm.common.system.listener import BACKLOG, bind_socket
 from pyswarm.daemon.addresses import endpoint_of
 from pyswarm.daemon.children import Child
 from pyswarm.daemon.options import Options
@@ -37,9 +39,18 @@ class Gateway:
         self._node_info = node_info
         self._idle_s = idle_s
         self._api = bind_socket(self._folders.api_socket, options.socket_group)
-        self._fds = (self._api.fileno(), containers.fileno())
+        self._listeners = (self._api, containers)
+        self._fds = tuple(listener.fileno() for listener in self._listeners)
         pid_file = self._folders.run / "gateway.pid"
-        self._child = Child("gateway", "pyswarm.gateway", self._args, pid_file, fds=self._fds, needed=self._needed)
+        self._child = Child(
+            "gateway",
+            "pyswarm.gateway",
+            self._args,
+            pid_file,
+            fds=self._fds,
+            needed=self._needed,
+            on_crash_loop=self._refuse,
+        )
 
     def start(self) -> None:
         """Starts the first gateway."""
@@ -60,6 +71,19 @@ class Gateway:
             *("--run-dir", str(folders.run.absolute()), "--node-socket", str(folders.node_socket)),
             *("--log-level", options.log_level, *tcp),
         )
+
+    def _refuse(self, reason: str) -> None:
+        """Answers the clients that wait for a gateway which keeps failing."""
+        message = f"the gateway of pyswarmd on this host does not start: {reason}"
+        response = raw_error(HTTPStatus.SERVICE_UNAVAILABLE, message, names_server=True)
+        for listener in self._listeners:
+            for _ in range(BACKLOG):
+                try:
+                    connection, _address = listener.accept()
+                except OSError:
+                    break
+                with connection, suppress(OSError):
+                    connection.send(response, socket.MSG_DONTWAIT)
 
     async def _needed(self) -> None:
         """Returns when a connection waits, or this node is a manager."""

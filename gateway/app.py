@@ -4,11 +4,11 @@ from collections.abc import Awaitable, Callable
 
 from aiohttp import web
 
+from pyswarm.common.docker.raw_errors import SERVER
 from pyswarm.common.errors import Leaderless, PermissionDenied, PyswarmError
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.quotas import EVENT_WATCHERS, REQUESTS, Quota
 from pyswarm.common.security.origin import ORIGIN
-from pyswarm.common.version import VERSION
 from pyswarm.gateway import versions
 from pyswarm.gateway.auth.rights import USER, RoleRefused, require_role
 from pyswarm.gateway.backend import ASKED, BACKEND, OFFERED, Backend, error_response
@@ -58,7 +58,7 @@ _NEGOTIATING = ("/_ping", "/version")
 _HEADERS = {
     "Docker-Experimental": "false",
     "Ostype": "linux",
-    "Server": f"pyswarm/{VERSION} (linux)",
+    "Server": SERVER,
 }
 
 #: All endpoints that are served here.

@@ -10,8 +10,8 @@ from typing import Any, Final
 from aiohttp import StreamReader, web
 from aiohttp.streams import EMPTY_PAYLOAD
 
+from pyswarm.common.docker.raw_errors import raw_error
 from pyswarm.common.runtime.http_runner import HttpRunner
-from pyswarm.gateway.raw_errors import raw_error
 
 #: The engine's limit too: builds have their arguments in the path, and credentials of all registries in one
 #: header.

@@ -13,13 +13,13 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
+from pyswarm.common.docker.raw_errors import raw_error
 from pyswarm.common.errors import InvalidArgument, LimitReached, PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.quotas import CONNECTIONS, Quota
 from pyswarm.common.security.origin import Origin
 from pyswarm.common.text_files import is_utf16
-from pyswarm.gateway.raw_errors import raw_error
 
 log = get_logger("gateway")
 

@@ -78,6 +78,10 @@ class EngineLinks:
             link.replaced = True
             link.wakeup.set()
 
+    def is_member(self, node_id: str) -> bool:
+        """Whether the node is in the swarm."""
+        return node_id in self._store.view.nodes
+
     def is_linked(self, node_id: str) -> bool:
         """Whether the node listens. If it does, it is not given up for a while."""
         link = self._links.get(node_id)
@@ -127,7 +131,7 @@ class EngineLinks:
     async def listen(self, node_id: str) -> AsyncGenerator[pb.ConnectOrder, None]:
         """The connections that the node shall open, as they are needed. A node's later stream replaces an earlier
         one."""
-        if node_id not in self._store.view.nodes:
+        if not self.is_member(node_id):
             raise PermissionDenied(f"node {node_id} is not a member of this swarm")
         link = _Link()
         if (earlier := self._links.get(node_id)) is not None:

@@ -5,11 +5,12 @@ answer is an error of that API.
 """
 
 import asyncio
-import json
 import socket
 from contextlib import suppress
+from http import HTTPStatus
 from pathlib import Path
 
+from pyswarm.common.docker.raw_errors import raw_error
 from pyswarm.common.errors import PyswarmError, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.log import get_logger
@@ -23,12 +24,14 @@ _NO_ROOM_S = 1.0
 
 
 class EngineSockets:
-    """Makes the sockets in ``folder`` as they are needed. Only root may connect."""
+    """Makes the sockets in ``folder`` as they are needed, and then drops those of removed nodes. Only root may
+    connect."""
 
     def __init__(self, links: EngineLinks, folder: Path) -> None:
         self._links = links
         self._folder = folder
-        self._listeners: dict[Path, socket.socket] = {}
+        #: The task that accepts at each socket. The socket is removed when it ends.
+        self._listeners: dict[Path, asyncio.Task[None]] = {}
         self._accepting = TaskGroupOwner("engine-sockets")
         self._connections = TaskGroupOwner("engine-connections")
 
@@ -41,13 +44,24 @@ class EngineSockets:
         Raises Unavailable."""
         path = self._folder / f"{node_id}.{'user' if for_user else 'sock'}"
         if path not in self._listeners:
+            for former, task in self._listeners.items():
+                if not self._links.is_member(former.stem):
+                    task.cancel()
             try:
                 self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-                listener = self._listeners[path] = bind_socket(path, group="")
+                listener = bind_socket(path, group="")
             except OSError as exc:
                 raise Unavailable(f"cannot listen at {path}: {exc.strerror or exc}") from exc
-            self._accepting.spawn(self._accept(node_id, listener, for_user), "accept")
+            task = self._listeners[path] = self._accepting.spawn(
+                self._accept(node_id, listener, for_user), "accept"
+            )
+            task.add_done_callback(lambda _task: self._remove(path, listener))
         return str(path)
+
+    def _remove(self, path: Path, listener: socket.socket) -> None:
+        del self._listeners[path]
+        listener.close()
+        path.unlink(missing_ok=True)
 
     async def _accept(self, node_id: str, listener: socket.socket, for_user: bool) -> None:
         while True:
@@ -64,8 +78,9 @@ class EngineSockets:
             try:
                 await self._links.connect(node_id, sock, for_user=for_user)
             except PyswarmError as exc:
+                response = raw_error(HTTPStatus.SERVICE_UNAVAILABLE, str(exc))
                 with suppress(OSError):
-                    await asyncio.get_running_loop().sock_sendall(sock, _answer(exc))
+                    await asyncio.get_running_loop().sock_sendall(sock, response)
 
     async def stop(self) -> None:
         """Ends all connections, and removes the sockets."""
@@ -79,14 +94,3 @@ class EngineSockets:
     async def stop_listening(self) -> None:
         """Removes the sockets. Connections that are open continue."""
         await self._accepting.stop()
-        for path, listener in self._listeners.items():
-            listener.close()
-            path.unlink(missing_ok=True)
-        self._listeners.clear()
-
-
-def _answer(exc: PyswarmError) -> bytes:
-    """The error as an engine would send it."""
-    body = json.dumps({"message": str(exc)}).encode() + b"\n"
-    lines = ("HTTP/1.1 503 Service Unavailable", "Content-Type: application/json", "Connection: close")
-    return "\r\n".join([*lines, f"Content-Length: {len(body)}", "", ""]).encode() + body

@@ -8,7 +8,7 @@ from pathlib import Path
 import uvloop
 from aiohttp import web
 from msgspec.structs import replace
-from support.gateway_fakes import FakeNode
+from support.gateway_fakes import FakeNode, run
 from support.managers import eventually
 
 from pyswarm.common.node_control import NodeInfo
@@ -66,6 +66,23 @@ async def test_a_workers_gateway_ends_and_comes_back_and_a_managers_stays(tmp_pa
             await server.stop(grace=None)
     assert not folders.api_socket.exists()
     assert not pid_file.exists()
+
+
+async def test_a_client_is_told_when_the_gateway_does_not_start(tmp_path: Path) -> None:
+    options = Options(data_dir=str(tmp_path), run_dir=str(tmp_path))
+    api_socket = Folders(options.data_dir, options.run_dir).api_socket
+    with bind_socket(tmp_path / "containers.sock") as containers:
+        gateway = Gateway(options, containers, Worker("").info, idle_s="no number")
+        gateway.start()
+        try:
+            code, _, error = await run("pyswarm", "service", "ls", PYSWARM_HOST=f"unix://{api_socket}")
+        finally:
+            await gateway.stop()
+    assert code == 1
+    assert (
+        error
+        == "Error response from daemon: the gateway of pyswarmd on this host does not start: its log says why\n"
+    )
 
 
 def test_no_connection_is_lost_while_listeners_come_and_go(tmp_path: Path) -> None:

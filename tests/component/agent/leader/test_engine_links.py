@@ -221,6 +221,17 @@ async def test_nodes_that_are_down_or_unknown_are_refused(tmp_path: Path) -> Non
             await cluster.client(1).reach_engine(node_id)
 
 
+async def test_the_socket_of_a_removed_node_goes_when_another_is_made(tmp_path: Path) -> None:
+    async with running(tmp_path) as (cluster, host):
+        engines, removed_id = cluster.managers[0].engines, (await cluster.add_worker("w2")).node_id
+        removed = Path(engines.open(removed_id, for_user=False))
+        kept = Path(engines.open(host.identity.node_id, for_user=False))
+        await cluster.store.update(lambda tx: tx.delete(tx.view.nodes.find(removed_id)))
+        engines.open(host.identity.node_id, for_user=True)
+        await eventually(lambda: not removed.exists(), "its socket is removed")
+        assert kept.exists()
+
+
 async def test_a_node_may_carry_only_the_connections_that_it_was_asked_for(tmp_path: Path) -> None:
     async with running(tmp_path) as (cluster, host):
         manager, other = cluster.managers[0], await cluster.add_worker("h2")

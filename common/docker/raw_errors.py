@@ -1,0 +1,19 @@
+"""Errors of Docker's API for clients whose request reaches no HTTP application. Pure."""
+
+import json
+from http import HTTPStatus
+
+from pyswarm.common.version import VERSION
+
+#: The value of the header ``Server``, by which the client knows that it has reached pyswarm.
+SERVER = f"pyswarm/{VERSION} (linux)"
+
+
+def raw_error(status: HTTPStatus, message: str, *, names_server: bool = False) -> bytes:
+    """A whole response with an error in Docker's form, after which the connection is closed."""
+    body = json.dumps({"message": message}) + "\n"
+    server = f"Server: {SERVER}\r\n" if names_server else ""
+    return (
+        f"HTTP/1.1 {status.value} {status.phrase}\r\n{server}Content-Type: application/json\r\n"
+        f"Content-Length: {len(body)}\r\nConnection: close\r\n\r\n{body}"
+    ).encode()
