@@ -59,7 +59,7 @@ def main(argv: Sequence[str] | None = None) -> None:
     # Imported modules never become garbage, and the store's objects have no cycles. A full collection stops the
     # process for as long as it takes to walk over all tasks, so ``collect_regularly`` decides when.
     gc.freeze()
-    gc.set_threshold(50_000, 50, 100)
+    gc.set_threshold(10_000, 50, 500)
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     try:
         uvloop.run(run(args))

@@ -41,7 +41,7 @@ TIMEOUT_S = 15.0
 def be_like_a_manager() -> None:
     """Applies the interpreter's settings of the manager process (``manager.main``)."""
     gc.freeze()
-    gc.set_threshold(50_000, 50, 100)
+    gc.set_threshold(10_000, 50, 500)
     sys.setswitchinterval(SWITCH_INTERVAL_S)
 
 

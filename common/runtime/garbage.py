@@ -5,6 +5,7 @@ leader, everything that the former leader's loops had.
 """
 
 import asyncio
+import ctypes
 import gc
 import time
 
@@ -20,6 +21,13 @@ def collect_regularly(interval_s: float = INTERVAL_S) -> None:
     def collect() -> None:
         began_s = time.thread_time()
         gc.collect()
+        _return_free_memory()
         loop.call_later(max(interval_s, (time.thread_time() - began_s) / MAX_TIME_SHARE), collect)
 
     loop.call_later(interval_s, collect)
+
+
+def _return_free_memory() -> None:
+    """By itself, glibc gives back only the end of a heap, so a process would keep what its busiest moment took."""
+    if malloc_trim := getattr(ctypes.CDLL(None), "malloc_trim", None):  # musl needs none
+        malloc_trim(0)
