@@ -33,6 +33,8 @@ _MAX_ERROR_CHARS = 1000
 _VERSIONS_KNOWN_FOR_S = 10.0
 #: How long to wait for an engine that hangs: when its versions were known before, and when they were not.
 _VERSIONS_TIMEOUT_S, _FIRST_VERSIONS_TIMEOUT_S = 0.5, 2.0
+#: Of so many engines the gateway remembers something. Each node that is replaced brings a new one.
+MAX_ENGINES = 1000
 
 
 class EngineErrorResponse(PyswarmError):
@@ -57,6 +59,8 @@ class EngineProxy:
     def _session(self, engine: str) -> aiohttp.ClientSession:
         session = self._sessions.get(engine)
         if session is None:
+            if len(self._sessions) >= MAX_ENGINES:
+                self._forget(next(iter(self._sessions)))
             path = engine.removeprefix("unix://")
             session = self._sessions[engine] = aiohttp.ClientSession(
                 # One connection per request, as one from before a restart of the engine would fail the next
@@ -68,6 +72,12 @@ class EngineProxy:
                 skip_auto_headers=("User-Agent", "Accept", "Accept-Encoding", "Content-Type"),
             )
         return session
+
+    def _forget(self, engine: str) -> None:
+        # Closing the session would end its open responses, and it has no idle connections.
+        self._sessions.pop(engine).detach()
+        self._spoken.pop(engine, None)
+        self._asked_until_s.pop(engine, None)
 
     async def spoken(self, engine: str, *, current: bool = False) -> ApiVersions:
         """The API versions that the engine supports, as last reported. With ``current``, the engine is asked again

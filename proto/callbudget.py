@@ -17,6 +17,7 @@ from prometheus_client import CollectorRegistry, Counter
 from pyswarm.common.errors import PyswarmError, Unavailable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.recent import remember
 from pyswarm.common.security.tls import peer_identity
 from pyswarm.proto.errors import abort_with
 from pyswarm.proto.intercept import behind
@@ -49,6 +50,8 @@ HEARTBEAT = "/pyswarm.v1.Dispatcher/Heartbeat"
 MAX_WAIT_S = 5.0
 #: How often the log may name a node that waits.
 TELL_AGAIN_S = 60.0
+#: More than two for each node of the largest swarm, so that only those of former nodes are dropped.
+_MAX_BUDGETS = 10_000
 _MIB = 1024 * 1024
 
 
@@ -114,7 +117,8 @@ class CallBudgetInterceptor(_Interceptor):
             await abort_with(context, exc)
 
     async def _take_turn(self, node_id: str, beats: bool, cost: float) -> None:
-        budget = self._budgets.setdefault((node_id, beats), CallBudget())
+        budget = self._budgets.get((node_id, beats)) or CallBudget()
+        remember(self._budgets, (node_id, beats), budget, _MAX_BUDGETS)
         now_s = self._clock.monotonic()
         wait_s = budget.wait_s(cost, now_s)
         if wait_s == 0:

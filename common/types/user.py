@@ -9,6 +9,7 @@ from pyswarm.common.types.base import EPOCH, Object, Since
 ROLES = ("viewer", "operator", "admin")
 #: Permissions that a leader of release 0.2 refuses, so that it could not update or renew a user who has one.
 _PERMISSIONS_OF_FORMAT_3 = frozenset({"exec", "host-port", "oom-score-adj", "ulimit"})
+MAX_USERS = 1000
 
 
 def _has_new_permissions(allowed: tuple[str, ...]) -> bool:

@@ -13,6 +13,7 @@ from urllib.parse import quote
 from aiohttp import web
 
 from pyswarm.common.errors import InvalidArgument, Unavailable
+from pyswarm.common.runtime.recent import remember
 from pyswarm.gateway.auth.rights import may_use_engine
 from pyswarm.gateway.backend import ASKED, BACKEND, Route, json_response
 from pyswarm.gateway.container_location import EXEC_CREATE_TIMEOUT_S, locate
@@ -82,10 +83,7 @@ async def create_exec(request: web.Request) -> web.StreamResponse:
         )
     except Unavailable as exc:
         raise Unavailable(f"the engine that has container {ref} does not answer") from exc
-    execs = backend.execs_elsewhere
-    while len(execs) >= _MAX_EXECS:
-        del execs[next(iter(execs))]
-    execs[str(created["Id"])] = location.task.node_id
+    remember(backend.execs_elsewhere, str(created["Id"]), location.task.node_id, _MAX_EXECS)
     return json_response(created, 201)
 
 

@@ -12,8 +12,10 @@ from aiohttp import web
 
 from pyswarm.common.errors import InvalidArgument, NotFound
 from pyswarm.common.ids import ID_LENGTH
+from pyswarm.common.runtime.recent import remember
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Task, User
+from pyswarm.common.types.user import MAX_USERS
 from pyswarm.gateway.auth.revocation import lost_rights
 from pyswarm.gateway.auth.rights import USER, RoleRefused
 from pyswarm.gateway.backend import ASKED, BACKEND, json_response
@@ -93,10 +95,9 @@ async def create_exec(request: web.Request) -> web.Response:
         api=request[ASKED],
         timeout_s=EXEC_CREATE_TIMEOUT_S,
     )
-    execs = request.app[EXECS].setdefault(user.name, {})
-    while len(execs) >= MAX_EXECS:
-        del execs[next(iter(execs))]
-    execs[str(created["Id"])] = _Exec(task.node_id, user)
+    execs = request.app[EXECS].get(user.name, {})
+    remember(execs, str(created["Id"]), _Exec(task.node_id, user), MAX_EXECS)
+    remember(request.app[EXECS], user.name, execs, MAX_USERS)
     return json_response(created, 201)
 
 

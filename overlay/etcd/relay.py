@@ -105,7 +105,7 @@ class MapRelay(_Handler):
         except EtcdError as exc:
             await context.abort(grpc.StatusCode.UNAVAILABLE, str(exc))
         finally:
-            self._watches[node_id] -= 1
+            self._watches -= Counter([node_id])  # which drops a count of 0
 
     def _current_feed(self, channel: grpc.aio.Channel) -> MapFeed:
         """The watch that all workers share. The first one opens it."""

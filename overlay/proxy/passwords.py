@@ -91,7 +91,7 @@ class PasswordChecker:
         except TimeoutError:
             return Verdict.BUSY
         finally:
-            self._waiting[secret_id] -= 1
+            self._waiting -= Counter([secret_id])  # which drops a count of 0
         return Verdict.RIGHT if matches and user in users else Verdict.WRONG
 
     async def _compare(self, secret_id: str, password: bytes, hashed: str) -> bool:

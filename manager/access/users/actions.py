@@ -15,7 +15,7 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import PERMISSIONS, Access, Cluster, User, UserCertificate, timestamp
-from pyswarm.common.types.user import ROLES
+from pyswarm.common.types.user import MAX_USERS, ROLES
 from pyswarm.manager.access.users.authority import certify, create_authority
 from pyswarm.manager.access.users.domains import parse_patterns
 from pyswarm.manager.access.users.rights import USER_PERMISSIONS
@@ -25,7 +25,6 @@ T = TypeVar("T")
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.@-]*")
 MAX_NAME_CHARS = 63
-MAX_USERS = 1000
 MAX_STACKS = 100
 USER_LIFE = timedelta(days=365)
 #: Those who serve the API ask for new certificates long before.

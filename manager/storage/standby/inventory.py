@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.recent import remember
 from pyswarm.common.text import one_line
 from pyswarm.common.types import Volume, timestamp
 from pyswarm.common.types.replication import Replica, ReplicaOrder, Replication
@@ -25,6 +26,7 @@ log = get_logger("standby")
 
 _KEY = "replicas"
 _MAX_NAME_CHARS = 255
+_MAX_REMOVED = 10_000
 
 
 class Inventory:
@@ -34,8 +36,12 @@ class Inventory:
         self._store = store
         self._orders = orders
         self._rounds = rounds
-        #: The uids of the volumes that users have removed while this manager led.
-        self.removed: set[str] = set()
+        #: The uids of the latest volumes that users have removed while this manager led.
+        self._removed: dict[str, None] = {}
+
+    def note_removed(self, uid: str) -> None:
+        """Lets the standby of a volume go, as a user has removed the volume."""
+        remember(self._removed, uid, None, _MAX_REMOVED)
 
     async def check(self, node_id: str) -> None:
         """Does what follows from the node's copies. Raises the first error, after all were tried."""
@@ -50,7 +56,7 @@ class Inventory:
             volume = volume_of(self._store.view, replica.uid)
             if volume is not None and replica.is_live and replica.epoch > volume.replication.epoch:
                 newer.add(volume.id)
-            target_id, was_removed = self._rounds.targets.get(replica.uid, ""), replica.uid in self.removed
+            target_id, was_removed = self._rounds.targets.get(replica.uid, ""), replica.uid in self._removed
             try:
                 for step in steps_for(
                     self._store.view,

@@ -89,7 +89,7 @@ class StandbyLoop(StoreLoop):
             moved = any(volume.uid == old.uid for volume in self.store.view.volumes.values())
             # If its node is gone, the standby is the last copy.
             if not moved and not is_gone(self.store.view, old.node_id):
-                self._inventory.removed.add(old.uid)
+                self._inventory.note_removed(old.uid)
         if new is None or _placement(old) != _placement(new):
             self._check_all()
 

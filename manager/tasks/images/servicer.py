@@ -115,7 +115,7 @@ class ImagesServicer(images_pb2_grpc.ImagesServicer):
                     async for piece in pieces:
                         yield pb.LayerData(data=piece)
         finally:
-            self._readers[node_id] -= 1
+            self._readers -= Counter([node_id])  # which drops a count of 0
 
     async def Give(self, messages: AsyncIterator[pb.GivenData], context: Any) -> AsyncIterator[pb.ReturnedData]:
         """Carries a node's byte stream, or takes an image from it."""
