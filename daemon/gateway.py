@@ -75,7 +75,7 @@ class Gateway:
     def _refuse(self, reason: str) -> None:
         """Answers the clients that wait for a gateway which keeps failing."""
         message = f"the gateway of pyswarmd on this host does not start: {reason}"
-        response = raw_error(HTTPStatus.SERVICE_UNAVAILABLE, message, names_server=True)
+        response = raw_error(HTTPStatus.SERVICE_UNAVAILABLE, message)
         for listener in self._listeners:
             for _ in range(BACKLOG):
                 try:

@@ -9,11 +9,10 @@ from pyswarm.common.version import VERSION
 SERVER = f"pyswarm/{VERSION} (linux)"
 
 
-def raw_error(status: HTTPStatus, message: str, *, names_server: bool = False) -> bytes:
+def raw_error(status: HTTPStatus, message: str) -> bytes:
     """A whole response with an error in Docker's form, after which the connection is closed."""
     body = json.dumps({"message": message}) + "\n"
-    server = f"Server: {SERVER}\r\n" if names_server else ""
     return (
-        f"HTTP/1.1 {status.value} {status.phrase}\r\n{server}Content-Type: application/json\r\n"
+        f"HTTP/1.1 {status.value} {status.phrase}\r\nServer: {SERVER}\r\nContent-Type: application/json\r\n"
         f"Content-Length: {len(body)}\r\nConnection: close\r\n\r\n{body}"
     ).encode()
