@@ -22,6 +22,9 @@ _STATE_FILE = "state.json"
 _NOT_FOR_0_3 = "options:"
 #: Exists while the running haproxy is known to hold what the files say.
 _IN_SYNC_FILE = "in-sync"
+#: haproxy 2.6.12, which Debian 12 has, leaks 20 KB for each certificate that is removed at runtime. After so many,
+#: it is reloaded.
+MAX_REMOVED_CERTIFICATES = 250
 
 
 def _protected(state: ProxyState) -> set[tuple[str, str]]:
@@ -45,6 +48,8 @@ class ProxyReconciler:
         self._in_sync = False
         #: The protected routes that the running haproxy is known to hold.
         self._protected: set[tuple[str, str]] = set()
+        #: From the present worker.
+        self._removed_certificates = 0
 
     def adopt(self) -> None:
         """Takes over the state that an earlier daemon left."""
@@ -74,10 +79,10 @@ class ProxyReconciler:
         self._write(desired, pems)
         if not self._process.running:
             await self._process.start()
-        elif (
-            present is None or plan.needs_reload(present, desired) or not await self._send(present, desired, pems)
-        ):
+            self._removed_certificates = 0
+        elif present is None or not await self._change_at_runtime(present, desired, pems):
             await self._reload(desired)
+            self._removed_certificates = 0
             log.info("reloaded the proxy", services=len(desired.backends))
         self._process.write(_IN_SYNC_FILE, "")
         self._in_sync, self._protected = True, _protected(desired)
@@ -147,8 +152,11 @@ class ProxyReconciler:
             self._process.delete(config.certificate_file(name))
         self.state = desired
 
-    async def _send(self, present: ProxyState, desired: ProxyState, pems: Mapping[str, str]) -> bool:
-        """Returns whether haproxy has accepted all commands."""
+    async def _change_at_runtime(self, present: ProxyState, desired: ProxyState, pems: Mapping[str, str]) -> bool:
+        """Returns False if it takes a reload instead."""
+        self._removed_certificates += len(present.certificates.keys() - desired.certificates.keys())
+        if plan.needs_reload(present, desired) or self._removed_certificates > MAX_REMOVED_CERTIFICATES:
+            return False
         try:
             async with connect(self._process.admin_socket) as api:
                 for command in plan.commands(present, desired, pems):

@@ -19,7 +19,7 @@ from support.proxy_bench import LOOPBACK, App, ProxyBench, certificate, der, exc
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import DomainOptions
 from pyswarm.common.types.proxy import AWAITED_MARK, URGENT_MARK, ProxySettings
-from pyswarm.overlay.proxy import config
+from pyswarm.overlay.proxy import config, reconcile
 from pyswarm.overlay.proxy.drain import SHORT_DRAIN_S
 from pyswarm.overlay.proxy.hold import MAX_HELD_PER_SERVICE
 from pyswarm.overlay.proxy.plan import DELETE_AFTER_S, MIN_BACKENDS
@@ -96,6 +96,23 @@ async def test_changes_under_load_need_no_reload_and_lose_nothing(bench: ProxyBe
     assert all(isinstance(task, str) for task in answers), answers
     assert (await bench.worker(), bench.errors) == (worker, [])
     assert len(bench.process.names("certs")) == 2
+
+
+async def test_many_removed_certificates_cause_a_reload_that_loses_nothing(
+    bench: ProxyBench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(reconcile, "MAX_REMOVED_CERTIFICATES", 2)
+    app = await bench.app("shop")
+    shop, workers = route("shop", SHOP, app), []
+    await bench.serve(shop)
+    async with load(bench, SHOP) as answers:
+        for number in range(5):
+            await bench.serve(shop, route("preview", f"preview{number}.test", app))
+            del bench.certificates[f"preview{number}.test"]
+            await bench.serve(shop)
+            workers.append(await bench.worker())
+    assert [workers.count(worker) for worker in dict.fromkeys(workers)] == [2, 3]
+    assert (set(answers), bench.errors) == ({"shop"}, [])
 
 
 async def test_a_withdrawal_is_reported_after_the_requests_in_flight(bench: ProxyBench) -> None:
