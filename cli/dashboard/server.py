@@ -10,7 +10,7 @@ import secrets
 import socket
 import threading
 from collections.abc import Callable, Iterable
-from contextlib import suppress
+from contextlib import closing, suppress
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
 from pathlib import Path
@@ -78,9 +78,8 @@ class DashboardServer(ThreadingTCPServer):
 
     def server_close(self) -> None:
         super().server_close()
-        hang_up_all(self.swarm.host)
-        self.changes.close()
-        self.swarm.close()
+        with closing(self.swarm), closing(self.changes):
+            hang_up_all(self.swarm.host)
 
 
 class _Refused(Exception):

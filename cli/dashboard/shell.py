@@ -2,6 +2,7 @@
 
 import json
 import shlex
+import threading
 from contextlib import suppress
 from http import HTTPStatus
 from itertools import chain
@@ -23,6 +24,7 @@ _TERMINAL = {
     # The default, Ctrl-P Ctrl-Q, would hold back each Ctrl-P until the next key.
     "DetachKeys": "ctrl-^,ctrl-_,ctrl-^",
 }
+_HANG_UP_TIMEOUT_S = 10.0
 #: The connection of each open shell, by the id of its process.
 _inputs: dict[str, Stream] = {}
 
@@ -39,8 +41,10 @@ def start(request: Request) -> None:
             head = json.dumps({"ID": exec_id}).encode() + b"\n"
             request.stream(chain([head], received(client, reply)), client.interrupt)
         finally:
-            del _inputs[exec_id]
-            _hang_up(request, exec_id)
+            try:
+                _hang_up(request, exec_id)
+            finally:
+                del _inputs[exec_id]  # only now, so that `hang_up_all` does not miss it
 
 
 def _words(command: object) -> list[str]:
@@ -63,8 +67,16 @@ def _hang_up(request: Request, exec_id: str) -> None:
 
 def hang_up_all(host: Host) -> None:
     """Ends the open shells, as the threads that serve them end with the dashboard without cleaning up."""
-    for exec_id in list(_inputs):
-        send_signal(host, exec_id, "SIGHUP")
+
+    def hang_up() -> None:
+        for exec_id in list(_inputs):
+            send_signal(host, exec_id, "SIGHUP")
+
+    thread = threading.Thread(target=hang_up, daemon=True)
+    thread.start()
+    thread.join(_HANG_UP_TIMEOUT_S)
+    if thread.is_alive():
+        raise CliError(f"{host} does not answer, so open shells may run on until their tasks are replaced")
 
 
 def send_input(request: Request) -> None:

@@ -9,9 +9,11 @@ import pytest
 from playwright.sync_api import Locator, Page, expect
 from support.browser import chromium, opened
 from support.cluster import Cluster
-from support.dashboard import dashboard_of, page_on, visit
+from support.dashboard import dashboard, dashboard_of, page_on, visit
 from support.env import wait_until
 from support.laptop import Laptop, ssh_access, tls_access
+
+from pyswarm.overlay.linux.netns import entered
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -321,13 +323,17 @@ def test_a_shell_ends_when_its_view_is_left(swarm: Cluster, page: Page) -> None:
     wait_until(lambda: not is_sleeping(swarm), 30, "the command has ended")
 
 
-def test_a_shell_ends_with_the_dashboard(swarm: Cluster) -> None:
-    with ExitStack() as running, chromium() as browser:
-        url = running.enter_context(dashboard_of(swarm.lab, "h1"))
-        with opened(browser, url) as page:
-            sleep_in_shell(swarm, page)
-            running.close()
-    wait_until(lambda: not is_sleeping(swarm), 30, "the command has ended")
+def test_a_shell_ends_with_the_dashboard(swarm: Cluster, tmp_path: Path) -> None:
+    """Over SSH, whose transport has signal handlers of its own."""
+    laptop = Laptop(swarm.lab, tmp_path / "laptop")
+    host = f"--host=ssh://root@manager{swarm.socket('h1')}"
+    with ssh_access(laptop, "h1", tmp_path / "sshd"), entered(f"/run/netns/{swarm.lab.netns('sw')}"):
+        with ExitStack() as running, chromium() as browser:
+            url = running.enter_context(dashboard("pyswarm", host, env=laptop.env))
+            with opened(browser, url) as page:
+                sleep_in_shell(swarm, page)
+                running.close()
+        wait_until(lambda: not is_sleeping(swarm), 30, "the command has ended")
 
 
 def test_over_tls_users_have_their_roles_and_stacks(swarm: Cluster, tmp_path: Path) -> None:
