@@ -20,7 +20,7 @@ log = get_logger("proxy")
 _STATE_FILE = "state.json"
 #: Precedes a state with options. After a downgrade, release 0.3 would else serve its routes without them.
 _NOT_FOR_0_3 = "options:"
-#: Exists while the running haproxy is known to hold what the files say.
+#: Exists while the running haproxy is known to hold what the files say. Has the count of removed certificates.
 _IN_SYNC_FILE = "in-sync"
 #: haproxy 2.6.12, which Debian 12 has, leaks 20 KB for each certificate that is removed at runtime. After so many,
 #: it is reloaded.
@@ -58,10 +58,11 @@ class ProxyReconciler:
             self.state = msgspec.json.decode(text, type=ProxyState)
         except msgspec.DecodeError:
             return
-        if self._process.read(_IN_SYNC_FILE) is not None:
+        if (removed := self._process.read(_IN_SYNC_FILE)) is not None:
             self._protected = _protected(self.state)
+            self._removed_certificates = int(removed or 0)  # release 0.3 leaves it empty
         # Another release may have written other files for the same state.
-        self._in_sync = self._process.read(_IN_SYNC_FILE) is not None and all(
+        self._in_sync = removed is not None and all(
             self._process.read(name) == text for name, text in config.files(self.state).items()
         )
 
@@ -84,7 +85,7 @@ class ProxyReconciler:
             await self._reload(desired)
             self._removed_certificates = 0
             log.info("reloaded the proxy", services=len(desired.backends))
-        self._process.write(_IN_SYNC_FILE, "")
+        self._process.write(_IN_SYNC_FILE, str(self._removed_certificates))
         self._in_sync, self._protected = True, _protected(desired)
 
     async def busy(self, keys: Collection[ServerKey]) -> set[ServerKey]:

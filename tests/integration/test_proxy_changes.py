@@ -111,6 +111,8 @@ async def test_many_removed_certificates_cause_a_reload_that_loses_nothing(
             del bench.certificates[f"preview{number}.test"]
             await bench.serve(shop)
             workers.append(await bench.worker())
+            await bench.service.stop()  # the count outlasts the daemon
+            bench.new_service()
     assert [workers.count(worker) for worker in dict.fromkeys(workers)] == [2, 3]
     assert (set(answers), bench.errors) == ({"shop"}, [])
 
