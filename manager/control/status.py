@@ -47,7 +47,8 @@ class StatusControl:
 
     @handles(calls.GET_STATUS, local=lambda _request: True)
     async def status(self, request: pb.Empty, context: Context) -> pb.ObjectReply:
-        """Returns the leader's status. Unlike other reads it waits for no election, and works without a leader."""
+        """Returns the leader's status. Unlike other reads it works without a leader, and waits for one only just
+        after this manager's start."""
         caller = require_caller(self._store.view, ORIGIN.get())
 
         async def on_leader() -> pb.ObjectReply:

@@ -1,6 +1,6 @@
 """Asks a host whether it is a manager of a swarm that has a leader.
 
-The manager answers from its own state, so one without a quorum answers at once too.
+The manager answers from its own state, so one without a quorum answers at once too, unless it has just started.
 """
 
 from __future__ import annotations

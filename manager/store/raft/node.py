@@ -87,7 +87,7 @@ class RaftNode:
         self._disk_watchdog: asyncio.TimerHandle | None = None
         self._changing = asyncio.Lock()
         self._outstanding = 0
-        self._last_index_at_start = 0
+        self._replay_until_index = 0
         self._limits: set[asyncio.Timeout] = set()
         #: Why nothing can be stored here at the moment, or empty.
         self.trouble = ""
@@ -130,7 +130,7 @@ class RaftNode:
             storage.close()
             raise
         self._storage = storage
-        self._last_index_at_start = storage.journal.last_index
+        self._replay_until_index = storage.journal.last_index
         self._applier = Applier(
             self._config,
             self._machine,
@@ -218,6 +218,8 @@ class RaftNode:
                 log.info("the raft log can be written again", folder=self._config.data_dir)
                 self.trouble = ""
             self._metrics.update(core.status)
+            # A leader may have replaced the end of the log by fewer entries.
+            self._replay_until_index = min(self._replay_until_index, core.status.last_index)
             if core.status.leader is not self._leader_told:
                 self._leader_told = core.status.leader
                 self._calls.soon(self._on_leader)
@@ -433,8 +435,7 @@ class RaftNode:
     def has_replayed(self) -> bool:
         """Whether the state is as new as before this node's start. It begins as that of the last snapshot, as only
         a leader can tell which of the later entries are committed."""
-        # A leader may have replaced the end of the log by fewer entries.
-        return self.applied_index >= min(self._last_index_at_start, self._status.last_index)
+        return self.applied_index >= self._replay_until_index
 
     def on_leader(self, callback: Callable[[], None]) -> None:
         """Has ``callback()`` called on the loop when ``leader`` has become another, or none."""
