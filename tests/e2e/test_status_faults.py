@@ -68,7 +68,10 @@ class Operator:
         def is_printed() -> bool:
             done = self.shop.cluster.lab.sh("h1", "pyswarm", "status", check=False)
             print(done.stdout)
-            assert all(len(line) <= 80 or line.startswith("  $ ") for line in done.stdout.splitlines())
+            # Commands are not wrapped, and the last line ends with one.
+            assert all(
+                len(line) <= 80 or line.startswith(("  $ ", "Cannot lose ")) for line in done.stdout.splitlines()
+            )
             unwrapped = " ".join(done.stdout.split())
             return done.returncode == exit_code and all(text in unwrapped for text in (title, cause, step))
 
