@@ -10,6 +10,7 @@ import secrets
 import signal
 import socket
 import subprocess
+from collections import deque
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import TypeVar
@@ -122,6 +123,10 @@ def _release() -> Release | None:
     return release_of(subprocess.run(["etcd", "--version"], capture_output=True, text=True, check=True).stdout)
 
 
+#: A test may ask for several ports before it listens on any.
+_recent_ports: deque[int] = deque(maxlen=100)
+
+
 def free_port(ip: str) -> int:
     """Returns a free port, below those that the system gives to connecting clients: one of them might take it
     before the test does."""
@@ -129,7 +134,9 @@ def free_port(ip: str) -> int:
         port = 10_000 + secrets.randbelow(20_000)
         with socket.socket() as s, contextlib.suppress(OSError):
             s.bind((ip, port))
-            return port
+            if port not in _recent_ports:
+                _recent_ports.append(port)
+                return port
 
 
 class EtcdHost:

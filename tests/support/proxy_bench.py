@@ -29,6 +29,7 @@ from pyswarm.overlay.proxy.service import ProxyService
 from pyswarm.overlay.types.proxy import ProxyRoute, ProxyServer
 from support.deadline import Deadline
 from support.env import require_binary, require_root
+from support.etcd_lab import free_port
 
 LOOPBACK = "127.0.0.1"
 
@@ -63,11 +64,6 @@ def tls(*protocols: str) -> ssl.SSLContext:
     return context
 
 
-def free_port() -> int:
-    with socket.create_server((LOOPBACK, 0)) as listener:
-        return int(listener.getsockname()[1])
-
-
 async def until(condition: Callable[[], object], what: str, timeout_s: float = 10.0) -> None:
     deadline = Deadline(timeout_s)
     while not condition():
@@ -82,7 +78,7 @@ class App:
     `crashes`, ``/crash`` closes the connection, ``/reset`` resets it, and ``/unread`` does so before the body."""
 
     def __init__(self, task_id: str) -> None:
-        self.server = ProxyServer(task_id, LOOPBACK, free_port())
+        self.server = ProxyServer(task_id, LOOPBACK, free_port(LOOPBACK))
         self.requests: list[str] = []
         self.release = asyncio.Event()
         self.crashes = False
@@ -153,7 +149,7 @@ class Reply(NamedTuple):
 
 class ProxyBench:
     def __init__(self, run_dir: Path, clock: Clock, address: str) -> None:
-        self.http_port, self.https_port = free_port(), free_port()
+        self.http_port, self.https_port = free_port(LOOPBACK), free_port(LOOPBACK)
         self.process = HaproxyProcess(
             run_dir, SystemClock(), address=address, http_port=self.http_port, https_port=self.https_port
         )
