@@ -127,7 +127,9 @@ class Cluster(Object, frozen=True):
     registries: Annotated[tuple[RegistryLogin, ...], Since(2)] = ()
     #: The newest format that every manager was seen to read, from format 3 on. Storing it raises the store's
     #: format, so that a manager that is down later blocks no change.
-    manager_format: Annotated[int, Since(3), Since(4, when=lambda number: number >= 4)] = 0
+    manager_format: Annotated[
+        int, Since(3), Since(4, when=lambda number: number >= 4), Since(5, when=lambda number: number >= 5)
+    ] = 0
     #: The S3 stores of backups, and the recovery key.
     backup_stores: Annotated[BackupStores, Since(3)] = BackupStores()
     #: Empty until a domain needs them.

@@ -55,5 +55,10 @@ class Release:
 
 RELEASES = {
     release.version: release
-    for release in (Release("0.1", "a93a4be", 1), Release("0.2", "6417bb25", 2), Release("0.3", "49c65a0d", 3))
+    for release in (
+        Release("0.1", "a93a4be", 1),
+        Release("0.2", "6417bb25", 2),
+        Release("0.3", "49c65a0d", 3),
+        Release("0.4", "9ef7cb9a", 4),
+    )
 }

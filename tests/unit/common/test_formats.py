@@ -55,6 +55,8 @@ from pyswarm.manager.store.state.machine import Machine
 from pyswarm.manager.store.state.tables import LiveTaskTable
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "state"
+#: The kinds of objects that came after format 3.
+KINDS_SINCE = {"baseline": 4}
 GO = Driver(name="golang")
 TEMPLATED = Config(id="con", spec=ConfigSpec(name="conf", data=b"{{.Node.Hostname}}", templating=GO))
 SECOND_VERSION = Secret(
@@ -94,7 +96,8 @@ def is_new(mark: object, number: int) -> bool:
 
 
 def fields_of_format(number: int) -> Iterator[tuple[str, set[str]]]:
-    kinds = entry.FIRST_KINDS if number < 3 else entry.KINDS.keys() - {"baseline"}
+    later = {kind for kind, since in KINDS_SINCE.items() if since > number}
+    kinds = entry.FIRST_KINDS if number < 3 else entry.KINDS.keys() - later
     waiting: list[type[msgspec.Struct]] = [entry.KINDS[kind] for kind in kinds]
     seen = set(waiting)
     while waiting:
@@ -126,7 +129,7 @@ def test_every_field_newer_than_the_first_release_is_marked_with_its_format() ->
     assert dict(fields_of_format(1)) == first_release
 
 
-@pytest.mark.parametrize("number", [2, 3])
+@pytest.mark.parametrize("number", [2, 3, 4])
 def test_every_field_newer_than_a_later_release_is_marked_with_its_format(number: int) -> None:
     assert dict(fields_of_format(number)) == released_fields(number)
 
