@@ -45,6 +45,22 @@ volumes: {data: {}}
 secrets: {password: {file: first}}
 configs: {page: {file: first, template_driver: golang}}
 """
+#: A Compose project with what format 4 added: a group, an image's volume, a directory, a schedule and a sidecar.
+PROJECT = """
+name: wiki
+x-server: &server {command: httpd -f, stop_grace_period: 1s}
+services:
+  app:
+    <<: *server
+    image: keeper
+    command: sh -c 'echo one >/state/file; echo two >/pages/file; exec httpd -f'
+    volumes: ["pages:/pages", "./site:/site"]
+    labels: {pyswarm.domain: wiki.test, pyswarm.domain.allow: 192.0.2.0/24}
+  agent: {<<: *server, image: busybox, command: sleep 9999, network_mode: "service:app"}
+  clean: {image: busybox, command: ["true"], volumes: ["pages:/pages"], labels: {pyswarm.schedule: "0 3 * * *"}}
+  idle: {<<: *server, image: busybox}
+volumes: {pages: {}}
+"""
 #: Snapshots are frequent at first, so that the later changes are only in the journal.
 COMMANDS = """
 pyswarm swarm init --snapshot-interval 10
@@ -67,7 +83,15 @@ pyswarm service create -q --no-resolve-image --name ledger --network secure --do
     --stop-grace-period 1s busybox sh -c 'echo one >/data/file; exec httpd -f'
 timeout 120 sh -c 'until pyswarm volume ls | grep -q "h1.*h2\\|h2.*h1"; do sleep 1; done'
 pyswarm volume backup ledger
-"""
+""",
+    4: """
+pyswarm swarm update --volume-backup-every 1h
+docker commit --change 'VOLUME /state' "$(docker create busybox true)" keeper
+mkdir site; echo page >site/index.html
+pyswarm compose -f compose.yaml up
+pyswarm compose -f compose.yaml stop idle
+pyswarm backup verify "$(pyswarm volume backup --max-pause 5s wiki_pages | tail -1)"
+""",
 }
 BACKUP = "pyswarm swarm backup --passphrase-file passphrase data/swarm.backup"
 
@@ -76,8 +100,8 @@ def record(release: Release, work: Path) -> None:
     """Writes the release's files into ``work/data``."""
     data = work / "data"
     data.mkdir()
-    files = {"stack.yml": STACK, "first": "one", "second": "two", "passphrase": stored_data.PASSPHRASE}
-    for name, text in files.items():
+    files = {"stack.yml": STACK, "compose.yaml": PROJECT, "first": "one", "second": "two"}
+    for name, text in {**files, "passphrase": stored_data.PASSPHRASE}.items():
         (work / name).write_text(text)
     with Lab("reco") as lab, release.daemons():
         lab.up(2)
