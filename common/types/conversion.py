@@ -1,5 +1,7 @@
 """Giving a plain volume a size."""
 
+from msgspec import field
+
 from pyswarm.common.types.base import Object
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.volume import VolumeSettings
@@ -25,6 +27,6 @@ class VolumeConversion(Object, frozen=True):
 
 
 class VolumeUpdated(Object, frozen=True):
-    """The result of an update. With a ``conversion``, the settings take effect when that has completed."""
+    """The result of an update. With an ``operation``, the settings take effect when that has completed."""
 
-    conversion: Operation | None = None
+    operation: Operation | None = field(default=None, name="Conversion")

@@ -318,8 +318,8 @@ async def cluster_update(request: web.Request) -> web.Response:
     ref = f"{request.query.get('node', '')}/{request.match_info['name']}".removeprefix("/")
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.UPDATE_VOLUME, pb.UpdateVolumeRequest(ref=ref, settings=settings))
-    conversion = msgspec.msgpack.decode(reply.object, type=VolumeUpdated).conversion
-    operation = operation_json(conversion) if conversion is not None else None
+    begun = msgspec.msgpack.decode(reply.object, type=VolumeUpdated).operation
+    operation = operation_json(begun) if begun is not None else None
     return json_response({"Warnings": list(reply.warnings), "Operation": operation})
 
 

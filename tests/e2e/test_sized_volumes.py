@@ -56,7 +56,7 @@ def test_sizes_that_do_not_fit_are_refused_and_pruning_frees_the_space(cluster: 
     has_started(cluster, "db", 1)
     for size, error in (
         ("300M", "cannot shrink to 300MiB"),
-        ("900T", "free above its floor"),
+        ("900T", "of volume-min-free"),
         ("0", "from 256MiB"),
     ):
         assert error in refused(cluster, "volume", "update", "data", "--size", size)

@@ -61,7 +61,7 @@ async def test_rounds_send_only_changes_and_the_promoted_copy_is_the_same(hosts:
     assert (promoted.stat().st_uid, promoted.stat().st_mode, promoted.stat().st_nlink) == (70, 0o102640, 2)
     assert (os.getxattr(promoted, "user.note"), hosts.live(1).stat().st_uid) == (b"kept", 70)
     assert hosts.volumes[1].store.names() == ["data"]
-    with pytest.raises(FailedPrecondition, match="has epoch 1, which is later than the sender's 0"):
+    with pytest.raises(FailedPrecondition, match="is newer than the sender's"):
         await copy(hosts, volume)
 
 
@@ -98,7 +98,7 @@ async def test_what_cannot_be_copied_is_named_and_the_last_copy_stays(
     with pytest.raises(PyswarmError, match='"nested" in the volume is a btrfs subvolume'):
         await copy(hosts, volume)
     (live / "nested").rmdir()
-    with pytest.raises(PyswarmError, match="has epoch 0 on this host, but the swarm expects 2"):
+    with pytest.raises(PyswarmError, match="has an older copy of volume"):
         await copy(hosts, replace(volume, replication=Replication(epoch=2)))
     await hosts.volumes[0].snapshots.drop_all("data")
     monkeypatch.setattr(hosts.volumes[1].store, "free_bytes", lambda: MIB)

@@ -38,8 +38,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "old-epoch-received",
         "no stream is taken from an earlier epoch",
         "Copies._require_acceptable",
-        "default=0)) > order.epoch:",
-        "default=0)) < 0:",
+        "held.epoch > order.epoch",
+        "held.epoch < 0",
         "integration/test_replication_rounds.py::test_rounds_send_only_changes_and_the_promoted_copy_is_the_same",
     ),
     safeguard(

@@ -288,8 +288,8 @@ class VolumeStore:
         if needed > (free := self.free_bytes()):
             raise FailedPrecondition(
                 f"volume {name} needs {human_bytes(needed)} on {os.uname().nodename}, which has "
-                f"{human_bytes(free)} free above its floor of {human_bytes(self.floor_bytes())}: choose a "
-                "smaller size, or free some space there"
+                f"{human_bytes(free)} free beyond the {human_bytes(self.floor_bytes())} of volume-min-free: "
+                "choose a smaller size, or free some space there"
             )
         return needed
 

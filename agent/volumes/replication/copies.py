@@ -120,10 +120,10 @@ class Copies:
 
     async def _require_acceptable(self, order: ReplicaOrder) -> None:
         own = (self._records.live(order.uid, order.name), self._newest(order.uid))
-        if (epoch := max((held.epoch for held in own if held is not None), default=0)) > order.epoch:
+        if any(held is not None and held.epoch > order.epoch for held in own):
             raise FailedPrecondition(
-                f"the copy of volume {order.name} has epoch {epoch}, which is later than the sender's "
-                f"{order.epoch}: use it with 'pyswarm volume failover {order.name}'"
+                f"this host's copy of volume {order.name} is newer than the sender's: use it with "
+                f"'pyswarm volume failover {order.name}'"
             )
         await self._require_free(order)
 

@@ -61,9 +61,8 @@ class Source:
         if live is None:
             await self._records.write(order.name, Record(uid=order.uid, name=order.name, epoch=order.epoch))
         elif live.epoch != order.epoch:
-            raise FailedPrecondition(
-                f"volume {order.name} has epoch {live.epoch} on this host, but the swarm expects {order.epoch}"
-            )
+            age = "a newer" if live.epoch > order.epoch else "an older"
+            raise FailedPrecondition(f"this host has {age} copy of volume {order.name} than the swarm expects")
 
     def _names(self, order: ReplicaOrder) -> list[str]:
         prefix = f"{_PREFIX}{order.target_id}-"

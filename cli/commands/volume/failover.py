@@ -67,7 +67,7 @@ def _loss(volume: Any, source: str, target: str) -> str:
         )
     if "Age" in volume:
         return f"The copy of {name} on {target} is {age} old. Later writes will be missing."
-    return f"{target} has {name} from a later epoch. Writes on {source} since then will be missing."
+    return f"{target} has a newer copy of {name}. Writes on {source} since then will be missing."
 
 
 def _warnings(plan: Any) -> Iterator[str]:

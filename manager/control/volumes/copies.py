@@ -207,7 +207,8 @@ def _volume_of_slot(view: View, slot_ref: str, name: str) -> Volume:
     service_ref, _, number = slot_ref.partition(".")
     service = view.services.find(service_ref)
     if service.spec.mode.is_global or not follows(service.spec.pyswarm):
-        raise FailedPrecondition(f"the tasks of service {service.spec.name} do not follow their volumes")
+        reason = "is global" if service.spec.mode.is_global else "has --volume-placement free"
+        raise FailedPrecondition(f"service {service.spec.name} {reason}, so its tasks use any host's volume")
     slots = {_slot_name(service, c): volume for c, volume in _claimed(view, service) if volume.spec.name == name}
     found = [volume for slot, volume in slots.items() if number in ("", slot.rpartition(".")[2])]
     if not found:

@@ -94,14 +94,14 @@ class VolumeUpdates:
                 is_off = not changed.settings.backup_every_s
                 changed = replace(changed, settings=replace(changed.settings, backups_off=is_off))
             if is_conversion:
-                return VolumeUpdated(conversion=conversion.begin(tx, changed))
+                return VolumeUpdated(operation=conversion.begin(tx, changed))
             if is_switched := changed.settings.is_synchronous != stored.settings.is_synchronous:
                 require_idle(tx.view, volume.id)
             tx.update(changed)
             if changed.is_on_drbd and changed.settings.size_bytes > stored.settings.size_bytes and not is_switched:
-                return VolumeUpdated(conversion=growth.begin(tx, changed))
+                return VolumeUpdated(operation=growth.begin(tx, changed))
             if "standby" in options and (changed.settings.is_synchronous or changed.replication.sync_status):
-                return VolumeUpdated(conversion=standby_change.begin(tx, changed, stored.settings))
+                return VolumeUpdated(operation=standby_change.begin(tx, changed, stored.settings))
             return VolumeUpdated()
 
         return await self._store.update(build, reason="volume update")

@@ -118,7 +118,7 @@ def recoveries(view: View, volume: Volume) -> list[tuple[str, str]]:
     name = volume.spec.name
     if (newer := view.nodes.get(volume.replication.newer_node_id)) is not None:
         # Nothing else is accepted until then.
-        what = f"continue from its later epoch on {newer.description.hostname}"
+        what = f"continue from its newer copy on {newer.description.hostname}"
         return [(what, later_epoch_command(view, volume))]
     found = [each for each in volume.found_on if volume.is_missing and not is_gone(view, each)]
     others = (replace(volume, node_id=each, removed_node=None) for each in found if each != volume.node_id)

@@ -83,6 +83,14 @@ def next_task(service: Service, slot: int, node_id: str = "") -> Task:
     )
 
 
+def why_left_behind(view: View, volume: Volume) -> str:
+    """Names a service that mounts the volume and would not move with it; empty if there is none."""
+    for service in left_behind(view, volume):
+        reason = "has --volume-placement free" if not follows(service.spec.pyswarm) else "is global"
+        return f"{service.spec.name} uses volume {volume.spec.name}, and cannot move with it as it {reason}"
+    return ""
+
+
 def left_behind(view: View, volume: Volume) -> Iterator[Service]:
     """The services that mount the volume and would not follow it: global ones, and those placed freely."""
     for claim in volume.claims:

@@ -24,7 +24,7 @@ def stopped_volumes(view: View) -> list[tuple[Volume, str]]:
         if volume.replication.newer_node_id and (node := view.nodes.get(volume.replication.newer_node_id)):
             name, hostname = volume.spec.name, node.description.hostname
             remedy = f"continue there with '{later_epoch_command(view, volume)}'"
-            found.append((volume, f"{HELD}failover of volume {name}, as {hostname} has a later epoch: {remedy}"))
+            found.append((volume, f"{HELD}failover of volume {name}, as {hostname} has a newer copy: {remedy}"))
     for volume, copy in outdated_copies(view):
         if can_set_aside(view, volume, copy):
             reason = f"{HELD}failover of volume {volume.spec.name}, until its outdated copy is set aside"

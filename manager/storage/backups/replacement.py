@@ -72,7 +72,7 @@ def begin(tx: Transaction, volume: Volume, source: Backup | StreamEnd | Volume, 
     name, stem = volume.spec.name, volume.spec.name[:_MAX_STEM_CHARS]
     if volume.replication.newer_node_id:
         raise FailedPrecondition(
-            f"another node has a later epoch of volume {name}: run 'pyswarm volume failover {name}' first"
+            f"another node has a newer copy of volume {name}: run 'pyswarm volume failover {name}' first"
         )
     if isinstance(source, Volume):
         _require_swappable(tx.view, volume, source, node)

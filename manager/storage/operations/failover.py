@@ -18,7 +18,7 @@ from pyswarm.common.types.replication import Epoch, FailoverPlan, FailoverVolume
 from pyswarm.common.types.synchronous import Intent
 from pyswarm.manager.resources.volumes import volume_id
 from pyswarm.manager.resources.volumes.copies import has_current_standby, newest_copy, volume_ref
-from pyswarm.manager.resources.volumes.groups import Group, group_of, left_behind
+from pyswarm.manager.resources.volumes.groups import Group, group_of, why_left_behind
 from pyswarm.manager.resources.volumes.outdated import with_own_copy
 from pyswarm.manager.resources.volumes.stranded import hostname_of, is_gone
 from pyswarm.manager.storage.operations import move, steps, switchover
@@ -209,8 +209,8 @@ def _remedy(view: View, volume: Volume) -> str:
 
 def _require_movable(view: View, volume: Volume, target_id: str) -> None:
     name = volume.spec.name
-    for service in left_behind(view, volume):
-        raise FailedPrecondition(f"the tasks of service {service.spec.name} do not follow volume {name}")
+    if why := why_left_behind(view, volume):
+        raise FailedPrecondition(f"{why}: remove its mount")
     other = view.volumes.get(volume_id(target_id, name))
     # The copy of a later epoch is stored once a user has named it, as for a backup.
     if other is not None and (

@@ -10,7 +10,7 @@ from pyswarm.common.errors import AlreadyExists, FailedPrecondition
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Service, Task
 from pyswarm.common.types.node import NodeStatus
 from pyswarm.manager.resources.volumes import volume_id
-from pyswarm.manager.resources.volumes.groups import Group, Groups, left_behind
+from pyswarm.manager.resources.volumes.groups import Group, Groups, why_left_behind
 from pyswarm.manager.resources.volumes.stranded import hostname_of, is_gone
 from pyswarm.manager.storage.operations.steps import require_upgraded, running_on
 from pyswarm.manager.store.state import View
@@ -112,11 +112,8 @@ def require_movable(view: View, group: Group) -> None:
     their tasks would follow them."""
     first = group.volumes[0]
     for volume in group.beside_first:
-        for service in left_behind(view, volume):
-            raise FailedPrecondition(
-                f"{service.spec.name} uses volume {volume.spec.name}, and its tasks would not follow it: the "
-                "service is global or has --volume-placement free"
-            )
+        if why := why_left_behind(view, volume):
+            raise FailedPrecondition(f"{why}: remove its mount")
     if is_gone(view, first.node_id):
         raise FailedPrecondition(f"{hostname_of(view, first)} is down, so {first.spec.name} cannot be copied")
     require_upgraded(view.nodes.find(first.node_id))

@@ -13,7 +13,7 @@ from pyswarm.common.types.sync_status import Condition
 from pyswarm.common.types.volume import RestoreState
 from pyswarm.common.volume_settings import FILE_SYSTEM_PACKAGES
 from pyswarm.manager.resources.volumes.copies import CURRENT, Copy, copies_of, removal_command, volume_ref
-from pyswarm.manager.resources.volumes.groups import Group, Groups, left_behind
+from pyswarm.manager.resources.volumes.groups import Group, Groups, why_left_behind
 from pyswarm.manager.resources.volumes.mounts import volume_id
 from pyswarm.manager.resources.volumes.stranded import hostname_of, is_gone
 from pyswarm.manager.storage.backups import records
@@ -106,7 +106,7 @@ class GroupPlanner:
         volumes = tuple(self._volume_plan(volume, only, seen_at) for volume in lost)
         service_ids = tuple(group.services)
         uncopied = [volume for volume, planned in zip(lost, volumes, strict=True) if not planned.source]
-        target = self._no_copy(uncopied[0]) if uncopied else self.target(group, lost, only=only)
+        target = self._no_copy(uncopied[0], only) if uncopied else self.target(group, lost, only=only)
         if isinstance(target, Problem):
             return GroupPlan(volumes=volumes, service_ids=service_ids, problem=target)
         self.take(group, lost, target)
@@ -170,10 +170,13 @@ class GroupPlanner:
                 return node.description.hostname
         return ""
 
-    def _no_copy(self, volume: Volume) -> Problem:
+    def _no_copy(self, volume: Volume, target_id: str) -> Problem:
         view, name = self._view, volume.spec.name
-        if self.copies(volume):
-            cause = f"volume {name} has no backup, and its standby is not with those of its group"
+        if copies := self.copies(volume):
+            cause = (
+                f"volume {name} has no backup, and its standby is on {name_of_node(view, copies[0].node_id)} "
+                f"while the volumes that it is used with continue on {name_of_node(view, target_id)}"
+            )
         else:
             has_any = copies_of(view, volume, self._backups.get(volume.uid, ()))
             cause = f"volume {name} has no standby or backup{' outside the lost hosts' if has_any else ''}"
@@ -270,8 +273,7 @@ class GroupPlanner:
                 return Problem(cause=cause, remedy="add a node")
             if self._is_taken(node, volume):
                 return Problem(cause=f"{hostname} has a volume {volume.spec.name} already", remedy="add a node")
-            for service in left_behind(self._view, volume) if self._standby_node(volume) else ():
-                cause = f"the tasks of {service.spec.name} do not follow volume {volume.spec.name}"
+            if self._standby_node(volume) and (cause := why_left_behind(self._view, volume)):
                 return Problem(cause=cause, remedy="remove its mount")
         return self._lack_of_space(node, waiting) or (self._check(group, node) if self._check else None)
 

@@ -122,7 +122,7 @@ class Inventory:
             return
         if volume is not None and step.action is Action.REPORT_NEWER:
             if not volume.replication.newer_node_id:
-                log.warning("a node has a later epoch of a volume", volume=volume.spec.name, node=node_id)
+                log.warning("a node has a newer copy of a volume", volume=volume.spec.name, node=node_id)
                 await update_state(self._store, volume, lambda v: replace(v.replication, newer_node_id=node_id))
             return
         if volume is not None and step.action is Action.UNDO_PROMOTION:

@@ -190,5 +190,5 @@ def _can_be_asked(node: Node) -> bool:
 def _stop_tasks(tx: Transaction, volume: Volume) -> None:
     for task in tasks_using(tx.view, volume):
         replace_tasks(
-            tx, task.service_id, task.slot, volume.node_id, "another node has a later epoch of its volume"
+            tx, task.service_id, task.slot, volume.node_id, "another node has a newer copy of its volume"
         )

@@ -111,7 +111,7 @@ class Rounds:
                 (listed,) = await self._orders.run(key, [Order(target_id, "replica.list")])
                 copies = decoded(listed, list[Replica])
                 if any(decisions.may_have_other_writes(target_id, each, volume) for each in copies):
-                    raise FailedPrecondition("its copy of an earlier epoch has not been set aside yet")
+                    raise FailedPrecondition("its outdated copy has not been set aside yet")
             try:
                 await self._orders.run(key, [Order(target_id, "replica.prepare", order_body(volume, target_id))])
             except FailedPrecondition as exc:

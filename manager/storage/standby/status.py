@@ -38,7 +38,7 @@ def _status(view: View, groups: Groups, volume: Volume, now: datetime, listed: s
     if state.newer_node_id:
         newer = _hostname(view, state.newer_node_id)
         warnings.append(
-            f"volume {name} is outdated, as {newer} has a later epoch: continue there with "
+            f"volume {name} is outdated, as {newer} has a newer copy: continue there with "
             f"'pyswarm volume failover {_hostname(view, volume.node_id)}/{name}', or remove {newer}/{name}"
         )
     if state.unsent in listed:

@@ -240,12 +240,12 @@ def _constraint_hint(condition: Filter, nodes: Sequence[NodeLoad], snapshot: Sna
     worst = max(failing, key=lambda constraint: failing[constraint])
     values = {worst.read(load.node) for load in snapshot.cluster.loads.values()}
     known = _list(sorted(value for value in values if value)) or "none"
-    return f"'{worst.text}' keeps out {count(failing[worst])}; values of {worst.key} that there are: {known}"
+    return f"'{worst.text}' keeps out {count(failing[worst])}; existing values of {worst.key}: {known}"
 
 
 def _platform_hint(_: Filter, __: Sequence[NodeLoad], snapshot: Snapshot) -> str:
     platforms = (load.node.description.platform for load in snapshot.cluster.loads.values())
-    return f"platforms that there are: {_list(sorted({f'{p.os}/{p.architecture}' for p in platforms}))}"
+    return f"existing platforms: {_list(sorted({f'{p.os}/{p.architecture}' for p in platforms}))}"
 
 
 def _host_port_hint(condition: Filter, nodes: Sequence[NodeLoad], snapshot: Snapshot) -> str:

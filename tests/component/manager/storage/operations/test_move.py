@@ -122,7 +122,7 @@ async def test_what_cannot_work_is_refused_before_anything_is_copied(hosts: Host
     with pytest.raises(AlreadyExists, match="h2 has a volume wal already"):
         await hosts.move()
     await hosts.service("cache", "data", replicas=3, pyswarm=ServiceExtras(volume_placement="free"))
-    with pytest.raises(FailedPrecondition, match="cache uses volume data, and its tasks would not follow"):
+    with pytest.raises(FailedPrecondition, match="cache uses volume data, and cannot move with it"):
         await hosts.move()
     assert not hosts.jobs
 

@@ -161,7 +161,11 @@ async def test_what_becomes_of_a_replica(
         (data(), node("h2", down_s=9), "is on h2, which is down"),
         (data(standby_node_id="gone"), node("h3"), "a node that was removed"),
         (data(), data("h2"), "h2 has a volume data already"),
-        (replace(data(), claims=(VolumeClaim(service_id="s"),)), db(), "db do not follow volume"),
+        (
+            replace(data(), claims=(VolumeClaim(service_id="s"),)),
+            db(),
+            "db uses volume data, and cannot move with it",
+        ),
     ],
 )
 async def test_an_impossible_failover_is_refused(volume: Volume, other: Stored, refusal: str) -> None:
@@ -180,7 +184,7 @@ async def test_the_age_before_a_failover_is_rounded_up() -> None:
 async def test_no_move_is_advised_for_a_volume_with_a_later_epoch_elsewhere() -> None:
     volume = data(newer_node_id="h2")
     assert consequences(msgspec.to_builtins(failover.plan(await view_of(volume), volume, NOW))) == [
-        "h2 has data from a later epoch. Writes on h1 since then will be missing."
+        "h2 has a newer copy of data. Writes on h1 since then will be missing."
     ]
 
 
@@ -201,7 +205,7 @@ async def test_no_task_starts_on_a_volume_with_an_earlier_epoch() -> None:
     assert not why_held(stopped_volumes(await view_of(data())), task, "h1")
     held = why_held(stopped_volumes(await view_of(data(newer_node_id="h2"))), task, "h1")
     assert held == (
-        "waiting for the failover of volume data, as h2 has a later epoch: "
+        "waiting for the failover of volume data, as h2 has a newer copy: "
         "continue there with 'pyswarm volume failover h1/data'"
     )
 

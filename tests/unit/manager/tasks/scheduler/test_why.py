@@ -113,12 +113,12 @@ def test_why_proposes_to_free_only_what_a_node_has() -> None:
         (
             task(placement=Placement(constraints=("node.labels.zone == c", "node.labels.disk != hdd"))),
             "constraints",
-            "'node.labels.zone == c' keeps out 2 nodes; values of node.labels.zone that there are: a, b",
+            "'node.labels.zone == c' keeps out 2 nodes; existing values of node.labels.zone: a, b",
         ),
         (
             task(placement=Placement(platforms=(Platform(os="windows", architecture="amd64"),))),
             "platform",
-            "platforms that there are: linux/x86_64",
+            "existing platforms: linux/x86_64",
         ),
         (
             task(resources=needing(nano_cpus=4_000_000_000)),
