@@ -25,7 +25,7 @@ def private_mib(cluster: Cluster, host: str) -> dict[str, float]:
                 continue
             kind = kind_of(int(process.name))
             found = re.search(r"Pss_Anon:\s+(\d+)", (process / "smaps_rollup").read_text())
-            if found and kind not in ENGINE_KINDS:
+            if found and kind not in (*ENGINE_KINDS, "containers"):  # as which the lab's own `sleep` counts
                 used[kind] += int(found[1])
     return {kind: round(kib / 1024, 1) for kind, kib in (*used.most_common(), ("together", used.total()))}
 

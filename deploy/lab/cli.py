@@ -28,6 +28,7 @@ usage: lab [--name PREFIX] VERB
   ip HOST                 its address
   socket HOST             its API socket
   engine HOST             its engine's socket
+  srv HOST                the directory that it sees as /srv, which outlasts 'off'; hosts share all other paths
   cut HOST                cut it off, as if its cable were pulled
   heal HOST               connect it again
   nat HOST KIND           put it behind a masquerading router, which takes over its address; it gets 192.168.1.2.
@@ -143,7 +144,7 @@ def _exec(lab: Lab, arguments: list[str]) -> int:
     if len(arguments) < 3 or arguments[1] != "--":
         raise LabError("exec HOST -- CMD...")
     host = state.find_host(lab, arguments[0])
-    if not (network.is_mounted(host.netns) and network.is_mounted(host.uts)):
+    if not (network.is_mounted(host.netns) and network.is_mounted(host.uts) and host.mount_namespace.exists()):
         raise LabError(f"{host.name} is not up: run 'lab --name {lab.prefix} up {state.host_count(lab)}'")
     env = host_environment(host)
     env["DOCKER_HOST"] = env["PYSWARM_HOST"] = f"unix://{host.api_socket}"
@@ -275,6 +276,7 @@ _VERBS: dict[str, tuple[Callable[[Lab, list[str]], int], bool]] = {
     "ip": (_show(lambda host: host.address), False),
     "socket": (_show(lambda host: host.api_socket), False),
     "engine": (_show(lambda host: host.engine_socket), False),
+    "srv": (_show(lambda host: host.srv), False),
     "cut": (_cut, True),
     "heal": (_heal, True),
     "nat": (_nat, True),

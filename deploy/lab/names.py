@@ -65,6 +65,16 @@ class LabHost:
         return self.folder / "uts"
 
     @property
+    def mount_namespace(self) -> Path:
+        """A link to the host's mount namespace, while the host is up."""
+        return self.folder / "mnt"
+
+    @property
+    def srv(self) -> Path:
+        """What the host sees as /srv."""
+        return self.folder / "srv"
+
+    @property
     def programs(self) -> Path:
         """Links to the folders of programs that this host has in another version than the machine."""
         return self.folder / "programs"
@@ -106,7 +116,7 @@ class LabHost:
 
     def pid_file(self, program: str) -> Path:
         """Where a process's pid is recorded: by the lab for its own processes, by the daemon for its children."""
-        if program in ("containerd", "dockerd", "pyswarmd"):
+        if program in ("containerd", "dockerd", "mounts", "pyswarmd"):
             return self.folder / f"{program}.pid"
         return self.run_dir / f"{program}.pid"
 

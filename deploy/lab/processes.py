@@ -54,12 +54,16 @@ def host_environment(host: LabHost) -> dict[str, str]:
     return env
 
 
-def enter(host: LabHost) -> list[str]:
-    """Returns the command that enters a host's namespaces. `ip netns exec` would hide the cgroup mounts."""
-    return ["nsenter", f"--net={host.netns}", f"--uts={host.uts}", "--"]
+def enter(host: LabHost, directory: str = "", *, own_mounts: bool = True) -> list[str]:
+    """Returns the command that enters a host's namespaces. `ip netns exec` would hide the cgroup mounts.
+
+    What it runs starts in ``directory``, by default in the current one.
+    """
+    mounts = [f"--mount={host.mount_namespace}", f"--wdns={directory or os.getcwd()}"] if own_mounts else []
+    return ["nsenter", f"--net={host.netns}", f"--uts={host.uts}", *mounts, "--"]
 
 
-def spawn(host: LabHost, program: str, argv: list[str]) -> subprocess.Popen[bytes]:
+def spawn(host: LabHost, program: str, argv: list[str], *, own_mounts: bool) -> subprocess.Popen[bytes]:
     """Starts a process on a host that outlives the lab tool.
 
     It records its pid itself before it becomes the program, so that no process is lost when the lab tool is
@@ -68,7 +72,7 @@ def spawn(host: LabHost, program: str, argv: list[str]) -> subprocess.Popen[byte
     record = ["sh", "-c", 'echo $$ > "$0"; exec "$@"', str(host.pid_file(program))]
     with open(host.log(program), "ab") as output:
         return subprocess.Popen(
-            [*enter(host), *record, *argv],
+            [*enter(host, "/", own_mounts=own_mounts), *record, *argv],
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=output,
@@ -121,7 +125,13 @@ def recorded_pid(host: LabHost, program: str) -> int | None:
 
 
 def ensure_running(
-    host: LabHost, program: str, argv: Callable[[], list[str]], ready: Callable[[], bool], limit_s: float
+    host: LabHost,
+    program: str,
+    argv: Callable[[], list[str]],
+    ready: Callable[[], bool],
+    limit_s: float,
+    *,
+    own_mounts: bool = True,
 ) -> bool:
     """Starts a program on a host unless it runs, and waits until it is ready. Returns True if it was started.
 
@@ -136,7 +146,7 @@ def ensure_running(
             )
         if in_host(pid, host):
             return False
-    process = spawn(host, program, argv())
+    process = spawn(host, program, argv(), own_mounts=own_mounts)
     if not wait_until(lambda: process.poll() is not None or ready(), limit_s):
         raise LabError(f"{host.name}: {program} is not ready after {limit_s:g} s", tail(log))
     if process.poll() is not None:

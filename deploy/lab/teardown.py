@@ -71,6 +71,7 @@ def _remove_volatile_state(host: LabHost) -> None:
     _remove_cgroups(owned)
     for socket in shims:
         socket.unlink(missing_ok=True)
+    host.mount_namespace.unlink(missing_ok=True)
     # All that a host has below /run.
     for entry in (host.uts, host.folder / "exec", host.folder / "containerd" / "state", host.run_dir):
         if entry.exists():

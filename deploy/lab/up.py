@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from . import daemon, disk, engine, image, network, programs, state
+from . import daemon, disk, engine, image, mounts, network, programs, state
 from .errors import LabError
 from .names import Lab, LabHost
 from .processes import clean_environment
@@ -45,6 +45,7 @@ def up(
     count = max(count, state.host_count(lab))
     state.claim(lab, count)
     hosts = lab.hosts(count)
+    mounts.share(lab.datadir)
     network.ensure_switch(lab)
     for position, host in enumerate(host for host in hosts if not host.folder.exists()):
         host.folder.mkdir()
@@ -58,6 +59,7 @@ def up(
         host.run_dir.mkdir(parents=True, exist_ok=True)
         disk.ensure_mounted(host)
         network.ensure_host(host)
+        mounts.ensure_namespace(host)
     archive = image.build(lab)
     failures: list[LabError] = []
     with ThreadPoolExecutor(max_workers=8) as pool:

@@ -10,6 +10,7 @@ import pytest
 from support.cluster import Cluster
 from support.deadline import Deadline
 from support.env import wait_until
+from support.lab import Lab
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -56,13 +57,13 @@ def flip(path: Path, offset: int) -> None:
     path.write_bytes(content)
 
 
-def damage_journal(folder: Path) -> None:
+def damage_journal(_lab: Lab, folder: Path) -> None:
     flip(next(iter(sorted(folder.glob("journal-*.log")))), 80)
 
 
-def read_only(folder: Path) -> None:
+def read_only(lab: Lab, folder: Path) -> None:
     run("mount", "--bind", str(folder.parent), str(folder.parent))
-    run("mount", "-o", "remount,bind,ro", str(folder.parent))
+    lab.sh("h3", "mount", "-o", "remount,bind,ro", str(folder.parent))  # a mount's flags do not propagate
 
 
 @contextlib.contextmanager
@@ -121,13 +122,13 @@ def test_a_full_disk_refuses_writes_in_time_and_goes_on_when_there_is_space(thre
     ],
 )
 def test_a_manager_with_damaged_data_stops_with_an_error_and_the_others_go_on(
-    three: Cluster, spoil: Callable[[Path], None], said: tuple[str, ...]
+    three: Cluster, spoil: Callable[[Lab, Path], None], said: tuple[str, ...]
 ) -> None:
     lab, folder = three.lab, raft_folder(three, "h3")
     three.ask = "h2"
     lab.verb("kill", "h3", "daemon", "-KILL", check=False)  # the previous case left the daemon stopped
     with kept(folder):
-        spoil(folder)
+        spoil(lab, folder)
         lab.start("h3", "daemon")
         wait_until(lambda: all(text in error_of(three, "h3") for text in said), 20, f"it says {said}")
         assert (Path(lab.socket("h3")).parent / "gateway.pid").exists()
@@ -150,7 +151,7 @@ def test_a_manager_works_again_once_its_data_is_put_back(three: Cluster) -> None
     assert error_of(three, "h3") == ""
 
 
-def empty(folder: Path) -> None:
+def empty(_lab: Lab, folder: Path) -> None:
     for path in folder.parent.iterdir():
         shutil.rmtree(path) if path.is_dir() else path.unlink()
 
@@ -159,12 +160,12 @@ def empty(folder: Path) -> None:
     ("spoil", "said"), [(damage_journal, "is corrupt at offset "), (empty, "its data directory is empty")]
 )
 def test_a_manager_with_damaged_data_is_repaired_by_the_remedy_in_its_error(
-    three: Cluster, spoil: Callable[[Path], None], said: str
+    three: Cluster, spoil: Callable[[Lab, Path], None], said: str
 ) -> None:
     lab = three.lab
     three.ask = "h2"
     lab.verb("kill", "h3", "daemon", "-KILL", check=False)
-    spoil(raft_folder(three, "h3"))
+    spoil(lab, raft_folder(three, "h3"))
     lab.start("h3", "daemon")
     wait_until(lambda: said in error_of(three, "h3"), 40, f"it says {said}")
     if spoil is damage_journal:

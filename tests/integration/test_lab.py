@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 from support.env import require_binary, require_root, wait_until
-from support.lab import Lab
+from support.lab import LAB, Lab
 
 pytestmark = pytest.mark.integration_docker
 
@@ -152,6 +152,52 @@ def test_daemons_are_started_killed_and_started_again(lab: Lab) -> None:
     lab.down()
     assert remains(lab) == []
     lab.down()  # and once more, when nothing is left
+
+
+def test_each_host_has_its_own_srv_and_shares_all_other_mounts(lab: Lab, tmp_path: Path) -> None:
+    machines = sorted(os.listdir("/srv"))
+    lab.up(2)
+    assert lab.verb("srv", "h1").stdout == f"{lab.srv('h1')}\n"
+    assert lab.verb("exec", "h1", "--", "sh", "-c", "echo exec > /srv/a; pwd").stdout == f"{Path.cwd()}\n"
+    lab.docker(
+        "h1", "run", "--rm", "--network=none", "-v", "/srv:/srv", "busybox:latest", "cp", "/srv/a", "/srv/b"
+    )
+    daemon = (lab.datadir / "h1" / "pyswarmd.pid").read_text().strip()
+    assert Path(f"/proc/{daemon}/root/srv/b").read_text() == (lab.srv("h1") / "b").read_text() == "exec\n"
+    assert lab.sh("h2", "test", "-e", "/srv/a", check=False).returncode == 1
+    assert sorted(os.listdir("/srv")) == machines
+
+    for on_host, outside in ((tmp_path / "disk", tmp_path / "disk"), (Path("/srv/disk"), lab.srv("h1") / "disk")):
+        outside.mkdir()
+        lab.sh("h1", "mount", "-t", "tmpfs", "tmpfs", str(on_host))
+        subprocess.run(["umount", outside], check=True)
+        subprocess.run(["mount", "-t", "tmpfs", "tmpfs", outside], check=True)
+        lab.sh("h1", "umount", str(on_host))
+        assert not outside.is_mount()
+
+    lab.off("h1")
+    assert "h1 is not up" in lab.verb("exec", "h1", "--", "true", check=False).stderr
+    lab.up(2)
+    assert lab.sh("h2", str(LAB), "--name", lab.prefix, "exec", "h1", "--", "cat", "/srv/b").stdout == "exec\n"
+
+
+def test_a_checkout_and_a_lab_below_srv_stay_visible(lab: Lab) -> None:
+    script = f"""
+        mount -t tmpfs tmpfs /srv
+        mount -t tmpfs tmpfs /run
+        mkdir -p /srv/src/deploy /srv/other
+        cp -r {LAB.parent} /srv/src/deploy
+        cd /srv/src
+        export PYSWARM_LAB_ROOT=/srv/labs
+        lab() {{ deploy/lab/lab --name {lab.prefix} "$@"; }}
+        trap 'lab down; ls /srv /srv/src' EXIT
+        lab up 1
+        lab exec h1 -- sh -c 'touch /srv/own; ls . /srv'
+        ls "$(lab srv h1)/src"
+    """
+    done = subprocess.run(["unshare", "--mount", "sh", "-ec", script], capture_output=True, text=True, check=False)
+    on_host, afterwards = ".: deploy /srv: labs own src", "/srv: other src /srv/src: deploy"
+    assert (done.returncode, " ".join(done.stdout.split())) == (0, f"{on_host} {afterwards}"), done.stderr
 
 
 def test_an_interrupted_lab_up_is_taken_down(lab: Lab) -> None:

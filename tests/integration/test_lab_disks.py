@@ -45,7 +45,8 @@ def lab() -> Iterator[names.Lab]:
     with Lab("disk") as made:
         made.down()
         outer = names.lab_of(made.prefix)
-        state.claim(outer, 1)
+        with state.locked(outer):
+            state.claim(outer, 1)
         yield names.Lab(own("in"), host_with_disk(outer, 1).data_dir)
 
 

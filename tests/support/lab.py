@@ -95,6 +95,10 @@ class Lab:
         """Returns the path of a host's engine socket."""
         return str(self._host(host).engine_socket)
 
+    def srv(self, host: str) -> Path:
+        """Returns the directory that a host sees as /srv. Hosts share all other paths."""
+        return self._host(host).srv
+
     def netns(self, host: str) -> str:
         """Returns the name of a host's network namespace below /run/netns; ``sw`` is the switch."""
         return (self._names.switch_netns if host == "sw" else self._host(host).netns).name
