@@ -28,6 +28,7 @@ def run() -> int:
     # While modules are imported, the command has begun nothing that would have to be ended properly.
     signal.signal(signal.SIGINT, _end)
     gc.set_threshold(_GARBAGE_AFTER)
+    _open_closed_streams()
     from pyswarm.cli.main import main as run_line
 
     signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -38,6 +39,17 @@ def run() -> int:
         ):  # the stream may be closed, or have no reader
             stream.flush()
     return code
+
+
+def _open_closed_streams() -> None:
+    """Opens /dev/null for each standard stream that the caller has closed. Otherwise a connection would get its
+    descriptor, and be read as input or written to as output."""
+    for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
+        if getattr(sys, name) is None:
+            # In this order, each gets its own descriptor, which is the lowest free one.
+            descriptor = os.open(os.devnull, os.O_RDWR)
+            os.set_inheritable(descriptor, True)
+            setattr(sys, name, open(descriptor, mode, closefd=False))  # noqa: SIM115 - open to the end
 
 
 def _end(_signal: int, _frame: FrameType | None) -> None:
