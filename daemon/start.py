@@ -2,7 +2,7 @@
 
 import sys
 
-from pyswarm.common.runtime.starting import importing, share_one_arena
+from pyswarm.common.runtime.starting import allow_many_open_files, importing, share_one_arena
 
 #: The daemon uses a few modules of each.
 _LARGE_PACKAGES = ("pyroute2", "pyswarm.manager.store.raft")
@@ -13,6 +13,7 @@ def main() -> None:
     if sys.platform != "linux":
         sys.exit("pyswarmd runs only on Linux: install it on your servers with 'pyswarm swarm create USER@HOST'")
     share_one_arena()
+    allow_many_open_files()
     with importing(deferred=_LARGE_PACKAGES):
         from pyswarm.daemon.main import main as run
     run()

@@ -79,7 +79,9 @@ def _hold(url: str, containers: list[str], max_s: float) -> int | str:
         if status != 204:
             return f"cannot pause container {container[:12]}: {text.strip()}"
     os.write(1, b"paused\n")
-    released, _, _ = select.select([0], [], [], max(0.0, deadline_s - time.monotonic()))
+    poller = select.poll()
+    poller.register(0, select.POLLIN)
+    released = poller.poll(max(0.0, deadline_s - time.monotonic()) * 1000)
     return 0 if released else EXIT_TIMEOUT
 
 

@@ -38,10 +38,12 @@ def listen(token: str, tcp_ports: Sequence[int]) -> None:
         udp = stack.enter_context(socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_UDP))
         _receive_only_probes(udp)
         print("ready", os.getpid(), flush=True)
+        poller = select.poll()
+        poller.register(udp, select.POLLIN)
         seen: set[str] = set()
         deadline = time.monotonic() + _MAX_LISTEN_S
         while time.monotonic() < deadline:
-            line = _arrival(udp, token) if select.select([udp], [], [], _HEARTBEAT_S)[0] else ""
+            line = _arrival(udp, token) if poller.poll(_HEARTBEAT_S * 1000) else ""
             if line not in seen:
                 print(line, flush=True)
             if line:

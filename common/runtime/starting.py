@@ -3,6 +3,7 @@
 import ctypes
 import gc
 import os
+import resource
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
@@ -16,6 +17,8 @@ _GARBAGE_AFTER = 10_000
 
 #: The parameter of ``mallopt`` in glibc's malloc.h.
 _M_ARENA_MAX = -8
+
+_MAX_OPEN_FILES = 65536
 
 
 @contextmanager
@@ -45,6 +48,13 @@ def importing(deferred: Iterable[str] = ()) -> Iterator[None]:
         del os.environ[_AUTHORITIES]
         if authorities is not None:
             os.environ[_AUTHORITIES] = authorities
+
+
+def allow_many_open_files() -> None:
+    """Raises the limit of this process and its children, which is 1024 outside the unit of systemd. The limits of
+    connections and streams rely on that."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(hard, _MAX_OPEN_FILES)), hard))
 
 
 def share_one_arena() -> None:

@@ -17,6 +17,7 @@ import msgspec
 
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.starting import allow_many_open_files
 from pyswarm.overlay.addresswatcher import AddressWatcher, OtherNamespace
 from pyswarm.overlay.dns.handler import OpenQueries, QueryHandler
 from pyswarm.overlay.dns.held_redirects import HeldRedirects
@@ -28,7 +29,6 @@ from pyswarm.overlay.kernelthread import KernelThread
 from pyswarm.overlay.linux.dnsredirect import (
     ENGINE_RESOLVER,
     DnsRedirect,
-    allow_high_descriptors,
     namespace_at,
     redirect_queries,
 )
@@ -103,7 +103,7 @@ class ContainerListeners:
 
     async def start(self) -> None:
         """Takes over the sockets of an earlier daemon, and starts following the containers."""
-        allow_high_descriptors()
+        allow_many_open_files()
         self._thread.start()
         self._query_thread.start()
         if self._holder is not None:

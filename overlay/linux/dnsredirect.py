@@ -9,7 +9,6 @@ removes it when that socket is closed, and then the engine's resolver answers ag
 
 import fcntl
 import os
-import resource
 import secrets
 import socket
 from collections.abc import Collection, Iterator
@@ -61,9 +60,8 @@ _PRIORITY = -106
 _PORT_IDS = range(1 << 30, 1 << 31)
 _SIOCGSKNS = 0x894C
 _BACKLOG = 32
-#: libnftables works only with descriptors below this one, so those are left free.
+#: libnftables works only with descriptors below this one, and ``nft`` is slower, so those are left free.
 _FIRST_DESCRIPTOR = 1024
-_DESCRIPTOR_LIMIT = 65536
 
 
 class DnsRedirect(NamedTuple):
@@ -148,12 +146,6 @@ def redirect_queries(path: str, inode: int, addrs: Collection[str]) -> DnsRedire
             return DnsRedirect(table, udp, tcp)
     except OSError as exc:
         raise OverlayError(f"cannot redirect a container's DNS queries: {exc.strerror or exc}") from exc
-
-
-def allow_high_descriptors() -> None:
-    """Raises this process's limit of open files, which is 1024 outside the unit of systemd."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(hard, _DESCRIPTOR_LIMIT)), hard))
 
 
 def with_high_descriptor(low: socket.socket) -> socket.socket:

@@ -1,7 +1,10 @@
 """Runs nftables commands through libnftables, which accepts the language of the ``nft`` command.
 
-Starting ``nft`` takes 20 ms each time, the library 2 ms. A batch of commands is one transaction: the kernel
-applies all of it or nothing. Commands apply to the network namespace that the calling thread is in.
+Starting ``nft`` takes 20 ms each time, the library 2 ms. But the library waits for its socket with select(), and
+crashes the process if that has a descriptor above 1023. So a process with that many open files starts ``nft``.
+
+A batch of commands is one transaction: the kernel applies all of it or nothing. Commands apply to the network
+namespace that the calling thread is in.
 """
 
 import contextlib
@@ -10,21 +13,34 @@ import json
 import os
 import socket
 import stat
+import subprocess
 import threading
 from types import TracebackType
-from typing import Any, Self
+from typing import Any, NamedTuple, Self
 
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux import rtnetlink
 
 _LIBRARY = "libnftables.so.1"
-_OUTPUT_HANDLE, _OUTPUT_JSON, _OUTPUT_NUMERIC_ALL = 1 << 3, 1 << 4, 0xF << 7  # as in nftables/libnftables.h
 _MAX_SHOWN = 400
 #: select() allows 1024; the rest is for what other threads open at the same moment.
 _HIGHEST_DESCRIPTOR = 960
+_PROGRAM_TIMEOUT_S = 60.0
 #: Held in every call that may use the library's list of devices. All contexts share that list, and the process
 #: crashes if two threads free it at the same moment.
 _LIBRARY_LOCK = threading.Lock()
+
+
+class _Format(NamedTuple):
+    """How output is printed: the flags of nftables/libnftables.h, and the same as options of ``nft``."""
+
+    flags: int
+    options: tuple[str, ...]
+
+
+_NUMERIC = _Format(0xF << 7, ("--numeric",))
+_HANDLES = _Format(1 << 3, ("--handle",))
+_JSON = _Format(1 << 4 | _NUMERIC.flags, ("--json", *_NUMERIC.options))
 
 
 class Nft:
@@ -45,14 +61,19 @@ class Nft:
         library.nft_ctx_output_set_flags.argtypes = [ctypes.c_void_p, ctypes.c_uint]
         library.nft_run_cmd_from_buffer.argtypes = [ctypes.c_void_p, ctypes.c_char_p]
         self._library = library
+        self._context: int | None = None
+        self._socket: socket.socket | None = None
         with _LIBRARY_LOCK:
-            descriptor = _low_descriptor()
+            if (descriptor := _next_descriptor()) >= _HIGHEST_DESCRIPTOR:
+                return
             self._context = library.nft_ctx_new(0)
             self._socket = _netfilter_socket(descriptor)
         if not self._context:
             raise OverlayError("libnftables gives no context")
         library.nft_ctx_buffer_output(self._context)
         library.nft_ctx_buffer_error(self._context)
+        if self._socket is None and _next_descriptor() >= _HIGHEST_DESCRIPTOR:
+            self.close()  # other threads have opened many files meanwhile
 
     def __enter__(self) -> Self:
         return self
@@ -74,19 +95,16 @@ class Nft:
     def run(self, commands: str) -> str:
         """Runs a batch of commands as one transaction, and returns their output. Raises OverlayError; then nothing
         was changed."""
-        self._library.nft_ctx_output_set_flags(self._context, _OUTPUT_NUMERIC_ALL)
-        return self._run(commands)
+        return self._run(commands, _NUMERIC)
 
     def with_handles(self, command: str) -> str:
         """Returns what ``nft --handle`` prints for a ``list`` command. Raises OverlayError."""
-        self._library.nft_ctx_output_set_flags(self._context, _OUTPUT_HANDLE)
-        return self._run(command)
+        return self._run(command, _HANDLES)
 
     def listing(self, command: str) -> list[dict[str, Any]]:
         """Returns what a ``list`` command finds, as nftables' JSON objects. Raises OverlayError, also when it does
         not exist."""
-        self._library.nft_ctx_output_set_flags(self._context, _OUTPUT_JSON | _OUTPUT_NUMERIC_ALL)
-        output = self._run(command)
+        output = self._run(command, _JSON)
         try:
             found: list[dict[str, Any]] = json.loads(output)["nftables"] if output else []
         except ValueError as exc:  # as nftables 1.0.6 prints a table with a flag
@@ -98,24 +116,45 @@ class Nft:
         lines = (line.split(maxsplit=2) for line in self.run("list tables").splitlines())
         return [(words[1], words[2]) for words in lines if words[:1] == ["table"]]
 
-    def _run(self, commands: str) -> str:
-        with _LIBRARY_LOCK:
-            failed = self._library.nft_run_cmd_from_buffer(self._context, commands.encode())
-        error = self._library.nft_ctx_get_error_buffer(self._context) or b""
-        output = self._library.nft_ctx_get_output_buffer(self._context) or b""
+    def _run(self, commands: str, form: _Format) -> str:
+        failed, output, error = self._in_library(commands, form) if self._context else _in_program(commands, form)
         if failed:
             reason = error.decode(errors="replace").strip() or "no reason was given"
             raise OverlayError(f"nftables refused: {reason[:_MAX_SHOWN]}")
-        return str(output.decode(errors="replace"))
+        return output.decode(errors="replace")
+
+    def _in_library(self, commands: str, form: _Format) -> tuple[int, bytes, bytes]:
+        self._library.nft_ctx_output_set_flags(self._context, form.flags)
+        with _LIBRARY_LOCK:
+            failed = self._library.nft_run_cmd_from_buffer(self._context, commands.encode())
+        error = self._library.nft_ctx_get_error_buffer(self._context) or b""
+        return failed, self._library.nft_ctx_get_output_buffer(self._context) or b"", error
 
 
-def _low_descriptor() -> int:
-    """Returns the next free descriptor. Raises OverlayError if it is too high: the library waits for its socket
-    with select(), which crashes the process then."""
-    probe = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
+def _in_program(commands: str, form: _Format) -> tuple[int, bytes, bytes]:
+    # A batch may be too long for an argument. With --json, nft would read a file as JSON first.
+    source, batch = ([commands], "") if form is _JSON else (["--file", "-"], f"{commands}\n")
+    try:
+        done = subprocess.run(
+            ["nft", *form.options, *source],
+            input=batch.encode(),
+            capture_output=True,
+            env={**os.environ, "LC_ALL": "C"},
+            timeout=_PROGRAM_TIMEOUT_S,
+            check=False,
+        )
+    except (OSError, subprocess.TimeoutExpired) as exc:
+        raise OverlayError(f"cannot run nft: {exc}") from exc
+    return done.returncode, done.stdout, done.stderr
+
+
+def _next_descriptor() -> int:
+    """Returns the descriptor that the next open file gets. Raises OverlayError if there is none left."""
+    try:
+        probe = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
+    except OSError as exc:
+        raise OverlayError(f"cannot use nftables: {exc.strerror}") from exc
     os.close(probe)
-    if probe >= _HIGHEST_DESCRIPTOR:
-        raise OverlayError(f"nftables cannot be used while {probe} files and connections are open")
     return probe
 
 

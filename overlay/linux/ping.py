@@ -99,6 +99,8 @@ def _arrived(beside: list[tuple[int, int, bytes]]) -> float:
 def _ask(sock: socket.socket, ident: int, requests: list[Request], timeout_s: float) -> dict[Request, Echo]:
     echoes: dict[Request, Echo] = {}
     refused: dict[Request, str] = {}
+    poller = select.poll()
+    poller.register(sock, select.POLLIN)
     for _ in range(_TRIES):
         sent: dict[int, float] = {}
         for number, request in enumerate(requests[:_MAX_REQUESTS]):
@@ -114,7 +116,7 @@ def _ask(sock: socket.socket, ident: int, requests: list[Request], timeout_s: fl
                 refused[request] = exc.strerror or str(exc)
         until = time.monotonic() + timeout_s / _TRIES
         while len(echoes) < len(requests) and (left := until - time.monotonic()) > 0:
-            if not select.select([sock], [], [], left)[0]:
+            if not poller.poll(left * 1000):
                 break
             packet, beside, _, (source, _) = sock.recvmsg(2048, 256)
             answered = read_reply(packet, ident)

@@ -55,9 +55,11 @@ class Sandboxes:
     def given(self) -> Iterator[tuple[str, int]]:
         """Yields each address that an interface in another namespace is given, with that namespace's number, until
         ``close``. Reports that the kernel had no room for are lost."""
+        poller = select.poll()
+        for descriptor in (self._socket.fileno(), self._wake):
+            poller.register(descriptor, select.POLLIN)
         while True:
-            ready, _, _ = select.select([self._socket.fileno(), self._wake], [], [])
-            if self._wake in ready:
+            if self._wake in dict(poller.poll()):
                 return
             try:
                 data, ancillary, _, _ = self._socket.recvmsg(1 << 16, nsid.ANCILLARY_BYTES)
