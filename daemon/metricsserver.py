@@ -13,7 +13,7 @@ from aiohttp import web
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
-from pyswarm.common.runtime.http_runner import HttpRunner
+from pyswarm.common.runtime.http_runner import HttpLimits, HttpRunner
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.text_files import text_of
 from pyswarm.daemon.addresses import endpoint_of
@@ -22,6 +22,8 @@ log = get_logger("metrics")
 
 METRICS_PORT = 9323
 CHILD_TIMEOUT_S = 2.0
+#: Prometheus keeps its connection from one scrape to the next, which is a minute later by default.
+HTTP_LIMITS = HttpLimits(64, request_timeout_s=10.0, idle_timeout_s=90.0, has_streams=False)
 _SERVICE_METRICS = re.compile(rb"^(?:# \w+ )?pyswarm_(?:service_|node_(?!calls_held_)).*\n", re.MULTILINE)
 _VOLUME_LABEL = re.compile(rb'(?<=[{,]volume=")[^"]+')
 _MACHINE_ID = Path("/etc/machine-id")
@@ -61,7 +63,7 @@ class MetricsServer:
             return
         app = web.Application()
         app.router.add_get("/metrics", self._metrics)
-        runner = HttpRunner(app, access_log=None, shutdown_timeout=1.0)
+        runner = HttpRunner(app, HTTP_LIMITS, shutdown_timeout=1.0)
         await runner.setup()
         try:
             host, port = endpoint_of(addr)

@@ -6,13 +6,14 @@ from aiohttp import web
 
 from pyswarm.common.docker.raw_errors import SERVER
 from pyswarm.common.errors import Leaderless, PermissionDenied, PyswarmError
+from pyswarm.common.runtime.http_runner import HttpLimits, HttpRunner
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.common.runtime.quotas import EVENT_WATCHERS, REQUESTS, Quota
+from pyswarm.common.runtime.quotas import CONNECTIONS, EVENT_WATCHERS, REQUESTS, Quota
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.gateway import versions
 from pyswarm.gateway.auth.rights import USER, RoleRefused, require_role
 from pyswarm.gateway.backend import ASKED, BACKEND, OFFERED, Backend, error_response
-from pyswarm.gateway.header_limit import HeaderLimitRunner
+from pyswarm.gateway.header_limit import HeaderLimitConnection
 from pyswarm.gateway.routes import (
     backup,
     backup_stores,
@@ -55,6 +56,11 @@ _ENGINE_PATHS = frozenset(
 )  # fmt: skip
 #: Clients ask these to choose the API version that they use from then on.
 _NEGOTIATING = ("/_ping", "/version")
+#: Beyond all connections over TCP and all requests, so that their limits can still be named in an answer. Clients
+#: keep their connection while they build an image or ask their user.
+HTTP_LIMITS = HttpLimits(
+    CONNECTIONS.total + REQUESTS.total + 100, request_timeout_s=60.0, idle_timeout_s=3600.0, has_streams=True
+)
 _HEADERS = {
     "Docker-Experimental": "false",
     "Ostype": "linux",
@@ -108,8 +114,13 @@ def make_app(backend: Backend) -> web.Application:
 def make_runner(app: web.Application, shutdown_s: float) -> web.AppRunner:
     """Creates what serves the application. A request is cancelled when its client goes; bodies are not
     decompressed."""
-    return HeaderLimitRunner(
-        app, access_log=None, handler_cancellation=True, shutdown_timeout=shutdown_s, auto_decompress=False
+    return HttpRunner(
+        app,
+        HTTP_LIMITS,
+        HeaderLimitConnection,
+        handler_cancellation=True,
+        shutdown_timeout=shutdown_s,
+        auto_decompress=False,
     )
 
 

@@ -7,11 +7,11 @@ import asyncio
 from http import HTTPStatus
 from typing import Any, Final
 
-from aiohttp import StreamReader, web
+from aiohttp import StreamReader
 from aiohttp.streams import EMPTY_PAYLOAD
 
 from pyswarm.common.docker.raw_errors import raw_error
-from pyswarm.common.runtime.http_runner import HttpRunner
+from pyswarm.common.runtime.http_runner import LimitedConnection, LimitedServer
 
 #: The engine's limit too: builds have their arguments in the path, and credentials of all registries in one
 #: header.
@@ -24,27 +24,12 @@ _REFUSAL = raw_error(
 )
 
 
-class HeaderLimitRunner(HttpRunner):
-    """Serves an application, and answers a header beyond the limit with 431."""
+class HeaderLimitConnection(LimitedConnection):
+    """Answers a header beyond the limit with 431. Counts the bytes that have yielded neither a request nor a part
+    of its body. These are a header, or the trailer of a chunked body."""
 
-    async def _make_server(self) -> web.Server:
-        plain = await super()._make_server()
-        return _Server(plain.request_handler, request_factory=plain.request_factory, **self._kwargs)
-
-
-class _Server(web.Server):
-    def __call__(self) -> web.RequestHandler:
-        return _Connection(
-            self, loop=self._loop, max_line_size=MAX_HEADER_BYTES, max_field_size=MAX_HEADER_BYTES, **self._kwargs
-        )
-
-
-class _Connection(web.RequestHandler):
-    """Counts the bytes that have yielded neither a request nor a part of its body. These are a header, or the
-    trailer of a chunked body."""
-
-    def __init__(self, manager: web.Server, **options: Any) -> None:
-        super().__init__(manager, **options)
+    def __init__(self, server: LimitedServer, **options: Any) -> None:
+        super().__init__(server, max_line_size=MAX_HEADER_BYTES, max_field_size=MAX_HEADER_BYTES, **options)
         self._body: StreamReader = EMPTY_PAYLOAD
         self._room_bytes = MAX_HEADER_BYTES
         self._refused = False

@@ -9,8 +9,8 @@ import re
 import secrets
 import socket
 import threading
-from collections.abc import Callable, Iterable
-from contextlib import closing, suppress
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing, contextmanager, suppress
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
 from pathlib import Path
@@ -25,6 +25,7 @@ from pyswarm.cli.dashboard.request import Request
 from pyswarm.cli.dashboard.routes import ROUTES
 from pyswarm.cli.dashboard.shell import hang_up_all
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon, NotPyswarm
+from pyswarm.common.runtime.connection_limit import ConnectionLimit
 
 STATIC = Path(__file__).with_name("static")
 _CONTENT_TYPES = {
@@ -49,6 +50,8 @@ _HEADERS = {
 }
 _MAX_BODY_BYTES = 1 << 20
 _IDLE_TIMEOUT_S = 60.0
+#: Each has a thread. A browser opens six, and macOS allows a process 256 open files.
+MAX_CONNECTIONS = 64
 
 
 class DashboardServer(ThreadingTCPServer):
@@ -67,6 +70,7 @@ class DashboardServer(ThreadingTCPServer):
             for path in STATIC.rglob("*")
             if path.suffix in _CONTENT_TYPES
         } | {"/": STATIC / "index.html"}
+        self._open, self._open_lock = ConnectionLimit(MAX_CONNECTIONS), threading.Lock()
         super().__init__(("127.0.0.1", port), _Handler)
         # Before a page asks: ssh ends a connection that has no session, and the user would have to log in again.
         self.changes.start()
@@ -76,10 +80,36 @@ class DashboardServer(ThreadingTCPServer):
         """The page's address, with the token."""
         return f"http://127.0.0.1:{self.server_address[1]}/#token={self.token}"
 
+    def verify_request(self, request: Any, client_address: Any) -> bool:
+        with self._open_lock:
+            return self._open.admit(request, "", lambda: _hang_up(request))
+
+    def close_request(self, request: Any) -> None:
+        with self._open_lock:
+            self._open.release(request)
+        super().close_request(request)
+
+    @contextmanager
+    def busy(self, connection: socket.socket) -> Iterator[None]:
+        """During the block, the connection is not closed to make room for another."""
+        with self._open_lock:
+            self._open.set_busy(connection)
+        try:
+            yield
+        finally:
+            with self._open_lock:
+                self._open.set_idle(connection)
+
     def server_close(self) -> None:
         super().server_close()
         with closing(self.swarm), closing(self.changes):
             hang_up_all(self.swarm.host)
+
+
+def _hang_up(connection: socket.socket) -> None:
+    """Also wakes the thread that reads from it."""
+    with suppress(OSError):
+        connection.shutdown(socket.SHUT_RDWR)
 
 
 class _Refused(Exception):
@@ -108,7 +138,8 @@ class _Handler(BaseHTTPRequestHandler):
             self._check_site()
             if path.startswith("/api/"):
                 self._check_token()
-                self._call(path.removeprefix("/api"), query)
+                with self.server.busy(self.connection):
+                    self._call(path.removeprefix("/api"), query)
             else:
                 self._send_file(path)
         except _Refused as exc:
@@ -189,8 +220,7 @@ class _Handler(BaseHTTPRequestHandler):
             self.wfile.write(b"0\r\n\r\n")
         finally:
             ended.set()
-            with suppress(OSError):
-                self.connection.shutdown(socket.SHUT_RDWR)
+            _hang_up(self.connection)
 
     def _send_json(self, status: int, value: Any) -> None:
         self._send(status, "application/json", json.dumps(value, separators=(",", ":")).encode())

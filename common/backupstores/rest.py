@@ -15,6 +15,7 @@ from aiohttp import web
 from pyswarm.common.backupstores.requests import FileType, Request, read_file
 from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.http_runner import HttpLimits, LimitedServer
 
 T = TypeVar("T")
 
@@ -25,6 +26,8 @@ Send = Callable[[Request, bytes], Awaitable[bytes]]
 #: not count, as each takes long on a slow link. restic's own retries would end without the reason.
 RETRY_FOR_S = 120.0
 _FIRST_PAUSE_S, _LONGEST_PAUSE_S = 1.0, 10.0
+#: restic has five connections, and closes an idle one after 90 s.
+_HTTP_LIMITS = HttpLimits(64, request_timeout_s=60.0, idle_timeout_s=120.0, has_streams=True)
 _VERBS = {"HEAD": "size", "GET": "get", "POST": "put", "DELETE": "delete"}
 _RANGE = re.compile(r"bytes=([0-9]{1,12})-([0-9]{0,12})")
 LIST_TYPE = "application/vnd.x.restic.rest.v2"
@@ -64,7 +67,7 @@ async def serve_repository(send: Send, password: str, clock: Clock) -> AsyncIter
     """Listens until the block ends. Other users of the host can connect too, so the URL has a password."""
     login = f"restic:{secrets.token_hex(16)}"
     handler = _Handler(send, login, clock)
-    runner = web.ServerRunner(web.Server(handler.handle, access_log=None), shutdown_timeout=0.1)
+    runner = web.ServerRunner(LimitedServer(handler.handle, _HTTP_LIMITS, access_log=None), shutdown_timeout=0.1)
     await runner.setup()
     try:
         await web.TCPSite(runner, "127.0.0.1", 0).start()

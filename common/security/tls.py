@@ -58,6 +58,10 @@ SERVER_OPTIONS: tuple[tuple[str, Any], ...] = (
     ("grpc.http2.min_ping_interval_without_data_ms", 1000),
     ("grpc.http2.max_ping_strikes", 0),
     ("grpc.so_reuseport", 0),
+    # Anybody can connect. gRPC would wait two minutes for a certificate, with any number of connections.
+    ("grpc.server_handshake_timeout_ms", 10_000),
+    # Several for each of 4094 hosts, and half of the open files that the manager may have.
+    ("grpc.max_allowed_incoming_connections", 32_768),
 )
 
 

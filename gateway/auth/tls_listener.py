@@ -16,6 +16,7 @@ from typing import Any, NamedTuple, Protocol
 from pyswarm.common.docker.raw_errors import raw_error
 from pyswarm.common.errors import InvalidArgument, LimitReached, PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.connection_limit import ConnectionLimit
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.quotas import CONNECTIONS, Quota
 from pyswarm.common.security.origin import Origin
@@ -24,7 +25,7 @@ from pyswarm.common.text_files import is_utf16
 log = get_logger("gateway")
 
 HANDSHAKE_LIMIT_S = 10.0
-#: Anybody may connect, so those who have not shown a certificate yet count as well.
+#: Anybody may connect, so those who have not shown a certificate yet count as well, and make room for others.
 MAX_CONNECTIONS = CONNECTIONS.total
 RETRY_S = 5.0
 _PIECE_BYTES = 64 * 1024
@@ -121,7 +122,7 @@ class TLSListener:
         self._connect = connect
         self._tasks = TaskGroupOwner("tls-listener")
         self._server: asyncio.Server | None = None
-        self._open = 0
+        self._open = ConnectionLimit(MAX_CONNECTIONS)
         self._connections = Quota(CONNECTIONS)
 
     async def start(self) -> None:
@@ -156,22 +157,18 @@ class TLSListener:
         return ""
 
     def _enter(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        if self._open >= MAX_CONNECTIONS:
-            writer.close()
-            return
-        self._open += 1
-        self._tasks.spawn(self._lead(reader, writer), "client").add_done_callback(self._left)
+        source, *_ = writer.get_extra_info("peername") or ("",)
+        if self._open.admit(writer, source, writer.transport.abort):
+            task = self._tasks.spawn(self._lead(reader, writer, source), "client")
+            task.add_done_callback(lambda _task: self._open.release(writer))
 
-    def _left(self, _task: object) -> None:
-        self._open -= 1
-
-    async def _lead(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _lead(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, source: str) -> None:
         try:
             async with asyncio.timeout(HANDSHAKE_LIMIT_S):
                 here, *_ = writer.get_extra_info("sockname")
                 client = _TLSConnection(reader, writer, await self._client_auth.context(here))
                 await client.greet()
-            source, *_ = writer.get_extra_info("peername")
+            self._open.set_busy(writer)
             origin = self._client_auth.origin(client.certificate, client.name, source)
             try:
                 with self._connections.slot(origin):

@@ -6,6 +6,7 @@ import struct
 from collections import Counter
 
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.connection_limit import ConnectionLimit
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.dns import messages
 from pyswarm.overlay.dns.answers import A, Answer
@@ -32,7 +33,7 @@ class OpenQueries:
     def __init__(self, limit: int = MAX_OPEN, limit_each: int = MAX_OPEN_EACH) -> None:
         self.limit, self.limit_each = limit, limit_each
         self.queries: Counter[str] = Counter()
-        self.connections: Counter[str] = Counter()
+        self.connections = ConnectionLimit(MAX_CONNECTIONS, MAX_CONNECTIONS_EACH)
 
 
 class QueryHandler:
@@ -113,15 +114,12 @@ class QueryHandler:
 
     async def _connected(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         source = self.client_id or writer.get_extra_info("peername")[0]
-        full = self._connections.total() >= MAX_CONNECTIONS or self._connections[source] >= MAX_CONNECTIONS_EACH
-        if full:
+        if self._connections.is_full(source):
             self._metrics.refused.inc()
-            writer.close()
-            return
-        self._connections[source] += 1
-        # asyncio's task for this callback has no owner; this one ends with the server.
-        task = self._tasks.spawn(self._converse(reader, writer, source), "connection")
-        task.add_done_callback(lambda _task: _less(self._connections, source))
+        if self._connections.admit(writer, source, writer.transport.abort):
+            # asyncio's task for this callback has no owner; this one ends with the server.
+            task = self._tasks.spawn(self._converse(reader, writer, source), "connection")
+            task.add_done_callback(lambda _task: self._connections.release(writer))
 
     async def _converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, source: str) -> None:
         """Answers one question after the other on a connection."""
@@ -130,14 +128,18 @@ class QueryHandler:
                 async with asyncio.timeout(IDLE_S):
                     (size,) = struct.unpack("!H", await reader.readexactly(2))
                     packet = await reader.readexactly(size)
+                self._connections.set_busy(writer)
                 reply = await self._answer(packet, source)
+                self._connections.set_idle(writer)
                 if reply is None:
                     return
                 self._metrics.answers.labels(messages.rcode_name(reply)).inc()
                 writer.write(struct.pack("!H", len(reply)) + reply)
                 async with asyncio.timeout(IDLE_S):
                     await writer.drain()
-        except (OSError, TimeoutError, asyncio.IncompleteReadError):
+        except TimeoutError:
+            writer.transport.abort()  # a close would wait for a client that does not read
+        except (OSError, asyncio.IncompleteReadError):
             return
         finally:
             writer.close()

@@ -86,8 +86,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "any-number-of-connections",
         "strangers do not use up the gateway's open files",
         "TLSListener._enter",
-        "if self._open >= MAX_CONNECTIONS:",
-        "if False:",
+        "if self._open.admit(writer, source, writer.transport.abort):",
+        "if True:",
         f"{_LISTENER}::test_connections_beyond_the_limit_are_closed_until_others_end",
     ),
     safeguard(

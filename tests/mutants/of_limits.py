@@ -11,7 +11,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "header-limit-per-line",
         "the limit of a header is for all its lines together",
-        "_Connection._parse",
+        "HeaderLimitConnection._parse",
         "            self._room_bytes -= len(data)\n",
         "",
         f"{_GATEWAY}::test_the_limit_is_for_the_whole_header_of_each_request",

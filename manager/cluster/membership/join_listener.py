@@ -4,11 +4,13 @@ manager: how many are open, for how long, and how many new ones come in a second
 import asyncio
 import socket
 import ssl
-from collections import Counter
 from collections.abc import Callable
+from contextlib import suppress
 
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.connection_limit import ConnectionLimit
+from pyswarm.common.runtime.http_runner import HttpLimits
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.proto.callbudget import CallBudget
 
@@ -21,8 +23,10 @@ MAX_OPEN_EACH = 250
 #: connections at once, and 30 a second in the long run. More wait.
 CONNECTION_S = 0.003
 HANDSHAKE_LIMIT_S = 10.0
-#: Joining takes 20 s at most.
-OPEN_LIMIT_S = 60.0
+#: For connections after their handshake. Joining takes 20 s at most.
+HTTP_LIMITS = HttpLimits(
+    MAX_OPEN, request_timeout_s=10.0, idle_timeout_s=60.0, has_streams=False, max_open_each=MAX_OPEN_EACH
+)
 _BACKLOG = 1024
 #: How long to wait when the process has no file descriptor left for another connection.
 _NO_ROOM_S = 1.0
@@ -38,8 +42,8 @@ class JoinListener:
         self._tasks = TaskGroupOwner("join-listener")
         self._listener: socket.socket | None = None
         self._budget = CallBudget()
-        #: By the address that they come from.
-        self._open: Counter[str] = Counter()
+        self._turn = asyncio.Lock()
+        self._handshakes = ConnectionLimit(MAX_OPEN, MAX_OPEN_EACH)
 
     def listen(self, host: str, port: int) -> None:
         """Begins to accept. Raises OSError when the port is taken."""
@@ -63,63 +67,35 @@ class JoinListener:
                 log.warning("cannot accept a connection from a joining host", reason=exc.strerror)
                 await self._clock.sleep(_NO_ROOM_S)
                 continue
-            host = str(peer[0])
-            if self._open.total() >= MAX_OPEN or self._open[host] >= MAX_OPEN_EACH:
-                connection.close()
-                continue
-            self._open[host] += 1
-            self._tasks.spawn(self._greet(connection, host), "greet")
-            # Without a wait, all that have come are taken in one turn of the loop.
-            if wait_s := self._budget.wait_s(CONNECTION_S, self._clock.monotonic()):
-                await self._clock.sleep(wait_s)
+            self._admit(connection, str(peer[0]))
 
-    async def _greet(self, connection: socket.socket, host: str) -> None:
-        guest = _TrackedConnection(self._make(), lambda: self._left(host))
-        try:
+    def _admit(self, connection: socket.socket, host: str) -> None:
+        # The transport gets a duplicate, so this one can be closed however the task ends.
+        task = self._tasks.spawn(self._greet(connection), "greet")
+        task.add_done_callback(lambda _task: connection.close())
+        task.add_done_callback(self._handshakes.release)
+        self._handshakes.admit(task, host, task.cancel)
+
+    async def _greet(self, connection: socket.socket) -> None:
+        # It is silent, does not speak TLS, does not trust this manager, or is gone.
+        with suppress(OSError, EOFError):
+            # A silent connection costs nothing, and so must not make others wait.
+            async with asyncio.timeout(HANDSHAKE_LIMIT_S):
+                await _readable(connection)
+            if not connection.recv(1, socket.MSG_PEEK):
+                return
+            async with self._turn:
+                if wait_s := self._budget.wait_s(CONNECTION_S, self._clock.monotonic()):
+                    await self._clock.sleep(wait_s)
             await asyncio.get_running_loop().connect_accepted_socket(
-                lambda: guest, connection, ssl=self._context, ssl_handshake_timeout=HANDSHAKE_LIMIT_S
+                self._make, connection.dup(), ssl=self._context, ssl_handshake_timeout=HANDSHAKE_LIMIT_S
             )
-        except (OSError, EOFError):
-            pass  # it does not speak TLS, does not trust this manager, or is gone
-        finally:
-            if not guest.came:
-                connection.close()
-                self._left(host)
-
-    def _left(self, host: str) -> None:
-        self._open[host] -= 1
-        if not self._open[host]:
-            del self._open[host]
 
 
-class _TrackedConnection(asyncio.Protocol):
-    """Passes everything on to another protocol, and tells when the connection has ended."""
-
-    def __init__(self, inner: asyncio.Protocol, on_left: Callable[[], None]) -> None:
-        self._inner = inner
-        self._on_left = on_left
-        self._limit: asyncio.TimerHandle | None = None
-        self.came = False
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self.came = True
-        self._limit = asyncio.get_running_loop().call_later(OPEN_LIMIT_S, transport.close)
-        self._inner.connection_made(transport)
-
-    def data_received(self, data: bytes) -> None:
-        self._inner.data_received(data)
-
-    def eof_received(self) -> bool | None:
-        return self._inner.eof_received()
-
-    def pause_writing(self) -> None:
-        self._inner.pause_writing()
-
-    def resume_writing(self) -> None:
-        self._inner.resume_writing()
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        if self._limit is not None:
-            self._limit.cancel()
-        self._on_left()
-        self._inner.connection_lost(exc)
+async def _readable(connection: socket.socket) -> None:
+    loop, has_data = asyncio.get_running_loop(), asyncio.Event()
+    loop.add_reader(connection, has_data.set)
+    try:
+        await has_data.wait()
+    finally:
+        loop.remove_reader(connection)

@@ -54,7 +54,7 @@ from pyswarm.manager.ca.returning import proven, returning_node
 from pyswarm.manager.ca.rotation import all_roots
 from pyswarm.manager.ca.signing import certify, recertify
 from pyswarm.manager.cluster.membership.formats import require_reader
-from pyswarm.manager.cluster.membership.join_listener import JoinListener
+from pyswarm.manager.cluster.membership.join_listener import HTTP_LIMITS, JoinListener
 from pyswarm.manager.resources.allocator.domains import refuse_host_without_proxy
 from pyswarm.manager.resources.allocator.meshindex import free_mesh_index
 from pyswarm.manager.resources.allocator.ports import require_unpublished
@@ -129,7 +129,7 @@ class JoinServer:
         app.router.add_post(CERTIFICATE_PATH, self._certificate)
         app.router.add_post(DATA_PATH_CERTIFICATE_PATH, self._certificate)
         app.router.add_post(RETURN_PATH, self._return)
-        runner = HttpRunner(app, access_log=None, shutdown_timeout=1.0)
+        runner = HttpRunner(app, HTTP_LIMITS, shutdown_timeout=1.0)
         await runner.setup()
         make = runner.server
         assert make is not None  # noqa: S101 - ``setup`` has made it

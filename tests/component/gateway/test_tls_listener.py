@@ -195,10 +195,22 @@ async def test_a_client_that_says_nothing_is_let_go(
             assert await reader.read() == b""
 
 
-async def test_connections_beyond_the_limit_are_closed_until_others_end(
-    listener: ListenerRig, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.fixture
+def one_place(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tls_listener, "MAX_CONNECTIONS", 1)
+
+
+async def test_a_silent_connection_makes_room_for_a_client(
+    one_place: None, listener: ListenerRig, tmp_path: Path
+) -> None:
+    async with listener.client(None, tmp_path), listener.client(OURS.identity("worker"), tmp_path) as client:
+        await client.greet()
+        assert await client.hear() == b"ready"
+
+
+async def test_connections_beyond_the_limit_are_closed_until_others_end(
+    one_place: None, listener: ListenerRig, tmp_path: Path
+) -> None:
     identity = OURS.identity("worker")
 
     async def is_served() -> bool:
@@ -211,6 +223,7 @@ async def test_connections_beyond_the_limit_are_closed_until_others_end(
 
     async with listener.client(identity, tmp_path / "client") as client:
         await client.greet()
+        assert await client.hear() == b"ready"
         assert not await is_served()
     await eventually(is_served, "there is room again")
 

@@ -1,15 +1,16 @@
 """The dashboard's server answers only its own page, and passes on only the listed requests."""
 
+import socket
 import threading
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from http.client import HTTPConnection
 
 import pytest
 
 from pyswarm.cli.api.endpoint import Endpoint
 from pyswarm.cli.api.host import Host
-from pyswarm.cli.dashboard.server import DashboardServer
+from pyswarm.cli.dashboard.server import MAX_CONNECTIONS, DashboardServer
 
 #: The daemon's socket does not exist, so a request that has passed all guards gets this.
 PASSED = 502
@@ -72,3 +73,11 @@ def test_another_origin_is_refused(server: DashboardServer, origin: str) -> None
 )
 def test_what_is_not_listed_is_refused(server: DashboardServer, call: str) -> None:
     assert status_of(server, call) == 404
+
+
+def test_idle_connections_make_room_for_the_page(server: DashboardServer) -> None:
+    with ExitStack() as stack:
+        address = ("127.0.0.1", server.server_address[1])
+        idle = [stack.enter_context(socket.create_connection(address, 30)) for _ in range(MAX_CONNECTIONS)]
+        assert status_of(server, "GET /api/nodes") == PASSED
+        assert idle[0].recv(1) == b""

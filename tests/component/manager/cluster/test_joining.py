@@ -8,7 +8,6 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 from support.etcd_lab import free_port
-from support.managers import eventually
 from support.store import local_store
 
 from pyswarm.common.errors import FailedPrecondition, OutcomeUnknown, PermissionDenied, Unavailable
@@ -206,13 +205,12 @@ async def test_a_host_that_asks_at_another_port_of_a_manager_is_told_the_usual_o
 async def test_connections_that_say_nothing_leave_room_for_hosts_that_join(
     swarm: Swarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(join_listener, "MAX_OPEN_EACH", 5)
-    with monkeypatch.context() as short_timeout:
-        short_timeout.setattr(join_listener, "HANDSHAKE_LIMIT_S", 0.5)
-        silent = [await asyncio.open_connection("127.0.0.1", swarm.port) for _ in range(20)]
-        closed = [asyncio.ensure_future(reader.read()) for reader, _ in silent]
-        await eventually(lambda: sum(each.done() for each in closed) >= 15, "those beyond the limit are closed")
-        await eventually(lambda: all(each.done() for each in closed), "the others do not stay for ever")
+    monkeypatch.setattr(join_listener, "HANDSHAKE_LIMIT_S", 600.0)
+    silent = [await asyncio.open_connection("127.0.0.1", swarm.port) for _ in range(join_listener.MAX_OPEN_EACH)]
     assert (await swarm.join(1)).reply.node_id in swarm.joined()
+    assert await silent[0][0].read() == b"", "the oldest has made room"
+    monkeypatch.setattr(join_listener, "HANDSHAKE_LIMIT_S", 0.1)
+    silent.append(await asyncio.open_connection("127.0.0.1", swarm.port))
+    assert await silent[-1][0].read() == b"", "none stays for ever"
     for _, writer in silent:
         writer.close()
