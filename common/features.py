@@ -64,3 +64,6 @@ SIDECARS: Final = 4
 CONTAINER_TRAITS: Final = 4
 #: Nodes replicate volumes with DRBD, and the leader fails them over by itself.
 SYNCHRONOUS_STANDBYS: Final = 4
+
+#: Agents lower a CPU limit to what their host has. Earlier ones pass it on, and their engine refuses it.
+LOWERED_CPU_LIMITS: Final = 5

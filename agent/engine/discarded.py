@@ -3,7 +3,7 @@
 The engine only warns of that, but a task must not run without what it asked for.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Any
 
 #: The keys of ``HostConfig`` that an engine may leave out, and what users call them. A memory limit's default swap
@@ -31,16 +31,6 @@ def can_be_discarded(wanted: Mapping[str, Any]) -> bool:
 def discarded(wanted: Mapping[str, Any], shown: Mapping[str, Any]) -> list[str]:
     """The options in ``wanted`` that a container, as the engine shows it, does not have."""
     return [option for key, option in _OPTIONS.items() if key in wanted and _differs(wanted[key], shown.get(key))]
-
-
-def unsupported_message(options: Sequence[str]) -> str:
-    """The error of a task whose ``options`` were left out, with the usual cause where there is one."""
-    message = f"this node's kernel does not support {', '.join(options)}"
-    if "limit-memory" in options:
-        return f"{message}: its memory cgroup is off; boot it with cgroup_enable=memory, or remove the limit"
-    if "memory-swappiness" in options:
-        return f"{message}: cgroup v2 has no swappiness; remove it with --memory-swappiness -1"
-    return message
 
 
 def _differs(wanted: object, shown: object) -> bool:

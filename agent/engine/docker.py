@@ -33,7 +33,7 @@ from pyswarm.agent.engine.client import EngineClient, EngineRefusal, Observe
 from pyswarm.agent.engine.config import container_config
 from pyswarm.agent.engine.container_info import info_of, info_of_listed, without_pause
 from pyswarm.agent.engine.description import description
-from pyswarm.agent.engine.discarded import can_be_discarded, discarded, unsupported_message
+from pyswarm.agent.engine.discarded import can_be_discarded, discarded
 from pyswarm.agent.engine.disk_usage import upper_dir_bytes
 from pyswarm.agent.engine.endpoints import EGRESS, endpoint, endpoints
 from pyswarm.agent.engine.errors import (
@@ -46,7 +46,7 @@ from pyswarm.agent.engine.errors import (
     NoSuchImage,
 )
 from pyswarm.agent.engine.firewall import containers_of
-from pyswarm.agent.engine.hostconfig import has_net_admin, with_disk_quota
+from pyswarm.agent.engine.hostconfig import has_net_admin, with_cpus_at_most, with_disk_quota
 from pyswarm.agent.engine.images import EngineImages
 from pyswarm.agent.engine.imagestore import ImageStore, LocalImage, Otherwise
 from pyswarm.agent.engine.interruptions import Interruptions
@@ -55,9 +55,11 @@ from pyswarm.agent.engine.log_rotation import LogRotation
 from pyswarm.agent.engine.logs import EngineLogs
 from pyswarm.agent.engine.pauses import EnginePauses
 from pyswarm.agent.engine.pulls import PULL_TIMEOUTS, PullTimeouts
+from pyswarm.agent.engine.support import lacking_options
 from pyswarm.agent.engine.versions import check_engine
 from pyswarm.agent.engine.volumes import EngineVolumes
 from pyswarm.common.docker.image import with_tag
+from pyswarm.common.engine_support import unsupported_message, with_lacking
 from pyswarm.common.errors import NotFound, Unavailable
 from pyswarm.common.types import NodeDescription, RegistryAuth, Task, VolumeInfo
 from pyswarm.overlay.api import EngineView, LocalNetwork
@@ -91,6 +93,7 @@ class DockerEngine:
         self._volumes = EngineVolumes(self._client)
         self._interruptions = Interruptions(self._client)
         self._paused_for_backup: set[str] = set()
+        self._nano_cpus = 0
         #: Where the engine keeps images and containers; empty until it has described itself.
         self.root_dir = ""
 
@@ -105,7 +108,9 @@ class DockerEngine:
         self._interruptions.live_restore = bool(info.get("LiveRestoreEnabled"))
         self.root_dir = str(info.get("DockerRootDir", ""))
         spoken = "{}.{}".format(*self._client.api)
-        return description(info, hostname=os.uname().nodename, api_version=spoken)
+        described = description(info, hostname=os.uname().nodename, api_version=spoken)
+        self._nano_cpus = described.resources.nano_cpus
+        return with_lacking(described, lacking_options(info))
 
     async def check_usable(self) -> None:
         """Raises, in words for the user, when this engine cannot serve a pyswarm node."""
@@ -169,6 +174,7 @@ class DockerEngine:
         name = task.container_name
         check_engine(task, self._client.api, self._client.engine_version)
         config = container_config(task, attachments, self._client.api, mounts, egress=egress)
+        config = with_cpus_at_most(config, self._nano_cpus)
         async with self._creating:
             if attachments and egress:
                 await self._networks.ensure_egress()

@@ -90,6 +90,14 @@ def with_disk_quota(config: Mapping[str, Any], limit_bytes: int) -> dict[str, An
     return {**config, "HostConfig": {**config["HostConfig"], "StorageOpt": {"size": str(limit_bytes)}}}
 
 
+def with_cpus_at_most(config: dict[str, Any], nano_cpus: int) -> dict[str, Any]:
+    """A container's configuration for a host with ``nano_cpus``, 0 if not known. The engine refuses a higher
+    limit, although the container could not reach it."""
+    if not 0 < nano_cpus < config["HostConfig"].get("NanoCpus", 0):
+        return config
+    return {**config, "HostConfig": {**config["HostConfig"], "NanoCpus": nano_cpus}}
+
+
 def devices(given: HostOptions) -> dict[str, Any]:
     """The host's devices in the container, and the limits of their use."""
     found: dict[str, Any] = {

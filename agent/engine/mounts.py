@@ -1,13 +1,11 @@
 """Mounts as the engine's API describes them. Pure."""
 
-import re
 from typing import Any
 
 from pyswarm.agent.engine.api import FileMount
 from pyswarm.common.docker.labels import VOLUME_LABEL
+from pyswarm.common.engine_support import PLAIN_TMPFS_OPTION
 from pyswarm.common.types.container import BindOptions, Mount, TmpfsOptions, VolumeOptions
-
-_TMPFS_OPTION = re.compile(r"(no)?exec|[ug]id=[0-9]+")
 
 
 def file_mount(given: FileMount) -> dict[str, Any]:
@@ -26,7 +24,7 @@ def tmpfs_text(given: Mount) -> str:
     from engine 27 on, and never an owner. Empty for any other mount."""
     tmpfs = given.tmpfs_options or TmpfsOptions()
     options = ["=".join(option) for option in tmpfs.options]
-    if not options or not all(map(_TMPFS_OPTION.fullmatch, options)):
+    if not options or not all(map(PLAIN_TMPFS_OPTION.fullmatch, options)):
         return ""
     others = {
         "ro": given.read_only,

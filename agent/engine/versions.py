@@ -1,21 +1,14 @@
 """Which version of the engine's API is used, and which options an engine is too old for. Pure."""
 
-from collections.abc import Iterator
-
 from pyswarm.agent.engine.endpoints import MAC_API
 from pyswarm.agent.engine.errors import EngineError
-from pyswarm.agent.engine.mounts import tmpfs_text
+from pyswarm.common.engine_support import Api, needs_of, too_old
 from pyswarm.common.types import Task
-from pyswarm.common.types.container import BindOptions, Mount, TmpfsOptions, VolumeOptions
-
-Api = tuple[int, int]
 
 #: Every engine in use supports it. A newer version is only used for something that needs it.
 API: Api = (1, 41)
 #: The newest version with something that services can ask for.
 NEWEST_API: Api = (1, 46)
-#: The first engine release that supports a version, as users know it.
-_ENGINES: dict[Api, str] = {(1, 44): "25.0", (1, 45): "26.0", (1, 46): "27.0"}
 
 
 class EngineTooOld(EngineError):
@@ -43,29 +36,5 @@ def manifests_wait(engine_version: str) -> bool:
 
 def check_engine(task: Task, api: Api, engine_version: str) -> None:
     """Raises EngineTooOld for the first option that needs a newer API than ``api``."""
-    for option, needed in _needs(task):
-        if api < needed:
-            version = engine_version.partition("+")[0] or "an older one"
-            raise EngineTooOld(
-                f"{option} needs Docker Engine {_ENGINES[needed]} or newer; this node has {version}"
-            )
-
-
-def _needs(task: Task) -> Iterator[tuple[str, Api]]:
-    spec = task.spec.container_spec
-    if spec.healthcheck is not None and spec.healthcheck.start_interval_ns:
-        yield "health-start-interval", (1, 44)
-    for mount in spec.mounts:
-        yield from _mount_needs(mount)
-
-
-def _mount_needs(mount: Mount) -> Iterator[tuple[str, Api]]:
-    bind = mount.bind_options or BindOptions()
-    if bind.read_only_non_recursive:
-        yield "bind-recursive=writable", (1, 44)
-    if bind.read_only_force_recursive:
-        yield "bind-recursive=readonly", (1, 44)
-    if (mount.volume_options or VolumeOptions()).subpath:
-        yield "volume-subpath", (1, 45)
-    if (mount.tmpfs_options or TmpfsOptions()).options and not tmpfs_text(mount):
-        yield "a tmpfs option", (1, 46)
+    if reason := too_old(needs_of(task.spec), api, engine_version):
+        raise EngineTooOld(reason)

@@ -6,9 +6,11 @@ from typing import Generic, TypeVar
 
 import msgspec
 
+from pyswarm.agent.engine.support import cpuset_cpus
 from pyswarm.agent.host.listening import ListeningPorts
 from pyswarm.common.drbd_module import find_drbd
 from pyswarm.common.drbd_support import DrbdSupport, with_drbd_support
+from pyswarm.common.engine_support import with_cpuset
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.host_addresses import public_candidates
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
@@ -65,7 +67,7 @@ class WatchedFact(Generic[T]):
 
 class HostFacts:
     """The host's listening ports, its routes, its MTU, which is at most ``mtu`` unless that is 0, its public
-    addresses, unless ``public_addrs`` names them, and what it has of DRBD.
+    addresses, unless ``public_addrs`` names them, its CPUs, and what it has of DRBD.
 
     ``host_ports`` are the ports, as (protocol, number), that tasks of this node have;
     ``on_change`` is called when the managers should hear something new."""
@@ -99,6 +101,7 @@ class HostFacts:
             clock, "this host's public addresses", _public_addrs_now, (), on_change
         )
         self._drbd = WatchedFact(clock, "whether this host has DRBD", find_drbd, DrbdSupport(), on_change)
+        self._cpus = WatchedFact(clock, "this host's CPUs", lambda: asyncio.to_thread(cpuset_cpus), "", on_change)
 
     @property
     def public_addrs(self) -> tuple[str, ...]:
@@ -117,16 +120,17 @@ class HostFacts:
             self._mtu.run(SLOW_POLL_INTERVAL_S),
             self._public_addrs.run(SLOW_POLL_INTERVAL_S),
             self._drbd.run(SLOW_POLL_INTERVAL_S),
+            self._cpus.run(SLOW_POLL_INTERVAL_S),
         )
 
     async def refresh(self) -> None:
         """Reads all facts once."""
-        for watch in (self._ports, self._routes, self._mtu, self._public_addrs, self._drbd):
+        for watch in (self._ports, self._routes, self._mtu, self._public_addrs, self._drbd, self._cpus):
             await watch.refresh()
 
     def added_to(self, description: NodeDescription) -> NodeDescription:
         """``description`` with the facts seen last."""
-        description = with_drbd_support(description, self._drbd.seen)
+        description = with_cpuset(with_drbd_support(description, self._drbd.seen), self._cpus.seen)
         return msgspec.structs.replace(
             description, listening=self._ports.seen, routes=self._routes.seen, mtu=self._mtu.seen
         )

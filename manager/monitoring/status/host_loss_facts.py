@@ -9,7 +9,7 @@ from pyswarm.common import features
 from pyswarm.common.docker.templates import has_template
 from pyswarm.common.types.hosts import PathState
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.storage.recovery.host_loss import Facts, bind_sources
+from pyswarm.manager.storage.recovery.host_loss import Facts, bind_sources, devices
 from pyswarm.manager.store.state import Store
 from pyswarm.proto.queries import INSPECT_BINDS
 
@@ -76,7 +76,8 @@ class FactFinder:
     async def _ask_paths(self) -> None:
         view = self._store.view
         services = (service for service in view.services.values() if not service.spec.mode.is_global)
-        sources = {path for service in services for path in bind_sources(service) if not has_template(path)}
+        needed = (path for service in services for path in (*bind_sources(service), *devices(service)))
+        sources = {path for path in needed if not has_template(path)}
         paths = sorted(sources)[:_MAX_PATHS]
         missing = {key: known for key, known in self._missing_paths.items() if paths and key in view.nodes}
         if paths:

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.docker.host_paths import may_hold_data
 from pyswarm.common.docker.labels import HOST_LABEL, STACK_LABEL
+from pyswarm.common.engine_support import needs_of, refusal
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Node, Service, Task, TaskState
 from pyswarm.common.types.host_loss import GroupPlan, HostLossPlan, Outcome, Problem, ServicePlan
@@ -32,7 +33,7 @@ from pyswarm.manager.tasks.scheduler.plan import TaskPlacement
 class Facts(NamedTuple):
     """What the store does not have. Whatever is not mentioned is taken to be in order."""
 
-    #: By a node's id, the sources of bind mounts that it lacks.
+    #: By a node's id, the sources of bind mounts and the devices that it lacks.
     missing_paths: Mapping[str, frozenset[str]] = {}
     #: By a domain that resolves to one host only, the id of that node.
     domain_hosts: Mapping[str, str] = {}
@@ -45,10 +46,24 @@ class Facts(NamedTuple):
 
 
 def bind_sources(service: Service) -> list[str]:
-    """The paths that a host needs for the service's tasks."""
+    """The sources of bind mounts that a host needs for the service's tasks."""
     mounts = service.spec.task_template.container_spec.mounts
     binds = (m for m in mounts if m.type == "bind" and not (m.bind_options and m.bind_options.create_mountpoint))
     return [mount.source for mount in binds]
+
+
+def devices(service: Service) -> list[str]:
+    """The devices without which an engine does not start the service's tasks."""
+    options = service.spec.task_template.pyswarm
+    rates = (
+        *options.device_read_bps,
+        *options.device_write_bps,
+        *options.device_read_iops,
+        *options.device_write_iops,
+    )
+    # A privileged container has all devices, and the engine skips those that keep their path.
+    mapped = (d for d in options.devices if not options.privileged or d.path_in_container != d.path_on_host)
+    return [*(device.path_on_host for device in mapped), *(rate.path for rate in rates)]
 
 
 class LossPlanner:
@@ -209,7 +224,10 @@ class LossPlanner:
         others = [node for node in self._nodes.values() if self._remains(node.id)]
         if not others:
             return Problem(cause="there is no other host", remedy="add one with 'pyswarm node add'")
-        if any(map(Fitness(service, self._nodes).matches, others)):
+        if fitting := list(filter(Fitness(service, self._nodes).matches, others)):
+            needs = needs_of(service.spec.task_template)
+            if all(reasons := [refusal(needs, node.description) for node in fitting]):
+                return Problem(cause=cause, remedy=f"on {fitting[0].description.hostname}: {reasons[0]}")
             return Problem(cause=cause, remedy="make room on another host, or add one with 'pyswarm node add'")
         if HOST_LABEL in service.spec.labels:
             paths = abridged(bind_sources(service) or ["a path or tmpfs"])
@@ -229,6 +247,9 @@ class LossPlanner:
         for path in (path for path in bind_sources(service) if path in missing):
             cause = f"{name_of_node(self._view, node_id)} lacks {path}"
             return Problem(cause=cause, remedy="create it there, or use a named volume")
+        for path in (path for path in devices(service) if path in missing):
+            cause = f"{name_of_node(self._view, node_id)} lacks the device {path}"
+            return Problem(cause=cause, remedy="attach it there, or remove it from the service")
         return None
 
     def _is_stored(self, service: Service) -> bool:

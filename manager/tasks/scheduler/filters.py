@@ -5,6 +5,7 @@ from collections.abc import Iterable, Mapping
 
 from pyswarm.common.docker.architecture import architecture
 from pyswarm.common.drbd_support import why_no_synchronous_volumes
+from pyswarm.common.engine_support import EngineNeeds, refusal
 from pyswarm.common.node_formats import read_by
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Platform
 from pyswarm.common.types.cluster import Policy
@@ -125,6 +126,23 @@ class AgentFilter(Filter):
 
     def explain(self, nodes: int) -> str:
         return f"pyswarm too old on {count(nodes)}"
+
+
+class OptionsFilter(Filter):
+    """The node's engine and kernel can apply the task's options."""
+
+    name = "options"
+
+    @property
+    def applies(self) -> bool:
+        return self.requirements.engine != EngineNeeds()
+
+    def check(self, load: NodeLoad) -> bool:
+        return not refusal(self.requirements.engine, load.node.description)
+
+    def explain(self, nodes: int) -> str:
+        options = dict.fromkeys(self.requirements.engine.options)
+        return f"{' or '.join(options)} not supported on {count(nodes)}"
 
 
 class EncryptionFilter(Filter):
@@ -332,7 +350,7 @@ class NodeFilters:
                 HostPortFilter(requirements),
                 MaxReplicasFilter(requirements),
             ),
-            *(VolumesFilter(requirements), PolicyFilter(requirements, policy)),
+            *(VolumesFilter(requirements), PolicyFilter(requirements, policy), OptionsFilter(requirements)),
             *(FileSystemFilter(requirements), DrbdFilter(requirements), VolumeSpaceFilter(requirements)),
         )
         self.in_order = tuple(f for f in every if f.applies)

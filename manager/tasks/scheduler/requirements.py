@@ -10,6 +10,7 @@ import msgspec
 
 from pyswarm.common import features
 from pyswarm.common.docker.secrets_configs import FileKey
+from pyswarm.common.engine_support import EngineNeeds, needs_of
 from pyswarm.common.node_formats import format_for
 from pyswarm.common.policy import permissions_of
 from pyswarm.common.types import NetworkTransport, Platform, Task
@@ -47,6 +48,7 @@ class TaskRequirements(msgspec.Struct, frozen=True):
     new_volumes: tuple[TaskVolume, ...] = ()
     #: Whether it is on an encrypted network.
     encrypted: bool = False
+    engine: EngineNeeds = EngineNeeds()
 
     def of_no_service(self) -> "TaskRequirements":
         """The same for a service that has no task yet."""
@@ -82,6 +84,7 @@ def requirements_of(
         _permissions(spec),
         format_for(spec, templated),
         data_nodes,
+        engine=needs_of(spec),
     )
 
 

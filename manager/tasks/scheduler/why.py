@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable, Sequence
 from msgspec.structs import replace
 
 from pyswarm.common.drbd_support import why_no_synchronous_volumes
+from pyswarm.common.engine_support import refusal
 from pyswarm.common.sizes import human_bytes
 from pyswarm.common.stop_reasons import HELD
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Rejection, Task, TaskDiagnosis, TaskState
@@ -21,6 +22,7 @@ from pyswarm.manager.tasks.scheduler.filters import (
     HostPortFilter,
     MaxReplicasFilter,
     NodeFilters,
+    OptionsFilter,
     PlatformFilter,
     PluginFilter,
     PolicyFilter,
@@ -286,6 +288,14 @@ def _agent_hint(_: Filter, nodes: Sequence[NodeLoad], __: Snapshot) -> str:
     return f"upgrade pyswarm on {_list([_name(load.node) for load in nodes])}"
 
 
+def _options_hint(condition: Filter, nodes: Sequence[NodeLoad], _: Snapshot) -> str:
+    reasons: dict[str, list[str]] = {}
+    for load in nodes:
+        reason = refusal(condition.requirements.engine, load.node.description)
+        reasons.setdefault(reason, []).append(_name(load.node))
+    return "; ".join(f"{_list(names)}: {reason}" for reason, names in list(reasons.items())[:MAX_NAMED])
+
+
 def _encryption_hint(_: Filter, nodes: Sequence[NodeLoad], __: Snapshot) -> str:
     return f"{_name(nodes[0].node)}: {why_no_wireguard(nodes[0].node)}"
 
@@ -341,6 +351,7 @@ _HINTS: dict[type[Filter], Callable[[Filter, Sequence[NodeLoad], Snapshot], str]
     ResourceFilter: _resource_hint,
     PluginFilter: _plugin_hint,
     AgentFilter: _agent_hint,
+    OptionsFilter: _options_hint,
     EncryptionFilter: _encryption_hint,
     ConstraintFilter: _constraint_hint,
     PlatformFilter: _platform_hint,

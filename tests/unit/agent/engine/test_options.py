@@ -8,9 +8,10 @@ from support.agents import a_network, a_task
 
 from pyswarm.agent.engine import Attachment, FileMount
 from pyswarm.agent.engine.config import container_config
-from pyswarm.agent.engine.discarded import discarded, unsupported_message
+from pyswarm.agent.engine.discarded import discarded
 from pyswarm.agent.engine.versions import EngineTooOld, check_engine
 from pyswarm.agent.network.dataplane import local
+from pyswarm.common.engine_support import unsupported_message
 from pyswarm.common.types import (
     ContainerSpec,
     Limit,

@@ -5,8 +5,10 @@ from msgspec.structs import replace
 from support.loss_world import backup, node, running, service, volume
 from support.status_world import NOW, ago, status_in, view_of
 
+from pyswarm.common.engine_support import with_lacking
 from pyswarm.common.types import Cluster, Service, TaskState, User, VolumeClaim
 from pyswarm.common.types.backup_store import BackupStore, BackupStores
+from pyswarm.common.types.container import DeviceMapping, HostOptions
 from pyswarm.common.types.host_loss import HostLossPlan
 from pyswarm.common.types.node import NodeImage
 from pyswarm.common.types.service import (
@@ -172,6 +174,33 @@ def test_a_host_path_has_to_exist_on_the_new_host() -> None:
     assert found == {"web": "continues on h3 by itself; the files in /srv/www stay behind"}
     found = texts(*tasks, facts=Facts(missing_paths={"h2": lacking, "h3": lacking}))
     assert found["web"].startswith("cannot continue: h2 lacks /srv/www")
+
+
+def with_options(of: Service, options: HostOptions) -> Service:
+    return changed(of, task_template=replace(of.spec.task_template, pyswarm=options))
+
+
+def test_a_device_has_to_exist_on_the_new_host() -> None:
+    modem = HostOptions(devices=(DeviceMapping(path_on_host="/dev/ttyUSB0"),))
+    allowing = Cluster(id="c")
+    settings = replace(allowing.spec.pyswarm, policy=replace(allowing.spec.pyswarm.policy, allowed=("device",)))
+    allowing = replace(allowing, spec=replace(allowing.spec, pyswarm=settings))
+    facts = Facts(missing_paths=dict.fromkeys(("h2", "h3"), frozenset({"/dev/ttyUSB0"})))
+    found = texts(allowing, *running(with_options(WEB, modem), "h1"), facts=facts)
+    assert found["web"].startswith("cannot continue: h2 lacks the device /dev/ttyUSB0")
+
+
+def test_the_new_host_has_to_support_the_options() -> None:
+    template = WEB.spec.task_template
+    web = changed(WEB, task_template=replace(template, resources=replace(template.resources, memory_swappiness=0)))
+    h2, h3 = (
+        replace(each, description=with_lacking(each.description, ["memory-swappiness"]))
+        for each in map(node, ("h2", "h3"))
+    )
+    assert texts(h2, *running(web, "h1")) == {"web": "continues on h3 by itself"}
+    text = texts(h2, h3, *running(web, "h1"))["web"]
+    assert text.startswith("cannot continue: no suitable node (memory-swappiness not supported on 2 nodes")
+    assert text.endswith("remove it with --memory-swappiness -1")
 
 
 def test_the_data_of_a_stopped_service_moves_and_an_ended_task_is_not_planned() -> None:

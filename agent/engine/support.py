@@ -1,0 +1,63 @@
+"""Finds out which options an engine would refuse or leave out on this host, before a task asks for them."""
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from pyswarm.common.engine_support import NOT_WITH_USERNS
+
+CGROUPS = Path("/sys/fs/cgroup")
+
+#: The options that need a field of ``GET /info`` to be true.
+_BY_FIELD = {
+    "CpuCfsQuota": ("limit-cpu",),
+    "CPUShares": ("cpu-shares",),
+    "CPUSet": ("cpuset-cpus",),
+    "MemoryLimit": ("limit-memory", "memory-reservation", "memory-swappiness"),
+    "SwapLimit": ("memory-swap",),
+}
+#: Block IO has no fields, only warnings, which differ between cgroup v2 and v1.
+_BY_WARNING = {
+    "blkio-weight": ("No io.weight support",),
+    "device-read-bps": ("No io.max (rbps) support", "No blkio throttle.read_bps_device support"),
+    "device-read-iops": ("No io.max (riops) support", "No blkio throttle.read_iops_device support"),
+    "device-write-bps": ("No io.max (wbps) support", "No blkio throttle.write_bps_device support"),
+    "device-write-iops": ("No io.max (wiops) support", "No blkio throttle.write_iops_device support"),
+}
+
+
+def lacking_options(info: Mapping[str, Any], cgroups: Path = CGROUPS) -> list[str]:
+    """The options that this host lacks. ``info`` is the engine's ``GET /info``; what it omits counts as there."""
+    return sorted(set(_lacking(info, cgroups)))
+
+
+def _lacking(info: Mapping[str, Any], cgroups: Path) -> Iterator[str]:
+    for field, options in _BY_FIELD.items():
+        if info.get(field) is False:
+            yield from options
+    warnings = {text.removeprefix("WARNING: ") for text in info.get("Warnings") or ()}
+    yield from (option for option, texts in _BY_WARNING.items() if not warnings.isdisjoint(texts))
+    if info.get("CgroupVersion") == "2":
+        yield "memory-swappiness"
+    # On cgroup v1 the engine looks for this file, and does not warn of its absence.
+    blkio = cgroups / "blkio"
+    if info.get("CgroupVersion") == "1" and blkio.is_dir() and not (blkio / "blkio.weight").exists():
+        yield "blkio-weight"
+    if "SecurityOptions" in info:
+        security = {text.partition(",")[0] for text in info["SecurityOptions"] or ()}
+        if "name=seccomp" not in security:
+            yield "seccomp=custom"
+        if "name=userns" in security:
+            yield from NOT_WITH_USERNS
+
+
+def cpuset_cpus(cgroups: Path = CGROUPS) -> str:
+    """The CPUs that a cpuset may name, from the files that the engine reads; empty if that is not known.
+
+    The engine's ``NCPU`` does not tell: it leaves out isolated CPUs, which cpusets are made for.
+    """
+    for name in ("cpuset.cpus.effective", "cpuset/cpuset.cpus"):
+        with suppress(OSError):
+            return (cgroups / name).read_text().strip()
+    return ""
