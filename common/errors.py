@@ -53,6 +53,13 @@ class LeftBehind(FailedPrecondition):
     code = "left_behind"
 
 
+class ManagerUnreachable(FailedPrecondition):
+    """The leader cannot connect to a manager that wants to join. That passes once its firewall is opened."""
+
+    code = "manager_unreachable"
+    retryable = True
+
+
 class WrongMembership(FailedPrecondition):
     """This node is in a swarm and should not be, or the other way round. Docker answers 503 here."""
 
@@ -197,6 +204,7 @@ _BY_CODE: dict[str, type[PyswarmError]] = {
         AlreadyExists,
         FailedPrecondition,
         LeftBehind,
+        ManagerUnreachable,
         WrongMembership,
         InUse,
         VolumeInUse,

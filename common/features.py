@@ -67,3 +67,5 @@ SYNCHRONOUS_STANDBYS: Final = 4
 
 #: Agents lower a CPU limit to what their host has. Earlier ones pass it on, and their engine refuses it.
 LOWERED_CPU_LIMITS: Final = 5
+#: Nodes report why their manager cannot join the others.
+JOIN_ERRORS: Final = 5

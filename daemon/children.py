@@ -32,8 +32,8 @@ _STOP_TIMEOUT_S = 10.0
 class Child:
     """One supervised process: ``python -m MODULE ARGS --parent-pipe FD``. It also inherits ``fds``.
 
-    One that ends with ``EXIT_IDLE`` is started again when ``needed`` returns. ``on_crash_loop`` is called with the
-    reason whenever it has ended soon after its start again.
+    One that ends with ``EXIT_IDLE`` is started again when ``needed`` returns. ``on_failed`` is called with the
+    reason whenever it has ended unasked, and ``on_crash_loop`` if that was soon after its start again.
     """
 
     def __init__(
@@ -47,6 +47,7 @@ class Child:
         fds: Sequence[int] = (),
         needed: Callable[[], Awaitable[None]] | None = None,
         on_crash_loop: Callable[[str], None] = lambda _reason: None,
+        on_failed: Callable[[str], None] = lambda _reason: None,
     ) -> None:
         self.name = name
         self._module = module
@@ -57,6 +58,7 @@ class Child:
         self._fds = fds
         self._needed = needed
         self._on_crash_loop = on_crash_loop
+        self._on_failed = on_failed
         self._owner = TaskGroupOwner(name)
         self._process: ChildProcess | None = None
         #: Set when the process has ended, or has released what the next one needs.
@@ -120,6 +122,7 @@ class Child:
                 reason = self._last_failure()
                 log.error("child cannot run; not restarting it", child=self.name, reason=reason)
                 self._on_fatal(f"the {self.name} cannot run: {reason}")
+                self._on_failed(reason)
                 return
             if code == EXIT_IDLE and self._needed is not None:
                 self._process = None
@@ -136,6 +139,7 @@ class Child:
                 log.warning("child not started", child=self.name, reason=self._not_started, delay_s=delay_s)
             else:
                 log.warning("child ended; restarting it", child=self.name, exit_code=code, delay_s=delay_s)
+            self._on_failed(self.trouble)
             if delay_s >= _CRASH_LOOP_DELAY_S:
                 self._on_crash_loop(self.trouble)
             await asyncio.sleep(delay_s)

@@ -81,6 +81,11 @@ class Folders:
         return self.manager / "bootstrap.msgpack"
 
     @property
+    def counted_in(self) -> Path:
+        """Exists once the manager has become a member of the quorum."""
+        return self.manager / "counted-in"
+
+    @property
     def rescue_order(self) -> Path:
         """The order to make this manager the only one, until it is carried out."""
         return self.manager / "force-new-cluster"

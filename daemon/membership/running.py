@@ -74,6 +74,8 @@ class RunningMembership:
         #: Whether the leader said that this node was removed from the cluster.
         self.is_removed = False
         self._role_error = ""
+        #: Why the manager of this promoted node has not joined the others.
+        self._join_error = ""
         #: Whether this node is a manager that waits for the unlock key.
         self.is_locked = False
         self._newest = TLSIdentity(b"", b"", b"")
@@ -98,12 +100,12 @@ class RunningMembership:
     @property
     def trouble(self) -> str:
         """Why the manager process does not run though it should; otherwise empty."""
-        return self._manager.trouble if self._manager is not None else ""
+        return self._manager.trouble if self._manager is not None and not self._join_error else ""
 
     @property
     def role_error(self) -> str:
         """Why this node does not have its new role yet, or is not reached as a manager; otherwise empty."""
-        return self._role_error or self._moved()
+        return self._role_error or self._moved() or self._join_error
 
     @property
     def has_session(self) -> bool:
@@ -189,7 +191,7 @@ class RunningMembership:
         if membership is None:
             return
         self._recovery_tasks = TaskGroupOwner("address", self._on_failure)
-        self.error, self.is_locked, self.is_removed = "", False, False
+        self.error, self._join_error, self.is_locked, self.is_removed = "", "", False, False
         if membership.role == "manager":
             try:
                 self.is_locked = not await asyncio.to_thread(self._lock.open)
@@ -216,6 +218,7 @@ class RunningMembership:
                 self._manager_args,
                 self._folders.run / "manager.pid",
                 on_fatal=self._fatal,
+                on_failed=self._manager_failed,
                 failure_file=self._folders.manager_failure,
                 fds=(self._lock.keys.fileno(),),
             )
@@ -297,7 +300,7 @@ class RunningMembership:
     def forget(self) -> None:
         """Forgets the cluster. Nothing may run."""
         self._membership = None
-        self.error = self._role_error = ""
+        self.error = self._role_error = self._join_error = ""
         self.is_removed = False
         self._folders.forget_membership()
 
@@ -387,8 +390,20 @@ class RunningMembership:
             self._tell_role_error()
             await self._member.move(self._membership.at(addr))
 
+    def _manager_failed(self, reason: str) -> None:
+        """The leader sees it when one of its managers fails, but not one that never became a member."""
+        membership = self._membership
+        if membership is None or membership.manager_addr in membership.managers:
+            return
+        if not self._folders.counted_in.exists():
+            self._join_error = f"cannot become a manager yet: {reason}"
+            self._tell_role_error()
+
     def _managers_changed(self, managers: Sequence[str]) -> None:
         membership = self._membership
+        if self._join_error and membership is not None and membership.manager_addr in managers:
+            self._join_error = ""
+            self._tell_role_error()
         if membership is None or membership.managers == tuple(managers):
             return
         self._membership = msgspec.structs.replace(membership, managers=tuple(managers))

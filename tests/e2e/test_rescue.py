@@ -81,7 +81,9 @@ def test_a_blocked_promotion_names_the_obstacle_and_succeeds_once_it_is_gone(fou
     try:
         assert holder.stdout is not None
         assert holder.stdout.readline() == "held\n"
-        lab.sh("h2", "pyswarm", "node", "promote", "h4")
+        refused = lab.sh("h2", "pyswarm", "node", "promote", "h4", check=False)
+        assert refused.returncode == 1
+        assert "node h4 cannot become a manager yet: port 2379/tcp" in refused.stderr
 
         def shown() -> str:
             return lab.sh("h2", "pyswarm", "node", "inspect", "--pretty", "h4").stdout

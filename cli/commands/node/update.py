@@ -11,6 +11,7 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.conflicts import retry_on_conflict
 from pyswarm.cli.commands.node.commands import found_node
+from pyswarm.cli.commands.node.promotion import wait_until_manager
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.key_values import pairs
@@ -50,7 +51,9 @@ def _change_role(client: Client, refs: Sequence[str], role: str, done: str) -> N
             spec["Role"], said = role, done.format(ref)
             return True
 
-        change_node(client, ref, put)
+        before = change_node(client, ref, put)
+        if role == "manager":
+            wait_until_manager(client, before, ref)
         return said
 
     each(refs, change)
@@ -60,7 +63,10 @@ def _change_role(client: Client, refs: Sequence[str], role: str, done: str) -> N
 @click.argument("nodes", metavar="NODE [NODE...]", nargs=-1, required=True)
 @pass_client
 def promote(client: Client, nodes: tuple[str, ...]) -> None:
-    """Promote one or more nodes to manager in the swarm."""
+    """Promote one or more nodes to manager in the swarm.
+
+    Waits until each counts for the quorum, and fails with the reason if one cannot.
+    """
     _change_role(client, nodes, "manager", "Node {} promoted to a manager in the swarm.")
 
 
@@ -136,6 +142,8 @@ def update(client: Client, node: str, quiet: bool, wait: bool, move_data: bool, 
     if wait:
         before = tasks_on(client, found_node(client, node))
     found = change_node(client, node, put)
+    if given["role"] == "manager":
+        wait_until_manager(client, found, node)
     if move_data:
         follow(client, client.post(f"/pyswarm/nodes/{found['ID']}/drain"), quiet=quiet)
     emit(node)

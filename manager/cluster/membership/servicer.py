@@ -6,8 +6,10 @@ from typing import Any
 import grpc.aio
 import msgspec
 
-from pyswarm.common.errors import FailedPrecondition, PermissionDenied, Unavailable
+from pyswarm.common import features
+from pyswarm.common.errors import FailedPrecondition, ManagerUnreachable, PermissionDenied, Unavailable
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.tcp_probe import TcpProbeResult, tcp_probe
 from pyswarm.common.security.tls import TLSIdentity, peer_identity
 from pyswarm.common.text import is_number
 from pyswarm.common.types import ManagerStatus, NodeRole
@@ -23,6 +25,8 @@ from pyswarm.proto.v1 import raft_pb2, raft_pb2_grpc
 log = get_logger("membership")
 
 CHANGE_TIMEOUT_S = 20.0
+#: Two lost packets are repeated within it.
+PROBE_TIMEOUT_S = 4.0
 #: Metadata of a forwarded call to leave: the manager that leaves.
 _FORWARDED_FOR = "pyswarm-forwarded-for"
 
@@ -69,6 +73,8 @@ class RaftServicer(raft_pb2_grpc.RaftServicer):
                 f"and votes. On another manager run 'pyswarm node demote {node.description.hostname}' and then "
                 f"'pyswarm node promote {node.description.hostname}'"
             )
+        if request.confirm and all(m.node_id != node_id for m in members):
+            await _require_listening(request)
         with self._formats.joining(node_id, request.reads or 1):
             if request.confirm:
                 members = await self._raft.add_member(Member(node_id, request.addr), CHANGE_TIMEOUT_S)
@@ -128,6 +134,17 @@ class RaftServicer(raft_pb2_grpc.RaftServicer):
             except grpc.aio.AioRpcError as exc:
                 raise error_from_rpc(exc, leader.addr) from exc
             return reply
+
+
+async def _require_listening(request: raft_pb2.RaftJoinRequest) -> None:
+    """The caller listens by now, so a refused connection is its firewall's doing too."""
+    if await tcp_probe(request.addr, PROBE_TIMEOUT_S) is not TcpProbeResult.CONNECTED:
+        # An earlier release would give up for good after an error that it does not know.
+        error = ManagerUnreachable if request.reads >= features.JOIN_ERRORS else Unavailable
+        raise error(
+            f"the leader cannot connect to {request.addr}: open that TCP port, the next one, 2379 and 2380 to "
+            "the other nodes"
+        )
 
 
 def _now_a_manager(tx: Transaction, node_id: str, addr: str) -> None:

@@ -8,6 +8,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from pyswarm.cli.api import client as client_module
+from pyswarm.cli.commands.node import promotion
 from pyswarm.cli.commands.node.commands import shown_state
 from pyswarm.cli.commands.swarm.policy import apply_policy, policy_lines
 from pyswarm.cli.main import root
@@ -115,6 +116,53 @@ def test_an_update_is_repeated_when_the_nodes_own_reports_come_in_between(ran: C
     assert len(daemon.specs) == 3
     assert daemon.specs[-1]["Labels"] == {"b": "2"}
     assert isinstance(ran(Daemon(conflicts=9), "node", "update", "h2").exception, DaemonError)
+
+
+class Promoting(Daemon):
+    """Shows the node as each of ``stages`` in turn, and then stays at the last."""
+
+    def __init__(self, *stages: dict[str, Any]) -> None:
+        super().__init__()
+        self.stages = list(stages)
+
+    def request(self, method: str, path: str, *rest: Any) -> Any:
+        if method != "GET":
+            return None
+        return self.stages.pop(0) if len(self.stages) > 1 else self.stages[0]
+
+
+PROMOTED = node(Role="manager")
+JOINED = PROMOTED | {"ManagerStatus": {"Reachability": "reachable"}}
+BLOCKED = PROMOTED | {"Status": {"State": "ready", "RoleError": "cannot become a manager yet: port 2377"}}
+
+
+@pytest.mark.parametrize("argv", [("promote", "h2"), ("update", "--role", "manager", "h2")])
+def test_a_promotion_succeeds_only_once_the_node_is_a_manager(
+    ran: Callable[..., Result], argv: tuple[str, ...]
+) -> None:
+    daemon = Promoting(node(), PROMOTED, PROMOTED, JOINED, BLOCKED)
+    assert (ran(daemon, "node", *argv).exit_code, daemon.stages) == (0, [BLOCKED])
+    failed = ran(Promoting(node(), PROMOTED, BLOCKED), "node", *argv)
+    assert failed.exit_code == 1
+    assert f"{failed.output}{failed.exception}".strip().endswith(
+        "node h2 cannot become a manager yet: port 2377. It keeps trying until you run 'pyswarm node demote h2'"
+    )
+
+
+def test_a_repeated_promotion_waits_although_the_earlier_error_is_still_shown(ran: Callable[..., Result]) -> None:
+    assert ran(Promoting(BLOCKED, BLOCKED, JOINED), "node", "promote", "h2").exit_code == 0
+
+
+def test_a_promotion_without_a_reason_fails_after_its_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(client_module.Client, "request", lambda *_args: PROMOTED)
+    with pytest.raises(CliError, match="node h2 is no manager after 0 s"):
+        promotion.wait_until_manager(client_module.Client("unix:///nonexistent"), node(), "h2", 0)
+
+
+def test_a_node_that_is_down_is_promoted_for_its_return(ran: Callable[..., Result]) -> None:
+    result = ran(Promoting(node("down")), "node", "promote", "h2")
+    assert result.exit_code == 0
+    assert "h2 is down; it becomes a manager when it is back" in result.output
 
 
 @pytest.mark.parametrize("own", ["h1", "self", "n1", "n1abc"])

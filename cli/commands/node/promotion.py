@@ -1,0 +1,40 @@
+"""Waits until a promoted node is a manager. The daemon answers as soon as it has stored the role."""
+
+from __future__ import annotations
+
+import shlex
+import time
+from typing import TYPE_CHECKING
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.outages import asked_again
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.output import warn
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import Node
+
+#: The node restarts its services, and its manager fetches the swarm's state.
+TIMEOUT_S = 90.0
+_POLL_S = 0.3
+
+
+def wait_until_manager(client: Client, before: Node, ref: str, timeout_s: float = TIMEOUT_S) -> None:
+    """Returns once the node counts for the quorum, or raises CliError with what keeps it from that. ``before`` is
+    the node before the request: an error that it had then may be mended by now, so it does not end the wait."""
+    if before["Status"]["State"] == "down" and "ManagerStatus" not in before:
+        warn(None, [f"node {ref} is down; it becomes a manager when it is back"])
+        return
+    deadline_s = time.monotonic() + timeout_s
+    while True:
+        node = asked_again(lambda: client.one("nodes", before["ID"]), lambda _text: None)
+        if "ManagerStatus" in node:
+            return
+        if node["Spec"]["Role"] != "manager":
+            raise CliError(f"node {ref} was demoted before it became a manager")
+        error = node["Status"].get("RoleError", "")
+        if error not in ("", before["Status"].get("RoleError")) or time.monotonic() >= deadline_s:
+            reason = error or f"is no manager after {timeout_s:g} s: see 'pyswarm doctor' on it"
+            demote = shlex.join(("pyswarm", "node", "demote", ref))
+            raise CliError(f"node {ref} {reason}. It keeps trying until you run '{demote}'")
+        time.sleep(_POLL_S)
