@@ -2,7 +2,6 @@
 
 from pyswarm.agent.engine.api import (
     NODE_LABEL,
-    OURS_LABEL,
     RELOADED,
     TASK_LABEL,
     Attachment,
@@ -28,7 +27,6 @@ from pyswarm.agent.engine.imagestore import ImageStore, LocalImage
 
 __all__ = [
     "NODE_LABEL",
-    "OURS_LABEL",
     "RELOADED",
     "TASK_LABEL",
     "Attachment",

@@ -12,8 +12,6 @@ from pyswarm.overlay.api import LocalNetwork
 
 NODE_LABEL = "com.docker.swarm.node.id"
 TASK_LABEL = "com.docker.swarm.task.id"
-#: Docker's own swarm labels its containers too; this one tells which are pyswarm's.
-OURS_LABEL = "com.pyswarm.task"
 #: For registries that ask for no credentials.
 NO_AUTH = RegistryAuth()
 #: The action of the event that an engine sends after it has read its configuration again.

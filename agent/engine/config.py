@@ -4,7 +4,7 @@ import math
 from collections.abc import Sequence
 from typing import Any
 
-from pyswarm.agent.engine.api import NODE_LABEL, OURS_LABEL, TASK_LABEL, Attachment, FileMount
+from pyswarm.agent.engine.api import NODE_LABEL, TASK_LABEL, Attachment, FileMount
 from pyswarm.agent.engine.endpoints import dns, endpoints, extra_hosts, network_mode, port_bindings
 from pyswarm.agent.engine.healthcheck import healthcheck_config
 from pyswarm.agent.engine.hostconfig import (
@@ -16,6 +16,7 @@ from pyswarm.agent.engine.hostconfig import (
     resource_env,
 )
 from pyswarm.agent.engine.mounts import file_mount, tmpfs_text, user_mount
+from pyswarm.common.docker.labels import OURS_LABEL, SERVICE_NAME_LABEL, TASK_NAME_LABEL
 from pyswarm.common.types import Task
 
 
@@ -25,11 +26,11 @@ def labels(task: Task) -> dict[str, str]:
         **task.spec.container_spec.labels,
         NODE_LABEL: task.node_id,
         "com.docker.swarm.service.id": task.service_id,
-        "com.docker.swarm.service.name": task.service_name,
+        SERVICE_NAME_LABEL: task.service_name,
         "com.docker.swarm.task": "",
         TASK_LABEL: task.id,
         OURS_LABEL: "",
-        "com.docker.swarm.task.name": task.container_name,
+        TASK_NAME_LABEL: task.container_name,
     }
 
 

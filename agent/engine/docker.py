@@ -19,7 +19,6 @@ from pyswarm.agent.engine import networks
 from pyswarm.agent.engine.api import (
     NO_AUTH,
     NODE_LABEL,
-    OURS_LABEL,
     RELOADED,
     TASK_LABEL,
     Attachment,
@@ -59,6 +58,7 @@ from pyswarm.agent.engine.support import lacking_options
 from pyswarm.agent.engine.versions import check_engine
 from pyswarm.agent.engine.volumes import EngineVolumes
 from pyswarm.common.docker.image import with_tag
+from pyswarm.common.docker.labels import OURS_LABEL
 from pyswarm.common.engine_support import unsupported_message, with_lacking
 from pyswarm.common.errors import NotFound, Unavailable
 from pyswarm.common.types import NodeDescription, RegistryAuth, Task, VolumeInfo

@@ -52,6 +52,8 @@ class TaskManager(TaskDriver):
         super().__init__(record, context, allowed=allowed)
         self._removed = False
         self._starting = False
+        self._has_died = False
+        self._is_started_by_others = False
         self._awaits_attach = record.task.spec.pyswarm.await_attach
         self._shown: ContainerInfo | None = None  # the container as the engine showed it last
         self._seen: ContainerInfo | None = None  # the same, once all that follows from it is done
@@ -80,6 +82,10 @@ class TaskManager(TaskDriver):
         desired = super()._desired
         is_cut_off = self._network is NetworkState.ENDING and desired.rank < TaskState.SHUTDOWN.rank
         return TaskState.SHUTDOWN if is_cut_off else desired
+
+    @property
+    def _may_run(self) -> bool:
+        return self.state in (TaskState.STARTING, TaskState.RUNNING)
 
     # --- commands ---
 
@@ -115,8 +121,12 @@ class TaskManager(TaskDriver):
             self._awaits_attach = False
             self._changed.set()
             return
+        self._has_died |= action == "die"
+        # After "docker restart", the start may be heard before the task is known to have ended.
+        if action == "start" and (self._has_died or not self._may_run):
+            self._is_started_by_others = True
         runs = self._shown is not None and self._shown.running
-        if action != "start" or not (self._starting or runs):
+        if action != "start" or self._is_started_by_others or not (self._starting or runs):
             self.request_inspection()
 
     # --- the loop ---
@@ -127,7 +137,10 @@ class TaskManager(TaskDriver):
             self._changed.clear()
             situation = self._situation()
             self._context.shared_networks.offer(self.task.id, network_state(situation, self._seen))
-            if self._must_inspect and self.state in (TaskState.STARTING, TaskState.RUNNING):
+            if self._is_started_by_others and not self._may_run:
+                await self._guarded(None, self._kill())
+                continue
+            if self._must_inspect and self._may_run:
                 self._must_inspect = False
                 await self._guarded(None, self._observe())
                 continue
@@ -436,6 +449,13 @@ class TaskManager(TaskDriver):
             complaint = before.complaint if before is not None else ""
             sick = msgspec.structs.replace(container, health=UNHEALTHY, complaint=complaint)
             self._set(transitions.finished(self.record.status, sick, self._now()))
+
+    async def _kill(self) -> None:
+        """Another task may be writing to its volumes, so it gets no grace period. If this fails, the worker's next
+        audit stops it."""
+        self._is_started_by_others = False
+        log.info("killing a container that was started while its task does not run", task=self.task.id)
+        await self._context.engine.kill(self.task.container_name, signal.SIGKILL)
 
     async def _evict(self) -> None:
         if (container := await self._container()) is not None:

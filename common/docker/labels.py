@@ -28,6 +28,11 @@ ONE_OFF_LABEL = "pyswarm.compose.oneoff"
 SCHEDULE_LABEL = "pyswarm.schedule"
 SCHEDULE_TIMEZONE_LABEL = "pyswarm.schedule.timezone"
 SCHEDULE_LABELS = (SCHEDULE_LABEL, SCHEDULE_TIMEZONE_LABEL)
+#: On a task's container. Docker's own swarm labels its containers too; this one tells which are pyswarm's.
+OURS_LABEL = "com.pyswarm.task"
+#: Likewise: its service's name, and its own.
+SERVICE_NAME_LABEL = "com.docker.swarm.service.name"
+TASK_NAME_LABEL = "com.docker.swarm.task.name"
 #: On the bridge that the engine has for a network of the cluster, with the network's id.
 NETWORK_LABEL = "com.pyswarm.network.id"
 #: On the network through which containers leave the host.

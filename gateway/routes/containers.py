@@ -8,10 +8,12 @@ host, as the cluster does that itself. Viewers and operators are served by ``use
 import signal
 from collections.abc import Awaitable, Callable
 from functools import partial
+from typing import Any
 from urllib.parse import quote
 
 from aiohttp import web
 
+from pyswarm.common.docker.labels import OURS_LABEL, SERVICE_NAME_LABEL, TASK_NAME_LABEL
 from pyswarm.common.errors import InvalidArgument, Unavailable
 from pyswarm.common.runtime.recent import remember
 from pyswarm.gateway.auth.rights import may_use_engine
@@ -24,6 +26,8 @@ from pyswarm.gateway.users import user_containers
 
 #: How many processes on other hosts are remembered; the oldest are forgotten first.
 _MAX_EXECS = 10_000
+#: A busy engine answers late, and the start itself has no limit.
+_INSPECT_TIMEOUT_S = 120.0
 
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
@@ -63,6 +67,31 @@ async def enter(request: web.Request) -> web.StreamResponse:
     action = request.raw_path.partition("/containers/")[2].partition("/")[2]
     path = f"/containers/{location.container}/{action}"
     return await backend.engine.forward(request, location.engine, path=path, rewrite=rewrite(location.engine))
+
+
+async def start(request: web.Request) -> web.StreamResponse:
+    """Starts or restarts a container, unless it is a task's that does not run: beside that task's replacement, it
+    would be a second writer of their volumes."""
+    backend, ref = request.app[BACKEND], request.match_info["ref"]
+    info = await backend.node.info()
+    if info.local_state != "inactive":
+        path = f"/containers/{quote(ref, safe='')}/json"
+        _require_no_stopped_task(
+            await backend.engine.ask_json(info.engine, "GET", path, timeout_s=_INSPECT_TIMEOUT_S)
+        )
+    return await backend.forward(request)
+
+
+def _require_no_stopped_task(container: Any) -> None:
+    name, labels = container["Name"].lstrip("/"), container["Config"].get("Labels") or {}
+    # An image that was committed from a task's container passes these labels on to users' own containers.
+    if OURS_LABEL in labels and name == labels.get(TASK_NAME_LABEL) and not container["State"]["Running"]:
+        service = labels[SERVICE_NAME_LABEL]
+        raise EngineErrorResponse(
+            409,
+            f"cannot start container {name}: the swarm replaces the stopped containers of service {service}, and "
+            f"two must not write to its volumes; 'pyswarm service ps {service}' on a manager shows its tasks",
+        )
 
 
 async def create_exec(request: web.Request) -> web.StreamResponse:
@@ -134,4 +163,5 @@ ROUTES = (
     *(Route(method, "/containers/{ref}/archive", enter) for method in ("HEAD", "GET", "PUT")),
     Route("GET", "/containers/{ref}/export", enter),
     *(Route("POST", f"/containers/{{ref}}/{what}", enter) for what in ("attach", "resize")),
+    *(Route("POST", f"/containers/{{ref}}/{what}", start) for what in ("start", "restart")),
 )

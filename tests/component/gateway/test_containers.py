@@ -15,6 +15,7 @@ from support.env import require_binary
 from support.gateway_fakes import Rig, running_gateway
 from support.programs import PATH
 
+from pyswarm.common.docker.labels import OURS_LABEL, SERVICE_NAME_LABEL, TASK_NAME_LABEL
 from pyswarm.common.docker.log_frames import STDERR, STDOUT, frame
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.types import ContainerStatus, Task, TaskState, TaskStatus
@@ -32,6 +33,7 @@ class Engine:
         self.name = name
         self.container = container
         self.seen: list[str] = []
+        self.inspected: dict[str, Any] = {}
 
     async def __call__(self, reader: StreamReader, writer: StreamWriter) -> None:
         try:
@@ -40,7 +42,7 @@ class Engine:
             path = re.sub(r"^/v[0-9.]+", "", path)
             length = re.search(r"(?i)content-length: (\d+)", head)
             body = await reader.readexactly(int(length[1])) if length else b""
-            if path.endswith("/start"):
+            if path.startswith("/exec/") and path.endswith("/start"):
                 writer.write(HIJACKED)
                 writer.write(frame(STDOUT, b"got " + await reader.read(-1)) + frame(STDERR, b"odd\n"))
                 return
@@ -64,6 +66,8 @@ class Engine:
         if path.endswith("/exec"):
             assert json.loads(body)["Cmd"] == ["sh"]
             return 201, {"Id": EXEC}
+        if path.endswith("/json") and self.inspected:
+            return 200, self.inspected
         return 200, {"on": self.name, "bytes": len(body)}
 
 
@@ -197,3 +201,19 @@ async def test_clients_pass_on_input_output_and_exit_code(api: Api, client: str)
     async with asyncio.timeout(60.0):
         assert await process.communicate(b"\x00\xff") == (b"got \x00\xff", b"odd\n")
     assert process.returncode == 3
+
+
+@pytest.mark.parametrize("action", ["start", "restart"])
+@pytest.mark.parametrize(
+    ("name", "is_running", "status"),
+    [("db.1.abc", False, 409), ("db.1.abc", True, 200), ("from-commit", False, 200)],
+)
+async def test_only_a_stopped_container_of_a_task_cannot_be_started(
+    api: Api, action: str, name: str, is_running: bool, status: int
+) -> None:
+    labels = {OURS_LABEL: "", TASK_NAME_LABEL: "db.1.abc", SERVICE_NAME_LABEL: "db"}
+    api.here.inspected = {"Name": f"/{name}", "Config": {"Labels": labels}, "State": {"Running": is_running}}
+    got, answer = await api("POST", f"/containers/{HERE}/{action}")
+    assert (got, f"POST /containers/{HERE}/{action}" in api.here.seen) == (status, status == 200)
+    assert ("'pyswarm service ps db'" in answer.get("message", "")) == (status == 409)
+    assert (await api("POST", f"/containers/none/{action}"))[0] == 404

@@ -316,3 +316,40 @@ async def test_metrics_count_tasks_by_state(tmp_path: Path) -> None:
         assert value("pyswarm_agent_tasks", state="preparing") == 0
         assert value("pyswarm_agent_container_starts_total") == 1
         assert value("pyswarm_agent_engine_up") == 1
+
+
+async def test_a_stopped_container_that_somebody_starts_is_killed_at_once(tmp_path: Path) -> None:
+    task = a_task(NODE)
+    async with bench(tmp_path, assigned=[task]) as b:
+        await b.reaches(task, S.RUNNING)
+        b.engine.exit(task.container_name, 143)
+        await b.reaches(task, S.FAILED)
+        for _ in range(2):
+            await b.engine.start(task.container_name)
+            await until(lambda: not b.engine.found[task.container_name].running, "the container to be killed")
+        assert (b.engine.count("kill"), b.engine.count("stop"), b.state(task)) == (2, 0, S.FAILED)
+
+
+async def test_a_container_that_somebody_starts_before_its_turn_is_killed(tmp_path: Path) -> None:
+    task = a_task(NODE, desired=S.READY)
+    async with bench(tmp_path, assigned=[task]) as b:
+        await b.reaches(task, S.READY)
+        await b.engine.start(task.container_name)
+        await until(lambda: not b.engine.found[task.container_name].running, "the container to be killed")
+        await b.worker.incremental([wanted(task, S.RUNNING)])
+        await b.reaches(task, S.FAILED)
+
+
+async def test_a_restarted_container_runs_only_if_its_task_does(tmp_path: Path) -> None:
+    """The start comes while the agent still asks why the container ended."""
+    task, engine = a_task(NODE), BlockedEngine()
+    async with bench(tmp_path, engine, assigned=[task]) as b:
+        await b.reaches(task, S.RUNNING)
+        engine.blocked.add("interruption")
+        engine.exit(task.container_name, 143)
+        await until(engine.waiting.is_set, "the agent to ask")
+        await engine.start(task.container_name)
+        await b.clock.advance(0.1)
+        engine.release()
+        await b.reaches(task, S.FAILED)
+        await until(lambda: not engine.found[task.container_name].running, "the container to be killed")
