@@ -165,11 +165,16 @@ def _check_followers(user: User, new: Secret | Config, view: View) -> None:
 
 
 def _changes_tasks(before: ServiceSpec, spec: ServiceSpec, view: View) -> bool:
-    """Whether new tasks differ: by their spec, or by labels that its templates use."""
+    """Whether new tasks differ: by their spec, by labels that its templates use, or by the stack whose network
+    namespace they share."""
     if spec.task_template != before.task_template:
         return True
     if spec.labels == before.labels:
         return False
+    if spec.labels.get(STACK_LABEL) != before.labels.get(STACK_LABEL) and sharing_network(
+        spec, view.services.values()
+    ):
+        return True
     container = spec.task_template.container_spec
     files = (file_object(view, use.kind, use.id) for use in file_uses(container))
     texts = [container.hostname, *container.env]
@@ -187,6 +192,12 @@ def _check_tasks(user: User, spec: ServiceSpec, before: ServiceSpec | None, view
     for other in sharing_network(spec, view.services.values()):
         for name in sorted(permissions_of(other.spec.task_template) - _HARMLESS):
             _require_permission(user, name, f"the network of {other.spec.name}, which has {WORDS[name]},")
+        for joined in _possible_specs(other, view):
+            for what in _networks_of_others(user, joined, view):
+                raise PermissionDenied(
+                    f"user {user.name} may not use the network of {other.spec.name}: that has {what}, "
+                    f"which does not belong to {stacks_in_words(user)}"
+                )
     needed = {name: WORDS[name] for name in permissions_of(template) - _HARMLESS} | _done_by_the_host(template)
     for name, what in sorted(needed.items()):
         _require_permission(user, name, what)
@@ -195,6 +206,15 @@ def _check_tasks(user: User, spec: ServiceSpec, before: ServiceSpec | None, view
             f"user {user.name} may not use {what}: it does not belong to {stacks_in_words(user)}"
         )
     require_own_volumes(user, spec, before, view)
+
+
+def _possible_specs(service: Service, view: View) -> Iterator[TaskSpec]:
+    """What the service's tasks have, or may get without a further request: an update may stall, or roll back."""
+    yield service.spec.task_template
+    yield from (task.spec for task in view.tasks.by_service(service.id) if not task.status.state.ended)
+    status = service.update_status
+    if service.previous_spec is not None and (status is None or not status.state.endswith("completed")):
+        yield service.previous_spec.task_template
 
 
 def _require_permission(user: User, name: str, what: str) -> None:
@@ -242,6 +262,10 @@ def _of_others(user: User, spec: TaskSpec, view: View) -> Iterator[str]:
         file = file_object(view, use.kind, use.id)
         if file is not None and not sees(user, file, view):
             yield f"{use.kind} {use.name}"
+    yield from _networks_of_others(user, spec, view)
+
+
+def _networks_of_others(user: User, spec: TaskSpec, view: View) -> Iterator[str]:
     for attachment in spec.networks:
         network = view.networks.get(attachment.target)
         if network is not None and not sees(user, network, view):

@@ -1,13 +1,14 @@
 """Checks a service that uses the network of another one. Pure."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from pyswarm.common.docker.labels import DOMAIN_LABEL, STACK_LABEL
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.text import excerpt
+from pyswarm.common.text import abridged, excerpt
 from pyswarm.common.types import ServiceSpec
-from pyswarm.manager.access.users.isolation import is_named_for_stack
-from pyswarm.manager.resources.volumes.sidecars import owner_name, why_no_owner
+from pyswarm.manager.access.users.isolation import is_named_for_stack, isolated_stacks
+from pyswarm.manager.resources.volumes.sidecars import owner_name, sharing_network, why_no_owner
+from pyswarm.manager.store.state import View
 
 
 def check_sidecar(spec: ServiceSpec, spec_of: Callable[[str], ServiceSpec | None]) -> None:
@@ -21,6 +22,19 @@ def check_sidecar(spec: ServiceSpec, spec_of: Callable[[str], ServiceSpec | None
         why = _conflict(spec) or (why_no_owner(owner, spec) if owner is not None else "")
     if why:
         raise InvalidArgument(f"{spec.name} cannot use the network of {excerpt(name)}: {why}")
+
+
+def sidecar_warnings(view: View, spec: ServiceSpec) -> Iterator[str]:
+    """Where a network of another stack also goes to sidecars that a limited operator may have made before."""
+    stack = spec.labels.get(STACK_LABEL, "")
+    sidecars = sharing_network(spec, view.services.values()) if stack in isolated_stacks(view) else []
+    for attachment in spec.task_template.networks if sidecars else ():
+        network = view.networks.get(attachment.target)
+        if network is not None and network.spec.labels.get(STACK_LABEL, "") not in ("", stack):
+            yield (
+                f"the sidecars of {spec.name} reach network {network.spec.name} too, and an operator of {stack} "
+                f"may have chosen what they run: {abridged(sorted(each.spec.name for each in sidecars))}"
+            )
 
 
 def _conflict(spec: ServiceSpec) -> str:

@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 from support.stack_world import Response, StackWorld, file_spec, labels, stack_world
 from support.virtual_clock import VirtualClock
 from support.volume_hosts import running
@@ -13,7 +14,16 @@ from pyswarm.common.errors import AlreadyExists, PermissionDenied
 from pyswarm.common.formats import format_of
 from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.origin import ORIGIN, Origin
-from pyswarm.common.types import ContainerSpec, Driver, Mount, ServiceSpec, TaskSpec, User, VolumeOptions
+from pyswarm.common.types import (
+    ContainerSpec,
+    Driver,
+    Mount,
+    ServiceSpec,
+    TaskSpec,
+    UpdateStatus,
+    User,
+    VolumeOptions,
+)
 from pyswarm.manager.access.users import UserActions
 
 
@@ -213,3 +223,36 @@ async def test_an_operator_joins_only_networks_of_services_that_they_could_creat
     assert (status, "may not use the network of shop_vpn, which has --cap-add" in message) == (403, True)
     await world.operator("POST", "/services/create", service("shop_web", "shop"))
     assert (await join("shop_web")).status == 201
+
+
+def sidecar(name: str, owner: str) -> dict[str, Any]:
+    spec = service(name, "shop", "none")
+    spec["TaskTemplate"]["Pyswarm"] = {"NetworkService": owner}
+    return spec
+
+
+async def test_a_sidecar_does_not_lead_an_operator_into_the_network_of_another_stack(world: StackWorld) -> None:
+    await world.admin("POST", "/networks/create", {"Name": "far", "Driver": "overlay", "Labels": labels("blog")})
+    assert (await world.operator("POST", "/services/create", sidecar("shop_early", "shop_web"))).status == 201
+    created = await world.admin("POST", "/services/create", service("shop_web", "shop", "far"))
+    assert any("reach network far too" in text and "shop_early" in text for text in created.json["Warnings"])
+    refused = (
+        403,
+        "user ann may not use the network of shop_web: that has network far, "
+        "which does not belong to the stack shop",
+    )
+    assert refusal(await world.operator("POST", "/services/create", sidecar("shop_side", "shop_web"))) == refused
+
+    async def update(spec: dict[str, Any]) -> Response:
+        version = world.store.view.services.find(spec["Name"]).version.index
+        return await world.operator("POST", f"/services/{spec['Name']}/update?version={version}", spec)
+
+    changed = sidecar("shop_early", "shop_web")
+    changed["TaskTemplate"]["ContainerSpec"]["Args"] = ["scan"]
+    assert refusal(await update(changed)) == refused
+    # The update that takes the network away may still be rolled back.
+    assert (await update(service("shop_web", "shop"))).status == 200
+    assert refusal(await update(changed)) == refused
+    done = replace(world.store.view.services.find("shop_web"), update_status=UpdateStatus(state="completed"))
+    await world.store.update(lambda tx: tx.update(done))
+    assert (await update(changed)).status == 200
