@@ -12,6 +12,7 @@ from pyswarm.cli.composefile.convert.host import check_policy
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.contents import Contents, compare_contents, file_references
+from pyswarm.cli.deploy.databases import require_one_writer
 from pyswarm.cli.deploy.ownership import is_foreign, orphans
 from pyswarm.cli.deploy.protection import left_unprotected
 from pyswarm.cli.deploy.sidecars import owners
@@ -103,6 +104,7 @@ class Planner:
                 "or use --take-over to update it from these files"
             )
         skipped = choices.left_out.union(present if choices.keep_existing else ())
+        require_one_writer((spec for spec in translation.stack.services if spec["Name"] not in skipped), present)
         self._stack, self._seeds, self._notices = place_data(
             client, translation.stack, translation.storage, present, skipped
         )

@@ -105,7 +105,7 @@ def scale(client: Client, scales: tuple[str, ...], detach: bool) -> None:
     for ref, replicas in wanted:
         try:
             service = client.one("services", ref)
-            scale_service(client, service, replicas)
+            warn(scale_service(client, service, replicas))
         except NotPyswarm:
             raise
         except CliError as exc:

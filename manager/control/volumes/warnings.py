@@ -2,6 +2,7 @@
 
 from collections.abc import Collection, Iterator
 
+from pyswarm.common.docker.databases import second_writers
 from pyswarm.common.docker.image_volumes import added_volumes, clean_path, keeps_image_volumes, mounted_paths
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, PROJECT_LABEL
 from pyswarm.common.docker.volume_drivers import lies_elsewhere
@@ -33,14 +34,15 @@ class VolumeWarnings:
         self._queries = queries
 
     async def of(self, service: Service, former: Service | None) -> list[str]:
-        """The warnings for a service that was just created, or updated from ``former``. Scaling has none."""
+        """The warnings for a service that was just created, or updated from ``former``. Scaling repeats none."""
+        writers = list(second_writers(service.spec, former.spec if former is not None else None))
         if service.spec.mode.is_job or (former is not None and _is_scaled(former, service)):
-            return []
+            return writers
         view, left_behind = self._store.view, list[str]()
         if former is None:
             slices = Slices(self._clock)
             left_behind = await left_behind_warnings(view, callers_view(view), service, self._queries, slices)
-        found = [*left_behind, *service_warnings(callers_view(self._store.view), service, former)]
+        found = [*writers, *left_behind, *service_warnings(callers_view(self._store.view), service, former)]
         declared = await self._image_volumes(service)
         if PROJECT_LABEL in service.spec.labels:
             return [*found, *volume_warnings(service, ()), *_may_stay(self._store.view, service, declared)]

@@ -1,0 +1,69 @@
+"""Where the common database servers keep their data, and which mounts hold it. Pure."""
+
+import re
+from collections.abc import Iterator
+from pathlib import PurePosixPath
+
+from pyswarm.common.docker.image_volumes import clean_path
+from pyswarm.common.docker.volume_drivers import lies_elsewhere, local_options
+from pyswarm.common.types import ContainerSpec, Mount, ServiceSpec
+
+_POSTGRESQL = "PostgreSQL"
+#: The data directories of the official images and of Bitnami's. From PostgreSQL 18 on, the official image keeps
+#: each major version in a directory of its own.
+_DATA_DIRECTORIES = {
+    _POSTGRESQL: re.compile(r"/var/lib/postgresql(/data(/.+)?|/\d+(/docker)?)?|/bitnami/postgresql(/data)?"),
+    "MySQL or MariaDB": re.compile(r"/var/lib/mysql|/bitnami/(mysql|mariadb)(/data)?"),
+    "MongoDB": re.compile(r"/data/(db|configdb)|/bitnami/mongodb(/data)?"),
+}
+#: A template's field that differs between the replicas on one host.
+_PER_REPLICA = re.compile(r"\{\{[^}]*\.Task\.")
+
+
+def database_at(path: str) -> str:
+    """The database that has its data directory at this path of a container by default; empty for none."""
+    return next((name for name, paths in _DATA_DIRECTORIES.items() if paths.fullmatch(clean_path(path))), "")
+
+
+def database_mounts(container: ContainerSpec) -> Iterator[tuple[Mount, str]]:
+    """The writable volumes and bind mounts that hold a database's data directory, each with that database."""
+    pgdata = PurePosixPath(_pgdata(container))
+    above = [mount for mount in container.mounts if pgdata.is_relative_to(clean_path(mount.target))]
+    with_pgdata = max(above, key=lambda mount: len(clean_path(mount.target)), default=None)
+    for mount in container.mounts:
+        database = _POSTGRESQL if mount is with_pgdata else database_at(mount.target)
+        if database and mount.type in ("volume", "bind") and not mount.read_only:
+            yield mount, database
+
+
+def second_writers(spec: ServiceSpec, before: ServiceSpec | None) -> Iterator[str]:
+    """Says for each database's volume that replicas share, and did not ``before``, what follows and what helps."""
+    known = {mount.source for mount, _ in _shared_by_replicas(before)} if before is not None else set()
+    for mount, database in _shared_by_replicas(spec):
+        if mount.source not in known:
+            yield (
+                f"the replicas of {spec.name} share {mount.source} at {mount.target}, and two writers corrupt the "
+                f"data of {database}: keep one replica, and to survive the loss of its host, use a volume with a "
+                "standby (its labels pyswarm.size and pyswarm.standby)"
+            )
+
+
+def _shared_by_replicas(spec: ServiceSpec) -> Iterator[tuple[Mount, str]]:
+    template, mode = spec.task_template, spec.mode
+    container = template.container_spec
+    if mode.is_job or (not mode.is_global and spec.replicas < 2) or _PER_REPLICA.search(_pgdata(container)):
+        return
+    is_one_per_host = mode.is_global or template.placement.max_replicas == 1
+    for mount, database in database_mounts(container):
+        if mount.source and not _PER_REPLICA.search(mount.source) and (not is_one_per_host or _is_remote(mount)):
+            yield mount, database
+
+
+def _pgdata(container: ContainerSpec) -> str:
+    variables = dict(variable.partition("=")[::2] for variable in container.env)
+    return variables.get("PGDATA", "")
+
+
+def _is_remote(mount: Mount) -> bool:
+    driver = mount.volume_options.driver_config if mount.volume_options is not None else None
+    return lies_elsewhere(driver) and local_options(mount).get("type") != "tmpfs"
