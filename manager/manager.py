@@ -294,6 +294,8 @@ class Manager:
             on_synced=withdrawals.synced,
             reads=self._peers.reads,
         )
+        queries = QueryBroker(self._store, raft, self._clock, is_reachable=group.is_reachable)
+        synchronous = SynchronousLoop(self._store, raft, self._clock, queries)
         dispatcher = Dispatcher(
             self._store,
             raft,
@@ -302,6 +304,7 @@ class Manager:
             collectors=self._collectors,
             withdrawals=withdrawals,
             takeover_grace_s=lambda: rescue.grace_left_s(self._restored, self._clock.now()),
+            lost_primaries=lambda: synchronous.reports.lost_primaries(self._store.view),
         )
         events = EventFeed(
             self._store,
@@ -311,9 +314,7 @@ class Manager:
             collectors=self._collectors,
         )
         logs = LogBroker(self._store, raft, clock=self._clock, collectors=self._collectors)
-        queries = QueryBroker(self._store, raft, self._clock, is_reachable=group.is_reachable)
         jobs = JobRunner(self._store, queries, self._clock, self._identity.node_id)
-        synchronous = SynchronousLoop(self._store, raft, self._clock, queries)
         kinds = KINDS | BACKUP_KINDS | {node_failover.KIND: node_failover}
         operations = OperationLoop(self._store, self._clock, jobs, kinds, self._collectors)
         BackupMetrics(self._store, self._clock, self._collectors)

@@ -6,7 +6,7 @@ While there is no leader, tasks go on as they are, and what happens to them is r
 import asyncio
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
-from typing import Any, NoReturn, Protocol
+from typing import Any, NoReturn, Protocol, TypeVar
 
 import grpc
 import grpc.aio
@@ -14,6 +14,7 @@ import msgspec
 
 from pyswarm.agent.images.transfer import manager_order
 from pyswarm.agent.leader.applied import AppliedFence
+from pyswarm.agent.leader.late_replies import unless_replaced
 from pyswarm.agent.metrics import AgentMetrics
 from pyswarm.agent.tasks.reports import REFUSED_AGAIN_S, Report, StatusReports, updates
 from pyswarm.agent.tasks.worker import Assignment, Removal
@@ -42,16 +43,15 @@ from pyswarm.proto.v1 import dispatcher_pb2 as pb
 from pyswarm.proto.v1 import dispatcher_pb2_grpc
 
 log = get_logger("agent")
+T = TypeVar("T")
 
 #: A host that is gone does not even refuse a connection, and the next manager must be tried soon.
 CONNECT_TIMEOUT_S = 1.5
-#: Opening a session needs a commit, which may have to wait for an election.
-OPEN_TIMEOUT_S = 5.0
-HEARTBEAT_TIMEOUT_S = 2.0
+#: A new session would cost a leader that is behind much more than a late reply does.
+REPLY_TIMEOUT_S = 10.0
 ATTACH_TIMEOUT_S = 15.0
 #: How long a user's container waits for the next session, which follows soon after a new certificate or leader.
 NEXT_SESSION_S = 3.0
-REPORT_TIMEOUT_S = 5.0
 BACKOFF_FIRST_S = 0.1
 BACKOFF_MAX_S = 2.0
 #: A session that lasted this long shortens the next wait again; one that keeps breaking at once does not.
@@ -294,15 +294,14 @@ class LeaderSession:
                     )
                 )
                 messages = aiter(call)
-                async with asyncio.timeout(OPEN_TIMEOUT_S):
-                    first = await anext(messages, None)
+                first = await self._reply(anext(messages, None), addr)
                 if first is None:
                     raise Unavailable(f"the manager at {addr} ended the session at once")
                 self._opened(first, addr)
                 self._open = (stub, first.session_id)
                 await until_first_ends(
                     self._messages(messages),
-                    self._heartbeats(stub, first, description),
+                    self._heartbeats(stub, addr, first, description),
                     self._assignments(stub, first.session_id),
                     self._send_reports(stub, first.session_id),
                     self._report_again(),
@@ -315,6 +314,10 @@ class LeaderSession:
         except grpc.aio.AioRpcError as exc:
             raise error_from_rpc(exc, addr) from exc
         raise Unavailable(f"the manager at {addr} ended the session")
+
+    async def _reply(self, call: Awaitable[T], addr: str) -> T:
+        async with asyncio.timeout(REPLY_TIMEOUT_S):
+            return await unless_replaced(call, addr, self._managers, self._identity, self._clock)
 
     def _opened(self, first: pb.SessionMessage, addr: str) -> None:
         log.info("session opened", manager=addr)
@@ -343,20 +346,18 @@ class LeaderSession:
         await self._outdated.wait()
         raise _SessionOutdated("the certificate was renewed, or the host has another address")
 
-    async def _heartbeats(self, stub: Any, first: pb.SessionMessage, told: NodeDescription) -> None:
+    async def _heartbeats(self, stub: Any, addr: str, first: pb.SessionMessage, told: NodeDescription) -> None:
         period_s = first.heartbeat_period_ms / 1000 or 1.0
         while True:
             # A little early each time, so that one that is delayed still arrives in time.
             await wait_at_most(self._new_description, self._clock, period_s * self._random.uniform(0.85, 0.95))
             self._new_description.clear()
             description = self._describe()
-            reply = await stub.Heartbeat(
-                pb.HeartbeatRequest(
-                    session_id=first.session_id,
-                    description=msgspec.msgpack.encode(description) if description != told else b"",
-                ),
-                timeout=HEARTBEAT_TIMEOUT_S,
+            request = pb.HeartbeatRequest(
+                session_id=first.session_id,
+                description=msgspec.msgpack.encode(description) if description != told else b"",
             )
+            reply = await self._reply(stub.Heartbeat(request), addr)
             told = description
             period_s = reply.period_ms / 1000 or period_s
 
@@ -401,7 +402,7 @@ class LeaderSession:
             request = pb.AppliedRequest(
                 session_id=session_id, term=term, index=index, draining=self._applied.draining
             )
-            await stub.Applied(request, timeout=REPORT_TIMEOUT_S)
+            await stub.Applied(request, timeout=REPLY_TIMEOUT_S)
 
     async def _report_again(self) -> None:
         while True:
@@ -411,7 +412,7 @@ class LeaderSession:
     async def _report(self, stub: Any, session_id: str, batch: list[tuple[str, Report]]) -> None:
         request = pb.UpdateTaskStatusRequest(session_id=session_id, updates=updates(batch))
         try:
-            await stub.UpdateTaskStatus(request, timeout=REPORT_TIMEOUT_S)
+            await stub.UpdateTaskStatus(request, timeout=REPLY_TIMEOUT_S)
         except grpc.aio.AioRpcError as exc:
             error = error_from_rpc(exc)
             if not isinstance(error, _REFUSALS) or isinstance(error, NodeRemoved):

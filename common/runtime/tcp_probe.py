@@ -1,6 +1,9 @@
 """A TCP probe: whether a process listens at an address, and whether its host is up."""
 
 import asyncio
+import os
+import socket
+from contextlib import suppress
 from enum import Enum, auto
 
 
@@ -13,16 +16,35 @@ class TcpProbeResult(Enum):
 
 
 async def tcp_probe(addr: str, limit_s: float) -> TcpProbeResult:
-    """Connects to ``ip:port`` and closes the connection again."""
+    """Connects to ``ip:port`` and closes the connection again.
+
+    The result is read from the socket, so an answer counts even if this process is too slow to see it in time.
+    """
     host, _, port = addr.rpartition(":")
     try:
-        async with asyncio.timeout(limit_s):
-            _, writer = await asyncio.open_connection(host.strip("[]"), port)
+        with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as sock:
+            sock.setblocking(False)
+            with suppress(BlockingIOError):
+                sock.connect((host.strip("[]"), int(port)))
+            await _writable(sock, limit_s)
+            if error := sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+                raise OSError(error, os.strerror(error))
+            sock.getpeername()  # fails while there is no answer
     except ConnectionRefusedError:
         return TcpProbeResult.REFUSED
-    except ConnectionResetError:
+    except (ConnectionResetError, BrokenPipeError):
         return TcpProbeResult.CONNECTED
-    except OSError:  # TimeoutError is one
+    except OSError:
         return TcpProbeResult.UNREACHABLE
-    writer.close()
     return TcpProbeResult.CONNECTED
+
+
+async def _writable(sock: socket.socket, limit_s: float) -> None:
+    loop, is_writable = asyncio.get_running_loop(), asyncio.Event()
+    loop.add_writer(sock.fileno(), is_writable.set)
+    try:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(limit_s):
+                await is_writable.wait()
+    finally:
+        loop.remove_writer(sock.fileno())

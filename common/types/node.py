@@ -166,6 +166,8 @@ class NodeDescription(Object, frozen=True):
 RESTORED_MESSAGE = "it was a manager before the swarm was restored"
 #: The same for a worker, when the swarm came from a backup store.
 RECOVERED_MESSAGE = "it has not been seen since the swarm was restored"
+#: The message of a node that is disconnected because it is silent.
+SUSPECT_MESSAGE = "no heartbeats; waiting, as its host may only be slow"
 
 
 class NodeStatus(Object, frozen=True):
@@ -183,6 +185,11 @@ class NodeStatus(Object, frozen=True):
     def is_away(self) -> bool:
         """Whether the host's agent does not report."""
         return self.state is NodeState.DOWN and not self.engineless
+
+    @property
+    def is_suspect(self) -> bool:
+        """Whether the agent is silent, and it is not known yet whether its host is slow or lost."""
+        return self.state is NodeState.DISCONNECTED and self.message == SUSPECT_MESSAGE
 
     def turned(self, state: NodeState, message: str, at: datetime, *, engineless: bool = False) -> "NodeStatus":
         """The status with ``state``; ``since`` changes to ``at`` only if the state does."""

@@ -68,6 +68,8 @@ class FakeDispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         self.refused = 0
         self.skip_sequence = False
         self.silent = False
+        #: How long each heartbeat waits for its reply.
+        self.delay_s = 0.0
         self.left: list[str] = []
         self.news = asyncio.Condition()
         self._streams: list[asyncio.Queue[pb.AssignmentsMessage]] = []
@@ -160,6 +162,7 @@ class FakeDispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         await self._check(context, request.session_id)
         if self.silent:
             await asyncio.Event().wait()
+        await asyncio.sleep(self.delay_s)
         self.heartbeats += 1
         if request.description:
             self.descriptions.append(msgspec.msgpack.decode(request.description, type=NodeDescription))

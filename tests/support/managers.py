@@ -19,6 +19,7 @@ from prometheus_client import CollectorRegistry
 from pyswarm.common.errors import NotLeader, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.runtime.tcp_probe import TcpProbeResult
 from pyswarm.common.security.tls import SERVER_OPTIONS, TLSIdentity
 from pyswarm.common.types import (
     SECOND_NS,
@@ -143,6 +144,11 @@ class RaftSeat:
         return await self.raft.propose(command)
 
 
+async def _no_answer(_addr: str, _limit_s: float) -> TcpProbeResult:
+    """The addresses of these swarms' nodes are made up."""
+    return TcpProbeResult.UNREACHABLE
+
+
 @dataclass
 class TestManager:
     """One manager's listener with the control and dispatcher services."""
@@ -249,6 +255,7 @@ class TestCluster:
             withdrawals=withdrawals,
             jitter_s=0.1,
             restart_grace_s=0.5,
+            probe=_no_answer,
         )
         budgets = CallBudgetInterceptor(SystemClock(), collectors)
         server = grpc.aio.server(interceptors=(interceptor, budgets), options=SERVER_OPTIONS)

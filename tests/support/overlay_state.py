@@ -1,10 +1,13 @@
 """What the overlay's map has to be, worked out from the whole store at once."""
 
+from pyswarm.common.types import Task
 from pyswarm.manager.access.users.isolation import isolated_stacks
 from pyswarm.manager.cluster.overlaymap.entries import (
     endpoints_of,
+    is_ready,
     network_entry,
     node_entry,
+    reached_by,
     replicated_ports,
     service_entry,
 )
@@ -24,8 +27,18 @@ def overlay_state(view: View) -> OverlayState:
     for node in view.nodes.values():
         if node.id in nodes:
             for task in view.tasks.by_node(node.id):
-                endpoints |= endpoints_of(task, node, networks, services.get(task.service_id), isolated)
+                is_spared = node.status.is_suspect and _has_ready_twin(view, task)
+                service = services.get(task.service_id)
+                endpoints |= endpoints_of(task, node, networks, service, isolated, is_spared)
     return OverlayState(nodes=nodes, networks=networks, endpoints=endpoints, services=services)
+
+
+def _has_ready_twin(view: View, task: Task) -> bool:
+    heard = {node.id for node in view.nodes.values() if not (node.status.is_away or node.status.is_suspect)}
+    replicas = view.tasks.by_service(task.service_id) if task.service_id else ()
+    return any(
+        each.node_id in heard and is_ready(each) and reached_by(each) == reached_by(task) for each in replicas
+    )
 
 
 def differences(before: OverlayState, after: OverlayState) -> dict[EntryKey, object]:

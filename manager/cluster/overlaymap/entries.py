@@ -1,6 +1,6 @@
 """Makes the entries of the overlay's map from the store's objects. Pure."""
 
-from collections.abc import Collection, Iterable, Mapping, Set
+from collections.abc import Collection, Hashable, Iterable, Mapping, Set
 
 import msgspec
 
@@ -155,19 +155,30 @@ def _hostnames(task: Task, node: Node) -> tuple[str, ...]:
     return tuple(name for name in dict.fromkeys((hostname, short_id)) if 0 < len(name) <= MAX_BYTES)
 
 
+def is_ready(task: Task) -> bool:
+    """A task that is told to end, or is unhealthy, disappears from names before it is stopped."""
+    return task.is_serving and not task.status.is_stopped
+
+
+def reached_by(task: Task) -> Hashable:
+    """What a replica must have in common with a task to get all of its connections. An update may change it."""
+    return frozenset(task.network_ids), _ingress(task.ports), task.mesh_network_id, bool(task.http_port)
+
+
 def endpoints_of(
     task: Task,
     node: Node,
     networks: dict[str, NetworkEntry],
     service: ServiceEntry | None,
     isolated: Collection[str] = (),
+    is_spared: bool = False,
 ) -> dict[tuple[str, str], EndpointEntry]:
-    """A task's endpoints on its networks. It has none before it is assigned and after it has ended."""
+    """A task's endpoints on its networks. It has none before it is assigned and after it has ended.
+    ``is_spared``: other replicas get its connections."""
     if not TaskState.ASSIGNED.rank <= task.status.state.rank <= TaskState.RUNNING.rank:
         return {}
     own_names, hostnames = task.own_names, _hostnames(task, node)
-    # A task that is told to end, or is unhealthy, disappears from names before it is stopped.
-    ready = task.is_serving and not task.status.is_stopped
+    ready = is_ready(task) and not is_spared
     found = {
         (attached.network_id, task.id): EndpointEntry(
             endpoint_id=task.id,

@@ -3,7 +3,7 @@
 With 100,000 tasks it takes 0.4 s to work out the whole map, and that would be needed for each task that starts.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Hashable, Iterable, Iterator, Mapping
 from typing import Any, TypeVar
 
 from pyswarm.common.docker.labels import STACK_LABEL
@@ -11,8 +11,10 @@ from pyswarm.common.types import Cluster, Network, Node, Service, Task, Volume
 from pyswarm.manager.access.users.isolation import isolated_stacks
 from pyswarm.manager.cluster.overlaymap.entries import (
     endpoints_of,
+    is_ready,
     network_entry,
     node_entry,
+    reached_by,
     replicated_ports,
     service_entry,
 )
@@ -33,6 +35,9 @@ class OverlayMap:
     A task has an endpoint from its assignment on, so that other hosts know the way before its first packet. When a
     node is away, its tasks get no new connections but keep their endpoints: perhaps only the daemon is away, and
     the containers still send requests. Replacement tasks have other addresses, as the old ones stay reserved.
+
+    The containers of a suspect node may be frozen like its daemon. Its tasks get connections only if no replica
+    on another node can.
     """
 
     def __init__(self, store: Store) -> None:
@@ -43,6 +48,9 @@ class OverlayMap:
         self._protected_names: frozenset[str] = frozenset()
         self._encrypted = False
         self._replicated: dict[str, tuple[ReplicatedPort, ...]] = {}
+        self._suspect_ids: set[str] = set()
+        #: By service id: how its ready tasks on other than suspect nodes are reached. Lasts for one pass.
+        self._served: dict[str, set[Hashable]] = {}
 
     def scan_all(self) -> Iterator[dict[EntryKey, object]]:
         """Compares all entries with the store. Yields after each object what changed, as ``follow`` returns it.
@@ -53,6 +61,7 @@ class OverlayMap:
         self._isolated, self._encrypted = isolated_stacks(view), is_encrypted(view)
         self._protected_names = names_with_protected_path(view.services.values())
         self._replicated = replicated_ports(view.volumes.values())
+        self._served.clear()
         kinds: tuple[tuple[type, Table[Any], Iterable[str]], ...] = (
             (Node, view.nodes, state.nodes),
             (Network, view.networks, state.networks),
@@ -77,9 +86,12 @@ class OverlayMap:
         tasks: dict[str, None] = {}
         others: dict[tuple[type, str], None] = {}
         has_volumes = False
+        service_ids: set[str] = set()
+        self._served.clear()
         for event in events:
             if isinstance(event.obj, Task):
                 tasks[event.obj.id] = None
+                service_ids.add(event.obj.service_id)
             elif isinstance(event.obj, Node | Network | Service):
                 others[type(event.obj), event.obj.id] = None
             elif isinstance(event.obj, Volume):
@@ -96,7 +108,11 @@ class OverlayMap:
             self._encrypted = not self._encrypted
             others |= {(Node, node.id): None for node in view.nodes.values()}
         for kind, object_id in others:
-            tasks.update(dict.fromkeys(task.id for task in self._take(kind, object_id, changed)))
+            for task in self._take(kind, object_id, changed):
+                tasks[task.id] = None
+                service_ids.add(task.service_id)
+        for node_id in sorted(self._suspect_ids):
+            tasks |= {task.id: None for task in view.tasks.by_node(node_id) if task.service_id in service_ids}
         for task_id in tasks:
             self._take_task(task_id, changed)
         return changed
@@ -131,7 +147,10 @@ class OverlayMap:
         if node is not None and node.underlay_addr:
             reached = node_entry(node, encrypted=self._encrypted, replicates=self._replicated.get(object_id, ()))
         _put(state.nodes, "nodes", object_id, reached, changed)
-        # Endpoints also depend on whether the node is away, which its entry does not have.
+        self._suspect_ids.discard(object_id)
+        if node is not None and node.status.is_suspect:
+            self._suspect_ids.add(object_id)
+        # Endpoints also depend on the node's state, which its entry does not have.
         return view.tasks.by_node(object_id)
 
     def _take_task(self, task_id: str, changed: dict[EntryKey, object]) -> None:
@@ -140,7 +159,9 @@ class OverlayMap:
         node = None if task is None else view.nodes.get(task.node_id)
         found: dict[tuple[str, str], EndpointEntry] = {}
         if task is not None and node is not None and node.id in state.nodes:
-            found = endpoints_of(task, node, state.networks, state.services.get(task.service_id), self._isolated)
+            is_spared = node.status.is_suspect and reached_by(task) in self._served_elsewhere(task.service_id)
+            service = state.services.get(task.service_id)
+            found = endpoints_of(task, node, state.networks, service, self._isolated, is_spared)
         network_ids = {network_id for network_id, _ in found}
         for network_id in self._network_ids.get(task_id, set()) | network_ids:
             key = (network_id, task_id)
@@ -149,6 +170,18 @@ class OverlayMap:
             self._network_ids[task_id] = network_ids
         else:
             self._network_ids.pop(task_id, None)
+
+    def _served_elsewhere(self, service_id: str) -> set[Hashable]:
+        view = self._store.view
+        if service_id not in self._served:
+            self._served[service_id] = {
+                reached_by(task)
+                for task in (view.tasks.by_service(service_id) if service_id else ())
+                if is_ready(task)
+                and (node := view.nodes.get(task.node_id)) is not None
+                and not (node.status.is_away or node.status.is_suspect)
+            }
+        return self._served[service_id]
 
 
 def withdraws(changed: Mapping[EntryKey, object], present: OverlayState) -> bool:

@@ -150,11 +150,16 @@ def _if_gone(
 
 
 def node_warnings(node: Node, usage: NodeUsage | None, *, is_unreachable: bool) -> Iterator[Problem]:
-    """What is wrong with a node that is ready. ``is_unreachable``: it is a manager that the leader does not
+    """What is wrong with a node that is not down. ``is_unreachable``: it is a manager that the leader does not
     reach."""
+    about, name = node.description, node_name(node)
+    if node.status.is_suspect:
+        cause = "The managers get no heartbeats from it. It keeps its tasks for now, as its host may only be slow."
+        remedy = f"Check the load, the memory and the network of {name}."
+        title, since = f"Node {name} is disconnected", node.status.since
+        yield _problem(node, "/heartbeats", title, cause, remedy, since=since, severity=Severity.WARNING)
     if node.status.state is not NodeState.READY:
         return
-    about, name = node.description, node_name(node)
     doctor = f"Run 'pyswarm doctor' on {name}."
     found: list[tuple[str, str, str, str]] = []
     if about.role_error:

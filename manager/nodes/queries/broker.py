@@ -142,7 +142,7 @@ class QueryBroker:
     def _may_return(self, node_id: str) -> bool:
         """A former leader that has died is still ready in the store, but Raft's connection to it has ended."""
         node = self._store.view.nodes.get(node_id)
-        if node is None or node.status.is_away:
+        if node is None or node.status.is_away or node.status.is_suspect:
             return False
         return node.manager_status is None or self._is_reachable(node_id)
 
@@ -171,6 +171,8 @@ class QueryBroker:
         node = self._store.view.nodes.get(node_id)
         if node is None or node.status.is_away:
             raise NodeUnreachable("the node is down" if node is not None else "the node is not in the swarm")
+        if node.status.is_suspect:
+            raise NodeUnreachable("the node sends no heartbeats")
         pending = _PendingQuery(pb.NodeQuery(id=new_id(), kind=kind, body=body))
         with self._quotas.setdefault(node_id, Quota(NODE_QUERIES)).slot(ORIGIN.get()):
             queries = self._waiting.setdefault(node_id, {})

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator
 
 from pyswarm.common.types import Volume
-from pyswarm.common.types.synchronous import Disk, Synchronous, SyncReport
+from pyswarm.common.types.synchronous import Connection, Disk, Synchronous, SyncReport
 from pyswarm.manager.resources.volumes.stranded import is_gone
 from pyswarm.manager.storage.roles.decisions import Member
 from pyswarm.manager.store.state import View
@@ -49,6 +49,18 @@ class Reports:
         """The copy's error if it has had one for that long; else empty."""
         since_s, text = self._errors.get(node_id, {}).get(uid, (now_s, ""))
         return text if now_s - since_s >= for_s else ""
+
+    def lost_primaries(self, view: View) -> set[str]:
+        """The nodes to which a current standby has lost its connection."""
+        states = ((volume.uid, volume.replication.synchronous) for volume in view.volumes.values())
+        return {
+            state.roles.primary_id
+            for uid, state in states
+            if state is not None
+            and state.is_current
+            and (standby := self.get(state.roles.standby_id, uid)) is not None
+            and standby.copy.connection is not Connection.CONNECTED
+        }
 
     def member(self, view: View, volume: Volume, wanted_standby_id: str = "") -> Member:
         """The volume as ``decisions`` needs it."""

@@ -1,14 +1,14 @@
 """The dispatcher: the calls of agents, and their sessions.
 
 Beside it one loop follows the store and wakes streams (``routing``), one watches for silent nodes (``silence``),
-one for nodes that a new leader has not heard yet (``takeover``), and one writes statuses (``statuses``).
+and one writes statuses (``statuses``).
 
 It stores only what it learns of nodes and tasks. A new leader starts from the store and gives every node one grace
 period, in which agents open new sessions.
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Sequence
+from collections.abc import AsyncGenerator, Callable, Collection, Iterable, Iterator, Sequence
 
 import msgspec
 from msgspec.structs import replace
@@ -20,6 +20,7 @@ from pyswarm.common.ids import new_id
 from pyswarm.common.nat import translated_addr, unencrypted_warning, with_public_addr
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.tcp_probe import tcp_probe
 from pyswarm.common.security.origin import Origin
 from pyswarm.common.security.tls import PeerIdentity
 from pyswarm.common.types import (
@@ -45,9 +46,8 @@ from pyswarm.manager.tasks.dispatcher.liveness import (
 )
 from pyswarm.manager.tasks.dispatcher.routing import Router
 from pyswarm.manager.tasks.dispatcher.session import AgentSession, Feed
-from pyswarm.manager.tasks.dispatcher.silence import SilenceWatch
+from pyswarm.manager.tasks.dispatcher.silence import HostProbe, SilenceWatch, probed_host
 from pyswarm.manager.tasks.dispatcher.statuses import StatusReport, StatusWriter
-from pyswarm.manager.tasks.dispatcher.takeover import HostProbe, TakeoverWatch, host_answers
 from pyswarm.manager.tasks.dispatcher.underlay import (
     check_data_path_free,
     check_free,
@@ -85,7 +85,8 @@ class Dispatcher:
         jitter_s: float = JITTER_S,
         restart_grace_s: float = RESTART_GRACE_S,
         takeover_grace_s: Callable[[], float] = lambda: 0.0,
-        probe: HostProbe = host_answers,
+        probe: HostProbe = tcp_probe,
+        lost_primaries: Callable[[], Collection[str]] = tuple,
     ) -> None:
         self._store = store
         self._raft = raft
@@ -95,6 +96,7 @@ class Dispatcher:
         self._restart_grace_s = restart_grace_s
         self._takeover_grace_s = takeover_grace_s
         self._probe = probe
+        self._lost_primaries = lost_primaries
         self._active = False
         self._check: Callable[[], None] = lambda: None
         self._sessions: dict[str, AgentSession] = {}
@@ -118,10 +120,6 @@ class Dispatcher:
         """Serves agents until cancelled."""
         self._liveness = Liveness(self._jitter_s, self._restart_grace_s)
         self._statuses = StatusWriter(self._store, self._clock)
-        grace_s = max(self._restart_grace_s, self._takeover_grace_s())
-        for node in self._store.view.nodes.values():
-            if not node.status.is_away:
-                self._liveness.expect(node.id, self._clock.monotonic(), grace_s)
         liveness = self._liveness
         self._withdrawals.begin(lambda: liveness.there(self._clock.monotonic()), self._router.task_changed)
         silence = SilenceWatch(
@@ -132,22 +130,16 @@ class Dispatcher:
             end=self._fell_silent,
             period_s=self._period_s,
             settled=self._count,
-        )
-        takeover = TakeoverWatch(
-            self._store,
-            self._clock,
-            self._liveness,
-            period_s=self._period_s,
             probe=self._probe,
-            check=silence.check,
+            lost_primaries=self._lost_primaries,
         )
+        silence.take_over(self._takeover_grace_s())
         self._check = silence.check
         self._active = True
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._router.run(), name="dispatcher.follow")
                 group.create_task(silence.run(), name="dispatcher.silence")
-                group.create_task(takeover.run(), name="dispatcher.takeover")
                 group.create_task(self._statuses.run(), name="dispatcher.statuses")
                 group.create_task(self._withdrawals.run(), name="dispatcher.withdrawals")
         finally:
@@ -217,7 +209,7 @@ class Dispatcher:
             if changed != node:
                 tx.update(changed)
 
-        await self._store.update(build, reason="node registers")
+        await self._update_for(node_id, build, "node registers")
         self._require_active()
         old = self._sessions.get(node_id)
         if old is not None:
@@ -225,7 +217,8 @@ class Dispatcher:
         session = self._sessions[node_id] = AgentSession(node_id, is_locked=caller.is_locked, public_addr=public)
         session.withheld = whole if whole != given else None
         self._withdrawals.opened(node_id)
-        self._heard(node_id)
+        self._liveness.opened(node_id, probed_host(peer_host, underlay_addr, request.local_addrs))
+        self._check()
         self._count()
         return session
 
@@ -255,7 +248,7 @@ class Dispatcher:
                 own = without_copied_key(tx.view.nodes.values(), node, given)
                 tx.update(described(node, own, tx.now, is_locked=session.is_locked))
 
-        await self._store.update(build, reason="node description")
+        await self._update_for(session.node_id, build, "node description")
         session.withheld = whole if whole != given else None
 
     async def assignments(self, node_id: str, session_id: str) -> AsyncGenerator[pb.AssignmentsMessage, None]:
@@ -371,7 +364,7 @@ class Dispatcher:
             stored = True
         finally:
             if not stored and self._active:
-                self._liveness.expect(node_id, self._clock.monotonic())
+                self._liveness.expect(node_id, self._clock.monotonic(), self._period_s())
         log.info("node left the swarm", node=node_id)
         # This comes after the node is down, so that nobody gives it new tasks in place of these.
         self._status_updates.inc(len(heard))
@@ -415,6 +408,17 @@ class Dispatcher:
 
     def _heard(self, node_id: str) -> None:
         self._liveness.heard(node_id, self._clock.monotonic(), self._period_s())
+        if (node := self._store.view.nodes.get(node_id)) is not None and node.status.is_suspect:
+            self._check()
+
+    async def _update_for(self, node_id: str, build: Callable[[Transaction], None], reason: str) -> None:
+        """Commits a change for which the node's heartbeats wait, so that time is not counted as its silence."""
+        liveness = self._liveness
+        liveness.called(node_id)
+        try:
+            await self._store.update(build, reason=reason)
+        finally:
+            liveness.replied(node_id, self._clock.monotonic())
 
     def _period_s(self) -> float:
         cluster = self._store.view.cluster

@@ -1,33 +1,49 @@
-"""Marks nodes as down when they miss their heartbeats, and as ready when they return."""
+"""Probes the hosts of silent nodes, and stores the states that ``liveness`` derives."""
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from datetime import datetime
+from functools import partial
 
 from msgspec.structs import replace
 
 from pyswarm.common.errors import PyswarmError
+from pyswarm.common.nat import public_addr
 from pyswarm.common.runtime.asyncio_tasks import wait_at_most
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.tcp_probe import TcpProbeResult
 from pyswarm.common.types import Node, NodeState, NodeStatus, timestamp
 from pyswarm.manager.store.state import MAX_CHANGES, Store, Transaction
-from pyswarm.manager.tasks.dispatcher.liveness import ADMISSION_GRACE_S, Liveness, status_due
+from pyswarm.manager.tasks.dispatcher.liveness import ADMISSION_GRACE_S, Liveness, Verdict, status_due
 from pyswarm.manager.tasks.dispatcher.session import AgentSession
 
 log = get_logger("dispatcher")
 
 #: The longest time between two checks. A commit that failed is made good by the next one.
 TICK_S = 1.0
+#: The shortest, as each check looks at all nodes.
+MIN_TICK_S = 0.05
 #: A tick this late means that this process was not running, rather than that the nodes were silent.
 LATE_TICK_S = 0.5
+#: Nothing listens there on a worker, but firewalls often open it on all hosts alike.
+WORKER_PROBE_PORT = 2377
+
+#: Connects to ``ip:port``, for at most so many seconds.
+HostProbe = Callable[[str, float], Awaitable[TcpProbeResult]]
+
+
+def probed_host(source: str, underlay_addr: str, local_addrs: Collection[str]) -> str:
+    """Where a worker is probed whose connection comes from ``source``: there, unless that may be a router."""
+    return source if source == underlay_addr or source in local_addrs else ""
 
 
 class SilenceWatch:
     """Compares the stored states of the nodes with what was heard, and corrects them.
 
-    ``sessions`` are by node id; ``end`` is called with the id of a node that was silent for too long; ``period_s``
-    returns the seconds between two heartbeats; ``settled`` is called in each check.
+    ``sessions`` are by node id; ``end`` is called with the id of a node that is lost; ``period_s`` returns the
+    seconds between two heartbeats; ``settled`` is called in each check. ``lost_primaries`` returns the nodes to
+    which a synchronous standby has lost its connection.
     """
 
     def __init__(
@@ -40,6 +56,8 @@ class SilenceWatch:
         end: Callable[[str], None],
         period_s: Callable[[], float],
         settled: Callable[[], None],
+        probe: HostProbe,
+        lost_primaries: Callable[[], Collection[str]],
     ) -> None:
         self._store = store
         self._clock = clock
@@ -48,67 +66,109 @@ class SilenceWatch:
         self._end = end
         self._period_s = period_s
         self._settled = settled
+        self._probe = probe
+        self._lost_primaries = lost_primaries
         self._changed = asyncio.Event()
 
+    def take_over(self, grace_s: float) -> None:
+        """Waits for the nodes that the last leader heard, for at least ``grace_s`` unless their hosts are lost."""
+        now_s = self._clock.monotonic()
+        for node in self._store.view.nodes.values():
+            if node.status.is_away:
+                continue
+            is_known = node.status.state is not NodeState.UNKNOWN
+            is_direct = public_addr(node.description) in ("", node.underlay_addr)
+            host = node.underlay_addr if is_known and is_direct else ""
+            self._liveness.expect(node.id, now_s, self._period_s(), grace_s, host)
+            if node.status.state is NodeState.DISCONNECTED and not node.status.is_suspect:
+                self._liveness.hung_up(node.id, now_s)
+
     def check(self) -> None:
-        """Checks soon, because a node hung up or was given up, instead of when the next one may fall silent."""
+        """Checks soon, because there is news of a node, instead of when the next one may fall silent."""
         self._changed.set()
 
     async def run(self) -> None:
         """Checks until cancelled."""
         last_s = self._clock.monotonic()
-        while True:
-            tick_s = min(TICK_S, self._period_s(), self._liveness.next_in(self._clock.monotonic()))
-            await wait_at_most(self._changed, self._clock, tick_s)
-            self._changed.clear()
-            now_s = self._clock.monotonic()
-            late_s = now_s - last_s - tick_s
-            last_s = now_s
-            if late_s > LATE_TICK_S:
-                log.warning("manager was paused; extending heartbeat deadlines", late_s=round(late_s, 3))
-                self._liveness.postpone(late_s)
-            try:
-                await self._settle_states()
-            except PyswarmError as exc:
-                log.warning("cannot store node states; retrying", reason=str(exc))
+        async with asyncio.TaskGroup() as probes:
+            while True:
+                next_s = max(self._liveness.next_in(self._clock.monotonic()), MIN_TICK_S)
+                tick_s = min(TICK_S, self._period_s(), next_s)
+                await wait_at_most(self._changed, self._clock, tick_s)
+                self._changed.clear()
+                now_s = self._clock.monotonic()
+                late_s = now_s - last_s - tick_s
+                last_s = now_s
+                if late_s > LATE_TICK_S:
+                    log.warning("manager was paused; extending heartbeat deadlines", late_s=round(late_s, 3))
+                    self._liveness.postpone(late_s, now_s, self._period_s())
+                self._give_up_lost(now_s)
+                self._begin_probes(probes, now_s)
+                try:
+                    await self._settle_states(now_s)
+                except PyswarmError as exc:
+                    log.warning("cannot store node states; retrying", reason=str(exc))
 
-    async def _settle_states(self) -> None:
+    def _give_up_lost(self, now_s: float) -> None:
+        for node in self._store.view.nodes.values():
+            if not (node.status.is_away or self._liveness.knows(node.id)):
+                # Its host may have been lost between its certificate and its first session.
+                self._liveness.expect(node.id, now_s, self._period_s(), ADMISSION_GRACE_S)
+        verdicts = self._liveness.verdicts(now_s)
+        lost = {node_id for node_id, verdict in verdicts.items() if verdict is Verdict.LOST}
+        if overdue := {
+            each for each, verdict in verdicts.items() if verdict in (Verdict.SUSPECT, Verdict.UNDECIDED)
+        }:
+            # Such a primary's writes are frozen until it is heard, so waiting for it would keep nothing running.
+            lost |= overdue.intersection(self._lost_primaries())
+        for node_id in lost:
+            self._liveness.give_up(node_id)
+            self._end(node_id)
+
+    def _begin_probes(self, probes: asyncio.TaskGroup, now_s: float) -> None:
+        for node in self._store.view.nodes.values():
+            if not self._liveness.knows(node.id):
+                continue
+            manager = node.manager_status if node.status.state is not NodeState.UNKNOWN else None
+            is_manager, host = manager is not None, self._liveness.host(node.id)
+            addr = manager.addr if manager is not None else host and f"{host}:{WORKER_PROBE_PORT}"
+            if addr and (limit_s := self._liveness.begin_probe(node.id, now_s, is_manager=is_manager)):
+                probes.create_task(self._probe_host(node.id, addr, limit_s, is_manager), name="dispatcher.probe")
+
+    async def _probe_host(self, node_id: str, addr: str, limit_s: float, is_manager: bool) -> None:
+        result = await self._probe(addr, limit_s)
+        answered, refused = result is not TcpProbeResult.UNREACHABLE, result is TcpProbeResult.REFUSED
+        now_s = self._clock.monotonic()
+        self._liveness.end_probe(node_id, now_s, is_manager=is_manager, answered=answered, refused=refused)
+        if self._liveness.verdict(node_id, now_s) is not Verdict.ALIVE:
+            self.check()
+
+    async def _settle_states(self, now_s: float) -> None:
         """Stores the states that follow from what was heard.
 
         It compares states rather than acting on moments, so that a commit that failed, or crossed a registration,
-        is made good by the next check.
+        is made good by the next check. Silence is measured up to ``now_s``, as this process may be paused later.
         """
-        now_s = self._clock.monotonic()
-        for known in self._store.view.nodes.values():
-            if not (known.status.is_away or self._liveness.knows(known.id)):
-                # Its host may have been lost between its certificate and its first session.
-                self._liveness.expect(known.id, now_s, ADMISSION_GRACE_S)
-        for node_id in self._liveness.silent(now_s):
-            self._end(node_id)
         at = timestamp(self._clock.now())
-        due = [node.id for node in self._store.view.nodes.values() if self._due(node, at) is not None]
+        due = [node.id for node in self._store.view.nodes.values() if self._due(node, at, now_s) is not None]
         self._settled()
         for start in range(0, len(due), MAX_CHANGES):
             batch = due[start : start + MAX_CHANGES]
-            await self._store.update_each(batch, self._settle, reason="node states")
+            await self._store.update_each(batch, partial(self._settle, now_s), reason="node states")
             for node_id in batch:
                 node = self._store.view.nodes.get(node_id)
                 if node is not None and node.status.state is NodeState.DOWN:
                     log.warning("node is down", node=node_id, reason=node.status.message)
+                elif node is not None and node.status.is_suspect:
+                    log.warning("node is disconnected", node=node_id, reason=node.status.message)
 
-    def _settle(self, tx: Transaction, node_id: str) -> bool:
+    def _settle(self, now_s: float, tx: Transaction, node_id: str) -> bool:
         node = tx.view.nodes.get(node_id)
-        status = self._due(node, tx.now) if node is not None else None
+        status = self._due(node, tx.now, now_s) if node is not None else None
         if node is None or status is None:
             return False
         tx.update(replace(node, status=status))
         return True
 
-    def _due(self, node: Node, at: datetime) -> NodeStatus | None:
-        return status_due(
-            node,
-            at,
-            present=node.id in self._sessions,
-            silent=self._liveness.is_silent(node.id, self._clock.monotonic()),
-            hung_up=self._liveness.is_waited_for(node.id),
-        )
+    def _due(self, node: Node, at: datetime, now_s: float) -> NodeStatus | None:
+        return status_due(node, at, self._liveness.verdict(node.id, now_s), present=node.id in self._sessions)

@@ -15,7 +15,7 @@ from support.pki import Pki
 from support.virtual_clock import VirtualClock
 
 from pyswarm.agent.agent import Agent
-from pyswarm.agent.leader import session
+from pyswarm.agent.leader import late_replies, session
 from pyswarm.agent.leader.leave_notice import TIMEOUT_S
 from pyswarm.agent.leader.session import BACKOFF_FIRST_S
 from pyswarm.agent.tasks.reports import Report, StatusReports
@@ -29,6 +29,7 @@ from pyswarm.common.errors import (
     Unavailable,
 )
 from pyswarm.common.node_control import AttachOptions
+from pyswarm.common.runtime.tcp_probe import TcpProbeResult
 from pyswarm.common.security.tls import MAX_REQUEST_BYTES
 from pyswarm.common.types import TaskState, TaskStatus
 
@@ -276,6 +277,32 @@ async def test_an_agent_leaves_a_silent_leader_within_seconds(node: Node, leader
             leader.silent = True
             follower.leads = True
             await until(lambda: follower.sessions, "a session with the next leader", timeout_s=6)
+
+
+async def test_an_agent_waits_for_a_late_leader_until_another_manager_names_the_next(
+    node: Node, leader: FakeDispatcher
+) -> None:
+    async with FakeDispatcher(node.pki) as follower, FakeDispatcher(node.pki) as successor:
+        follower.leads, follower.leader_addr = False, leader.addr
+        leader.delay_s = 3.0
+        async with node.running(leader, follower):
+            await until(lambda: leader.heartbeats, "a late reply")
+            assert len(leader.sessions) == 1
+            leader.silent, follower.leader_addr = True, successor.addr
+            await until(lambda: successor.sessions, "a session with the next leader", timeout_s=4)
+
+
+async def test_an_agent_leaves_a_leader_whose_host_does_not_answer(
+    node: Node, leader: FakeDispatcher, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def unanswered(_addr: str, _limit_s: float) -> TcpProbeResult:
+        return TcpProbeResult.UNREACHABLE
+
+    async with node.running(leader) as agent:
+        await until(lambda: agent.connected, "a session")
+        monkeypatch.setattr(late_replies, "tcp_probe", unanswered)
+        leader.silent = True
+        await until(lambda: len(leader.sessions) > 1, "another session", timeout_s=3)
 
 
 async def test_reports_are_repeated_until_they_are_acknowledged(node: Node, leader: FakeDispatcher) -> None:

@@ -110,7 +110,7 @@ async def test_a_node_whose_leaving_could_not_be_stored_is_still_expected(
         return await update(build, reason=reason)
 
     monkeypatch.setattr(cluster.store, "update", refuse)
-    monkeypatch.setattr(dispatcher._liveness, "expect", lambda node_id, _now_s: expected.append(node_id))
+    monkeypatch.setattr(dispatcher._liveness, "expect", lambda node_id, *_: expected.append(node_id))
     with pytest.raises(Unavailable):
         await agent.call(agent.stub.Leave(pb.LeaveClusterRequest()))
     assert expected == [agent.node_id]

@@ -28,6 +28,7 @@ from pyswarm.common.types import (
     User,
     Volume,
 )
+from pyswarm.common.types.node import SUSPECT_MESSAGE
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.synchronous import Roles, Stage, Synchronous
 from pyswarm.manager.cluster.overlaymap.entries import replicated_ports
@@ -38,6 +39,8 @@ from pyswarm.overlay.etcd.model import EntryKey, OverlayState, ReplicatedPort, S
 
 STATES = [TaskState.PENDING, TaskState.ASSIGNED, TaskState.RUNNING, TaskState.RUNNING, TaskState.FAILED]
 STACKS = ("shop", "blog")
+READY = NodeStatus(state=NodeState.READY)
+SUSPECT = NodeStatus(state=NodeState.DISCONNECTED, message=SUSPECT_MESSAGE)
 PORT = PortConfig(protocol="tcp", target_port=80, published_port=8080, publish_mode="ingress")
 
 
@@ -73,8 +76,8 @@ class World:
         self.known = [a_network() for _ in range(3)]
         self.made = [
             msgspec.structs.replace(
-                a_task(f"n{n % 3}", networks=[(self.known[n % 3], n + 2), (self.known[(n + 1) % 3], n + 2)]),
-                service_id=f"s{n % 4}",
+                a_task(f"n{n // 4}", networks=[(self.known[n % 3], n + 2), (self.known[(n + 1) % 3], n + 2)]),
+                service_id=f"s{n % 2}",
                 service_labels={STACK_LABEL: STACKS[n % 2]},
                 mesh_network_id=self.known[n % 3].id,
                 ports=(PORT,),
@@ -91,10 +94,8 @@ class World:
         match self.random.randrange(8):
             case 0:
                 name, addr = f"n{self.random.randrange(3)}", self.random.choice(("", "192.0.2.1", "192.0.2.2"))
-                state = self.random.choice((NodeState.READY, NodeState.DOWN))
-                return self.put(
-                    self.nodes, name, Node(id=name, underlay_addr=addr, status=NodeStatus(state=state))
-                )
+                status = self.random.choice((READY, SUSPECT, NodeStatus(state=NodeState.DOWN)))
+                return self.put(self.nodes, name, Node(id=name, underlay_addr=addr, status=status))
             case 1:
                 name, ports = f"s{self.random.randrange(4)}", self.random.choice(((), (PORT,)))
                 spec = ServiceSpec(labels={STACK_LABEL: self.random.choice(STACKS)})
@@ -178,6 +179,30 @@ def test_changes_that_withdraw_a_task() -> None:
     assert withdraws(followed.follow([Event("update", task, ending)]), followed.state)
     del world.tasks[task.id]
     assert not withdraws(followed.follow([Event("remove", ending, None)]), followed.state)
+
+
+def test_tasks_of_a_suspect_node_get_connections_only_if_no_other_replica_can() -> None:
+    def put(table: dict[str, Any], obj: Node | Task) -> set[str]:
+        """Returns the nodes that get connections afterwards."""
+        table[obj.id] = obj
+        followed.follow([Event("create", None, obj)])
+        return {endpoint.node_id for endpoint in followed.state.endpoints.values() if endpoint.ready}
+
+    world: Any = World(1)
+    world.networks = {network.id: network for network in world.known}
+    followed = OverlayMap(world)
+    followed.follow([Event("create", None, network) for network in world.known])
+    running = TaskStatus(state=TaskState.RUNNING)
+    one, other = (msgspec.structs.replace(world.made[n], status=running) for n in (0, 6))
+    put(world.tasks, one)
+    assert put(world.nodes, Node(id="n0", underlay_addr="192.0.2.1", status=SUSPECT)) == {"n0"}
+    put(world.nodes, Node(id="n1", underlay_addr="192.0.2.2", status=READY))
+    assert put(world.tasks, other) == {"n1"}
+    assert all(each.started for each in followed.state.endpoints.values() if not each.ready), "its names resolve"
+    assert put(world.tasks, msgspec.structs.replace(other, ports=())) == {"n0", "n1"}
+    assert put(world.tasks, msgspec.structs.replace(other, desired_state=TaskState.SHUTDOWN)) == {"n0"}
+    put(world.tasks, other)
+    assert put(world.nodes, Node(id="n1", underlay_addr="192.0.2.2", status=SUSPECT)) == {"n0", "n1"}
 
 
 def test_release_0_3_leaves_out_each_service_of_a_name_with_a_protected_path() -> None:

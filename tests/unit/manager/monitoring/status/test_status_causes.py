@@ -21,8 +21,8 @@ from support.status_world import (
 )
 
 from pyswarm.common.security.credentials import as_reported, credentials_in, with_credentials
-from pyswarm.common.types import Cluster, Node, NodeAvailability, NodeRole, NodeSpec, User
-from pyswarm.common.types.node import VolumeSpace
+from pyswarm.common.types import Cluster, Node, NodeAvailability, NodeRole, NodeSpec, NodeState, NodeStatus, User
+from pyswarm.common.types.node import SUSPECT_MESSAGE, VolumeSpace
 from pyswarm.common.types.paths import PathKind
 from pyswarm.common.types.service import GlobalService, ServiceMode
 from pyswarm.common.types.usage import NodeUsage
@@ -53,6 +53,13 @@ def test_a_lost_node_is_one_problem_with_the_services_that_need_it() -> None:
         ("Service picky has no node to run on", ()),
     ]
     assert (status.summary.nodes.ready, status.summary.services.healthy) == (2, 0)
+
+
+def test_a_suspect_node_is_named_in_a_warning() -> None:
+    status = status_of(
+        replace(node("h3"), status=NodeStatus(state=NodeState.DISCONNECTED, message=SUSPECT_MESSAGE))
+    )
+    assert ([*titles(status)], status.healthy) == (["Node h3 is disconnected"], True)
 
 
 def test_draining_all_nodes_is_one_problem_with_the_services_that_wait() -> None:

@@ -16,6 +16,7 @@ from pyswarm.common.types import (
 from pyswarm.manager.tasks.dispatcher.liveness import (
     RESTART_GRACE_S,
     Liveness,
+    Verdict,
     described,
     heartbeat_period_s,
     status_due,
@@ -30,23 +31,33 @@ WHOLE = NodeDescription(
 )
 
 
-def test_a_node_counts_as_silent_after_three_missed_heartbeats() -> None:
+def test_a_node_is_suspect_after_three_missed_heartbeats() -> None:
     liveness = Liveness(jitter_s=0.5)
     liveness.heard("a", now_s=100.0, period_s=1.0)
-    assert liveness.silent(103.4) == frozenset()
-    assert liveness.silent(103.5) == {"a"}
+    assert liveness.verdicts(103.4) == {"a": Verdict.ALIVE}
+    assert liveness.verdicts(103.5) == {"a": Verdict.SUSPECT}
     liveness.heard("a", now_s=103.6, period_s=1.0)
-    assert liveness.silent(106.0) == frozenset()
+    assert liveness.verdicts(106.0) == {"a": Verdict.ALIVE}
     liveness.forget("a")
-    assert liveness.silent(1000.0) == frozenset()
+    assert not liveness.verdicts(1000.0)
 
 
-def test_a_pause_of_the_leader_does_not_make_nodes_silent() -> None:
+def test_a_pause_of_the_leader_does_not_count_as_silence() -> None:
     liveness = Liveness(jitter_s=0.5)
     liveness.heard("a", now_s=0.0, period_s=1.0)
-    liveness.postpone(10.0)
-    assert liveness.silent(13.4) == frozenset()
-    assert liveness.silent(13.5) == {"a"}
+    liveness.postpone(10.0, now_s=11.0, period_s=1.0)
+    times_s = (13.4, 13.5, 14.5, 24.9, 25.0)
+    verdicts = [Verdict.ALIVE, Verdict.UNDECIDED, Verdict.SUSPECT, Verdict.SUSPECT, Verdict.LOST]
+    assert [liveness.verdict("a", at_s) for at_s in times_s] == verdicts
+
+
+def test_the_time_for_which_a_node_waits_for_the_leader_does_not_count_as_silence() -> None:
+    liveness = Liveness(jitter_s=0.5)
+    liveness.heard("a", now_s=0.0, period_s=1.0)
+    liveness.called("a")
+    assert liveness.verdict("a", 5.0) is Verdict.ALIVE
+    liveness.replied("a", 5.0)
+    assert [liveness.verdict("a", at_s) for at_s in (8.4, 8.5)] == [Verdict.ALIVE, Verdict.SUSPECT]
 
 
 @pytest.mark.parametrize(("nodes", "period_s"), [(1, 1.0), (200, 1.0), (400, 2.0), (1000, 5.0)])
@@ -55,63 +66,45 @@ def test_the_period_grows_with_the_cluster(nodes: int, period_s: float) -> None:
 
 
 @pytest.mark.parametrize(
-    ("state", "silent", "present", "written"),
+    ("state", "verdict", "present", "written"),
     [
-        (NodeState.READY, True, False, NodeState.DOWN),
-        (NodeState.UNKNOWN, True, False, NodeState.DOWN),
-        (NodeState.DOWN, True, False, None),
-        (NodeState.DOWN, False, True, NodeState.READY),
-        (NodeState.UNKNOWN, False, True, NodeState.READY),
-        (NodeState.READY, False, True, None),
-        (NodeState.READY, False, False, None),
+        (NodeState.READY, Verdict.LOST, False, NodeState.DOWN),
+        (NodeState.UNKNOWN, Verdict.LOST, False, NodeState.DOWN),
+        (NodeState.DOWN, Verdict.LOST, False, None),
+        (NodeState.DOWN, Verdict.ALIVE, True, NodeState.READY),
+        (NodeState.UNKNOWN, Verdict.ALIVE, True, NodeState.READY),
+        (NodeState.READY, Verdict.ALIVE, True, None),
+        (NodeState.READY, Verdict.ALIVE, False, None),
+        (NodeState.READY, Verdict.SUSPECT, True, NodeState.DISCONNECTED),
+        (NodeState.READY, Verdict.EXITED, False, NodeState.DISCONNECTED),
+        (NodeState.DOWN, Verdict.SUSPECT, True, None),
+        (NodeState.READY, Verdict.UNDECIDED, True, None),
+        (NodeState.DISCONNECTED, Verdict.UNDECIDED, True, None),
     ],
 )
 def test_the_state_of_a_node_follows_its_heartbeats(
-    state: NodeState, silent: bool, present: bool, written: NodeState | None
+    state: NodeState, verdict: Verdict, present: bool, written: NodeState | None
 ) -> None:
-    node = Node(id="a", status=NodeStatus(state=state))
-    due = status_due(node, NOW, present=present, silent=silent, hung_up=False)
+    due = status_due(Node(id="a", status=NodeStatus(state=state)), NOW, verdict, present=present)
     assert (due and due.state) == written
-    assert due is None or due.since == NOW
+    assert due is None or (due.since, due.is_suspect) == (NOW, verdict is Verdict.SUSPECT)
 
 
-def test_a_node_that_closed_its_connection_is_disconnected_before_it_is_down() -> None:
+def test_a_node_that_closed_its_connection_is_waited_for() -> None:
     liveness = Liveness(jitter_s=0.5)
     liveness.heard("a", 0.0, 1.0)
     liveness.hung_up("a", 1.0)
-    assert liveness.is_waited_for("a")
-    assert liveness.silent(1.0 + RESTART_GRACE_S - 0.1) == frozenset()
-    assert liveness.silent(1.0 + RESTART_GRACE_S) == {"a"}
-    node = Node(id="a", status=NodeStatus(state=NodeState.READY))
-    due = status_due(node, NOW, present=False, silent=False, hung_up=True)
-    assert due is not None
-    assert due.state is NodeState.DISCONNECTED
+    assert liveness.verdict("a", 1.0 + RESTART_GRACE_S - 0.1) is Verdict.EXITED
+    assert liveness.verdict("a", 1.0 + RESTART_GRACE_S) is Verdict.LOST
     liveness.heard("a", 5.0, 1.0)
-    assert not liveness.is_waited_for("a")
-    assert liveness.silent(8.5) == {"a"}
+    assert liveness.verdict("a", 5.0) is Verdict.ALIVE
 
 
-def test_a_silent_node_that_closes_its_connection_gets_no_more_time() -> None:
+def test_a_connection_that_ends_after_a_silence_is_no_sign_of_a_restart() -> None:
     liveness = Liveness(jitter_s=0.5)
     liveness.heard("a", 0.0, 1.0)
     liveness.hung_up("a", 3.0)
-    assert not liveness.is_waited_for("a")
-    assert liveness.silent(3.5) == {"a"}
-
-
-def test_an_expected_node_is_not_silent_until_it_is_given_up() -> None:
-    liveness = Liveness(jitter_s=0.5)
-    for node_id in ("a", "b", "c"):
-        liveness.expect(node_id, 0.0)
-    liveness.heard("a", 1.0, 1.0)
-    liveness.forget("c")
-    assert liveness.expected(1.0) == {"b"}
-    assert not liveness.give_up("a", 1.0)
-    assert liveness.give_up("b", 1.0)
-    assert liveness.silent(1.0) == {"b"}
-    assert liveness.expected(1.0) == frozenset()
-    liveness.heard("b", 2.0, 1.0)
-    assert liveness.silent(2.0) == frozenset()
+    assert liveness.verdict("a", 3.5) is Verdict.SUSPECT
 
 
 def test_a_node_is_down_while_its_engine_counts_as_lost() -> None:
@@ -124,7 +117,7 @@ def test_a_node_is_down_while_its_engine_counts_as_lost() -> None:
         state=NodeState.DOWN, message="cannot connect", addr="192.0.2.1", since=LATER, engineless=True
     )
     assert node.status == lost
-    assert status_due(node, LATER, present=True, silent=False, hung_up=False) is None
+    assert status_due(node, LATER, Verdict.ALIVE, present=True) is None
     # The node's daemon was restarted, and counts from the start.
     assert described(node, away, LATER).status == lost
     assert described(node, WHOLE, LATER).status == NodeStatus(state=NodeState.READY, addr="192.0.2.1", since=LATER)
@@ -133,7 +126,7 @@ def test_a_node_is_down_while_its_engine_counts_as_lost() -> None:
 def test_a_node_without_engine_that_falls_silent_too_is_marked_as_away() -> None:
     node = Node(id="a", status=NodeStatus(state=NodeState.DOWN, since=NOW, engineless=True))
     assert not node.status.is_away
-    due = status_due(node, LATER, present=False, silent=True, hung_up=False)
+    due = status_due(node, LATER, Verdict.LOST, present=False)
     assert due is not None
     assert (due.is_away, due.since) == (True, NOW)
 
@@ -151,14 +144,13 @@ def test_a_node_keeps_its_known_resources_while_its_engine_does_not_answer_yet()
     assert described(Node(id="new"), first, NOW).description == first
 
 
-def test_a_node_without_a_session_is_there_until_its_time_has_run_out() -> None:
+def test_a_node_without_a_session_is_there_until_it_is_suspect_or_lost() -> None:
     """Its host goes on sending clients to tasks, so it is asked before one of them stops."""
     liveness = Liveness(jitter_s=0.5)
-    liveness.expect("an earlier leader's", now_s=100.0)
+    liveness.expect("an earlier leader's", now_s=100.0, period_s=1.0)
     liveness.heard("a", now_s=100.0, period_s=1.0)
     liveness.heard("b", now_s=100.0, period_s=1.0)
     liveness.hung_up("b", now_s=101.0)
     assert set(liveness.there(103.0)) == {"an earlier leader's", "a", "b"}
-    assert set(liveness.there(103.5)) == {"an earlier leader's", "b"}
-    liveness.forget("b")
-    assert set(liveness.there(100.0 + RESTART_GRACE_S)) == set()
+    assert set(liveness.there(103.5)) == {"b"}, "a suspect node would hold up each task of an update"
+    assert set(liveness.there(101.0 + RESTART_GRACE_S)) == set()
