@@ -22,7 +22,8 @@ _NONCE_BYTES = 12
 def record_name(recovery_key: str, backup: Backup) -> str:
     """Changes with whatever a restored swarm must learn, so a list of names shows which records are outdated."""
     facts = (backup.repository.node_id, backup.state.value, backup.is_repository_damaged, backup.is_removed)
-    return derive(recovery_key, f"record {backup.id} {msgspec.json.encode(facts).decode()}")
+    redated = () if backup.redated_at is None else (backup.redated_at,)
+    return derive(recovery_key, f"record {backup.id} {msgspec.json.encode((*facts, *redated)).decode()}")
 
 
 def encode_record(recovery_key: str, backup: Backup) -> bytes:

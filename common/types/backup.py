@@ -83,11 +83,19 @@ class Backup(Object, frozen=True):
     unchanged_at: Annotated[datetime | None, Since(4)] = None
     #: Set on a default backup whose volume was removed.
     expires_at: Annotated[datetime | None, Since(4)] = None
+    #: Takes the place of a ``started_at`` that was found to be in the future. That stays as it is, since the clock
+    #: that found it so may have been the wrong one.
+    redated_at: Annotated[datetime | None, Since(5)] = None
+
+    @property
+    def made_at(self) -> datetime:
+        """The time by which backups are ordered."""
+        return self.redated_at or self.started_at
 
     @property
     def fresh_at(self) -> datetime:
         """The latest time at which the volume is known to have had no other data."""
-        return self.unchanged_at or self.started_at
+        return self.unchanged_at or self.made_at
 
 
 class Survey(Object, frozen=True):

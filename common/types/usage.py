@@ -36,6 +36,9 @@ class Sample(msgspec.Struct, frozen=True, array_like=True):
     disk_size_bytes: _Amount = 0
     containers: dict[str, Used] = {}
     proxied: dict[str, Used] = {}
+    #: Of the file system with the fewest free ones; both 0 if none has a limit.
+    free_inodes: _Amount = 0
+    inodes: _Amount = 0
 
 
 class SampleQuery(Object, frozen=True):
@@ -46,10 +49,12 @@ class SampleQuery(Object, frozen=True):
 
 
 class SamplePage(msgspec.Struct, Generic[T], frozen=True):
-    """Samples with their steps, the oldest first, and whether the node has later ones."""
+    """Samples with their steps, the oldest first, and whether the node has later ones. ``now_s`` is the node's
+    time, which those of release 0.4 do not send."""
 
     samples: list[tuple[int, T]]
     has_more: bool = False
+    now_s: _Amount | None = None
 
 
 class ServiceUsage(Object, frozen=True):
@@ -67,6 +72,8 @@ class NodeUsage(Object, frozen=True):
     memory_bytes: int
     disk_used_bytes: int
     disk_size_bytes: int
+    free_inodes: int = 0
+    inodes: int = 0
 
 
 class Usage(Object, frozen=True):

@@ -66,7 +66,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "manual-backups-expire",
         "retention drops only scheduled backups",
-        "expired_backups",
+        "_under_retention",
         "for backup in records.listed(view) if backup.is_scheduled)",
         "for backup in records.listed(view))",
         f"{_DECISIONS}::test_only_scheduled_backups_of_a_scheduled_volume_expire",

@@ -1,6 +1,7 @@
 """Takes a sample at every step, and keeps an hour of them, so that a new leader gets the whole hour."""
 
 import asyncio
+import os
 import shutil
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
@@ -41,6 +42,8 @@ class _Reading(NamedTuple):
     requests: Mapping[str, tuple[int, int]]
     disk_used_bytes: int
     disk_size_bytes: int
+    free_inodes: int
+    inodes: int
 
 
 class UsageSampler:
@@ -113,10 +116,10 @@ class UsageSampler:
         for at_s, sample in self._samples:
             if (step := self._step_at(at_s)) > query.after_step:
                 if size_bytes > PAGE_BYTES:
-                    return SamplePage(found, has_more=True)
+                    return SamplePage(found, has_more=True, now_s=self._clock.now())
                 found.append((step, sample))
                 size_bytes += len(sample)
-        return SamplePage(found)
+        return SamplePage(found, now_s=self._clock.now())
 
     def _step_at(self, monotonic_s: float) -> int:
         return round((monotonic_s + self._offset_s) / STEP_S)
@@ -137,8 +140,8 @@ class UsageSampler:
                 self._cgroups[container] = cgroup
             except (OSError, ValueError) as exc:
                 unreadable[container] = str(exc)
-        used_bytes, size_bytes = _fullest_disk(data_dirs)
-        return _Reading(at_s, self._kernel.of_host(), counters, unreadable, requests, used_bytes, size_bytes)
+        disk = (*_fullest_disk(data_dirs), *_fewest_inodes(data_dirs))
+        return _Reading(at_s, self._kernel.of_host(), counters, unreadable, requests, *disk)
 
 
 def _fullest_disk(directories: Sequence[str]) -> tuple[int, int]:
@@ -150,6 +153,16 @@ def _fullest_disk(directories: Sequence[str]) -> tuple[int, int]:
             # Without the reserve for root, as the disk is full for most tasks before that.
             disks.append((used_bytes, used_bytes + free_bytes))
     return max(disks, key=lambda disk: disk[0] / max(disk[1], 1), default=(0, 0))
+
+
+def _fewest_inodes(directories: Sequence[str]) -> tuple[int, int]:
+    """The free and total inodes of the file system with the fewest free ones. Some, like btrfs, count none."""
+    disks = []
+    for directory in directories:
+        with suppress(OSError):
+            if (found := os.statvfs(directory)).f_files:
+                disks.append((found.f_favail, found.f_files))
+    return min(disks, default=(0, 0))
 
 
 def _sample(before: _Reading, after: _Reading) -> Sample:
@@ -178,4 +191,5 @@ def _sample(before: _Reading, after: _Reading) -> Sample:
         sum(used.requests for used in proxied.values()),
         sum(used.errors for used in proxied.values()),
     )
-    return Sample(duration_s, host, after.disk_used_bytes, after.disk_size_bytes, containers, proxied)
+    disk, inodes = (after.disk_used_bytes, after.disk_size_bytes), (after.free_inodes, after.inodes)
+    return Sample(duration_s, host, *disk, containers, proxied, *inodes)

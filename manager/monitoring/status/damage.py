@@ -49,7 +49,7 @@ def _damage_problem(view: View, uid: str, bad: Sequence[Backup], good: Sequence[
     node = view.nodes.get(volume.node_id) if volume is not None else None
     if volume is not None and node is not None:
         name, hostname = volume.spec.name, node_name(node)
-        if not node.status.is_away and not (good and good[-1].started_at > newest.started_at):
+        if not node.status.is_away and not (good and good[-1].made_at > newest.made_at):
             remedies.append("Make a new backup, which shares no data with them.")
             commands.append(command("volume", "backup", f"{node_ref(view, node)}/{name}"))
     if lost := [backup.id[:12] for backup in bad if backup.state is not BackupState.SUSPECT]:

@@ -162,4 +162,6 @@ def _node_usage(sample: Sample) -> NodeUsage:
         memory_bytes=round(sample.host.memory_bytes),
         disk_used_bytes=round(sample.disk_used_bytes),
         disk_size_bytes=round(sample.disk_size_bytes),
+        free_inodes=round(sample.free_inodes),
+        inodes=round(sample.inodes),
     )

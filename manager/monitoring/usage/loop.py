@@ -1,4 +1,4 @@
-"""The leader's loop that fetches the nodes' samples and counts restarts. Nothing of it is stored."""
+"""The leader's loop that fetches the nodes' samples and clocks, and counts restarts. Nothing of it is stored."""
 
 import asyncio
 from collections import Counter
@@ -34,7 +34,14 @@ class UsageLoop:
         self._queries = queries
         #: By the id of the service, since this manager became the leader.
         self.restarts: Counter[str] = Counter()
+        #: By the id of a node, its time minus this monotonic clock, which stays right if the leader's is set.
+        self._node_clocks_s: dict[str, float] = {}
         self._reset()
+
+    def clock_offsets_s(self) -> dict[str, float]:
+        """By how much the clock of each node that answers is ahead of this one."""
+        own_s = self._clock.now() - self._clock.monotonic()
+        return {node_id: theirs_s - own_s for node_id, theirs_s in self._node_clocks_s.items()}
 
     def _reset(self) -> None:
         self.ledger = Ledger(self._step + 1)
@@ -52,6 +59,7 @@ class UsageLoop:
         finally:
             self._reset()
             self.restarts.clear()
+            self._node_clocks_s.clear()
 
     async def _count_restarts(self, watch: Watch) -> None:
         async for batch in watch:
@@ -74,7 +82,9 @@ class UsageLoop:
             self._reset()
         # A timer may fire a little early.
         step = int((self._clock.now() - SAMPLING_S / 2) // STEP_S)
-        node_ids = iter(self._queries.listening())
+        listening = dict.fromkeys(self._queries.listening())
+        self._node_clocks_s = {key: known for key, known in self._node_clocks_s.items() if key in listening}
+        node_ids = iter(listening)
         async with asyncio.TaskGroup() as group:
             for _ in range(_PARALLEL_QUERIES):
                 group.create_task(self._fetch_each(node_ids), name="usage.fetch")
@@ -94,7 +104,10 @@ class UsageLoop:
         while True:
             after_step = self.ledger.last_step(node_id, self._step)
             query = SampleQuery(now_s=self._clock.now(), after_step=after_step)
+            asked_s = self._clock.monotonic()
             page = await self._queries.ask(node_id, READ_USAGE, query)
+            if page.now_s is not None:
+                self._node_clocks_s[node_id] = page.now_s - (asked_s + self._clock.monotonic()) / 2
             self.ledger.add(self._store.view, node_id, page.samples, self._step)
             if not page.has_more or self.ledger.last_step(node_id, self._step) == after_step:
                 return

@@ -99,7 +99,7 @@ def due_check(view: View, now: datetime, doubted_ids: Container[str] = ()) -> Ch
     ]
     suspects = [b for backups in idle for b in backups if b.state is BackupState.SUSPECT or b.id in doubted_ids]
     if suspects:
-        return Check(max(suspects, key=lambda backup: backup.started_at))
+        return Check(max(suspects, key=lambda backup: backup.made_at))
     if any(now < op.updated_at + _rest_after(op) for op in latest.values()):
         return None
     due = [each for backups in idle for each in _routine_checks(backups) if each[0] <= now]
@@ -123,7 +123,7 @@ def _routine_checks(backups: Sequence[Backup]) -> Iterable[tuple[datetime, Check
         good = (backup for backup in backups if backup.is_good)
         return [((each.checked_at or each.created_at) + MAX_PARTS * CHECK_EVERY, Check(each)) for each in good]
     checked = [backup.checked_at + CHECK_EVERY for backup in backups if backup.checked_at is not None]
-    due_at = max(checked, default=backups[0].started_at + FIRST_CHECK_AFTER)
+    due_at = max(checked, default=backups[0].made_at + FIRST_CHECK_AFTER)
     return [(due_at, Check(backups[-1], _parts(backups)))]
 
 

@@ -86,7 +86,7 @@ def plan_backups(view: View, now: datetime, surveyed: Mapping[str, Surveyed]) ->
 def _changed(view: View, each: _Scheduled, found: Surveyed | None, now: datetime, plan: Plan) -> Survey | None:
     """The survey of a volume that needs a default backup and can have one. All else is added to the plan."""
     volume, latest = each.volume, each.latest
-    if found is None or now - found.at >= each.every or (latest is not None and found.at <= latest.fresh_at):
+    if found is None or not _is_recent(found, each, now):
         # Those that are due soon come along, so that a node's idle volumes end up in one job.
         comes_along = volume.node_id in plan.surveys and latest is not None and each.due_at <= now + each.every / 2
         if each.due_at <= now or comes_along:
@@ -101,6 +101,10 @@ def _changed(view: View, each: _Scheduled, found: Surveyed | None, now: datetime
     if updated != volume:
         plan.updates.append(updated)
     return found.survey if is_needed and updated == volume else None
+
+
+def _is_recent(found: Surveyed, each: _Scheduled, now: datetime) -> bool:
+    return found.at <= now < found.at + each.every and (each.latest is None or found.at > each.latest.fresh_at)
 
 
 def _is_unchanged(view: View, backup: Backup, survey: Survey) -> bool:
@@ -125,7 +129,8 @@ def _scheduled(view: View, now: datetime, locked: set[str]) -> Iterator[_Schedul
         if every := timedelta(seconds=defaults.interval_s(view, volume, own)):
             latest = _latest_in_place(view, volume, [backup for backup in own if backup.is_scheduled], now)
             if latest is not None:
-                due_at = latest.fresh_at + every
+                # Nobody knows how old a redated backup is.
+                due_at = latest.fresh_at if latest.fresh_at == latest.redated_at else latest.fresh_at + every
             else:
                 due_at = volume.created_at if volume.uid in begun else _first_due_at(view, volume, every)
         elif _is_alone_with_backups(view, volume, own):
@@ -135,7 +140,7 @@ def _scheduled(view: View, now: datetime, locked: set[str]) -> Iterator[_Schedul
         due_at = max(due_at, _retry_at(view, volume, attempt, every))
         # After a failure the store may be full, and no task is paused to find that out again.
         has_failed = attempt is not None and attempt.state is OperationState.FAILED
-        previous = None if has_failed else max(own, key=lambda backup: backup.started_at, default=None)
+        previous = None if has_failed else max(own, key=lambda backup: backup.made_at, default=None)
         yield _Scheduled(due_at, volume, every, is_default, latest, previous)
 
 
@@ -151,7 +156,7 @@ def _latest_in_place(view: View, volume: Volume, backups: Sequence[Backup], now:
         status = view.nodes.find(repository.node_id).status
         return not status.is_away or (status.since is not None and now < status.since + REPLACE_AFTER)
 
-    newest_first = sorted(backups, key=lambda backup: backup.started_at, reverse=True)
+    newest_first = sorted(backups, key=lambda backup: backup.made_at, reverse=True)
     current = (backup for backup in newest_first if not volume.is_superseded(backup.fresh_at, backup.id))
     return next((backup for backup in current if is_in_place(backup.repository)), None)
 

@@ -31,7 +31,7 @@ def evicted_backups(view: View, now: datetime) -> list[Backup]:
         ended = (op.updated_at for op in (prunings.get(lock_of(backup)) for backup in here) if op is not None)
         if any(backup.is_removed for backup in here) or any(now < at + REPORT_WITHIN for at in ended):
             continue
-        spare = sorted((b for b in here if b.is_default and b.id not in needed), key=lambda b: b.started_at)
+        spare = sorted((b for b in here if b.is_default and b.id not in needed), key=lambda b: b.made_at)
         evicted += spare[: (len(spare) + 1) // 2]
     return evicted
 
@@ -54,4 +54,4 @@ def _needed(view: View) -> Iterator[str]:
 
 
 def _newest(backups: Sequence[Backup]) -> list[str]:
-    return [max(backups, key=lambda backup: backup.started_at).id] if backups else []
+    return [max(backups, key=lambda backup: backup.made_at).id] if backups else []

@@ -99,7 +99,7 @@ class Inventory:
         """The authentic records, by name. One whose name is as expected is read only if it is the newest of its
         repository, so that a damaged one is written again where it matters most."""
         key, wanted = recovery_key_of(self._store.view), self._wanted()
-        newest = {b.repository: b.id for b in sorted(wanted.values(), key=lambda backup: backup.started_at)}
+        newest = {b.repository: b.id for b in sorted(wanted.values(), key=lambda backup: backup.made_at)}
         files, invalid = {}, 0
         for name in listed_names(await self._ask_records(Request("list", "records"))):
             record = wanted.get(name)

@@ -1,6 +1,7 @@
 """The leader's loop that starts scheduled backups and applies their retention."""
 
 import math
+from collections.abc import Container
 from datetime import datetime
 from functools import partial
 
@@ -21,12 +22,15 @@ from pyswarm.manager.storage.backups.surveys import Surveys
 from pyswarm.manager.storage.operations.jobs import JobRunner
 from pyswarm.manager.storage.stores import ensure_recovery_key
 from pyswarm.manager.store.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
+from pyswarm.manager.store.state.clock_skew import MAX_SKEW_S
 
 log = get_logger("backups")
 
 #: For what depends on tasks, on free space or on how long a node is down.
 CHECK_INTERVAL_S = 60.0
 _RETRY_S = 10.0
+#: After a gap in a volume's schedule, this is the time to correct a clock before retention goes by it.
+HOLD_RETENTION_S = 24 * 3600.0
 
 
 class BackupLoop(StoreLoop):
@@ -42,6 +46,10 @@ class BackupLoop(StoreLoop):
         self._has_changed = True
         #: The volumes whose removal their backups do not show yet.
         self._removed_uids: set[str] = set()
+        #: By the ``uid`` of a volume, until when its retention waits, by the monotonic clock.
+        self._held_until_s: dict[str, float] = {}
+        #: The date minus the monotonic time, which changes only when the clock is set.
+        self._offset_s = clock.now() - clock.monotonic()
 
     async def run(self) -> None:
         try:
@@ -81,14 +89,13 @@ class BackupLoop(StoreLoop):
             await store.update(_end_failed_restores, reason="failed restore")
         for uid, name in set(backed_up_successors(store.view)) if has_changed else ():
             await store.update(partial(continue_as, uid, name), reason="successor")
-        if has_changed and retention.expired_backups(store.view):
-            await store.update(_expire, reason="backup retention")
+        is_released = self._hold_retention(now)
+        if (has_changed or is_released) and retention.expired_backups(store.view, self._held_until_s):
+            await store.update(partial(_expire, self._held_until_s), reason="backup retention")
         if evicted := evicted_backups(store.view, now):
             log.warning("old default backups are deleted, as their hosts' disks are full", count=len(evicted))
             await store.update(_evict, reason="backup eviction")
-        while any(retention.after_removals(store.view, now, self._removed_uids)):
-            await store.update(partial(_follow_removals, now, self._removed_uids), reason="volume removed")
-        self._removed_uids.clear()
+        await self._follow_removals()
         # Before backups, or a volume that is backed up without a break would never be pruned.
         for _ in schedule.due_prunings(store.view, now):
             await store.update(partial(_begin_pruning, self._node_id), reason="backup pruning")
@@ -104,6 +111,30 @@ class BackupLoop(StoreLoop):
         if plan.next_at is not None:
             due_s = self.clock.monotonic() + plan.next_at.timestamp() - self.clock.now()
             self._check_at_s = min(self._check_at_s, due_s)
+
+    def _hold_retention(self, now: datetime) -> bool:
+        """Returns whether a volume's wait has ended."""
+        now_s, before = self.clock.monotonic(), self._held_until_s
+        self._held_until_s = {uid: until_s for uid, until_s in before.items() if now_s < until_s}
+        self._held_until_s |= dict.fromkeys(retention.overdue_uids(self.store.view, now), now_s + HOLD_RETENTION_S)
+        return not before.keys() <= self._held_until_s.keys()
+
+    async def _follow_removals(self) -> None:
+        now_s = self.clock.now()
+        offset_s = now_s - self.clock.monotonic()
+        has_jumped = offset_s - self._offset_s > MAX_SKEW_S
+        changed = partial(
+            retention.after_removals, now=timestamp(now_s), removed_uids=self._removed_uids, has_jumped=has_jumped
+        )
+
+        def follow(tx: Transaction) -> None:
+            for backup in list(changed(tx.view))[:MAX_CHANGES]:
+                tx.update(backup)
+
+        while any(changed(self.store.view)):
+            await self.store.update(follow, reason="volume removed")
+        self._removed_uids.clear()
+        self._offset_s = offset_s
 
     def _store_surveys(self, tx: Transaction) -> None:
         for updated in plan_backups(tx.view, tx.now, self._surveys.found).updates[:MAX_CHANGES]:
@@ -135,8 +166,8 @@ def _end_failed_restores(tx: Transaction) -> None:
             tx.delete(volume)
 
 
-def _expire(tx: Transaction) -> None:
-    for backup in retention.expired_backups(tx.view)[:MAX_CHANGES]:
+def _expire(held_uids: Container[str], tx: Transaction) -> None:
+    for backup in retention.expired_backups(tx.view, held_uids)[:MAX_CHANGES]:
         tx.update(replace(backup, is_removed=True))
 
 
@@ -148,8 +179,3 @@ def _evict(tx: Transaction) -> None:
 def _begin_pruning(leader_id: str, tx: Transaction) -> None:
     for backups in schedule.due_prunings(tx.view, tx.now)[:1]:
         prune.begin(tx, backups, records.nearest_manager(tx.view, backups[0].repository, leader_id))
-
-
-def _follow_removals(now: datetime, removed_uids: set[str], tx: Transaction) -> None:
-    for backup in list(retention.after_removals(tx.view, now, removed_uids))[:MAX_CHANGES]:
-        tx.update(backup)

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -12,6 +12,7 @@ from pyswarm.common.types.backup import Backup, BackupState
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.manager.storage.backups import damage
 from pyswarm.manager.store.state import Transaction, View
+from pyswarm.manager.store.state.clock_skew import MAX_SKEW_S
 
 
 @dataclass(frozen=True)
@@ -48,7 +49,7 @@ def changes(view: View, known: Sequence[Backup], contents: Contents, now: dateti
 def _updated(backup: Backup, contents: Contents, now: datetime, *, can_mark: bool) -> Backup | None:
     record = (contents.records or {}).get(backup.id)
     if record is not None:
-        backup = _merged(backup, record)
+        backup = _merged(backup, record, now)
     if backup.is_removed:
         return backup
     if contents.has(backup):
@@ -61,9 +62,11 @@ def _updated(backup: Backup, contents: Contents, now: datetime, *, can_mark: boo
     return backup
 
 
-def _merged(backup: Backup, record: Backup) -> Backup:
-    """A record is ahead of a restored swarm. An older one that is put back changes nothing."""
-    if recency(record) <= recency(backup):
+def _merged(backup: Backup, record: Backup, now: datetime) -> Backup:
+    """A record is ahead of a restored swarm. An older one that is put back changes nothing, and neither does
+    one that only seems newer, as a clock was ahead."""
+    backup = replace(backup, redated_at=backup.redated_at or record.redated_at)
+    if recency(record) <= recency(backup) or (record.checked_at or EPOCH) > now + timedelta(seconds=MAX_SKEW_S):
         return replace(backup, is_removed=backup.is_removed or record.is_removed)
     return replace(
         backup,

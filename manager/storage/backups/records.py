@@ -41,7 +41,7 @@ def place_of(repository: Repository) -> Place:
 
 def listed(view: View) -> list[Backup]:
     """The backups that were not removed, oldest first."""
-    return sorted((b for b in view.backups.values() if not b.is_removed), key=lambda b: (b.started_at, b.id))
+    return sorted((b for b in view.backups.values() if not b.is_removed), key=lambda b: (b.made_at, b.id))
 
 
 def existing(view: View, backups: Iterable[Backup]) -> list[Backup]:
@@ -67,7 +67,7 @@ def by_repository(backups: Iterable[Backup]) -> dict[Repository, list[Backup]]:
 
 def in_repository(view: View, repository: Repository) -> list[Backup]:
     """Its backups with the removed ones, oldest first."""
-    return sorted((b for b in view.backups.values() if b.repository == repository), key=lambda b: b.started_at)
+    return sorted((b for b in view.backups.values() if b.repository == repository), key=lambda b: b.made_at)
 
 
 def writable(view: View, repository: Repository) -> Repository:

@@ -13,39 +13,68 @@ from pyswarm.manager.storage.stores.choice import is_elsewhere
 from pyswarm.manager.store.state import View
 
 KEEP_AFTER_REMOVAL = timedelta(days=7)
+#: The leader looks every minute. What it finds later than this was missed: the clock has jumped, or no leader ran.
+MISSED_AFTER = timedelta(hours=1)
+#: Retention never waits for a volume with so many backups, which is half of the limit.
+_MAX_HELD = 500
 
 
-def expired_backups(view: View) -> list[Backup]:
-    """The scheduled backups that retention drops. Those of a volume that is gone, or has no schedule, stay."""
+def _under_retention(view: View) -> Iterator[tuple[Volume, list[Backup], int]]:
+    """The volumes with a schedule, each with its scheduled backups and its interval in seconds."""
     backups = records.by_volume(backup for backup in records.listed(view) if backup.is_scheduled)
-    expired = []
     for volume in view.volumes.values():
-        if (own := backups.pop(volume.uid, None)) and defaults.interval_s(view, volume, own):
+        if (own := backups.pop(volume.uid, None)) and (every_s := defaults.interval_s(view, volume, own)):
+            yield volume, own, every_s
+
+
+def overdue_uids(view: View, now: datetime) -> Iterator[str]:
+    """The volumes whose schedule has a gap. If the clock has jumped, their next backup only seems to be of a new
+    day or week, and must not push out an older one."""
+    for volume, own, every_s in _under_retention(view):
+        if now > max(backup.fresh_at for backup in own) + timedelta(seconds=every_s) + MISSED_AFTER:
+            yield volume.uid
+
+
+def expired_backups(view: View, held_uids: Container[str] = ()) -> list[Backup]:
+    """The scheduled backups that retention drops. Those of a volume that is gone, or has no schedule, stay."""
+    expired = []
+    for volume, own, _ in _under_retention(view):
+        if volume.uid not in held_uids or len(own) >= _MAX_HELD:
             kept = _kept(view, volume, own)
-            expired += [backup for backup in own if backup.started_at not in kept]
+            expired += [backup for backup in own if backup.id not in kept]
     return expired
 
 
-def _kept(view: View, volume: Volume, backups: Sequence[Backup]) -> set[datetime]:
+def _kept(view: View, volume: Volume, backups: Sequence[Backup]) -> set[str]:
     """A backup that is lost or damaged takes no good one's place, nor one on the volume's host that of the last
     one elsewhere, nor one of replaced data that of the restored one."""
     good, keep = records.existing(view, backups), volume.settings.backup_keep
-    kept = kept_times([backup.started_at for backup in backups], keep)
+    kept = _kept_by_rules(backups, keep)
     if len(good) < len(backups):
-        kept |= kept_times([backup.started_at for backup in good], keep)
-    elsewhere = [b.started_at for b in good if is_elsewhere(view, b.repository, volume.node_id)]
-    restored_id = volume.replacement.backup_id if volume.replacement is not None else ""
-    if all(volume.is_superseded(backup.fresh_at) for backup in good):
-        kept.update(backup.started_at for backup in backups if backup.id == restored_id)
+        kept |= _kept_by_rules(good, keep)
+    elsewhere = [b.id for b in good if is_elsewhere(view, b.repository, volume.node_id)]
+    if volume.replacement is not None and all(volume.is_superseded(backup.fresh_at) for backup in good):
+        kept.add(volume.replacement.backup_id)
     return kept.union(elsewhere[-1:])
 
 
-def after_removals(view: View, now: datetime, removed_uids: Container[str]) -> Iterator[Backup]:
-    """The default backups that change because their volume was removed, is back, or has been gone for a week.
+def _kept_by_rules(backups: Sequence[Backup], keep: str) -> set[str]:
+    """Either date of a redated backup may be the right one, so the rules apply to both."""
+    made = kept_times([backup.made_at for backup in backups], keep)
+    is_redated = any(backup.redated_at is not None for backup in backups)
+    started = kept_times([backup.started_at for backup in backups], keep) if is_redated else made
+    return {backup.id for backup in backups if backup.made_at in made or backup.started_at in started}
+
+
+def after_removals(
+    view: View, now: datetime, removed_uids: Container[str], *, has_jumped: bool = False
+) -> Iterator[Backup]:
+    """The default backups that change because their volume was removed, is back, or has been gone for a week. That
+    week begins again if the clock ``has_jumped``, or evidently was wrong.
 
     A missing record is no removal: a restored swarm finds backups of volumes that it has never known.
     """
-    uids = {volume.uid for volume in view.volumes.values()}
+    uids, in_a_week = {volume.uid for volume in view.volumes.values()}, now + KEEP_AFTER_REMOVAL
     for backup in view.backups.values():
         if not backup.is_default or backup.is_removed:
             continue
@@ -54,6 +83,9 @@ def after_removals(view: View, now: datetime, removed_uids: Container[str]) -> I
                 yield replace(backup, expires_at=None)
         elif backup.expires_at is None:
             if backup.repository.volume_id in removed_uids:
-                yield replace(backup, expires_at=now + KEEP_AFTER_REMOVAL)
+                yield replace(backup, expires_at=in_a_week)
+        elif has_jumped or not now - MISSED_AFTER <= backup.expires_at <= in_a_week + MISSED_AFTER:
+            if backup.expires_at != in_a_week:
+                yield replace(backup, expires_at=in_a_week)
         elif backup.expires_at <= now:
             yield replace(backup, is_removed=True)

@@ -105,7 +105,7 @@ def _note_part(tx: Transaction, data: _Data, finding: str) -> None:
             tx.update(damage.marked(backup, BackupState.SUSPECT, tx.now))
         return
     # On many backups, as retention may remove any of them before the next check.
-    for backup in [each for each in earlier if each.started_at <= data.backup.started_at][-(MAX_CHANGES - 1) :]:
+    for backup in [each for each in earlier if each.made_at <= data.backup.made_at][-(MAX_CHANGES - 1) :]:
         verified_at = tx.now if data.parts == 1 else backup.verified_at
         checked_parts = data.checked_parts + 1
         tx.update(replace(backup, checked_at=tx.now, checked_parts=checked_parts, verified_at=verified_at))
