@@ -32,6 +32,9 @@ def main(node_id: str, addr: str, count: int, rounds: int) -> None:
     def cost_of_pass(state: OverlayState, *, compare: bool) -> float:
         before = used_s()
         reconciler.run(state, {}, compare=compare)
+        if reconciler.flows.is_pending:
+            reconciler.flows.forget()
+            reconciler.run(state, {}, compare=False)
         return used_s() - before
 
     fewer, more = behind_one_port(count), behind_one_port(count + 1)

@@ -3,6 +3,8 @@
 After a new state, what differs from the last one is changed. Most states only say that another task is ready,
 which changes nothing here. Everything is compared with the kernel when that reports a change that contradicts the
 desired state, and at each ``resync``, because a report can be lost.
+
+Flows to tasks that are gone are searched for by a loop and a thread of their own, so that no pass waits for that.
 """
 
 import asyncio
@@ -105,6 +107,11 @@ class Forwarding:
         self._metrics = metrics
         self._repairs = repairs
         self._passes = PassLoop("overlay", self._pass_and_retry, on_failure, collect=self._collect)
+        self._searches = PassLoop("overlay-flows", self._search_and_retry, on_failure)
+        self._search_thread = KernelThread("overlay-flows")
+        #: The leader's last write that published ports have applied, and the last whose stale flows are gone too.
+        self._applied_write: Synced | None = None
+        self._searched_write: Synced | None = None
         self._monitor = Monitor(self.resync)
         #: Whether the next pass has to compare everything with the kernel.
         self._in_doubt = True
@@ -127,14 +134,18 @@ class Forwarding:
     def start(self) -> None:
         """Starts watching and repairing. A network is touched only once it is attached."""
         self._thread.start()
+        self._search_thread.start()
         self._monitor.start()
         self._passes.start()
+        self._searches.start()
 
     async def stop(self) -> None:
         """Stops watching. Everything stays in place, so containers go on talking."""
         self._monitor.stop()
+        await self._searches.stop()
         await self._retries.stop()
         await self._passes.stop()
+        self._search_thread.stop()
         self._thread.stop()
 
     def follow(self, *, at_once: bool = False) -> None:
@@ -243,9 +254,9 @@ class Forwarding:
                 delete_flows(search)
 
         try:
-            # One at a time, or a pass that withdraws a task would wait behind the searches of all that stop.
+            # One at a time, or the containers that stop would take up all of the loop's threads.
             async with self._forgetting:
-                await self._thread.run(forget)
+                await asyncio.to_thread(forget)
         except OverlayError as exc:
             log.warning("a new connection may be lost when a container ends", reason=str(exc))
 
@@ -270,9 +281,30 @@ class Forwarding:
         async with self._passes.turn:
             outcome = await self._network_pass(self.attached)
             in_order = await self._mesh_pass(self._desired.state)
-        trouble = "" if in_order else self._reports.mesh_trouble
+        trouble = await self._search() if in_order else self._reports.mesh_trouble
         unheard = "" if self._desired.state else "no state was received from etcd yet"
         return pass_findings(self.attached, outcome, self._mesh.last, trouble or unheard)
+
+    async def _search_and_retry(self) -> None:
+        if await self._search():
+            self._retry_later()
+
+    async def _search(self) -> str:
+        """Has the kernel forget the flows that passes have made stale. Returns why that failed, if it did."""
+        async with self._searches.turn:
+            if not self._mesh.has_stale_flows:
+                return ""
+            applied = self._applied_write
+            try:
+                await self._search_thread.run(self._mesh.forget_stale_flows)
+            except OverlayError as exc:
+                self._metrics.failures.inc()
+                log.warning("clients may stay with tasks that are gone", reason=str(exc))
+                return str(exc)
+            self._searched_write = applied
+        self._report_routes(self._applied_write)
+        self._change()  # their routes can go now
+        return ""
 
     # --- passes; the caller of the last three holds the turn ---
 
@@ -295,18 +327,28 @@ class Forwarding:
                 self._followed = state, away
             # A mesh whose tunnel fails still reaches the clear tasks.
             self._report_routes(state.synced if in_order and state is not None else None)
-        if in_order and not outcome.failures:
-            if compare:
-                self._repairs.all_in_order()
+        if not in_order or outcome.failures:
+            self._retry_later()
+            return
+        if compare:
+            self._repairs.all_in_order()
+        if not self._mesh.has_stale_flows:
             self._backoff.reset()
-        elif not self._retrying:
+
+    def _retry_later(self) -> None:
+        if not self._retrying:
             # In a task of its own: a network that keeps failing must not delay changes to the others.
             self._retrying = True
             self._retries.spawn(self._retry(self._backoff.next_s()), "retry")
 
     def _report_routes(self, synced: Synced | None) -> None:
+        """A write counts as applied only when its stale flows are gone, or UDP clients would still send to a task
+        while it stops."""
+        self._applied_write = synced
+        if synced is None or not self._mesh.has_stale_flows:
+            self._searched_write = synced
         if (routes := self._mesh.proxy_routes) is not None:
-            self._on_routes(routes, synced)
+            self._on_routes(routes, self._searched_write)
 
     def _is_followed(self, state: OverlayState, away: Endpoints) -> bool:
         """Whether nothing has to be changed for this state."""
@@ -359,6 +401,9 @@ class Forwarding:
             self._metrics.failures.inc()
             self._reports.mesh_failed(str(exc))
             return False
+        finally:
+            if self._mesh.has_stale_flows:
+                self._searches.wake()
         if outcome is None:
             return True
         ended_s = self._clock.monotonic()

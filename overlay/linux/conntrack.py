@@ -68,6 +68,7 @@ class Conntrack(NetfilterSocket):
         """Deletes the stale flows among those that the search finds, and returns the others."""
         kept: list[Flow] = []
         deletions: list[bytes] = []
+        refused: list[tuple[int, int]] = []
         with _translated_errors():
             for entry in self.dump(_GET, _NEW, _dump_request(search)):
                 attrs = rtnetlink.parse_attrs(entry, NFGENMSG.size, len(entry))
@@ -78,9 +79,13 @@ class Conntrack(NetfilterSocket):
                     deletions.append(_delete_request(attrs))
                 else:
                     kept.append(flow)
-            # A flow may have expired since the dump.
-            errors = [code for _, code in self.send(deletions) if code not in rtnetlink.GONE]
-        if errors:
+                # Soon after they were judged, as their address may pass to another task meanwhile.
+                if len(deletions) == rtnetlink.BATCH:
+                    refused += self.send(deletions)
+                    deletions.clear()
+            refused += self.send(deletions)
+        # A flow may have expired since the dump.
+        if errors := [code for _, code in refused if code not in rtnetlink.GONE]:
             raise OverlayError(f"cannot delete stale conntrack entries: {os.strerror(errors[0])}")
         return kept
 

@@ -9,23 +9,23 @@ import msgspec
 from pyswarm.common.types import Finding
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState
-from pyswarm.overlay.linux.conntrack import delete_flows
 from pyswarm.overlay.linux.linkchanges import netlink
 from pyswarm.overlay.linux.links import index_of
 from pyswarm.overlay.linux.nft import Nft
 from pyswarm.overlay.mesh import names
 from pyswarm.overlay.mesh.enginetable import let_pass
+from pyswarm.overlay.mesh.flows import StaleFlows
 from pyswarm.overlay.mesh.iptables import CHAIN
 from pyswarm.overlay.mesh.masquerade import Masquerade
 from pyswarm.overlay.mesh.netlink import MeshNetlink
 from pyswarm.overlay.mesh.operations import only_tasks_differ, plan_mesh, plan_tasks
 from pyswarm.overlay.mesh.plan import MeshHost, desired_mesh
-from pyswarm.overlay.mesh.stale import searches
+from pyswarm.overlay.mesh.stale import targets_of
 from pyswarm.overlay.mesh.table_reconciler import TableReconciler
 from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.types.findings import MISSING, mesh_findings
-from pyswarm.overlay.types.mesh import Mesh, MeshOp, Publication, SetSetting
-from pyswarm.overlay.types.network import Entries, Underlay
+from pyswarm.overlay.types.mesh import DelRoute, Mesh, MeshOp, Publication, SetSetting
+from pyswarm.overlay.types.network import DeleteLink, Entries, Underlay
 from pyswarm.overlay.types.proxy import ProxyRoute
 
 
@@ -59,6 +59,8 @@ class MeshReconciler:
         self._table = TableReconciler(names.NFT_TABLE)
         self._guard = TableReconciler(names.GUARD_TABLE)
         self._masquerade = Masquerade()
+        #: The caller runs its searches, and then another pass, which removes the routes that have waited.
+        self.flows = StaleFlows()
         self._indexes: dict[str, int] = {}
         #: What an earlier process left for tasks that still run: address on the network -> address on the egress
         #: bridge.
@@ -135,11 +137,10 @@ class MeshReconciler:
         with contextlib.suppress(OverlayError), netlink(MeshNetlink) as kernel:
             before, after = plan_tasks(want, known, kernel.settings())
             kernel.apply(before)
+            self.flows.expect(targets_of(want, kernel.addresses()))
             changed = self._table.change(want.table)
-            for search in searches(known, want, kernel.addresses()):
-                delete_flows(search)
-            kernel.apply(after)
-            self._applied = want
+            self.flows.changed()
+            after, self._applied = self._remove_unused(kernel, want, after)
             return MeshOutcome(operations=len(before) + len(after) + changed, compared=_size(want))
         self._applied = known
         return None
@@ -156,7 +157,9 @@ class MeshReconciler:
             have = kernel.read_state()
             before, after = plan_mesh(want, have, self._transports().clear)
             kernel.apply(before)
+            self.flows.expect(targets_of(want, kernel.addresses()))
             changed += self._table.keep(want.table)
+            self.flows.changed(in_doubt=known is None or bool(self._table.damage))
             if not closing:
                 changed += self._guard.keep(want.guard)
             # Without published ports, now and before, the engine's chains need no check.
@@ -164,10 +167,7 @@ class MeshReconciler:
             chain, chain_damaged = (
                 (0, False) if idle else let_pass(not closing, encrypted=want.encrypted.link is not None)
             )
-            # Before their routes are removed, or the flows' next packets would take the default route.
-            for search in searches(known, want, kernel.addresses(), damaged=bool(self._table.damage)):
-                delete_flows(search)
-            kernel.apply(after)
+            after, applied = self._remove_unused(kernel, want, after)
             self._indexes = kernel.indexes()
         outcome.operations = len(before) + len(after) + changed + chain
         outcome.repairs = sum(bool(table.damage) for table in (self._guard, self._table))
@@ -179,8 +179,18 @@ class MeshReconciler:
             chains = [Finding("rule", MISSING, f"in iptables' chain {CHAIN}")] if chain_damaged else []
             outcome.repaired += [*mesh_findings(repairs, have), *chains]
         outcome.compared = _size(want)
-        self._applied = want
+        self._applied = applied
         return outcome
+
+    def _remove_unused(self, kernel: MeshNetlink, want: Mesh, ops: list[MeshOp]) -> tuple[list[MeshOp], Mesh]:
+        """Carries out the operations that follow the table's change, but keeps the routes that stale flows may
+        still use. Returns those that were carried out, and what is in place then."""
+        if want.table is None or any(isinstance(op, DeleteLink) for op in ops):
+            self.flows.forget()  # no route works without its rules and its device
+        held = self.flows.hold(op.route for op in ops if isinstance(op, DelRoute))
+        due = [op for op in ops if not (isinstance(op, DelRoute) and op.route in held)]
+        kernel.apply(due)
+        return due, msgspec.structs.replace(want, routes=want.routes | held) if held else want
 
     @property
     def publications(self) -> tuple[Publication, ...]:

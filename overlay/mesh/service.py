@@ -56,6 +56,16 @@ class MeshService:
             del self._egress_addrs[client_id]
         return self.last
 
+    @property
+    def has_stale_flows(self) -> bool:
+        """Whether passes have left flows for `forget_stale_flows`."""
+        return self._reconciler is not None and self._reconciler.flows.is_pending
+
+    def forget_stale_flows(self) -> None:
+        """See `StaleFlows.forget`."""
+        if (reconciler := self._reconciler) is not None:
+            reconciler.flows.forget()
+
     def move(self, underlay_addr: str) -> None:
         """Takes this host's new address."""
         if self._reconciler is not None:

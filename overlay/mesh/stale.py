@@ -3,63 +3,120 @@ routed by the new rules. Pure.
 
 The kernel forwards every packet of a flow like the first. TCP connections end by themselves, or with their task. A
 UDP client that keeps its source port has one flow for ever, even if its task is gone, or if the flow began before
-the port was forwarded at all. Searching for flows takes the kernel 10 ms, and more where it has many. So they are
-searched only when a port's targets have changed, and only those with the mark and protocol in question.
+the port was forwarded at all. A search takes the kernel 10 ms and more, and each flow that it returns takes us
+20 microseconds. So flows are searched only when a port has lost a target, and only those to that target.
 """
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 from socket import IPPROTO_TCP, IPPROTO_UDP
+from typing import NamedTuple
 
 from pyswarm.overlay.mesh import names
 from pyswarm.overlay.types.flows import Flow, FlowSearch
-from pyswarm.overlay.types.mesh import Mesh, MeshBackend
+from pyswarm.overlay.types.mesh import Mesh
 from pyswarm.overlay.types.network import RESOLVER_ADDR
 
-_PUBLISHED_PROTOCOLS = {IPPROTO_TCP: "tcp", IPPROTO_UDP: "udp"}
+_PROTOCOLS = {"tcp": IPPROTO_TCP, "udp": IPPROTO_UDP}
 _BOTH_MARKS = names.ENTRY_MARK | names.ORIGIN_MARK
+#: The kernel walks its whole table for each search, so one search replaces those for more addresses than this.
+MAX_ADDRS = 8
+
+#: Protocol, the port that the client used, and the task's address and port.
+_Target = tuple[int, int, str, int]
 
 
-def searches(known: Mesh | None, want: Mesh, here: Collection[str], *, damaged: bool = False) -> list[FlowSearch]:
-    """Returns the searches after ``want`` has replaced ``known`` (None: unknown). ``here`` has the addresses of
-    this host. ``damaged``: the table was changed from outside, so that ports were not forwarded for a while;
-    packets in transit at that moment may have got no further than to their mark."""
-    found = []
-    if known is None or damaged or _targets(known) - _targets(want):
-        stale = partial(is_stale, kept=kept_flows(want))
-        found.append(FlowSearch(stale, mark=names.ENTRY_MARK, mask=names.ENTRY_MARK))
-    before = frozenset[int]() if known is None or damaged else _served_udp_ports(known)
-    if begun := _served_udp_ports(want) - before:
-        not_forwarded = partial(was_not_forwarded, ports=begun, here=here)
-        found.append(FlowSearch(not_forwarded, IPPROTO_UDP, mark=0, mask=_BOTH_MARKS))
-    ways = _egress_addrs(want)
-    gone = {addr: way for addr, way in _egress_addrs(known or Mesh()).items() if ways.get(addr) != way}
-    if gone:
-        forwarded_on = partial(was_forwarded_on, gone=gone)
-        found.append(FlowSearch(forwarded_on, mark=names.ORIGIN_MARK, mask=_BOTH_MARKS))
-    return found
+class Targets(NamedTuple):
+    """Where flows may go. ``egress_addrs`` has the address of each local task on the egress bridge by that on its
+    network, ``udp_ports`` the UDP ports that have a ready task, and ``here`` the addresses of this host."""
+
+    published: frozenset[_Target] = frozenset()
+    proxied: frozenset[_Target] = frozenset()
+    egress_addrs: Mapping[str, str] = {}
+    udp_ports: frozenset[int] = frozenset()
+    here: Collection[str] = ()
 
 
-def kept_flows(mesh: Mesh) -> set[tuple[str, int, str, int]]:
-    """Returns which flows to tasks may go on: protocol, the port that the client used, and the task's address and
-    port.
+class Scope(NamedTuple):
+    """The flows that one search looks at: those with one of the mesh's marks, or with none if ``mark`` is 0."""
+
+    mark: int
+    protocol: int | None = None
+    routed_to: str | None = None
+
+
+def targets_of(mesh: Mesh, here: Collection[str] = ()) -> Targets:
+    """Returns where flows may go with this mesh.
 
     TCP connections to a task that still runs may finish. UDP flows have no end, so a client that keeps its source
     port is forwarded to another task as soon as its own is not ready any more.
     """
-    proxied = {("tcp", s.port, s.addr, s.port) for route in mesh.proxy_routes for s in route.servers}
-    return proxied | {
-        (p.protocol, p.published, addr, backend.port)
-        for p in mesh.publications
-        for backend in (p.backends if p.protocol == "tcp" else p.ready)
-        for addr in (backend.addr, backend.egress_addr)
-    }
+    return Targets(
+        published=frozenset(
+            (_PROTOCOLS[p.protocol], p.published, addr, backend.port)
+            for p in mesh.publications
+            for backend in (p.backends if p.protocol == "tcp" else p.ready)
+            for addr in (backend.addr, backend.egress_addr)
+            if addr
+        ),
+        proxied=frozenset((IPPROTO_TCP, s.port, s.addr, s.port) for r in mesh.proxy_routes for s in r.servers),
+        egress_addrs=mesh.table.sets["ways_in"].elements if mesh.table is not None else {},
+        udp_ports=frozenset(p.published for p in mesh.publications if p.protocol == "udp" and p.ready),
+        here=here,
+    )
 
 
-def is_stale(flow: Flow, kept: Collection[tuple[str, int, str, int]]) -> bool:
+def scopes(before: Targets, after: Targets, *, in_doubt: bool = False) -> set[Scope]:
+    """Returns where to search once ``after`` has replaced ``before``. ``in_doubt``: the table was not known, or
+    was changed from outside, so that ports were not forwarded for a while; packets in transit at that moment may
+    have got no further than to their mark."""
+    found = {Scope(names.ENTRY_MARK)} if in_doubt else set()
+    lost = before.published - after.published
+    found |= {Scope(names.ENTRY_MARK, protocol, addr) for protocol, _, addr, _ in lost}
+    if after.udp_ports if in_doubt else after.udp_ports - before.udp_ports:
+        found.add(Scope(0, IPPROTO_UDP))
+    gone = (way for addr, way in before.egress_addrs.items() if after.egress_addrs.get(addr) != way)
+    return found | {Scope(names.ORIGIN_MARK, None, way) for way in gone}
+
+
+def merged(wanted: Collection[Scope]) -> list[Scope]:
+    """Returns few scopes that cover all of these. Those of UDP come first, as its clients still send to a task
+    that is about to stop."""
+    addrs: dict[Scope, list[Scope]] = {}
+    for scope in wanted:
+        wide = Scope(scope.mark) if Scope(scope.mark) in wanted else Scope(scope.mark, scope.protocol)
+        addrs.setdefault(wide, []).append(scope)
+    found = [
+        scope
+        for wide, narrow in addrs.items()
+        for scope in ([wide] if wide in narrow or len(narrow) > MAX_ADDRS else narrow)
+    ]
+    return sorted(found, key=lambda scope: scope.protocol != IPPROTO_UDP)
+
+
+def search_of(scope: Scope, current: Callable[[], Targets]) -> FlowSearch:
+    """Returns the search in a scope. Each flow is judged by the ``current`` targets, as tasks come and go while
+    the search runs, and a new one may have the address of one that is gone."""
+    mask = names.ENTRY_MARK if scope.mark == names.ENTRY_MARK else _BOTH_MARKS
+    judge = {names.ENTRY_MARK: is_stale, names.ORIGIN_MARK: _was_forwarded_on, 0: _was_missed}[scope.mark]
+    return FlowSearch(lambda flow: judge(flow, current()), scope.protocol, scope.routed_to, scope.mark, mask)
+
+
+def is_stale(flow: Flow, targets: Targets) -> bool:
     """Whether a flow that this host forwarded to a task has lost its target."""
-    protocol = _PUBLISHED_PROTOCOLS.get(flow.protocol)
-    return protocol is not None and (protocol, flow.sent_to_port, flow.routed_to, flow.routed_to_port) not in kept
+    target = flow.protocol, flow.sent_to_port, flow.routed_to, flow.routed_to_port
+    is_kept = target in targets.published or target in targets.proxied
+    return flow.protocol in _PROTOCOLS.values() and not is_kept
+
+
+def _was_forwarded_on(flow: Flow, targets: Targets) -> bool:
+    """Whether a flow came from another host to a local task that is gone. The next task may get its address."""
+    is_kept = flow.routed_to in (flow.sent_to, targets.egress_addrs.get(flow.sent_to))
+    return flow.protocol in _PROTOCOLS.values() and not is_kept
+
+
+def _was_missed(flow: Flow, targets: Targets) -> bool:
+    return was_not_forwarded(flow, targets.udp_ports, targets.here)
 
 
 def was_not_forwarded(flow: Flow, ports: Collection[int], here: Collection[str]) -> bool:
@@ -68,10 +125,6 @@ def was_not_forwarded(flow: Flow, ports: Collection[int], here: Collection[str])
     return (
         flow.protocol == IPPROTO_UDP and flow.sent_to_port in ports and to_here and flow.sent_to != RESOLVER_ADDR
     )
-
-
-_PUBLISHED_PROTOCOLS = {IPPROTO_TCP: "tcp", IPPROTO_UDP: "udp"}
-_BOTH_MARKS = names.ENTRY_MARK | names.ORIGIN_MARK
 
 
 def engine_search(ports: Collection[int], here: Collection[str]) -> FlowSearch:
@@ -84,12 +137,6 @@ def engine_search(ports: Collection[int], here: Collection[str]) -> FlowSearch:
     return FlowSearch(stale, IPPROTO_UDP, mark=0, mask=_BOTH_MARKS)
 
 
-def was_forwarded_on(flow: Flow, gone: Mapping[str, str]) -> bool:
-    """Whether a flow came from another host to a local task that is ``gone``: its address on the network, which
-    the next task may get, and the one on the egress bridge."""
-    return flow.protocol in _PUBLISHED_PROTOCOLS and gone.get(flow.sent_to) == flow.routed_to
-
-
 def ended_searches(addrs: Iterable[str]) -> list[FlowSearch]:
     """Returns the searches for connections to these addresses that have ended. The kernel remembers them for two
     minutes more."""
@@ -99,17 +146,3 @@ def ended_searches(addrs: Iterable[str]) -> list[FlowSearch]:
 def has_ended(flow: Flow, addr: str) -> bool:
     """Whether this is a connection to that address that both ends have closed."""
     return flow.closed and flow.routed_to == addr
-
-
-def _targets(mesh: Mesh) -> set[tuple[str, int, MeshBackend]]:
-    """Returns each published port with each of its tasks."""
-    return {(p.protocol, p.published, backend) for p in mesh.publications for backend in p.backends}
-
-
-def _served_udp_ports(mesh: Mesh) -> frozenset[int]:
-    """Returns the UDP ports that are forwarded to some task."""
-    return frozenset(p.published for p in mesh.publications if p.protocol == "udp" and p.ready)
-
-
-def _egress_addrs(mesh: Mesh) -> Mapping[str, str]:
-    return mesh.table.sets["ways_in"].elements if mesh.table is not None else {}

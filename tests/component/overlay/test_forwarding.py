@@ -1,9 +1,11 @@
 """What the passes over networks and published ports bring to the kernel."""
 
 import asyncio
+import threading
 
 import pytest
 from msgspec.structs import replace
+from support.agents import until
 from support.virtual_clock import VirtualClock
 
 from pyswarm.common.runtime.clock import SystemClock
@@ -23,6 +25,7 @@ from pyswarm.overlay.forwarding.monitor import Monitor, WatchedDevices
 from pyswarm.overlay.forwarding.reconcile import NetworkOutcome
 from pyswarm.overlay.forwarding.service import Forwarding
 from pyswarm.overlay.kernelthread import KernelThread
+from pyswarm.overlay.mesh.flows import StaleFlows
 from pyswarm.overlay.mesh.reconcile import MeshOutcome
 from pyswarm.overlay.mesh.service import MeshService
 from pyswarm.overlay.metrics import OverlayMetrics
@@ -72,6 +75,9 @@ class FakeReconciler:
     def __init__(self):
         self.state, self.guarded, self.refusals, self.removed = None, frozenset(), [], False
         self.failure = None
+        #: A search for flows lasts until this is set.
+        self.searches_end = threading.Event()
+        self.flows = StaleFlows(lambda _search: self.searches_end.wait(10))
 
     def run(self, state, _addrs, guarded, *, compare):
         if self.failure is not None:
@@ -182,6 +188,7 @@ async def following(clock, monkeypatch):
     made = Host(clock, clock)
     made.forwarding.start()
     yield made
+    made.reconciler.searches_end.set()
     await made.forwarding.stop()
 
 
@@ -233,14 +240,31 @@ async def test_a_state_is_not_in_effect_while_published_ports_cannot_be_put_in_o
     assert following.told == [(1, 2)]
 
 
-async def test_a_pass_does_not_wait_behind_the_searches_of_all_containers_that_stop(host, monkeypatch):
-    searched = []
-    monkeypatch.setattr("pyswarm.overlay.forwarding.service.delete_flows", searched.append)
-    stops = [asyncio.ensure_future(host.forwarding.forget_ended([f"10.0.0.{n}"])) for n in range(2, 52)]
-    await asyncio.sleep(0)  # all have begun
-    assert await host.thread.run(lambda: len(searched)) == 1
-    await asyncio.gather(*stops)
-    assert len(searched) == 50
+async def test_a_pass_does_not_wait_behind_the_search_of_a_container_that_stops(host, monkeypatch):
+    ends = threading.Event()
+    monkeypatch.setattr("pyswarm.overlay.forwarding.service.delete_flows", lambda _search: ends.wait(10))
+    stop = asyncio.ensure_future(host.forwarding.forget_ended(["10.0.0.2"]))
+    await asyncio.sleep(0)  # it has begun
+    host.desired.take(WITH_A_PORT)
+    await host.forwarding.attach(NETWORK)
+    assert not stop.done()
+    ends.set()
+    await stop
+
+
+async def test_the_next_task_is_withdrawn_while_flows_are_searched_and_the_leader_is_told_after(following, clock):
+    following.reconciler.flows.changed(in_doubt=True)
+    for number in (1, 2):
+        synced = Synced((1, number))
+        following.applied_state.names_applied(synced)
+        nodes = {str(number): NodeEntry(str(number), "", "")}
+        following.desired.take(replace(WITH_A_PORT, nodes=nodes, synced=synced))
+        following.forwarding.follow(at_once=True)
+        await clock.settle()
+        assert following.reconciler.state is following.desired.state
+    assert following.told == []
+    following.reconciler.searches_end.set()
+    await until(lambda: (1, 2) in following.told, "the report")
 
 
 async def test_the_proxy_gets_the_routes_that_are_in_place_even_if_a_part_of_the_mesh_fails(following, clock):

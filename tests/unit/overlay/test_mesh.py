@@ -11,7 +11,7 @@ from support.mesh_plans import WEB, desired, endpoint, state
 from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, NodeEntry, PublishedPort, ServiceEntry
 from pyswarm.overlay.mesh import names
 from pyswarm.overlay.mesh.operations import only_tasks_differ
-from pyswarm.overlay.mesh.stale import is_stale, kept_flows
+from pyswarm.overlay.mesh.stale import is_stale, targets_of
 from pyswarm.overlay.types import nftables as tables
 from pyswarm.overlay.types.flows import Flow
 from pyswarm.overlay.types.mesh import Mesh, MeshBackend, MeshRoute, MeshRule, Publication
@@ -246,8 +246,8 @@ def test_each_task_is_reached_as_it_was_published() -> None:
     assert leads_to(mesh) == ["172.18.0.2:80", "10.0.0.3:80", "10.0.0.4:81"]
     assert elements(mesh, "targets") == {"10.0.0.2 . tcp . 80"}
     assert elements(desired(what, "n2"), "targets") == {"10.0.0.3 . tcp . 80", "10.0.0.4 . tcp . 81"}
-    assert not is_stale(flow_to("tcp", 8080, "10.0.0.3", 80), kept_flows(mesh))
-    assert is_stale(flow_to("tcp", 8080, "10.0.0.3", 81), kept_flows(mesh)), "the other tasks' port"
+    assert not is_stale(flow_to("tcp", 8080, "10.0.0.3", 80), targets_of(mesh))
+    assert is_stale(flow_to("tcp", 8080, "10.0.0.3", 81), targets_of(mesh)), "the other tasks' port"
 
 
 @pytest.mark.parametrize(
@@ -274,7 +274,7 @@ def test_connections_without_a_task_are_stale() -> None:
     mesh = desired(state(endpoint(2, 1), endpoint(3, 2, ready=False), web=(WEB, PublishedPort("udp", 53, 53))))
 
     def stale(protocol: str, published: int, addr: str, port: int) -> bool:
-        return is_stale(flow_to(protocol, published, addr, port), kept_flows(mesh))
+        return is_stale(flow_to(protocol, published, addr, port), targets_of(mesh))
 
     assert not stale("tcp", 8080, "172.18.0.2", 80)
     assert not stale("tcp", 8080, "10.0.0.3", 80), "what a task began it may finish"
@@ -283,4 +283,4 @@ def test_connections_without_a_task_are_stale() -> None:
     assert stale("udp", 53, "10.0.0.3", 53)
     assert stale("udp", 54, "172.18.0.2", 53), "not published any more"
     assert stale("udp", 53, "172.18.0.2", 54), "published otherwise"
-    assert is_stale(flow_to("tcp", 8080, "10.0.0.2", 80), kept_flows(Mesh()))
+    assert is_stale(flow_to("tcp", 8080, "10.0.0.2", 80), targets_of(Mesh()))

@@ -15,7 +15,7 @@ from pyswarm.overlay.mesh import names
 from pyswarm.overlay.mesh.operations import only_tasks_differ
 from pyswarm.overlay.mesh.plan import MeshHost, desired_mesh
 from pyswarm.overlay.mesh.proxy import PROXY_RULES
-from pyswarm.overlay.mesh.stale import is_stale, kept_flows, searches
+from pyswarm.overlay.mesh.stale import is_stale, scopes, targets_of
 from pyswarm.overlay.proxy.words import is_plain_route
 from pyswarm.overlay.readiness import lists_task, same_paths
 from pyswarm.overlay.transport.encrypted import Encrypted
@@ -148,13 +148,13 @@ def test_a_withdrawn_task_keeps_its_connections() -> None:
 
     assert not same_paths(withdrawn, ready)
     assert only_tasks_differ(desired(ready), desired(withdrawn))
-    assert not is_stale(flow, kept_flows(desired(withdrawn)))
-    assert is_stale(flow, kept_flows(desired(with_domain())))
+    assert not is_stale(flow, targets_of(desired(withdrawn)))
+    assert is_stale(flow, targets_of(desired(with_domain())))
 
 
 def test_connections_from_other_hosts_are_forgotten_with_a_local_task() -> None:
-    (search,) = searches(desired(with_domain(task(5, 1))), desired(with_domain()), ())
-    assert search.mark == names.ORIGIN_MARK
+    (scope,) = scopes(targets_of(desired(with_domain(task(5, 1)))), targets_of(desired(with_domain())))
+    assert scope.mark == names.ORIGIN_MARK
 
 
 def test_a_starting_task_waits_until_its_port_is_known() -> None:
