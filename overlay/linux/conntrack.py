@@ -10,7 +10,8 @@ import os
 import socket
 import struct
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from pathlib import Path
 
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux import rtnetlink
@@ -25,7 +26,7 @@ from pyswarm.overlay.linux.nftmessages import (
     name,
 )
 from pyswarm.overlay.linux.rtnetlink import Attrs, attr
-from pyswarm.overlay.types.flows import Flow, FlowSearch
+from pyswarm.overlay.types.flows import HALF_CLOSED_TIMEOUT_S, Flow, FlowSearch
 
 _NEW, _GET, _DELETE, _GET_STATS = 0x100, 0x101, 0x102, 0x105  # IPCTNL_MSG_CT_*, with subsystem 1
 _NEW_OBJECT, _GET_OBJECT = 0xA12, 0xA13  # NFT_MSG_*, with subsystem 10
@@ -40,6 +41,8 @@ _STATS_ENTRIES = 1
 _SEEN_REPLY = 1 << 1
 _CLOSED = {b"\x07", b"\x08"}  # TIME_WAIT, CLOSE
 _IPV4 = NFGENMSG.pack(socket.AF_INET, 0, 0)
+_SETTINGS = Path("/proc/sys/net/netfilter")
+_DEFAULT_CLOSE_WAIT_S = 60
 
 
 class Conntrack(NetfilterSocket):
@@ -94,6 +97,15 @@ def delete_flows(search: FlowSearch) -> None:
     """Runs one search on a socket of its own. Raises OverlayError."""
     with Conntrack() as conntrack:
         conntrack.delete(search)
+
+
+def keep_half_closed() -> None:
+    """Raises the timeout of half-closed connections in the calling thread's namespace, which has to be a
+    container's. A value that the container's owner has chosen stays, and so does one that cannot be written."""
+    setting = _SETTINGS / "nf_conntrack_tcp_timeout_close_wait"
+    with suppress(OSError):
+        if int(setting.read_text()) == _DEFAULT_CLOSE_WAIT_S:
+            setting.write_text(str(HALF_CLOSED_TIMEOUT_S))
 
 
 def _dump_request(search: FlowSearch) -> bytes:

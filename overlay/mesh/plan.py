@@ -59,7 +59,8 @@ _Peers = Mapping[int, tuple[str, str]]
 class MeshHost(msgspec.Struct, frozen=True):
     """What the plan needs to know of this host. ``egress_addrs`` has the address of each local task on the egress
     bridge, by its id. ``egress_subnets`` are those of the egress bridges. ``attached`` has the VNIs of the
-    networks that have a device here, or are about to. ``encrypted`` is None if the host cannot encrypt."""
+    networks that have a device here, or are about to. ``encrypted`` is None if the host cannot encrypt.
+    ``has_timeouts``: its kernel can give flows timeouts of their own."""
 
     node_id: str
     underlay: Underlay
@@ -68,6 +69,7 @@ class MeshHost(msgspec.Struct, frozen=True):
     egress_subnets: tuple[str, ...] = ()
     attached: frozenset[int] = frozenset()
     encrypted: Transport | None = None
+    has_timeouts: bool = False
 
 
 def desired_mesh(state: OverlayState, here: MeshHost) -> Mesh:
@@ -141,6 +143,7 @@ def _published(state: OverlayState, here: MeshHost, members: list[str]) -> Mesh:
         egress_addrs={addr: way for addr, way in sorted(local.items()) if way},
         mtu=here.transport.mtu(here.underlay),
         encryption=encryption,
+        has_timeouts=here.has_timeouts,
     )
     remote = {
         addr: (device_of(task), indexes[device_of(task)][task.node_id])

@@ -3,9 +3,11 @@ thread. It remembers what was applied, to tell repairs from changes of the desir
 
 import contextlib
 from collections.abc import Callable, Mapping
+from functools import cache
 
 import msgspec
 
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Finding
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState
@@ -20,6 +22,7 @@ from pyswarm.overlay.mesh.masquerade import Masquerade
 from pyswarm.overlay.mesh.netlink import MeshNetlink
 from pyswarm.overlay.mesh.operations import only_tasks_differ, plan_mesh, plan_tasks
 from pyswarm.overlay.mesh.plan import MeshHost, desired_mesh
+from pyswarm.overlay.mesh.ruleset import TIMEOUTS
 from pyswarm.overlay.mesh.stale import targets_of
 from pyswarm.overlay.mesh.table_reconciler import TableReconciler
 from pyswarm.overlay.transport.choice import Transports
@@ -27,6 +30,8 @@ from pyswarm.overlay.types.findings import MISSING, mesh_findings
 from pyswarm.overlay.types.mesh import DelRoute, Mesh, MeshOp, Publication, SetSetting
 from pyswarm.overlay.types.network import DeleteLink, Entries, Underlay
 from pyswarm.overlay.types.proxy import ProxyRoute
+
+log = get_logger("overlay")
 
 
 class MeshOutcome(msgspec.Struct):
@@ -96,6 +101,7 @@ class MeshReconciler:
             egress_addrs={**known, **egress_addrs},
             egress_subnets=tuple(subnet for subnets in seen.egress.values() for subnet in subnets),
             attached=guarded | seen.attached,
+            has_timeouts=_has_timeouts(),
         )
         want = desired_mesh(state, here)
         followed = None if compare else self._follow(want)
@@ -210,6 +216,19 @@ class MeshReconciler:
             for each in devices
             if each.link is not None and (index := self._indexes.get(each.link.device.name))
         }
+
+
+@cache
+def _has_timeouts() -> bool:
+    """Whether the kernel has CONFIG_NF_CONNTRACK_TIMEOUT. Without it, it would refuse the mesh's whole table."""
+    table = "ip pyswarm_trial"
+    with Nft() as nft:
+        try:
+            nft.run(f"add table {table}\nadd ct timeout {table} t {{ {TIMEOUTS.type} ; }}\ndelete table {table}")
+        except OverlayError as exc:
+            log.warning("half-closed connections to published ports keep the host's timeout", reason=str(exc))
+            return False
+    return True
 
 
 def _applied_egress_addrs() -> dict[str, str]:

@@ -11,6 +11,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from pyswarm.overlay.mesh import names
+from pyswarm.overlay.types.flows import HALF_CLOSED_TIMEOUT_S
 from pyswarm.overlay.types.mesh import Publication
 from pyswarm.overlay.types.network import EGRESS_DEVICE, RESOLVER_ADDR
 from pyswarm.overlay.types.nftables import NftChain, NftSet, NftTable
@@ -37,6 +38,13 @@ _DRAW = "meta l4proto . numgen random mod"
 _REFUSE_IDLE = NftChain(
     (f"{_PORT} @idle ct direction original {_TO_HERE} goto refuse",), "filter hook input priority -10"
 )
+#: The kernel copies all other timeouts from the host's settings when it makes the object.
+TIMEOUTS = NftSet("ct timeout", f"protocol tcp ; l3proto ip ; policy = {{ close_wait : {HALF_CLOSED_TIMEOUT_S} }}")
+_SET_TIMEOUTS = (
+    f'ct mark & {names.ENTRY_MARK | names.ORIGIN_MARK:#x} != 0 ct timeout set "timeouts"',
+    # The engine translates a container's connection to the published port of another host.
+    'ip saddr @inside ip daddr @members ct timeout set "timeouts"',
+)
 
 
 class Encryption(NamedTuple):
@@ -58,10 +66,12 @@ def mesh_table(
     egress_addrs: Mapping[str, str],
     mtu: int,
     encryption: Encryption | None = None,
+    has_timeouts: bool = False,
 ) -> NftTable:
     """Returns the table. ``origins``: MAC in the mesh -> mark of connections from there. ``inside``: subnets to
     whose clients tasks would reply directly. ``targets``: what may be reached through the mesh on this host
-    (address, protocol, port); ``egress_addrs`` maps their addresses to those on the egress bridge."""
+    (address, protocol, port); ``egress_addrs`` maps their addresses to those on the egress bridge.
+    ``has_timeouts``: the kernel can give flows timeouts of their own."""
     served = [p for p in publications if p.ready]
     idle = [p for p in publications if not p.ready]
     sets = {
@@ -92,6 +102,9 @@ def mesh_table(
         sets["encrypted"] = _set("type ipv4_addr", encryption.addrs)
         for name, (first, last) in _encryption_rules(encryption.mtu).items():
             chains[name] = replace(chains[name], rules=(*first, *chains[name].rules, *last))
+    if has_timeouts:
+        sets["timeouts"] = TIMEOUTS
+        chains["leave"] = replace(chains["leave"], rules=(*_SET_TIMEOUTS, *chains["leave"].rules))
     if idle:
         chains["arrive"] = _REFUSE_IDLE
     return NftTable(names.NFT_TABLE, chains, sets | choices)

@@ -4,6 +4,10 @@ from collections.abc import Callable
 
 import msgspec
 
+#: How long a flow is kept idle after one end has closed it, as kube-proxy does. The kernel's default is a minute,
+#: after which the other end's reply would no longer be translated, and never arrive.
+HALF_CLOSED_TIMEOUT_S = 3600
+
 
 class Flow(msgspec.Struct, frozen=True):
     """One IPv4 conntrack entry, such as a TCP connection.

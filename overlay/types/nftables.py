@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
 
+_SETS = ("set", "map")
 _OBJECT = re.compile(r"^\t(\S[^\n]*) \{\n.*?^\t\}$", re.MULTILINE | re.DOTALL)
 _ELEMENTS = re.compile(r"^\t\telements = \{(.*?)\}$", re.MULTILINE | re.DOTALL)
 _EXPIRING = re.compile(r"(\n\t\ttimeout \w+)\n\t\telements = \{[^}]*\}")
@@ -26,8 +27,9 @@ class NftChain(msgspec.Struct, frozen=True):
 
 
 class NftSet(msgspec.Struct, frozen=True):
-    """``kind``: set or map. ``type``: its declaration. ``elements``: key -> value, which is empty for a set.
-    ``is_choice``: the keys count from 0, for a random choice, and any value may have any of them."""
+    """``kind``: set, map, or that of an object without elements, such as ``ct timeout``. ``type``: its
+    declaration. ``elements``: key -> value, which is empty for a set. ``is_choice``: the keys count from 0, for a
+    random choice, and any value may have any of them."""
 
     kind: str
     type: str
@@ -110,7 +112,7 @@ def refill(table: NftTable, which: Collection[str]) -> str:
     chains = {name: chain for name, chain in table.chains.items() if f"chain {name}" in which}
     sets = {name: named for name, named in table.sets.items() if f"{named.kind} {name}" in which}
     lines = [f"flush chain {table.ref} {name}" for name in chains]
-    lines += [f"flush {named.kind} {table.ref} {name}" for name, named in sets.items()]
+    lines += [f"flush {named.kind} {table.ref} {name}" for name, named in sets.items() if named.kind in _SETS]
     for name, named in sets.items():
         lines += _elements(table.ref, name, "add", _pairs(named, named.elements))
     for name, chain in chains.items():

@@ -8,7 +8,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from typing import Self
 
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.linux.conntrack import Conntrack
+from pyswarm.overlay.linux.conntrack import Conntrack, keep_half_closed
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.linux.nft import Nft
 from pyswarm.overlay.linux.nftmessages import TableSocket, next_nft_generation, was_overtaken
@@ -34,8 +34,8 @@ class Namespace:
     """
 
     def __init__(self, path: str, addrs: Collection[str]) -> None:
-        """Opens the namespace at ``path``. Raises OverlayError when it is gone, or does not have one of
-        ``addrs``."""
+        """Opens the namespace at ``path``, and sets its timeout of half-closed connections. Raises OverlayError
+        when it is gone, or does not have one of ``addrs``."""
         self._path = path
         self._inode = 0
         #: The number of the last change to its tables at the time when ours held ``_left``.
@@ -49,6 +49,7 @@ class Namespace:
                 raise OverlayError(f"{path} is no network namespace of its own")
             if _addresses().isdisjoint(addrs):
                 raise OverlayError(f"{path} has none of the container's addresses")
+            keep_half_closed()
         self._inode = inode
 
     @classmethod
