@@ -130,9 +130,8 @@ def desired_networks(
     return desired
 
 
-def _macs_on(node_id: str, endpoints: Iterable[EndpointEntry]) -> frozenset[str]:
-    macs = (normal_mac(endpoint.mac) for endpoint in endpoints if endpoint.node_id == node_id)
-    return frozenset(mac for mac in macs if mac is not None)
+def _macs_on(node_id: str, endpoints: Iterable[EndpointEntry]) -> dict[str, str]:
+    return {mac: each.addr for each in endpoints if each.node_id == node_id and (mac := normal_mac(each.mac))}
 
 
 def plan_network(want: DesiredNetwork, have: KernelNetwork, transport: Transport) -> list[NetworkOp]:
@@ -145,7 +144,7 @@ def plan_network(want: DesiredNetwork, have: KernelNetwork, transport: Transport
     if not have.bridge.up:
         ops.append(SetLink(want.bridge, up=True))
     ops += transport.plan_network(want, have, have.bridge.index)
-    ops += [SetLink(have.loose[mac], master=want.bridge) for mac in sorted(want.here & have.loose.keys())]
+    ops += [SetLink(have.loose[mac], master=want.bridge) for mac in sorted(want.here.keys() & have.loose.keys())]
     return ops
 
 
@@ -157,6 +156,20 @@ def plan_changes(before: DesiredNetwork, want: DesiredNetwork, transport: Transp
     if msgspec.structs.replace(before, entries=want.entries, here=want.here) != want:
         return None
     return transport.plan_changes(want, before.entries, want.entries)
+
+
+def new_holders(ops: Iterable[NetworkOp], before: DesiredNetwork | None, want: DesiredNetwork) -> dict[str, str]:
+    """Returns the addresses that have just got a MAC, each with that MAC: those of other hosts' containers for
+    which ``ops`` make a neighbour, and those of this host's that are new since ``before``.
+
+    This host's containers may remember an earlier MAC, and would send to it for up to 50 s.
+    """
+    if not want.here or want.entries is None:
+        return {}
+    known = want.here if before is None or before.entries is None else before.here
+    local = {addr: mac for mac, addr in want.here.items() if known.get(mac) != addr and is_ipv4(addr)}
+    remote = {op.addr: op.mac for op in ops if isinstance(op, PutNeighbour)}
+    return {addr: mac for addr, mac in local.items() if addr not in want.entries.neighbours} | remote
 
 
 def _plan_without_bridge(want: DesiredNetwork, have: KernelNetwork, transport: Transport) -> list[NetworkOp]:

@@ -16,19 +16,29 @@ from pyswarm.overlay.etcd.model import OverlayState
 from pyswarm.overlay.forwarding.monitor import WatchedDevices
 from pyswarm.overlay.forwarding.plan import (
     desired_networks,
+    new_holders,
     plan_changes,
     plan_network,
     plan_removal,
     repairs_among,
     stray_devices,
 )
+from pyswarm.overlay.linux.arp import Announcer
 from pyswarm.overlay.linux.linkchanges import netlink
 from pyswarm.overlay.linux.networks import Devices, Kernel
 from pyswarm.overlay.reachability.tables import RoutedTables
 from pyswarm.overlay.transport.base import Transport
 from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.types.findings import network_findings
-from pyswarm.overlay.types.network import ALIAS_PREFIX, DesiredNetwork, Entries, LocalNetwork, NetworkOp, Underlay
+from pyswarm.overlay.types.network import (
+    ALIAS_PREFIX,
+    DelNeighbour,
+    DesiredNetwork,
+    Entries,
+    LocalNetwork,
+    NetworkOp,
+    Underlay,
+)
 
 
 class NetworkOutcome(msgspec.Struct):
@@ -56,6 +66,11 @@ class Reconciler:
         self._indexes: dict[str, tuple[int, int]] = {}  # network id -> (port, bridge)
         self._bridges: frozenset[int] = frozenset()
         self._underlay: Underlay | None = None  # at the last look
+        self._announcer = Announcer()
+
+    def close(self) -> None:
+        """Frees what it holds; everything stays in place."""
+        self._announcer.close()
 
     def move(self, underlay_addr: str) -> None:
         """Takes this host's new address; the next pass recreates the devices with it."""
@@ -76,11 +91,24 @@ class Reconciler:
                     kernel.apply(ops)
             except OverlayError:
                 return self.run(state, networks)  # something was changed from outside
+        for want, planned in changes:
+            self._announce(want, planned)
         self._applied |= {want.network.network_id: want for want, _ in changes}
         clamped = [want.network.name for want, _ in changes if want.mtu < want.network.mtu]
         for want, _ in changes:
             self._route(want, state, compare=False)
         return NetworkOutcome(operations=len(ops), clamped=clamped)
+
+    def _announce(self, want: DesiredNetwork, ops: list[NetworkOp]) -> None:
+        """Tells this host's containers the MACs that are new after ``ops``. If that fails, they find out late."""
+        holders = new_holders(ops, self._applied.get(want.network.network_id), want)
+        with suppress(OverlayError):
+            self._announcer.announce(want.bridge, holders)
+        # The host itself delivers a routed network's packets, to the MAC that it has learned.
+        learned = [DelNeighbour(want.bridge, addr) for addr, mac in holders.items() if mac in want.here]
+        if learned and want.network.transport is NetworkTransport.ROUTED:
+            with suppress(OverlayError), netlink(Kernel) as kernel:
+                kernel.apply(learned)
 
     def _route(self, want: DesiredNetwork, state: OverlayState | None, *, compare: bool) -> list[Finding]:
         """Brings the routes of a routed network in line with its entries. Returns what was repaired."""
@@ -157,6 +185,7 @@ class Reconciler:
             port_index, bridge_index = kernel.index_of(want.device) or 0, kernel.index_of(want.bridge) or 0
         if want.entries is not None:
             outcome.compared += 1 + 2 * len(want.entries.fdb) + len(want.entries.neighbours)
+        self._announce(want, ops)
         self._applied[network_id] = want
         self._indexes[network_id] = (port_index, bridge_index)
 

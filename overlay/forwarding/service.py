@@ -145,6 +145,7 @@ class Forwarding:
         await self._searches.stop()
         await self._retries.stop()
         await self._passes.stop()
+        self._reconciler.close()
         self._search_thread.stop()
         self._thread.stop()
 

@@ -1,5 +1,5 @@
-"""Sends ARP requests to containers on other hosts, each to the one MAC that the tables have for the address.
-Blocking.
+"""Sends ARP: requests to containers on other hosts, each to the one MAC that the tables have for the address,
+announcements to this host's containers, and probes for this host's own address. Blocking.
 
 A container may drop ICMP, but its kernel always answers ARP. The sender's IP address is 0.0.0.0 (RFC 5227), so
 that no neighbour table anywhere changes. The requests go into the network's bridge, like frames of this host's
@@ -12,9 +12,10 @@ import select
 import socket
 import struct
 import time
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.linux import rtnetlink
 from pyswarm.overlay.types.network import ArpRequest
 
 ETH_P_ALL, _ETH_P_ARP = 0x0003, 0x0806
@@ -23,6 +24,8 @@ _REQUEST, _REPLY = 1, 2
 #: Ethernet's header, ARP's header for Ethernet and IPv4, then MAC and address of the sender and of the target.
 _FRAME = struct.Struct("!6s6sHHHBBH6s4s6s4s")
 _NOBODY = bytes(4)
+_BROADCAST = "ff:ff:ff:ff:ff:ff"
+_CONFLICT_WAIT_S = 0.3
 _TRIES = 3
 #: How many are sent before answers are read: the kernel queues only a few hundred.
 _AT_ONCE = 64
@@ -83,6 +86,62 @@ def ask(questions: Collection[ArpRequest], timeout_s: float) -> set[ArpRequest]:
     except OSError as exc:
         raise OverlayError(f"cannot ask containers of other hosts: {exc.strerror or exc}") from exc
     return answered
+
+
+class Announcer:
+    """Sends gratuitous ARP requests from a bridge to its containers. Those that know the address take the new MAC,
+    and the others ignore it. The socket stays open, as closing one waits some 10 ms for the kernel."""
+
+    def __init__(self) -> None:
+        self._socket: socket.socket | None = None
+
+    def announce(self, bridge: str, macs: Mapping[str, str]) -> None:
+        """Announces each address with its MAC. Raises OverlayError."""
+        try:
+            for addr, mac in macs.items():
+                self._socket = self._socket or socket.socket(socket.AF_PACKET, socket.SOCK_RAW)
+                held = socket.inet_aton(addr)
+                head = (_mac(_BROADCAST), _mac(mac), _ETH_P_ARP, 1, 0x0800, 6, 4, _REQUEST)
+                self._socket.sendto(_FRAME.pack(*head, _mac(mac), held, bytes(6), held), (bridge, _ETH_P_ARP))
+        except OSError as exc:
+            raise OverlayError(f"cannot announce addresses on {bridge}: {exc.strerror or exc}") from exc
+
+    def close(self) -> None:
+        """Closes the socket."""
+        if self._socket is not None:
+            self._socket.close()
+            self._socket = None
+
+
+def rival_mac(addr: str) -> str:
+    """Returns the MAC of another machine that answers for this host's IPv4 address (RFC 5227); empty if none does,
+    or if that cannot be asked.
+
+    The host's own interfaces do not count, nor does a MAC that it knows for another address: the routers of some
+    clouds answer every request.
+    """
+    try:
+        with rtnetlink.RouteSocket() as route:
+            index = next((at for at, held, _ in route.held_addresses(socket.AF_INET) if held == addr), 0)
+            macs = {at: route.mac(at) for at, _ in socket.if_nameindex()}
+            known = [attrs.get(rtnetlink.NDA_LLADDR, b"") for _, _, attrs in route.neighbours(index)]
+        if len(own := macs.get(index, b"")) != len(_mac(_BROADCAST)) or not any(own):
+            return ""
+        innocent = {mac.hex(":") for mac in (*macs.values(), *known)}
+        device = socket.if_indextoname(index)
+        with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as sock:
+            narrow(sock, _FILTER)
+            sock.bind((device, _ETH_P_ARP))
+            sock.send(request(ArpRequest(device, device, own.hex(":"), _BROADCAST, addr)))
+            until = time.monotonic() + _CONFLICT_WAIT_S
+            while (left_s := until - time.monotonic()) > 0:
+                sock.settimeout(left_s)
+                who = read_reply(sock.recv(256))
+                if who is not None and who[0] == addr and who[1] not in innocent:
+                    return who[1]
+    except (OSError, OverlayError):
+        return ""  # mostly the timeout
+    return ""
 
 
 def narrow(sock: socket.socket, instructions: Sequence[tuple[int, int, int, int]]) -> None:

@@ -123,7 +123,7 @@ class DesiredNetwork(msgspec.Struct, frozen=True):
     mtu: int
     entries: Entries | None
     flags: PortFlags = PortFlags()
-    here: frozenset[str] = frozenset()  # MACs of this host's containers
+    here: dict[str, str] = {}  # this host's containers: MAC -> address
 
     @property
     def bridge(self) -> str:

@@ -65,6 +65,9 @@ class Networks:
     def applied_entries(self):
         return ()
 
+    def close(self):
+        pass
+
 
 class FakeReconciler:
     """Stands for the mesh's keeper, and remembers what it was brought to last. ``refusals`` are raised when it is
