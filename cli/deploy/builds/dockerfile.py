@@ -1,4 +1,4 @@
-"""What must be known of a Dockerfile before it is built: its base images, and whether it needs BuildKit. Pure."""
+"""What must be known of a Dockerfile before it is built: its base images, and which builder it needs. Pure."""
 
 import math
 import re
@@ -12,8 +12,18 @@ from pyswarm.common.docker.image import is_image_reference, with_tag
 
 #: The flags that the classic builder knows.
 _CLASSIC_FLAGS = {"ADD": ("--chown",), "COPY": ("--chown", "--from"), "RUN": ()}
+_HEREDOC = "with a here-document"
+#: The first major release of Docker Engine whose own frontend knows the syntax. Engine 23 has Dockerfile 1.4, 25
+#: has 1.6 and 29 has 1.20; the syntax of each is in Docker's Dockerfile release notes.
+_FIRST_ENGINE = {
+    **dict.fromkeys((f"{name} {_HEREDOC}" for name in ("ADD", "COPY", "RUN")), 23),
+    **dict.fromkeys(("ADD --link", "COPY --link", "RUN --network"), 23),
+    **dict.fromkeys(("ADD --checksum", "ADD --keep-git-dir", "HEALTHCHECK --start-interval"), 25),
+    **dict.fromkeys(("ADD --exclude", "ADD --unpack", "COPY --exclude", "COPY --parents", "RUN --security"), 29),
+}
 #: BuildKit sets these arguments. With the classic builder they would be empty.
 _PLATFORM_ARG = re.compile(r"\b(?:BUILD|TARGET)(?:PLATFORM|OS|ARCH|VARIANT)\b")
+_NAMES_FRONTEND = re.compile(r"(?:#\s*\w+\s*=.*\n)*?#\s*syntax\s*=", re.IGNORECASE)
 _OTHER_FRONTEND = re.compile(r"#\s*syntax\s*=\s*(?!\s|(?:docker\.io/)?docker/dockerfile\b)", re.IGNORECASE)
 #: For expanding the arguments that may name a base image. A step takes about as long as making one character.
 MAX_EXPANSION_STEPS = 4_000_000
@@ -34,17 +44,26 @@ class ExpandsTooFar(Exception):
 
 
 class Feature(NamedTuple):
-    """Syntax that only BuildKit has."""
+    """Syntax that not every builder has."""
 
     line: int
     name: str
 
 
 class Dockerfile(NamedTuple):
-    """``images`` are those that it starts or copies from, with their tags."""
+    """``images`` are those that it starts or copies from, with their tags. ``recent`` is the syntax that older
+    engines lack, and ``names_frontend`` says whether it has a ``# syntax`` line."""
 
     images: tuple[str, ...] = ()
     needs_buildkit: Feature | None = None
+    recent: tuple[Feature, ...] = ()
+    names_frontend: bool = False
+
+    def too_recent_for(self, engine_version: str) -> Feature | None:
+        """The first syntax that an engine of this version may not know."""
+        major = engine_version.partition(".")[0]
+        unknown = (each for each in self.recent if major.isdecimal() and int(major) < _FIRST_ENGINE[each.name])
+        return next(unknown, None)
 
 
 def analyze(content: bytes, args: Mapping[str, str], target: str) -> Dockerfile:
@@ -60,7 +79,9 @@ def analyze(content: bytes, args: Mapping[str, str], target: str) -> Dockerfile:
     except ValueError:
         return Dockerfile()
     features = (Feature(each.start_line, name) for each in instructions for name in _features(each, args))
-    return Dockerfile(images, next(features, None))
+    used = (Feature(each.start_line, name) for each in instructions for name in _syntax(each))
+    recent = tuple(feature for feature in used if feature.name in _FIRST_ENGINE)
+    return Dockerfile(images, next(features, None), recent, bool(_NAMES_FRONTEND.match(text)))
 
 
 def _stage_name(instruction: DockerfileInstruction) -> str:
@@ -119,10 +140,16 @@ def _most_steps(word: str, values: Mapping[str, str]) -> int:
     return int(made + tried + chars**2 // 1024)
 
 
+def _syntax(instruction: DockerfileInstruction) -> Iterator[str]:
+    if instruction.heredocs:
+        yield f"{instruction.name} {_HEREDOC}"
+    yield from (f"{instruction.name} {flag.partition('=')[0]}" for flag in instruction.flags)
+
+
 def _features(instruction: DockerfileInstruction, args: Mapping[str, str]) -> Iterator[str]:
     name = instruction.name
     if instruction.heredocs:
-        yield f"{name} with a here-document"
+        yield f"{name} {_HEREDOC}"
     for flag in (flag.partition("=")[0] for flag in instruction.flags):
         if name in _CLASSIC_FLAGS and flag not in _CLASSIC_FLAGS[name]:
             yield f"{name} {flag}"

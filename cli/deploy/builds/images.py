@@ -46,7 +46,8 @@ def run_builds(client: Client, project: Project, sources: list[Source], *, quiet
     if not sources:
         return []
     tags = _local_images(client)
-    if not client.get("/info")["Swarm"].get("ControlAvailable"):
+    info = client.get("/info")
+    if not info["Swarm"].get("ControlAvailable"):
         raise CliError(f"{client.host} is not a swarm manager: images are built on a manager, which spreads them")
     has_buildx = buildx.is_usable()
     if not has_buildx:
@@ -58,12 +59,31 @@ def run_builds(client: Client, project: Project, sources: list[Source], *, quiet
         if not quiet:
             print(f"Building {image} for service {source.build.service}", file=sys.stderr, flush=True)
         _remove_source_tags(client, image, tags)
-        if has_buildx:
-            buildx.build(client.host.endpoint, source, quiet=quiet)
-        else:
-            classic.build(client, source, quiet=quiet)
+        try:
+            if has_buildx:
+                buildx.build(client.host.endpoint, source, quiet=quiet)
+            else:
+                classic.build(client, source, quiet=quiet)
+        except CliError as exc:
+            if remedy := old_engine_remedy(source, info.get("ServerVersion", ""), has_buildx=has_buildx):
+                raise CliError(f"{exc}; {remedy}") from exc
+            raise
         _add_source_tag(client, source)
     return [source.build.image for source in sources]
+
+
+def old_engine_remedy(source: Source, engine_version: str, *, has_buildx: bool) -> str:
+    """What to do if the Dockerfile has syntax that the engine is too old for; else empty. BuildKit downloads the
+    frontend that a ``# syntax`` line names, and the classic builder ignores that line."""
+    feature = source.dockerfile.too_recent_for(engine_version)
+    if feature is None or (has_buildx and source.dockerfile.names_frontend):
+        return ""
+    steps = [] if source.dockerfile.names_frontend else ["make '# syntax=docker/dockerfile:1' its first line"]
+    steps += [] if has_buildx else ["build with docker's buildx plugin"]
+    return (
+        f"the host's Docker Engine {engine_version} is too old for {feature.name} in line {feature.line} of the "
+        f"Dockerfile: {' and '.join(steps)}, or upgrade the engine"
+    )
 
 
 def _fetch(client: Client, source: Source, key: str, *, quiet: bool) -> bool:

@@ -17,7 +17,7 @@ from pyswarm.cli.composefile.project.model import Project, ProjectOptions
 from pyswarm.cli.deploy.builds import buildx, classic
 from pyswarm.cli.deploy.builds.context import ARCHIVED_DOCKERFILE, read_context
 from pyswarm.cli.deploy.builds.dockerfile import analyze
-from pyswarm.cli.deploy.builds.images import build_images, outdated, source_tag
+from pyswarm.cli.deploy.builds.images import build_images, old_engine_remedy, outdated, source_tag
 from pyswarm.cli.deploy.builds.sources import Source, read_sources, with_options
 from pyswarm.cli.shared.errors import CliError, DaemonError
 
@@ -164,6 +164,35 @@ def test_buildkits_syntax_is_refused_by_name_without_buildx(tmp_path: Path, dock
         classic.check(project_of(tmp_path), sources_of(tmp_path)[0])
 
 
+@pytest.mark.parametrize(
+    ("dockerfile", "engine", "has_buildx", "remedy"),
+    [
+        (
+            "FROM a\nRUN <<EOF\ntrue\nEOF",
+            "20.10.24+dfsg1",
+            True,
+            "here-document in line 2 of the Dockerfile: make '#",
+        ),
+        ("FROM a\nRUN <<EOF\ntrue\nEOF", "26.1.5", True, ""),
+        ("FROM a\nCOPY --link --parents a b", "26.1.5", True, "26.1.5 is too old for COPY --parents"),
+        ("FROM a\nRUN --mount=type=cache,target=/c true", "20.10.24", True, ""),
+        ("# escape=`\n# syntax=docker/dockerfile:1\nFROM a\nCOPY --link a b", "20.10.24", True, ""),
+        (
+            "FROM a\nHEALTHCHECK --start-interval=1s CMD true",
+            "24.0.9",
+            False,
+            "first line and build with docker's",
+        ),
+    ],
+)
+def test_syntax_that_the_engine_is_too_old_for_gets_a_remedy(
+    tmp_path: Path, dockerfile: str, engine: str, has_buildx: bool, remedy: str
+) -> None:
+    write(tmp_path, {"app/Dockerfile": dockerfile})
+    said = old_engine_remedy(sources_of(tmp_path)[0], engine, has_buildx=has_buildx)
+    assert remedy in said if remedy else not said
+
+
 def test_buildkits_keys_are_refused_by_name_without_buildx(tmp_path: Path) -> None:
     text = "services: {web: {build: {context: app, ssh: [default]}}}"
     with pytest.raises(CliError, match=r"compose.yaml:1: services.web.build.ssh: it needs BuildKit"):
@@ -182,7 +211,7 @@ COPY --from=0 /b /b
 FROM later
 COPY --link a b
 """
-    assert analyze(text, {"TARGETARCH": "arm64"}, "app") == (("debian:12", "registry.example/cli:2"), None)
+    assert analyze(text, {"TARGETARCH": "arm64"}, "app")[:2] == (("debian:12", "registry.example/cli:2"), None)
 
 
 @pytest.mark.parametrize(
