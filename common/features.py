@@ -69,3 +69,5 @@ SYNCHRONOUS_STANDBYS: Final = 4
 LOWERED_CPU_LIMITS: Final = 5
 #: Nodes report why their manager cannot join the others.
 JOIN_ERRORS: Final = 5
+#: Services and tasks know that their image is a Compose build, and for which architecture.
+COMPOSE_BUILDS: Final = 5

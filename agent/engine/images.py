@@ -16,6 +16,7 @@ from pyswarm.agent.engine.endpoints import exposed_tcp_ports
 from pyswarm.agent.engine.errors import EngineUnavailable, NoSuchImage, PullQueued
 from pyswarm.agent.engine.imagestore import Otherwise
 from pyswarm.agent.engine.localimages import MAX_REMEMBERED_IMAGES, LocalImages
+from pyswarm.agent.engine.pull_limits import PullLimits
 from pyswarm.agent.engine.pulls import Pull, Pulls, PullTimeouts, parsed
 from pyswarm.agent.engine.versions import manifests_wait
 from pyswarm.common.docker.image import with_tag
@@ -33,6 +34,7 @@ class EngineImages:
         self._local = local
         self._client = client
         self._pulls = Pulls(timeouts)
+        self._limits = PullLimits()
         self._locks = WeakValueDictionary[str, asyncio.Lock]()
         #: Images that were on this host when last looked for. Most tasks use one of them.
         self._seen: dict[str, None] = {}
@@ -88,8 +90,16 @@ class EngineImages:
 
     async def pull(self, image: str, auth: RegistryAuth) -> None:
         """Pulls the image, whatever this host has. Raises NoSuchImage if the registry does not give it."""
-        async with self._local.pulling(image):
-            await self._pull(image, auth)
+        loop = asyncio.get_running_loop()
+        if reason := self._limits.refusal(image, auth, loop.time()):
+            raise NoSuchImage(image, reason)
+        try:
+            async with self._local.pulling(image):
+                await self._pull(image, auth)
+        except NoSuchImage as exc:
+            self._limits.note(image, auth, exc.reason, loop.time())
+            raise
+        self._limits.note(image, auth, "", loop.time())
 
     async def _pull(self, image: str, auth: RegistryAuth) -> None:
         loop = asyncio.get_running_loop()

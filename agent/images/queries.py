@@ -6,7 +6,8 @@ from pyswarm.agent.engine import Engine
 from pyswarm.agent.images.inventory import NodeImages
 from pyswarm.agent.images.transfer import SwarmImages
 from pyswarm.agent.queryhandlers import QueryHandlers
-from pyswarm.common.docker.image_content import declared_volumes
+from pyswarm.common.docker.image import source_tags_in
+from pyswarm.common.docker.image_content import architecture_of, declared_volumes
 from pyswarm.common.types import ImageCopy, ImageFilter, ImageInfo, ImageQuery
 from pyswarm.proto import queries
 
@@ -27,13 +28,20 @@ def register_image_queries(handlers: QueryHandlers, engine: Engine, images: Swar
 
 async def _find(engine: Engine, images: SwarmImages, query: ImageQuery) -> ImageCopy:
     store = engine.image_store
-    image = await store.find(query.name, query.key)
+    image = await store.find(query.name, query.key) or await images.pinned(query.name)
     if image is None:
         return ImageCopy(is_incomplete=await store.is_incomplete(query.name))
     key = image.content.key
     from_swarm = images.brought.is_received(query.name, image)
     changed_s = image.created_s if from_swarm else max(image.created_s, image.tagged_s)
-    return ImageCopy(key=key, size_bytes=image.size_bytes, from_swarm=from_swarm, changed_s=changed_s)
+    return ImageCopy(
+        key=key,
+        size_bytes=image.size_bytes,
+        from_swarm=from_swarm,
+        changed_s=changed_s,
+        architecture=architecture_of(image.content),
+        has_source_tag=bool(source_tags_in(image.names)),
+    )
 
 
 async def image_volumes(engine: Engine, query: ImageQuery) -> list[str] | None:

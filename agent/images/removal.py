@@ -89,7 +89,7 @@ class ImageRemoval:
 
     async def _needed(self, images: Sequence[ImageInfo], *, last_copy: bool = False) -> dict[str, str]:
         """For the id of each image that has to stay, a service that needs it."""
-        held = [pb.HeldImage(id=image.id, key=image.key, names=image.names) for image in images]
+        held = [pb.HeldImage(id=image.id, key=image.key, names=(*image.names, *image.digests)) for image in images]
         request = pb.NeededImagesRequest(images=held, last_copy=last_copy)
         failure: PyswarmError = Unavailable("no manager is known")
         is_unprotected = False

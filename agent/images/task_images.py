@@ -1,16 +1,18 @@
 """Gets the image that a task has to run: from this host, from its registry, or from the swarm, in this order.
 
 An image without a registry is identified by the key of its content, because its name may mean another build on
-this host. A registry that has the name is always believed before another node.
+this host. A registry that has the name is believed before another node, except for a Compose build: a manager has
+made that, and the registry's image would be an earlier push.
 """
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from weakref import WeakValueDictionary
 
 from pyswarm.agent.engine import Engine, EngineError, LocalImage, NoSuchImage
 from pyswarm.agent.images.transfer import MOST_REMEMBERED, OtherArchitecture, SwarmImages
-from pyswarm.common.docker.image import with_tag
+from pyswarm.common.docker.image import source_tags_in, with_tag
 from pyswarm.common.errors import NotFound, PyswarmError
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Task
@@ -65,6 +67,8 @@ class TaskImages:
             image = named if named is not None and named.content.key == key else await self._store.find(name, key)
             if image is not None:
                 return image
+            if task.build_architecture:
+                return await self._build(task, named, note, is_own=is_own)
             image_id, why = self._substitutes.get((name, key), ("", ""))
             if named is not None and named.id == image_id:
                 note(why)
@@ -91,6 +95,21 @@ class TaskImages:
             note(f"this is another image {name} than the service was made with, which no host has any more")
             return named
 
+    async def _build(self, task: Task, named: LocalImage | None, note: Note, *, is_own: bool) -> LocalImage:
+        """Gets exactly the task's Compose build. ``named`` is what has its name on this host."""
+        name = task.spec.container_spec.image
+        try:
+            return await self._bring(task, NoSuchImage(name, "it is a Compose build"), note, named=not is_own)
+        except NoSuchImage:
+            # It may have been pushed. But a pull would take the name from a build that is yet to be deployed.
+            if named is None or not source_tags_in(named.names):
+                with suppress(NoSuchImage):
+                    await self._engine.pull_image(name, task.pull_auth)
+                if pulled := await self._store.find(name, task.image_key):
+                    note("the image came from its registry")
+                    return pulled
+            raise
+
     async def _pull(self, task: Task, key: str, note: Note) -> LocalImage | None:
         name = task.spec.container_spec.image
         await self._engine.pull_image(name, task.pull_auth)
@@ -108,7 +127,7 @@ class TaskImages:
         return image
 
     async def _bring(self, task: Task, refused: NoSuchImage, note: Note, *, named: bool = True) -> LocalImage:
-        why = f"as no registry gave it: {refused.reason}"
+        why = f"as {refused.reason}" if task.build_architecture else f"as no registry gave it: {refused.reason}"
         note(f"the image comes from the swarm, {why}")
         try:
             brought = await self._swarm.bring(task, refused, named=named)

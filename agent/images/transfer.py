@@ -114,7 +114,7 @@ class SwarmImages:
         name = task.spec.container_spec.image
         try:
             async with self._taking:
-                if image := await self._pinned(name):
+                if image := await self.pinned(name):
                     return ReceivedImage("the swarm", image)
                 return await self._take_for(task, named)
         except PyswarmError as exc:
@@ -185,7 +185,7 @@ class SwarmImages:
                 self.brought.put(with_tag(wanted.image), image.key)
             return ReceivedImage(image.giver, loaded)
 
-    async def _pinned(self, name: str) -> LocalImage | None:
+    async def pinned(self, name: str) -> LocalImage | None:
         """The image with a registry's digest, if it came from the swarm."""
         key = self.brought.key(with_tag(name)) if "@" in name else ""
         return await self._store.find(name_in_store(name), key) if key else None

@@ -58,6 +58,11 @@ def declared_volumes(content: ImageContent) -> list[str]:
     return list(config.get("Volumes") or ())
 
 
+def architecture_of(content: ImageContent) -> str:
+    """The CPU architecture that the image is made for; empty if it names none."""
+    return str(json.loads(content.text)[0])
+
+
 class _Step(msgspec.Struct, omit_defaults=True):
     """How a layer was made."""
 

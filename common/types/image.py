@@ -27,6 +27,10 @@ class ImageCopy(Object, frozen=True):
     changed_s: float = 0.0
     #: The engine lists an image of that name, but lacks parts of it. Such a copy has no key.
     is_incomplete: bool = False
+    #: As images name it. Empty from nodes of release 0.4.
+    architecture: str = ""
+    #: It has the tag that ``compose`` gives its builds.
+    has_source_tag: bool = False
 
 
 class ImageOrder(Object, frozen=True):

@@ -250,6 +250,9 @@ class ServiceExtras(Object, frozen=True):
     image_key: Annotated[str, Since(2)] = ""
     #: Likewise: the key has changed while the task template stayed, so tasks without a key have an older build.
     image_rebuilt: Annotated[bool, Since(3)] = False
+    #: Likewise: if that content is a build of a Compose project, its CPU architecture. No other image of the name
+    #: may stand in for it then.
+    build_architecture: Annotated[str, Since(5)] = ""
     #: The names of services that are about to share its volumes. Until these volumes have a node, its tasks wait
     #: for those services to be created, so that the node is chosen for all of them.
     placed_with: Annotated[tuple[str, ...], Since(4)] = ()

@@ -188,6 +188,8 @@ class Task(Object, frozen=True):
     log_driver: Driver | None = None
     #: The service's ``image_key`` when the task was created. Empty also if not all managers could store it.
     image_key: Annotated[str, Since(3)] = ""
+    #: The service's ``build_architecture``, which belongs to that key.
+    build_architecture: Annotated[str, Since(5)] = ""
     #: In a stop-first update: the id of the slot's running task, which is stopped once this one is prepared.
     replaces: Annotated[str, Since(3)] = ""
     #: Those of its volumes that have a ``uid``, as they were when the task was placed.

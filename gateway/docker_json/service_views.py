@@ -108,7 +108,7 @@ def service_spec(spec: ServiceSpec, defaults: bool = False) -> Json:
         template["ContainerSpec"]["Isolation"] = "default"
         template["RestartPolicy"].setdefault("Delay", 5 * SECOND_NS)
         template["RestartPolicy"].setdefault("MaxAttempts", 0)
-    return view | extras(replace(spec.pyswarm, image_key="", image_rebuilt=False))
+    return view | extras(replace(spec.pyswarm, image_key="", image_rebuilt=False, build_architecture=""))
 
 
 def _mode(spec: ServiceSpec) -> Json:

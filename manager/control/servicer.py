@@ -126,7 +126,7 @@ class ControlServicer:
             EngineReach(store, queries, engines, self._leader, identity.node_id),
             FileControl(store, clock),
             HostLossControl(store, raft, status.losses),
-            HostSearch(store, raft, clock, queries),
+            HostSearch(store, raft, clock, queries, image_copies),
             ImageControl(store, raft, queries, image_copies),
             NetworkCheckControl(store, raft, queries),
             NetworkControl(store, raft, clock),

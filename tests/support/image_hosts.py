@@ -61,6 +61,7 @@ class Host(FeedHost):
         """Gets the image for a task of the service. Returns its key, and the last remark for the task's status."""
         key, remarks = service.spec.pyswarm.image_key if keyed else "", [""]
         task = replace(await self.task(service), image_key=key, reason=reason)
+        task = replace(task, build_architecture=service.spec.pyswarm.build_architecture)
         image = await self._for_tasks.provide(task, remarks.append)
         return image.content.key if image is not None else "", remarks[-1]
 

@@ -18,7 +18,7 @@ from pyswarm.cli.composefile.convert.stack import Stack
 from pyswarm.cli.deploy.storage import shadowing
 from pyswarm.cli.deploy.storage.choice import Copy, Facts, Host, choose, constraint_of, require_kept_host
 from pyswarm.cli.shared.errors import CliError, DaemonError
-from pyswarm.common.docker.labels import HOST_LABEL
+from pyswarm.common.docker.labels import HOST_LABEL, PROJECT_LABEL
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Volume
@@ -261,7 +261,9 @@ def _host(node: Any, paths: list[str], hostnames: list[str]) -> Host:
 def _demands(spec: Spec) -> Spec:
     """The parts of a spec that decide where its tasks fit."""
     template = {key: value for key, value in spec["TaskTemplate"].items() if key in ("Placement", "Resources")}
-    return {"TaskTemplate": template} | {key: spec[key] for key in ("Mode", "EndpointSpec") if key in spec}
+    template["ContainerSpec"] = {"Image": spec["TaskTemplate"]["ContainerSpec"]["Image"]}
+    whole: Spec = {key: spec[key] for key in ("Mode", "EndpointSpec") if key in spec}
+    return {"TaskTemplate": template, "Labels": {PROJECT_LABEL: spec["Labels"].get(PROJECT_LABEL, "")}, **whole}
 
 
 def _placed_with(spec: Spec, partners: list[str]) -> Spec:

@@ -1,5 +1,7 @@
 """Tells a client which nodes a service could run on, and which of them have the sources of its bind mounts."""
 
+from collections.abc import Sequence
+
 from msgspec.structs import replace
 
 from pyswarm.common import features
@@ -20,6 +22,7 @@ from pyswarm.manager.storage.operations.targets import Capacity
 from pyswarm.manager.store.leading.leadership import RaftLeadership
 from pyswarm.manager.store.state import Store
 from pyswarm.manager.store.state.loop import Slices
+from pyswarm.manager.tasks.images import ImageCopies
 from pyswarm.manager.tasks.scheduler import constraints
 from pyswarm.manager.tasks.scheduler.filters import is_platform
 from pyswarm.proto.control import calls
@@ -32,14 +35,17 @@ MAX_ITEMS = 5_000
 class HostSearch:
     """Runs on the leader only."""
 
-    def __init__(self, store: Store, raft: RaftLeadership, clock: Clock, queries: QueryBroker) -> None:
+    def __init__(
+        self, store: Store, raft: RaftLeadership, clock: Clock, queries: QueryBroker, copies: ImageCopies
+    ) -> None:
+        self._copies = copies
         self._store = store
         self._raft = raft
         self._clock = clock
         self._queries = queries
 
     @handles(calls.FIND_HOSTS)
-    async def find(self, request: pb.FindHostsRequest, _context: Context) -> pb.ListReply:
+    async def find(self, request: pb.FindHostsRequest, context: Context) -> pb.ListReply:
         """All nodes, the oldest first. Only those who may mount a path learn whether it exists."""
         query = decoded(request.query, HostsQuery)
         if max(len(query.placements), len(query.paths), len(query.groups)) > MAX_ITEMS:
@@ -64,7 +70,8 @@ class HostSearch:
             for node in nodes:
                 runs = [is_platform(node.description.platform, each) for each in placement.platforms]
                 fits[node.id].append(constraints.fits(wanted, node) and (any(runs) or not runs))
-        groups, hosts = [_group(specs) for specs in query.groups], []
+        groups = [_group(await self._copies.with_builds(specs, context.entry_node_id)) for specs in query.groups]
+        hosts = []
         for node in nodes:
             await slices.pause()
             host = _host(node, fits[node.id], answers, len(query.paths))
@@ -73,7 +80,7 @@ class HostSearch:
         return list_reply(hosts)
 
 
-def _group(specs: tuple[ServiceSpec, ...]) -> Group:
+def _group(specs: Sequence[ServiceSpec]) -> Group:
     """The group that services with these specs would be."""
     services = {}
     for number, spec in enumerate(specs):

@@ -67,6 +67,7 @@ class StatusCollector:
         is_reachable: Callable[[str], bool],
         resolve: Resolve | None = None,
         stored_images: Callable[[], frozenset[str]] = frozenset,
+        missing_images: Callable[[], frozenset[str]] = frozenset,
     ) -> None:
         finder = FactFinder(store, queries, is_reachable, resolve, stored_images)
         self.losses = HostLosses(store, raft, clock, finder)
@@ -74,6 +75,7 @@ class StatusCollector:
         self._raft = raft
         self._clock = clock
         self._node_usage = node_usage
+        self._missing_images = missing_images
         self._is_reachable = is_reachable
         self._observer = NodeObserver(store, queries, clock)
         self._tails = LogTails(read_logs)
@@ -158,6 +160,7 @@ class StatusCollector:
             self._node_usage(),
             observer.firewall_faults,
             [visible_part(plan, view) for plan in await self.losses.recent()] if no_leader is None else (),
+            missing_images=self._missing_images() if no_leader is None else frozenset(),
         )
         # A user who is limited to stacks is not told about the load of others.
         can_rebalance = no_leader is None and view is self._store.view and await would_help(view, slices)

@@ -24,6 +24,7 @@ from pyswarm.common.types.volume import VolumeUsage
 from pyswarm.manager.access.users.isolation import find_dependency
 from pyswarm.manager.monitoring.status import nodes, volumes
 from pyswarm.manager.monitoring.status.damage import damage_problems
+from pyswarm.manager.monitoring.status.missing_images import missing_images
 from pyswarm.manager.monitoring.status.missing_volumes import missing_volumes
 from pyswarm.manager.monitoring.status.services import ServiceHealth, explain_trouble, service_problem
 from pyswarm.manager.monitoring.status.slots import SlotTrouble, Symptom
@@ -64,6 +65,8 @@ class Facts:
     firewall_faults: Mapping[str, str] = field(default_factory=dict)
     #: For the loss of each host; none without a leader, which every failover needs.
     loss_plans: Sequence[HostLossPlan] = ()
+    #: The keys of the services' images that no node had when it was last asked.
+    missing_images: Set[str] = frozenset()
 
 
 def swarm_status(view: View, facts: Facts) -> SwarmStatus:
@@ -72,11 +75,12 @@ def swarm_status(view: View, facts: Facts) -> SwarmStatus:
     own: list[Problem] = []
     affected: dict[str, list[str]] = {}
     broken = 0
+    imageless = missing_images(view, facts.missing_images)
     for health in facts.services:
         if root := causes.root_of(health):
             affected.setdefault(root, []).append(health.service.spec.name)
             broken += 1
-        elif problem := service_problem(view, health, facts.placements.get(health.service.id), facts.now):
+        elif problem := _own_problem(view, health, facts, imageless.get(health.service.id)):
             own.append(problem)
             broken += problem.severity is Severity.ERROR
     found = [*causes.problems, *own, *_certificate_problems(view, facts.now)]
@@ -98,6 +102,13 @@ def swarm_status(view: View, facts: Facts) -> SwarmStatus:
         unprotected=unprotected(view, {each.id for each in problems}),
         host_loss=swarm_summary(facts.loss_plans),
     )
+
+
+def _own_problem(view: View, health: ServiceHealth, facts: Facts, of_image: Problem | None) -> Problem | None:
+    """An image without which no task can start explains their failures."""
+    if of_image is not None and of_image.severity is Severity.ERROR:
+        return of_image
+    return service_problem(view, health, facts.placements.get(health.service.id), facts.now) or of_image
 
 
 def _completed(problem: Problem, affected: Sequence[str], facts: Facts) -> Problem:

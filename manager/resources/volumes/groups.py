@@ -80,6 +80,7 @@ def next_task(service: Service, slot: int, node_id: str = "") -> Task:
         spec=service.spec.task_template,
         ports=service.endpoint.ports,
         mesh_network_id=service.endpoint.mesh_network_id,
+        build_architecture=service.spec.pyswarm.build_architecture,
     )
 
 

@@ -86,8 +86,9 @@ def require_open(group: Group, node: Node) -> None:
         if (fitness := Fitness(service, {node.id: node})).is_open(node):
             continue
         hostname, name = node.description.hostname, service.spec.name
-        if not fitness.matches(node):
-            raise FailedPrecondition(f"{hostname} does not meet the constraints of {name}: {_remedy(service)}")
+        if mismatch := fitness.mismatch(node):
+            remedy = "choose another node" if fitness.meets_constraints(node) else _remedy(service)
+            raise FailedPrecondition(f"{hostname} {mismatch}: {remedy}")
         raise FailedPrecondition(
             f"{hostname} takes no new tasks, so {name} could not start there: "
             f"run 'pyswarm node update --availability active {node.id}' first"

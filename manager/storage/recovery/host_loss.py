@@ -224,11 +224,15 @@ class LossPlanner:
         others = [node for node in self._nodes.values() if self._remains(node.id)]
         if not others:
             return Problem(cause="there is no other host", remedy="add one with 'pyswarm node add'")
-        if fitting := list(filter(Fitness(service, self._nodes).matches, others)):
+        fitness = Fitness(service, self._nodes)
+        if fitting := list(filter(fitness.matches, others)):
             needs = needs_of(service.spec.task_template)
             if all(reasons := [refusal(needs, node.description) for node in fitting]):
                 return Problem(cause=cause, remedy=f"on {fitting[0].description.hostname}: {reasons[0]}")
             return Problem(cause=cause, remedy="make room on another host, or add one with 'pyswarm node add'")
+        if any(map(fitness.meets_constraints, others)):
+            remedy = "add a host of the same CPU architecture with 'pyswarm node add'"
+            return Problem(cause="no other host has the platform of its image", remedy=remedy)
         if HOST_LABEL in service.spec.labels:
             paths = abridged(bind_sources(service) or ["a path or tmpfs"])
             cause = f"'pyswarm compose up' keeps it on this host for {paths}"

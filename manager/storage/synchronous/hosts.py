@@ -31,8 +31,8 @@ def why_unfit(node: Node, services: Iterable[Service]) -> str:
     if node.spec.availability is NodeAvailability.DRAIN:
         return "it is drained"
     for service in services:
-        if not Fitness(service, {}).matches(node):
-            return f"it does not meet the constraints of {service.spec.name}"
+        if mismatch := Fitness(service, {}).mismatch(node):
+            return f"it {mismatch}"
     return why_incapable(node)
 
 

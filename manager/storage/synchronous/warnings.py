@@ -41,8 +41,10 @@ def service_warnings(view: View, service: Service, former: Service | None) -> It
         yield from _used_with(name, others)
         if not follows(service.spec.pyswarm):
             yield f"volume {name} cannot fail over while {service.spec.name} has --volume-placement free"
-        elif sum(map(Fitness(service, {}).matches, view.nodes.values())) < 2:
+        elif sum(map(Fitness(service, {}).meets_constraints, view.nodes.values())) < 2:
             yield f"volume {name} cannot fail over, as no second node meets the constraints of {service.spec.name}"
+        elif sum(map(Fitness(service, {}).matches, view.nodes.values())) < 2:
+            yield f"volume {name} cannot fail over, as no second node can run the image of {service.spec.name}"
 
 
 def kept_standbys(view: View, service: Service) -> Iterator[str]:

@@ -17,6 +17,7 @@ from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
 from pyswarm.manager.store.state import Store
 from pyswarm.manager.store.state.tables import Table
+from pyswarm.manager.tasks.images.builds import architecture_of, build_architecture
 from pyswarm.manager.tasks.images.choice import difference, in_order, is_decided, is_newer_than_tasks, is_outdated
 from pyswarm.proto.queries import FIND_IMAGE, GIVE_IMAGE
 
@@ -73,34 +74,48 @@ class ImageCopies:
             # A registry's digest says it already; an invalid name is refused later.
             return ResolvedSpec(_with_key(spec, ""))
         if present is not None and not _may_be_new(spec, present.spec):
-            kept = _with_key(spec, present.spec.pyswarm.image_key, rebuilt=present.spec.pyswarm.image_rebuilt)
+            old = present.spec.pyswarm
+            kept = _with_key(spec, old.image_key, old.build_architecture, rebuilt=old.image_rebuilt)
             if resolve:
                 return await self._with_newest_build(kept, present.id, typed_at)
             warns = may_resolve or spec.task_template != present.spec.task_template
             return ResolvedSpec(kept, await self._unused_build(kept, typed_at) if warns else [])
         copies, problem = await self.everywhere(image, typed_at)
         key = copies[0].key if copies and await self._can_be_stored() else ""
-        warnings = [problem] if problem else _differences(image, copies)
+        architecture = self._architecture(spec, copies) if key else ""
+        warnings = [problem] if problem else _differences(image, copies, architecture)
         if copies and not key and copies[0].node_id not in self._managers():
             warnings.append(_STAYS_ON_WORKERS.format(image))
-        return ResolvedSpec(_with_key(spec, key), warnings)
+        return ResolvedSpec(_with_key(spec, key, architecture), warnings)
+
+    async def with_builds(self, specs: Sequence[ServiceSpec], typed_at: str) -> list[ServiceSpec]:
+        """The specs as new services would have them, if their images decide where they can run."""
+        if len(set(map(architecture_of, self._store.view.nodes.values()))) < 2:
+            return list(specs)
+        return [(await self.settle(spec, None, typed_at)).spec for spec in specs]
+
+    def _architecture(self, spec: ServiceSpec, copies: Sequence[ImageCopy]) -> str:
+        can_store = self._store.can_store(features.COMPOSE_BUILDS)
+        return build_architecture(self._store.view, spec, copies) if can_store else ""
 
     async def _with_newest_build(self, spec: ServiceSpec, service_id: str, typed_at: str) -> ResolvedSpec:
         """Gives the spec another key if its image was built again. Otherwise no task is replaced for the image."""
         name, key = spec.image, spec.pyswarm.image_key
         copies, problem = await self.everywhere(name, typed_at)
         if problem or not copies or copies[0].key == key:
-            return ResolvedSpec(spec, [problem] if problem else _differences(name, copies))
-        first = copies[0]
+            said = [problem] if problem else _differences(name, copies, spec.pyswarm.build_architecture)
+            return ResolvedSpec(spec, said)
+        first, architecture = copies[0], self._architecture(spec, copies)
         if not key and not is_newer_than_tasks(copies, self._store.view.tasks.by_service(service_id)):
-            return ResolvedSpec(_with_key(spec, first.key) if await self._can_be_stored() else spec)
+            return ResolvedSpec(_with_key(spec, first.key, architecture) if await self._can_be_stored() else spec)
         if key and is_outdated(copies, key, self._managers(), typed_at):
-            said = _STAYS.format(name=name, why=f"that of {first.hostname} is older", remedy="takes that one")
-            return ResolvedSpec(spec, [] if first.from_swarm else [said])
+            said = [_STAYS.format(name=name, why=f"that of {first.hostname} is older", remedy="takes that one")]
+            return ResolvedSpec(spec, [] if first.from_swarm else said)
         if not self._store.can_store(features.REBUILDS):
             why = "a manager has an earlier release or does not answer"
             return ResolvedSpec(spec, [_STAYS.format(name=name, why=why, remedy="takes the new one")])
-        return ResolvedSpec(_with_key(spec, first.key, rebuilt=True), _differences(name, copies))
+        rebuilt = _with_key(spec, first.key, architecture, rebuilt=True)
+        return ResolvedSpec(rebuilt, _differences(name, copies, architecture))
 
     async def _unused_build(self, spec: ServiceSpec, typed_at: str) -> list[str]:
         """Warns if the user's host has a new build. Client 29 does not show whether an update names the image."""
@@ -235,8 +250,9 @@ def _copies(replies: Mapping[str, ImageCopy], nodes: Table[Node]) -> Iterable[Im
             yield replace(copy, node_id=node_id, hostname=node.description.hostname or node_id)
 
 
-def _with_key(spec: ServiceSpec, key: str, *, rebuilt: bool = False) -> ServiceSpec:
-    return replace(spec, pyswarm=replace(spec.pyswarm, image_key=key, image_rebuilt=rebuilt))
+def _with_key(spec: ServiceSpec, key: str, architecture: str = "", *, rebuilt: bool = False) -> ServiceSpec:
+    extras = replace(spec.pyswarm, image_key=key, image_rebuilt=rebuilt, build_architecture=architecture)
+    return replace(spec, pyswarm=extras)
 
 
 def _may_be_new(spec: ServiceSpec, present: ServiceSpec) -> bool:
@@ -245,6 +261,7 @@ def _may_be_new(spec: ServiceSpec, present: ServiceSpec) -> bool:
     return (new.container_spec.image, new.force_update) != (old.container_spec.image, old.force_update)
 
 
-def _differences(name: str, copies: Sequence[ImageCopy]) -> list[str]:
-    said = difference(name, copies)
+def _differences(name: str, copies: Sequence[ImageCopy], architecture: str) -> list[str]:
+    """Other images of the name do not matter to a Compose build."""
+    said = "" if architecture else difference(name, copies)
     return [f"{said}; the service runs that of {copies[0].hostname}, unless a registry has it"] if said else []

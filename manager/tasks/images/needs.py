@@ -1,4 +1,4 @@
-"""Which images must stay on their hosts, because a service needs them and no registry is known to have them."""
+"""Which images must stay on their hosts, because a service needs them and no registry is sure to give them."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -10,6 +10,8 @@ from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import ImageInfo, timestamp
 from pyswarm.manager.store.state import Store, View
+from pyswarm.manager.tasks.images.holders import needs_reserve
+from pyswarm.manager.tasks.images.placement import needed_as
 from pyswarm.manager.tasks.orchestrator.trial import is_on_trial
 
 #: For how long a copy does not count after its node was allowed to remove it.
@@ -30,6 +32,12 @@ def needs_in(view: View, now: datetime) -> Iterator[Need]:
                 yield Need(service.spec.name, with_tag(spec.image), spec.pyswarm.image_key)
 
 
+def reserves_in(view: View) -> Iterator[Need]:
+    """The registries' images of which managers keep a copy. One that was pruned would be pulled again."""
+    for spec in filter(needs_reserve, (service.spec for service in view.services.values())):
+        yield from (Need(spec.name, name, "") for name in needed_as(spec.image, ""))
+
+
 class ImageNeeds:
     """Answers nodes that are about to remove images. ``list_images`` returns the images of all nodes."""
 
@@ -47,7 +55,8 @@ class ImageNeeds:
 
         Every copy is spared, because hosts often prune at the same time and any of them may fail.
         """
-        return spared(images, list(needs_in(self._store.view, timestamp(self._clock.now()))))
+        view = self._store.view
+        return spared(images, [*needs_in(view, timestamp(self._clock.now())), *reserves_in(view)])
 
     async def last_copy_of(self, node_id: str, image: ImageInfo) -> str:
         """The service for which this node has the last copy; empty if the node may remove the image."""

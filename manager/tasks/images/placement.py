@@ -10,6 +10,8 @@ from pyswarm.common.docker.image import name_in_store, repository_of, source_tag
 from pyswarm.common.types import ImageArrival, ImageInfo, Node, NodeAvailability, NodeState, ServiceSpec
 from pyswarm.common.types.image import COMING, FAILED, ImageInventory, WantedImage
 from pyswarm.common.types.node import NodeImage
+from pyswarm.manager.tasks.images.builds import architecture_of
+from pyswarm.manager.tasks.images.holders import holders, needs_reserve
 from pyswarm.manager.tasks.scheduler import constraints
 
 #: On how many nodes an image is kept that no registry has.
@@ -27,10 +29,12 @@ class Demand(NamedTuple):
 
 class CopyPlan(NamedTuple):
     """``orders`` are by node id. ``arrivals`` has the copies that are on their way, these among them, and the
-    failures that leave a copy missing."""
+    failures that leave a copy missing. ``background`` has the same for managers' copies of registries' images,
+    for which no user waits."""
 
     orders: dict[str, list[WantedImage]]
     arrivals: list[ImageArrival]
+    background: list[ImageArrival]
 
 
 def reference(name: str) -> str:
@@ -74,6 +78,16 @@ def records(
     }
 
 
+def missing_keys(
+    keys: Collection[str], before: Collection[str], nodes: Mapping[str, Node], answered: Collection[str]
+) -> frozenset[str]:
+    """Those of the ``keys`` that no node has on record. While a node that is up has not ``answered``, only those
+    that were missing ``before``."""
+    is_certain = all(node.id in answered for node in nodes.values() if node.status.state is NodeState.READY)
+    unheld = frozenset(keys) - holders(nodes.values()).keys()
+    return unheld if is_certain else unheld.intersection(before)
+
+
 def plan_copies(
     demands: Iterable[Demand], nodes: Mapping[str, Node], inventories: Mapping[str, ImageInventory]
 ) -> CopyPlan:
@@ -87,7 +101,12 @@ def plan_copies(
     for demand in demands:
         if demand.image.key:
             planner.add_copies(demand)
-    return CopyPlan(planner.orders, list(planner.shown.values()))
+    awaited = dict(planner.shown)
+    for demand in demands:
+        if needs_reserve(demand.spec):
+            planner.add_reserve(demand)
+    background = [arrival for copy, arrival in planner.shown.items() if copy not in awaited]
+    return CopyPlan(planner.orders, list(awaited.values()), background)
 
 
 class _Planner:
@@ -103,8 +122,8 @@ class _Planner:
         self._arrivals: dict[str, dict[str, ImageArrival]] = {}
         for node_id, inventory in inventories.items():
             for image in inventory.images:
-                self._sizes_bytes[image.key] = image.size_bytes
                 for identifier in identifiers(image):
+                    self._sizes_bytes[identifier] = image.size_bytes
                     self._holders.setdefault(identifier, set()).add(node_id)
             for arrival in inventory.arrivals:
                 self._arrivals.setdefault(arrival.key or arrival.name, {})[node_id] = arrival
@@ -122,13 +141,26 @@ class _Planner:
                 self._want(node_id, image)
 
     def add_copies(self, demand: Demand) -> None:
-        image = demand.image
-        having = self._having(image)
-        if not 0 < len(having) < COPIES:
+        having = self._having(demand.image)
+        if 0 < len(having) < COPIES:
+            self._want_one(demand.image, self._candidates(demand, having))
+
+    def add_reserve(self, demand: Demand) -> None:
+        """Only managers pass on an image with a digest. So whichever host of a task is lost, a manager must have
+        it. Until some node has it, its size is unknown and tasks need the bandwidth."""
+        having = self._having(demand.image)
+        managers = {node.id for node in self._nodes.values() if node.manager_status is not None}
+        kept = having & managers
+        if not having or len(kept) >= COPIES or (len(having) >= COPIES and kept - set(demand.task_nodes)):
             return
-        states = {node_id: arrival.state for node_id, arrival in self._arrivals.get(image.key, {}).items()}
-        coming = [node_id for node_id, state in states.items() if state == COMING and node_id not in having]
-        candidates = self._candidates(demand, having)
+        candidates = [node_id for node_id in self._candidates(demand, having) if node_id in managers]
+        # A host with a task gets the image anyway.
+        self._want_one(demand.image, [node_id for node_id in candidates if node_id not in demand.task_nodes])
+
+    def _want_one(self, image: WantedImage, candidates: Sequence[str]) -> None:
+        """Gives the image to the first candidate on which it has not failed, unless it is on its way to one."""
+        states = {node_id: each.state for node_id, each in self._arrivals.get(image.key or image.name, {}).items()}
+        coming = [node_id for node_id in candidates if states.get(node_id) == COMING]
         untried = [node_id for node_id in candidates if states.get(node_id) != FAILED]
         for node_id in coming or untried[:1] or candidates:
             self._want(node_id, image)
@@ -138,7 +170,8 @@ class _Planner:
 
     def _candidates(self, demand: Demand, having: set[str]) -> Sequence[str]:
         """The nodes that can take a copy, the best first."""
-        architectures = {self._nodes[node_id].description.platform.architecture for node_id in having}
+        built_for = demand.spec.pyswarm.build_architecture
+        architectures = {built_for} if built_for else {architecture_of(self._nodes[node_id]) for node_id in having}
         rules = constraints.readable(demand.spec.task_template.placement.constraints)
         # An earlier build has most of the layers.
         with_name = self._holders.get(demand.image.name, ())
@@ -153,14 +186,14 @@ class _Planner:
             )
 
         others = (self._nodes[node_id] for node_id in self._inventories.keys() - having)
-        able = (node for node in others if node.description.platform.architecture in architectures)
+        able = (node for node in others if architecture_of(node) in architectures)
         return [node.id for node in sorted(able, key=rank)]
 
     def _want(self, node_id: str, image: WantedImage) -> None:
         arrivals = self._arrivals.setdefault(image.key or image.name, {})
         if node_id not in arrivals:
             arrivals[node_id] = ImageArrival(state=COMING)
-            size_bytes = self._sizes_bytes.get(image.key, 0) if image.key else 0
+            size_bytes = max(self._sizes_bytes.get(each, 0) for each in needed_as(image.name, image.key))
             self.orders.setdefault(node_id, []).append(replace(image, size_bytes=size_bytes))
         hostname = self._nodes[node_id].description.hostname or node_id
         self.shown[node_id, image.key or image.name] = replace(

@@ -1,12 +1,14 @@
-"""The leader's loop that keeps a second copy of images without a registry, gives standbys' nodes the images of
-their services, and has nodes remove superseded images."""
+"""The leader's loop that keeps a second copy of images, gives standbys' nodes the images of their services, has
+nodes remove superseded images, and notices those that no node has."""
 
 from collections.abc import Collection, Iterator, Mapping
+from itertools import islice
 
 from msgspec.structs import replace
 
 from pyswarm.common import features
 from pyswarm.common.docker.image import with_tag
+from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.node_formats import read_by
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import ImageArrival, Node, NodeState, RegistryAuth, Service, Task, TaskState, Volume
@@ -16,16 +18,27 @@ from pyswarm.manager.access.registries import login_for
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volumes.groups import Groups
 from pyswarm.manager.store.state import Event, Store, StoreLoop, Transaction, View
-from pyswarm.manager.tasks.images.holders import is_local, source_tags
-from pyswarm.manager.tasks.images.placement import Demand, needed_as, plan_copies, records, removable
+from pyswarm.manager.tasks.images.builds import unmarked_builds
+from pyswarm.manager.tasks.images.holders import is_local, needs_reserve, source_tags
+from pyswarm.manager.tasks.images.placement import (
+    CopyPlan,
+    Demand,
+    missing_keys,
+    needed_as,
+    plan_copies,
+    records,
+    removable,
+)
 from pyswarm.proto.queries import FETCH_IMAGES, IMAGE_INVENTORY, REMOVE_IMAGES
 
-#: Images also come and go without a change in the store.
-INTERVAL_S = 120.0
+#: Images also come and go without a change in the store, as by a prune. Each node adds to the interval.
+INTERVAL_S, INTERVAL_PER_NODE_S, MAX_INTERVAL_S = 30.0, 1.0, 120.0
 #: After a change. Meanwhile new tasks get their nodes, whose copies count. Each node adds to it, as all are asked.
 DELAY_S, DELAY_PER_NODE_S = 3.0, 0.2
 #: Engines take long to look at many images for the first time, and to remove large ones.
 _INVENTORY_EXTRA_S, _REMOVE_EXTRA_S = 5.0, 15.0
+#: Keeps a transaction small. The next round continues.
+_MARKED_AT_ONCE = 50
 
 
 class ImageUpkeep:
@@ -36,10 +49,11 @@ class ImageUpkeep:
         self._queries = queries
 
     async def copy_for(self, service_names: Collection[str]) -> list[ImageArrival]:
-        """Orders the copies that these services lack. Returns those that are on their way, or have failed."""
+        """Orders the copies that these services lack. Returns those that a user waits for: they are on their way,
+        or have failed."""
         if not any(demand.spec.name in service_names for demand in _demands(self._store.view)):
             return []
-        return await self.copy(await self.inventories(), service_names)
+        return (await self.copy(await self.inventories(), service_names)).arrivals
 
     async def inventories(self) -> Mapping[str, ImageInventory]:
         """Asks the nodes for their images, and stores which of the services' each has."""
@@ -50,8 +64,7 @@ class ImageUpkeep:
         view = self._store.view
         nodes = {node.id: node for node in view.nodes.values()}
         replies = {node_id: reply for node_id, reply in replies.items() if node_id in nodes}
-        keys = {service.spec.pyswarm.image_key for service in view.services.values() if is_local(service.spec)}
-        for node_id, images in records(nodes, replies, keys, source_tags(nodes.values())).items():
+        for node_id, images in records(nodes, replies, _local_keys(view), source_tags(nodes.values())).items():
             if images != nodes[node_id].images:
                 await self._record(node_id, images)
         return replies
@@ -63,16 +76,28 @@ class ImageUpkeep:
 
         await self._store.update(change, reason="images of a node")
 
+    async def mark_builds(self) -> None:
+        """Gives the services that an earlier release has deployed their ``build_architecture``. That is no update,
+        so no task is replaced and no job runs."""
+
+        def change(tx: Transaction) -> None:
+            for service, architecture in list(islice(unmarked_builds(tx.view), _MARKED_AT_ONCE)):
+                extras = replace(service.spec.pyswarm, build_architecture=architecture)
+                tx.update(replace(service, spec=replace(service.spec, pyswarm=extras)))
+
+        if self._store.can_store(features.COMPOSE_BUILDS) and any(unmarked_builds(self._store.view)):
+            await self._store.update(change, reason="builds of services")
+
     async def copy(
         self, inventories: Mapping[str, ImageInventory], service_names: Collection[str] | None = None
-    ) -> list[ImageArrival]:
-        """As ``copy_for``; without names, for all services."""
+    ) -> CopyPlan:
+        """Orders the copies that the services lack; without names, all services."""
         view = self._store.view
         nodes = {node.id: node for node in view.nodes.values()}
         demands = (d for d in _demands(view) if service_names is None or d.spec.name in service_names)
         plan = plan_copies(demands, nodes, {n: each for n, each in inventories.items() if n in nodes})
         await self._queries.ask_all(FETCH_IMAGES, plan.orders)
-        return plan.arrivals
+        return plan
 
     async def remove_superseded(self, inventories: Mapping[str, ImageInventory]) -> None:
         """Has nodes remove the superseded images that no service, rollback or task needs, on whichever node."""
@@ -92,9 +117,11 @@ class ImageLoop(StoreLoop):
         super().__init__(store, clock)
         self._upkeep = ImageUpkeep(store, queries)
         self._due_s = 0.0
+        #: The keys of the services' images that no node had in the last round.
+        self.missing: frozenset[str] = frozenset()
 
     async def begin(self, view: View) -> None:
-        self._due_s = self._soon_s()
+        self._due_s, self.missing = self._soon_s(), frozenset()
 
     def handle(self, event: Event) -> None:
         if _concern(event.old) != _concern(event.new):
@@ -102,11 +129,17 @@ class ImageLoop(StoreLoop):
 
     async def tick(self) -> None:
         if self.clock.monotonic() >= self._due_s:
+            # Read first, as a service that is created meanwhile may have an image that the answers lack.
+            keys = _local_keys(self.store.view)
             inventories = await self._upkeep.inventories()
-            arrivals = await self._upkeep.copy(inventories)
+            nodes = {node.id: node for node in self.store.view.nodes.values()}
+            self.missing = missing_keys(keys, self.missing, nodes, inventories) if inventories else frozenset()
+            await self._upkeep.mark_builds()
+            plan = await self._upkeep.copy(inventories)
             await self._upkeep.remove_superseded(inventories)
-            is_copying = any(arrival.state == COMING for arrival in arrivals)
-            self._due_s = self._soon_s() if is_copying else self.clock.monotonic() + INTERVAL_S
+            is_copying = any(arrival.state == COMING for arrival in (*plan.arrivals, *plan.background))
+            interval_s = min(INTERVAL_S + INTERVAL_PER_NODE_S * len(nodes), MAX_INTERVAL_S)
+            self._due_s = self._soon_s() if is_copying else self.clock.monotonic() + interval_s
         self.wake_in(self._due_s - self.clock.monotonic())
 
     def _soon_s(self) -> float:
@@ -118,14 +151,19 @@ def _concern(obj: object) -> object:
     if isinstance(obj, Service):
         return obj.spec_version, obj.spec.pyswarm.image_key
     if isinstance(obj, Task):
-        return (obj.image_key and obj.status.state.rank >= TaskState.READY.rank) or None
+        is_copied = obj.image_key or PROJECT_LABEL in obj.service_labels
+        return (is_copied and obj.status.state.rank >= TaskState.READY.rank) or None
     if isinstance(obj, Node):
-        return _can_be_asked(obj)
+        return _can_be_asked(obj), obj.manager_status is None
     return (obj.replication.any_standby_id or None) if isinstance(obj, Volume) else None
 
 
 def _can_be_asked(node: Node) -> bool:
     return node.status.state is NodeState.READY and read_by(node.description) >= features.IMAGE_COPIES
+
+
+def _local_keys(view: View) -> set[str]:
+    return {service.spec.pyswarm.image_key for service in view.services.values() if is_local(service.spec)}
 
 
 def _demands(view: View) -> Iterator[Demand]:
@@ -138,7 +176,7 @@ def _demands(view: View) -> Iterator[Demand]:
         spec = service.spec
         if is_local(spec):
             image = WantedImage(name=with_tag(spec.image), key=spec.pyswarm.image_key)
-        elif service.id in standbys:
+        elif service.id in standbys or needs_reserve(spec):
             own = RegistryAuth(value=service.pull_auth.value)
             image = WantedImage(name=spec.image, auth=own if own.value else login_for(view.cluster, spec.image))
         else:

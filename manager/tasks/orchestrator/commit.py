@@ -169,6 +169,7 @@ def _new_task(tx: Transaction, service: Service, action: CreateTask) -> Task:
         detail=action.detail,
         spec_version=service.spec_version,
     )
+    extras = service.spec.pyswarm
     task = Task(
         id=new_id(),
         service_id=service.id,
@@ -190,6 +191,7 @@ def _new_task(tx: Transaction, service: Service, action: CreateTask) -> Task:
         waiting_for=action.waiting_for,
         restarts=action.restarts,
         image_key=action.image_key,
+        build_architecture=extras.build_architecture if action.image_key == extras.image_key else "",
         replaces=action.replaces,
         history=(made,),
     )

@@ -7,9 +7,9 @@ from pyswarm.common.types import Node, NodeAvailability, NodeState, Resources, S
 from pyswarm.manager.resources.volumes.mounts import keeps_data
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.scheduler import constraints
-from pyswarm.manager.tasks.scheduler.filters import ResourceFilter
+from pyswarm.manager.tasks.scheduler.filters import ResourceFilter, is_platform
 from pyswarm.manager.tasks.scheduler.nodes import NodeLoad
-from pyswarm.manager.tasks.scheduler.requirements import requirements_of
+from pyswarm.manager.tasks.scheduler.requirements import platforms_of, requirements_of
 
 START_FIRST = "start-first"
 _NOTHING = Resources()
@@ -26,12 +26,32 @@ class Fitness:
         self._overbooked = overbooked
         self._placement = service.spec.task_template.placement
         self._constraints = constraints.readable(self._placement.constraints)
+        self._platforms = platforms_of(service.spec.task_template, service.spec.pyswarm.build_architecture)
         self._matching: dict[str, bool] = {}
         self._keeping: dict[str, bool] = {}
         self.late_refusal = _why_not_start_first(service)
         self._is_choosy = _may_fit_one_node_only(service)
 
     def matches(self, node: Node) -> bool:
+        """Whether the node meets the service's constraints, and can run its image."""
+        return self.meets_constraints(node) and self._runs_image(node)
+
+    def mismatch(self, node: Node) -> str:
+        """Why the node does not match, as the end of a sentence about it; empty if it does."""
+        if not self.meets_constraints(node):
+            return f"does not meet the constraints of {self._service.spec.name}"
+        return (
+            "" if self._runs_image(node) else f"has another platform than the image of {self._service.spec.name}"
+        )
+
+    def _runs_image(self, node: Node) -> bool:
+        """A node that has not described itself is left to the scheduler."""
+        actual = node.description.platform
+        if not self._platforms or not actual.architecture:
+            return True
+        return any(is_platform(actual, wanted) for wanted in self._platforms)
+
+    def meets_constraints(self, node: Node) -> bool:
         """Whether the node meets the service's constraints."""
         known = self._matching.get(node.id)
         if known is None:
@@ -91,8 +111,11 @@ class Fitness:
         )
 
     def _is_unfit(self, node: Node) -> bool:
-        """Whether the node fails the constraints. Those that this release cannot read end no task."""
-        return self._constraints is not None and not self.matches(node)
+        """Whether the node fails the constraints. Those that this release cannot read end no task. An update
+        replaces a task with an image for another platform, but leaves out such a node of a global service."""
+        if self._service.spec.mode.is_global and not self._runs_image(node):
+            return True
+        return self._constraints is not None and not self.meets_constraints(node)
 
     def _met_its_own(self, task: Task, node: Node) -> bool:
         """Whether the task was placed by other constraints, which the node still meets. It is then replaced by the

@@ -74,8 +74,10 @@ def why_no_node(service: Service, nodes: Sequence[Node]) -> str:
     for node in nodes:
         if fitness.is_open(node):
             return ""
-        if not fitness.matches(node):
+        if not fitness.meets_constraints(node):
             cause = "outside its constraints"
+        elif not fitness.matches(node):
+            cause = "of another platform than its image"
         elif node.status.state is not NodeState.READY:
             cause = "not ready"
         else:

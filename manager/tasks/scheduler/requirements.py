@@ -78,7 +78,7 @@ def requirements_of(
         generic_of(spec) if reserved.generic_resources else (),
         host_ports(task),
         placement.constraints,
-        placement.platforms,
+        platforms_of(spec, task.build_architecture),
         _volume_drivers(spec) if spec.container_spec.mounts else (),
         _log_driver(spec.log_driver or task.log_driver),
         _permissions(spec),
@@ -86,6 +86,12 @@ def requirements_of(
         data_nodes,
         engine=needs_of(spec),
     )
+
+
+def platforms_of(spec: TaskSpec, build_architecture: str) -> tuple[Platform, ...]:
+    """The platforms on which the image runs: that of a Compose build, or else those that its registry has named.
+    Empty if any will do."""
+    return (Platform(architecture=build_architecture),) if build_architecture else spec.placement.platforms
 
 
 def on_networks(

@@ -1,14 +1,34 @@
 """Which nodes get a copy of an image, and which images may go."""
 
+import pytest
 from msgspec.structs import replace
 from support.plans import node_of
 
-from pyswarm.common.types import ImageArrival, ImageInfo, Node, Placement, Platform, ServiceSpec, TaskSpec
-from pyswarm.common.types.image import ImageInventory, WantedImage
+from pyswarm.common.docker.labels import PROJECT_LABEL
+from pyswarm.common.types import (
+    ContainerSpec,
+    ImageArrival,
+    ImageInfo,
+    Node,
+    Placement,
+    Platform,
+    ServiceSpec,
+    TaskSpec,
+)
+from pyswarm.common.types.image import FAILED, ImageInventory, WantedImage
 from pyswarm.common.types.node import ManagerStatus, NodeImage
-from pyswarm.manager.tasks.images.placement import Demand, needed_as, plan_copies, records, removable
+from pyswarm.manager.tasks.images.placement import (
+    CopyPlan,
+    Demand,
+    missing_keys,
+    needed_as,
+    plan_copies,
+    records,
+    removable,
+)
 
 BUILT = Demand(WantedImage(name="app:1", key="k"), ServiceSpec())
+PROJECT = {PROJECT_LABEL: "shop"}
 DIGEST = "sha256:" + "a" * 64
 HAS, EMPTY = ImageInventory(images=(ImageInfo(id="i", key="k"),)), ImageInventory()
 
@@ -66,3 +86,42 @@ def test_an_image_that_is_needed_by_its_key_or_digest_is_not_removed() -> None:
     inventory = ImageInventory(images=images, superseded=tuple(image.id for image in images))
     needed = needed_as("app:1", "k") | needed_as(f"docker.io/library/db:16@{DIGEST}", "")
     assert removable(inventory, needed) == ["old"]
+
+
+def reserve(task_nodes: str, having: str, failed: str = "", labels: dict[str, str] = PROJECT) -> CopyPlan:
+    """The plan for a registry's image among the managers a, b and c and the workers v and w."""
+    name = f"db:16@{DIGEST}"
+    nodes = {n: replace(node_of(n), manager_status=ManagerStatus() if n in "abc" else None) for n in "abcvw"}
+    inventories = dict.fromkeys(nodes, EMPTY)
+    inventories |= dict.fromkeys(
+        having, ImageInventory(images=(ImageInfo(digests=(f"db@{DIGEST}",), size_bytes=7),))
+    )
+    inventories |= dict.fromkeys(failed, ImageInventory(arrivals=(ImageArrival(name=name, state=FAILED),)))
+    spec = ServiceSpec(labels=labels, task_template=TaskSpec(container_spec=ContainerSpec(image=name)))
+    return plan_copies([Demand(WantedImage(name=name), spec, set(task_nodes))] * 2, nodes, inventories)
+
+
+@pytest.mark.parametrize(("task_nodes", "having"), [("v", "v"), ("vw", "vw"), ("a", "a"), ("a", "av"), ("", "a")])
+def test_another_manager_pulls_a_projects_image_in_the_background(task_nodes: str, having: str) -> None:
+    plan = reserve(task_nodes, having)
+    ((node_id, (image,)),) = plan.orders.items()
+    assert node_id in set("abc") - set(having)
+    assert (image.size_bytes, plan.arrivals, len(plan.background)) == (7, [], 1)
+
+
+def test_no_manager_pulls_what_is_safe_or_has_just_failed() -> None:
+    for plan in (reserve("v", "av"), reserve("ab", "ab"), reserve("v", ""), reserve("v", "v", labels={})):
+        assert plan.orders == {}
+    assert list(reserve("a", "a", failed="b").orders) == ["c"]
+    assert reserve("a", "a", failed="bc").orders == {}
+
+
+def test_an_image_is_missing_once_every_node_that_is_up_has_said_so() -> None:
+    nodes = {
+        "a": node_of("a"),
+        "b": node_of("b"),
+        "c": replace(node_of("c", "down"), images=(NodeImage(key="j"),)),
+    }
+    assert missing_keys({"j", "k"}, (), nodes, "ab") == {"k"}
+    assert missing_keys({"k"}, (), nodes, "a") == set()
+    assert missing_keys({"k"}, {"k"}, nodes, "a") == {"k"}

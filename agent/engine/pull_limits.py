@@ -1,0 +1,44 @@
+"""Holds back pulls that a registry has refused for its rate limit. The caller passes in the time.
+
+Rejected tasks are replaced every few seconds, and each would ask again. Other refusals are not remembered, as
+users correct those and expect the next task to run.
+"""
+
+import re
+from typing import NamedTuple
+
+from pyswarm.common.docker.image import repository_of
+from pyswarm.common.runtime.recent import remember
+from pyswarm.common.types import RegistryAuth
+
+#: The wait doubles with each refusal. The kubelet's has the same bounds.
+FIRST_WAIT_S, MAX_WAIT_S = 10.0, 300.0
+_MOST_REMEMBERED = 1000
+#: The registry protocol's error code, or the text of HTTP's status 429.
+_RATE_LIMIT = re.compile("too ?many ?requests", re.IGNORECASE)
+
+
+class _Refusal(NamedTuple):
+    reason: str
+    at_s: float
+    wait_s: float
+
+
+class PullLimits:
+    """By repository and credentials: a login has a limit of its own."""
+
+    def __init__(self) -> None:
+        self._refusals: dict[tuple[str, RegistryAuth], _Refusal] = {}
+
+    def refusal(self, image: str, auth: RegistryAuth, now_s: float) -> str:
+        """What the registry last said, if it must not be asked yet; else empty."""
+        last = self._refusals.get((repository_of(image), auth))
+        return last.reason if last is not None and now_s < last.at_s + last.wait_s else ""
+
+    def note(self, image: str, auth: RegistryAuth, reason: str, now_s: float) -> None:
+        """Takes the end of a pull; ``reason`` is empty if it has succeeded."""
+        key = repository_of(image), auth
+        last = self._refusals.pop(key, None)
+        if _RATE_LIMIT.search(reason):
+            wait_s = FIRST_WAIT_S if last is None else min(2 * last.wait_s, MAX_WAIT_S)
+            remember(self._refusals, key, _Refusal(reason, now_s, wait_s), _MOST_REMEMBERED)

@@ -1,0 +1,55 @@
+"""The problem of a service whose image no host has any more, as after a prune. Pure."""
+
+from collections.abc import Collection
+
+from pyswarm.common.types import Service, TaskState
+from pyswarm.common.types.status import Problem, Severity
+from pyswarm.manager.monitoring.status.wording import command
+from pyswarm.manager.store.state import View
+from pyswarm.manager.tasks.images.holders import holders
+
+
+def missing_images(view: View, keys: Collection[str]) -> dict[str, Problem]:
+    """By service id, the problems of those whose image has one of these ``keys`` and may still be needed."""
+    if not keys:
+        return {}
+    # A node may have reported one since.
+    missing = set(keys) - holders(view.nodes.values()).keys()
+    return {
+        service.id: _problem(service)
+        for service in view.services.values()
+        if service.spec.pyswarm.image_key in missing and not _is_done(view, service)
+    }
+
+
+def _is_done(view: View, service: Service) -> bool:
+    """Whether it is a job that only a deployment runs again."""
+    if not service.spec.mode.is_job or service.schedule is not None:
+        return False
+    return all(
+        task.status.state is TaskState.COMPLETE for task in view.tasks.by_service(service.id) if task.is_wanted
+    )
+
+
+def _problem(service: Service) -> Problem:
+    name, image = service.spec.name, service.spec.image
+    is_build = bool(service.spec.pyswarm.build_architecture)
+    is_active = service.stopped is None and service.spec.replicas > 0
+    if is_build:
+        effect, remedy = (
+            "No new task can start",
+            "Run 'pyswarm compose up' in the project's directory to build it.",
+        )
+    else:
+        effect = "A new task gets what a registry or its host has under that name, or fails"
+        remedy = "Build, load or pull it on a manager, and update the service."
+    return Problem(
+        id=f"service/{service.id}/image",
+        severity=Severity.ERROR if is_build and is_active else Severity.WARNING,
+        kind="service",
+        name=name,
+        title=f"{'Job' if service.spec.mode.is_job else 'Service'} {name} has lost its image",
+        cause=f"No host has the deployed image {image} any more, as after 'docker image prune -a'. {effect}.",
+        remedy=remedy,
+        commands=() if is_build else (command("service", "update", "--image", image, name),),
+    )

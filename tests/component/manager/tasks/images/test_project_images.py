@@ -1,0 +1,98 @@
+"""The images of Compose projects, through real managers and agents over loopback."""
+
+from pathlib import Path
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+from support.image_hosts import APP, BASE, OTHER, TOP, Hosts, running
+
+from pyswarm.agent.engine import NoSuchImage
+from pyswarm.common import features
+from pyswarm.common.docker.image import name_in_store
+from pyswarm.common.docker.labels import PROJECT_LABEL
+from pyswarm.common.formats import format_of
+from pyswarm.common.types import ImageFilter, Platform, Service, ServiceSpec, Task
+from pyswarm.common.types.node import NodeImage
+from pyswarm.common.types.service import ServiceExtras
+from pyswarm.manager.store.state import Transaction, entry
+from pyswarm.manager.tasks.images import ImageUpkeep, LayerCacheLimits
+
+GOLDEN = Path(__file__).parents[4] / "golden" / "state" / "compose_build_v5.hex"
+FORGETFUL = LayerCacheLimits(free_bytes=0, free_share=0.0, unused_s=0.0)
+PROJECT = {PROJECT_LABEL: "shop"}
+PINNED = "db:16@sha256:" + "a" * 64
+
+
+async def build(hosts: Hosts) -> str:
+    """Gives m1 an image that is known as a Compose build; returns its key."""
+    key = hosts["m1"].store.add(APP, BASE)
+
+    def record(tx: Transaction) -> None:
+        node = tx.view.nodes.find(hosts["m1"].identity.node_id)
+        description = replace(node.description, platform=Platform(architecture="x86_64"))
+        tx.update(replace(node, description=description, images=(NodeImage(key=key, source_tags=("t",)),)))
+
+    await hosts.cluster.store.update(record)
+    return key
+
+
+async def test_a_build_wins_over_an_earlier_push_of_its_tag(tmp_path: Path) -> None:
+    async with running(tmp_path) as hosts:
+        key = await build(hosts)
+        hosts["w1"].engine.registry.add(APP, OTHER)
+        hosts["w2"].store.add(APP, OTHER)
+        service, warnings = await hosts.service(labels=PROJECT)
+        assert [(await hosts[name].run(service))[0] for name in ("w1", "w2")] == [key, key]
+        assert (warnings, hosts["w1"].engine.calls) == ([], [])
+
+
+async def test_a_build_that_no_host_has_is_replaced_by_nothing_but_its_own_push(tmp_path: Path) -> None:
+    async with running(tmp_path, workers=0, limits=FORGETFUL) as hosts:
+        key, host = await build(hosts), hosts["m1"]
+        service, _ = await hosts.service(labels=PROJECT)
+        host.store.add(APP, TOP)
+        host.engine.registry.add(APP, OTHER)
+        with pytest.raises(NoSuchImage, match="it is a Compose build"):
+            await host.run(service, reason="restart")
+        host.engine.registry.add(APP, BASE)
+        assert await host.run(service) == (key, "the image came from its registry")
+
+
+async def test_a_build_is_marked_after_the_upgrade_without_an_update(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running(tmp_path, workers=0) as hosts:
+        await build(hosts)
+        store = hosts.cluster.store
+        upkeep = ImageUpkeep(store, hosts.cluster.managers[0].queries)
+        with monkeypatch.context() as patched:
+            patched.setattr(store, "can_store", lambda number: number < features.COMPOSE_BUILDS)
+            old, _ = await hosts.service(labels=PROJECT)
+            await upkeep.mark_builds()
+            assert format_of(store.view.services.find(old.id)) < features.COMPOSE_BUILDS
+        await upkeep.mark_builds()
+        new = store.view.services.find(old.id)
+        assert new.spec == replace(old.spec, pyswarm=replace(old.spec.pyswarm, build_architecture="amd64"))
+        assert (new.spec_version, new.previous_spec, new.update_status) == (old.spec_version, None, None)
+
+
+async def test_a_managers_copy_outlasts_a_prune_and_is_passed_on_by_whoever_got_it(tmp_path: Path) -> None:
+    async with running(tmp_path, workers=1, managers=2, limits=FORGETFUL) as hosts:
+        key = hosts["m1"].store.add(PINNED, BASE)
+        service, _ = await hosts.service(PINNED, labels=PROJECT)
+        assert await hosts["m2"].bring(service) == "m1"
+        hosts["m1"].store.images.clear()
+        await hosts["m2"].images.removal.prune(ImageFilter(filters={"dangling": ("false",)}))
+        assert [copy.hostname for copy in await hosts.cluster.client().find_image(PINNED, "")] == ["m2"]
+        await hosts["w1"].bring(service)
+        assert hosts["w1"].store.key(name_in_store(PINNED)) == key
+
+
+def test_the_architecture_of_a_build_is_stored_in_format_5() -> None:
+    service = Service(id="s", spec=ServiceSpec(pyswarm=ServiceExtras(build_architecture="arm64")))
+    for obj, golden in zip(
+        (service, Task(id="t", build_architecture="arm64")), GOLDEN.read_text().split(), strict=True
+    ):
+        assert (bytes(entry.encode_object(obj)).hex(), format_of(obj)) == (golden, 5)
+        assert entry.decode_object(entry.kind_of(obj), msgspec.Raw(bytes.fromhex(golden))) == obj
