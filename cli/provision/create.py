@@ -22,7 +22,6 @@ from pyswarm.cli.commands.context import known_swarm, switch_to
 from pyswarm.cli.parsing.base import ParsedType, command
 from pyswarm.cli.provision import health, installation, joining, plan, ports
 from pyswarm.cli.provision.checks import (
-    CREATED_LABEL,
     advertise_problems,
     config_problems,
     encryption_problems,
@@ -37,14 +36,8 @@ from pyswarm.cli.provision.release import own_release
 from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.shared.units import parse_uint
-from pyswarm.cli.specs.backups import (
-    CREATED_WITH_S,
-    apply_backup_interval,
-    backup_option,
-    interval_text,
-    swarm_interval_s,
-)
-from pyswarm.cli.specs.https import ACME_ADVICE, apply_https, given_https, https_of, https_options
+from pyswarm.cli.specs.backups import CREATED_WITH_S, backup_option, interval_text, swarm_interval_s
+from pyswarm.cli.specs.https import ACME_ADVICE, given_https, https_of, https_options
 from pyswarm.common.https_settings import check_https
 from pyswarm.common.types import HttpsSettings
 
@@ -209,11 +202,7 @@ def _first_addr(hosts: Hosts, first: SshHost, options: plan.Options) -> str:
 
 def _init(first: SshHost, addr: str, options: plan.Options) -> None:
     report(first, f"creating the swarm, at {addr}")
-    spec = {"Labels": {CREATED_LABEL: "true"}, "Pyswarm": {"Encrypted": options.encrypted is not False}}
-    apply_https(spec, options.https)
-    every_s = options.volume_backup_every_s
-    apply_backup_interval(spec, CREATED_WITH_S if every_s is None else every_s)
-    first.client.post("/swarm/init", {"AdvertiseAddr": addr, "DefaultAddrPool": options.addr_pools, "Spec": spec})
+    first.client.post("/swarm/init", plan.init_request(options, addr))
 
 
 def _best_addr(hosts: Hosts, first: SshHost) -> str:

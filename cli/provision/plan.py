@@ -7,10 +7,10 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from pyswarm.cli.api.endpoint import SSH_LABEL
-from pyswarm.cli.provision.checks import Json, hostnames, is_encrypted, why_unhealthy
+from pyswarm.cli.provision.checks import CREATED_LABEL, Json, hostnames, is_encrypted, why_unhealthy
 from pyswarm.cli.provision.facts import Facts
-from pyswarm.cli.specs.backups import interval_text, swarm_interval_s
-from pyswarm.cli.specs.https import https_of
+from pyswarm.cli.specs.backups import CREATED_WITH_S, apply_backup_interval, interval_text, swarm_interval_s
+from pyswarm.cli.specs.https import apply_https, https_of
 from pyswarm.common.docker.labels import PUBLIC_ADDR_LABEL
 from pyswarm.common.host_addresses import is_private, is_public
 
@@ -21,14 +21,23 @@ if TYPE_CHECKING:
 class Options(NamedTuple):
     """The options of ``swarm create``. Those that were not given are empty or None."""
 
-    advertise_addr: str
-    addr_pools: list[str]
-    encrypted: bool | None
-    #: Fields of the swarm's ``Pyswarm.Https``.
-    https: Json
     managers: int
-    metrics_token: bool | None
+    advertise_addr: str = ""
+    addr_pools: list[str] = []
+    encrypted: bool | None = None
+    #: Fields of the swarm's ``Pyswarm.Https``.
+    https: Json = {}
+    metrics_token: bool | None = None
     volume_backup_every_s: int | None = None
+
+
+def init_request(options: Options, addr: str) -> Json:
+    """The body of ``POST /swarm/init``, with the defaults of ``swarm create`` for options that were not given."""
+    spec = {"Labels": {CREATED_LABEL: "true"}, "Pyswarm": {"Encrypted": options.encrypted is not False}}
+    apply_https(spec, options.https)
+    every_s = options.volume_backup_every_s
+    apply_backup_interval(spec, CREATED_WITH_S if every_s is None else every_s)
+    return {"AdvertiseAddr": addr, "DefaultAddrPool": options.addr_pools, "Spec": spec}
 
 
 def resume_problems(options: Options, swarm: Swarm, manager: Facts) -> Iterator[str]:

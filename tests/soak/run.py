@@ -120,7 +120,7 @@ def running_shop(directory: Path) -> Iterator[tuple[Cluster, Users]]:
             lab.down()
             lab.up(3)
             cluster = Cluster(lab, hosts=3, managers=3)
-            cluster.form("--encrypted", "--volume-backup-every=1h")
+            cluster.create()
             # At its default, the Raft log would grow for the whole run before it is first compacted.
             lab.sh("h1", "pyswarm", "swarm", "update", "--snapshot-interval=500")
             laptop = Laptop(cluster.lab, directory / "laptop")

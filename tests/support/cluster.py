@@ -14,8 +14,9 @@ from typing import Any, Self
 import pytest
 from lab import api
 
+from pyswarm.cli.provision.plan import Options, init_request
 from support.env import require_binary, require_root, wait_until
-from support.lab import Lab, LabFailure
+from support.lab import VERB_LIMIT_S, Lab, LabFailure
 
 
 @dataclass(frozen=True)
@@ -63,6 +64,17 @@ class Cluster:
         """Runs ``swarm init`` on h1 and ``swarm join`` on the others."""
         lab = self.lab
         lab.sh("h1", "pyswarm", "swarm", "init", "--advertise-addr", lab.ip("h1"), *init_options)
+        self._join_others()
+
+    def create(self) -> None:
+        """Forms the swarm with the request that ``swarm create`` sends when it is given no option."""
+        body = init_request(Options(managers=len(self.managers)), self.lab.ip("h1"))
+        status, answer = api.request(self.socket("h1"), "POST", "/swarm/init", body, VERB_LIMIT_S)
+        assert status == http.client.OK, answer
+        self._join_others()
+
+    def _join_others(self) -> None:
+        lab = self.lab
         for host in self.hosts[1:]:
             role = "manager" if host in self.managers else "worker"
             token = lab.sh("h1", "pyswarm", "swarm", "join-token", "-q", role).stdout.strip()

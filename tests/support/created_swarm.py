@@ -1,10 +1,17 @@
 """A lab with the settings of ``swarm create``, and a small Compose project that keeps data on h3."""
 
+import os
+import shlex
+import sys
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
+import pytest
+
 from support.cluster import Cluster
-from support.env import wait_until
+from support.env import require_binary, require_root, wait_until
 from support.lab import Lab
 from support.volume_commands import IDLE, inside, pyswarm, wait_for_standby
 
@@ -69,3 +76,18 @@ class CreatedSwarm(Cluster):
             return "The swarm is healthy." in self.lab.sh(self.ask, "pyswarm", "status", check=False).stdout
 
         wait_until(is_healthy, 120, "the swarm is healthy", interval_s=1.0)
+
+
+@contextmanager
+def installed_hosts(prefix: str, directory: Path) -> Iterator[CreatedSwarm]:
+    """Makes a lab whose daemons are configured as ``swarm create`` does it. They are in no swarm yet."""
+    require_root()
+    require_binary("docker", "dockerd", "etcd", "nft", "restic", "btrfs", "rsync")
+    token_file = directory / "metrics-token"
+    token_file.write_text(METRICS_TOKEN)
+    daemon = (str(Path(sys.executable).with_name("pyswarmd")), "--config", os.devnull)
+    with pytest.MonkeyPatch.context() as patch, Lab(prefix) as lab:
+        patch.setenv("PYSWARM_LAB_DAEMON", shlex.join((*daemon, "--metrics-token-file", str(token_file))))
+        lab.down()
+        lab.up(3)
+        yield CreatedSwarm(lab, directory)
