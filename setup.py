@@ -26,7 +26,7 @@ setup(
     # cli/provision/release.py sends the same files to hosts.
     data_files=[
         ("lib/systemd/system", [*glob("deploy/*.service"), *glob("deploy/*.timer")]),
-        ("share/pyswarm", ["deploy/install.sh"]),
+        ("share/pyswarm", ["deploy/constraints.txt", "deploy/install.sh"]),
     ],
     cmdclass={"build_py": FreshBuild},
 )

@@ -126,7 +126,7 @@ install_packages() {
   fi
   export DEBIAN_FRONTEND=noninteractive
   update_package_lists
-  apt-get install -y -qq -o DPkg::Lock::Timeout=$APT_LOCK_TIMEOUT_S --no-install-recommends "$@" \
+  apt-get install -y -qq -o DPkg::Lock::Timeout=$APT_LOCK_TIMEOUT_S --no-remove --no-install-recommends "$@" \
     >>"$scratch/apt" 2>&1 </dev/null || done=0
   remove_own_policy
   for unit in "${units[@]}"; do
@@ -210,12 +210,28 @@ take_source() {
 
 works() { "$1/bin/pyswarmd" --version && "$1/bin/pyswarm" --version; } >/dev/null
 
+# Prints the versions of the libraries that `package` was tested with. Releases before 0.5 name none.
+constraints() {
+  if is_wheel "$package"; then
+    python3 -I - "$package" <<'PYTHON'
+import sys, zipfile
+with zipfile.ZipFile(sys.argv[1]) as wheel:
+    for name in wheel.namelist():
+        if name.endswith("/share/pyswarm/constraints.txt"):
+            sys.stdout.buffer.write(wheel.read(name))
+PYTHON
+  elif [[ -e $package/deploy/constraints.txt ]]; then
+    cat "$package/deploy/constraints.txt"
+  fi
+}
+
 # Makes a new environment, and sets `made` to its folder.
 build() {
   made=$HOME_DIR/$(date -u +%Y%m%d-%H%M%S)
   say "installing Python packages into $made"
   mkdir -p "$made"
-  if ! { python3 -m venv "$made" && "$made/bin/python" -m pip install -q --disable-pip-version-check "$package" &&
+  if ! { constraints >"$scratch/constraints.txt" && python3 -m venv "$made" &&
+    "$made/bin/python" -m pip install -q --disable-pip-version-check -c "$scratch/constraints.txt" "$package" &&
     works "$made"; } >"$scratch/pip" 2>&1; then
     cat "$scratch/pip" >&2
     rm -rf "$made"

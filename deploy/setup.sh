@@ -1,63 +1,123 @@
 #!/usr/bin/env bash
-# Installs what the demo, the tests and the checks need, unless it is there: system tools through apt, and Python
-# packages into .venv. `setup.sh python` leaves out the system tools, and `setup.sh vm` adds what
-# virtual machines need. `setup.sh bench-https` adds that benchmark's server and clients.
+# Installs what is needed and missing: programs through apt, which may remove nothing, and Python packages into .venv.
+#   setup.sh [tests]       for the tests
+#   setup.sh python        only .venv, which needs neither root nor apt
+#   setup.sh demo          only what the demo runs
+#   setup.sh vm            as for the tests, and what virtual machines need
+#   setup.sh bench-https   as for the tests, and that benchmark's server and clients
 set -euo pipefail
 cd "$(dirname "$0")/.."
+PATH=$PWD/.lab/bin:$PATH:/usr/local/sbin:/usr/sbin:/sbin
 
-packages=(docker.io etcd-server etcd-client iproute2 nftables iptables busybox-static iperf3 tcpdump procps curl
-  util-linux e2fsprogs python3-venv docker-registry vagrant mmdebstrap openssl openssh-client openssh-server
-  btrfs-progs xfsprogs restic rsync wireguard-go wireguard-tools qemu-system-x86 haproxy pebble
-  prometheus prometheus-alertmanager chromium)
-case ${1:-} in
-  python) packages=() ;;
-  vm) packages+=(libfaketime) ;;
-  bench-https) packages+=(nginx nghttp2-client chromium) ;;
-esac
-missing=()
-for package in "${packages[@]}"; do
-  dpkg-query -W -f='${db:Status-Status}' "$package" 2>/dev/null | grep -qx installed || missing+=("$package")
-done
-if ((${#missing[@]})); then
-  if [[ $(id -u) != 0 ]]; then
-    echo "these Debian packages are missing, and only root can install them: ${missing[*]}" >&2
-    echo "run: sudo apt-get install --no-install-recommends ${missing[*]}" >&2
-    exit 1
-  fi
-  echo "installing: ${missing[*]}" >&2
-  # The lab starts engines, etcd, proxies and registries of its own; Debian's units must not start others on this machine.
-  policy=/usr/sbin/policy-rc.d
-  if [[ ! -e $policy ]]; then
-    printf '#!/bin/sh\nexit 101\n' >"$policy"
-    chmod +x "$policy"
-    trap 'rm -f "$policy"' EXIT
-  fi
-  log=$(mktemp)
-  export DEBIAN_FRONTEND=noninteractive
-  if ! { apt-get update -qq && apt-get install -y -qq --no-install-recommends "${missing[@]}"; } >"$log" 2>&1; then
-    cat "$log" >&2
-    echo "apt could not install: ${missing[*]} (its output is above)" >&2
-    exit 1
-  fi
-  rm -f "$log"
-  # Tests run these as programs. As services they would start at the next boot.
-  for package in docker-registry haproxy nginx prometheus prometheus-alertmanager; do
-    if [[ " ${missing[*]} " == *" $package "* ]]; then
-      update-rc.d "$package" disable
+# Each is PACKAGE or PACKAGE:PROGRAM. A program counts wherever it came from, as dockerd does from Docker CE.
+for_demo=(docker.io:dockerd etcd-server:etcd iproute2:ip nftables:nft iptables busybox-static tcpdump curl
+  util-linux:nsenter haproxy python3-venv)
+for_tests=("${for_demo[@]}" etcd-client:etcdctl iperf3 procps:ps e2fsprogs:mkfs.ext4 docker-registry vagrant mmdebstrap
+  openssl openssh-client:ssh openssh-server:sshd btrfs-progs:mkfs.btrfs xfsprogs:mkfs.xfs restic rsync wireguard-go
+  wireguard-tools:wg qemu-system-x86:qemu-system-x86_64 pebble prometheus prometheus-alertmanager chromium)
+# The service of each package that tests run as a program. It would start at the next boot.
+declare -A services=([docker-registry]=docker-registry [etcd-server]=etcd [haproxy]=haproxy [nginx]=nginx
+  [openssh-server]=ssh [prometheus]=prometheus [prometheus-alertmanager]=prometheus-alertmanager)
+
+fail() {
+  printf '%s\n' "$@" >&2
+  exit 1
+}
+has() { command -v "$1" >/dev/null; }
+is_installed() { [[ $(dpkg-query -W -f='${db:Status-Status}' "$1" 2>/dev/null) == installed ]]; }
+
+# The system's Python is what hosts run pyswarm with. It is also a quarter faster than one that pyenv has built.
+find_python() {
+  local python
+  for python in /usr/bin/python3 python3; do
+    if "$python" -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; then
+      echo "$python"
+      return
     fi
   done
-  if [[ " ${missing[*]} " == *" openssh-server "* ]]; then
-    update-rc.d ssh disable
-  fi
-fi
+  return 1
+}
 
-stamp=.venv/.installed
-if [[ ! -e $stamp ]] || ! sha256sum --status -c "$stamp" 2>/dev/null; then
+is_there() {
+  case $1 in
+    busybox-static) has busybox && ! grep -qa /ld-linux <(head -c 4096 "$(command -v busybox)") ;;
+    python3-venv) is_installed "$1" || { ! has apt-get && find_python >/dev/null; } ;;
+    *) has "${1#*:}" || is_installed "${1%:*}" ;;
+  esac
+}
+
+apt_get() {
+  DEBIAN_FRONTEND=noninteractive apt-get -qq "$@" >"$scratch/log" 2>&1 </dev/null ||
+    fail "$(<"$scratch/log")" "'apt-get $*' failed, for the reason above. No package was removed."
+}
+
+# It conflicts with the package busybox, which most machines have for their initramfs.
+unpack_static_busybox() {
+  (cd "$scratch" && apt_get download busybox-static && dpkg-deb -x busybox-static_*.deb unpacked)
+  install -D "$(find "$scratch/unpacked" -type f -path '*/bin/busybox')" .lab/bin/busybox
+}
+
+install_programs() {
+  local each missing=() packages=() policy=/usr/sbin/policy-rc.d
+  for each in "$@"; do
+    is_there "$each" || missing+=("${each%:*}")
+  done
+  has docker || missing+=(docker-cli)
+  ((${#missing[@]})) || return 0
+  has apt-get || fail "there is no apt here: install the programs of these Debian packages yourself: ${missing[*]}"
+  [[ $(id -u) == 0 ]] || fail "these Debian packages are missing: ${missing[*]}" "run this again as root"
+  echo "installing: ${missing[*]}" >&2
+  apt_get update
+  for each in "${missing[@]}"; do
+    if [[ $each == busybox-static ]] && is_installed busybox; then
+      unpack_static_busybox
+    elif [[ $each == docker-cli && $(apt-cache show docker-cli 2>/dev/null) != *Version:* ]]; then
+      packages+=(docker.io) # which contains the client before Debian 13
+    else
+      packages+=("$each")
+    fi
+  done
+  ((${#packages[@]})) || return 0
+  # The lab starts engines, etcd, proxies and registries of its own; Debian's units must not start others on this machine.
+  if [[ ! -e $policy ]]; then
+    own_policy=$policy
+    printf '#!/bin/sh\nexit 101\n' >"$policy"
+    chmod +x "$policy"
+  fi
+  apt_get install -y --no-remove --no-install-recommends "${packages[@]}"
+  for each in "${packages[@]}"; do
+    [[ ! -v services[$each] ]] || update-rc.d "${services[$each]}" disable
+  done
+}
+
+# $1 is what pip is to install. An environment that has the extra `dev` serves the demo too.
+install_libraries() {
+  local stamp=.venv/.installed sources python
+  sources=$(cksum pyproject.toml setup.py common/version.py deploy/constraints.txt)
+  case $(cat "$stamp" 2>/dev/null) in
+    "$sources $1" | "$sources .[dev]") return ;;
+    "$sources .") ;;
+    *)
+      python=$(find_python) || fail "this needs Python 3.11 or later with its module venv, Debian's python3-venv"
+      "$python" -m venv --clear .venv
+      ;;
+  esac
   echo "installing the Python packages into .venv" >&2
-  # The system's Python is what hosts run pyswarm with. It is also a quarter faster than one that pyenv has built.
-  python=/usr/bin/python3
-  "$python" -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || python=python3
-  "$python" -m venv --clear .venv
-  .venv/bin/python -m pip install -q --disable-pip-version-check -e '.[dev]'
-  sha256sum pyproject.toml setup.py common/version.py >"$stamp"
-fi
+  .venv/bin/python -m pip install -q --disable-pip-version-check --constraint deploy/constraints.txt -e "$1"
+  echo "$sources $1" >"$stamp"
+}
+
+libraries='.[dev]'
+case ${1:-tests} in
+  tests) programs=("${for_tests[@]}") ;;
+  python) programs=() ;;
+  demo) programs=("${for_demo[@]}") libraries=. ;;
+  vm) programs=("${for_tests[@]}" libfaketime) ;;
+  bench-https) programs=("${for_tests[@]}" nginx nghttp2-client:h2load) ;;
+  *) fail "setup.sh: choose tests, python, demo, vm or bench-https" ;;
+esac
+scratch=$(mktemp -d)
+own_policy=''
+trap 'rm -rf "$scratch" ${own_policy:+"$own_policy"}' EXIT
+((${#programs[@]} == 0)) || install_programs "${programs[@]}"
+install_libraries "$libraries"

@@ -16,9 +16,10 @@ from pyswarm.cli.shared.errors import CliError
 
 _DISTRIBUTION = "pyswarm-cluster"
 _SOURCE_SUFFIXES = (".py", ".pyi", ".proto", ".css", ".html", ".js", ".svg", ".txt")
-#: Where setup.py puts the files of ``deploy/``, by their suffix.
-_DATA_DIRECTORIES = {".service": "lib/systemd/system", ".timer": "lib/systemd/system", ".sh": "share/pyswarm"}
 _INSTALLER = "install.sh"
+#: The files of ``deploy/`` that setup.py packs: the units, and these.
+_SHARED_FILES = (_INSTALLER, "constraints.txt")
+_UNIT_SUFFIXES = (".service", ".timer")
 _WHEEL_METADATA = b"Wheel-Version: 1.0\nGenerator: pyswarm\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
 
 
@@ -49,7 +50,8 @@ def own_release() -> Release:
     if installer is None:
         raise CliError(f"this client was installed without {_INSTALLER}: install it again, with pipx")
     for path, content in data.items():
-        files[f"{name}.data/data/{_DATA_DIRECTORIES[path.suffix]}/{path.name}"] = content
+        directory = "share/pyswarm" if path.name in _SHARED_FILES else "lib/systemd/system"
+        files[f"{name}.data/data/{directory}/{path.name}"] = content
     for file in ("METADATA", "entry_points.txt", "licenses/LICENSE"):
         files[f"{name}.dist-info/{file}"] = (distribution.read_text(file) or "").encode()
     files[f"{name}.dist-info/WHEEL"] = _WHEEL_METADATA
@@ -68,12 +70,12 @@ def _sources(root: Path) -> Iterator[Path]:
 
 
 def _data_files(distribution: metadata.Distribution, root: Path) -> list[Path]:
-    """The units and the script. An editable installation leaves them in the clone."""
+    """The units, the script and its constraints. An editable installation leaves them in the clone."""
     if (root / "setup.py").exists():
         found = list((root / "deploy").iterdir())
     else:
         found = [Path(file.locate()) for file in distribution.files or ()]
-    return [path for path in found if path.suffix in (".service", ".timer") or path.name == _INSTALLER]
+    return [path for path in found if path.suffix in _UNIT_SUFFIXES or path.name in _SHARED_FILES]
 
 
 def _wheel(files: Mapping[str, bytes], record_path: str) -> bytes:

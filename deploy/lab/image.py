@@ -23,10 +23,10 @@ _FOLDERS = {"bin": 0o755, "etc": 0o755, "root": 0o700, "tmp": 0o1777, "var": 0o7
 def _static_busybox() -> str:
     found = shutil.which("busybox", path=clean_environment()["PATH"])
     if found is None:
-        raise LabError("the program 'busybox' is not installed: apt-get install busybox-static")
+        raise LabError("the program 'busybox' is not installed: run 'deploy/setup.sh demo'")
     with open(found, "rb") as program:
         if b"/ld-linux" in program.read(4096):  # a dynamic program names its interpreter in its header
-            raise LabError(f"{found} is not static: apt-get install busybox-static")
+            raise LabError(f"{found} is not static: run 'deploy/setup.sh demo'")
     return found
 
 

@@ -17,6 +17,8 @@ from .names import REPOSITORY, LabHost
 
 POLL_S = 0.02
 TAIL_LINES = 15
+#: Has the programs that deploy/setup.sh could not install without removing a package.
+UNPACKED_BIN = REPOSITORY / ".lab" / "bin"
 
 
 def run(*argv: str, stdin: str | None = None) -> str:
@@ -41,7 +43,7 @@ def clean_environment() -> dict[str, str]:
     """Returns the caller's environment, with the project's programs first on PATH and without a chosen engine."""
     env = {key: value for key, value in os.environ.items() if not key.startswith("DOCKER_")}
     path = env.get("PATH", "/usr/local/bin:/usr/bin:/bin")
-    env["PATH"] = f"{venv_bin()}:{path}:/usr/local/sbin:/usr/sbin:/sbin"
+    env["PATH"] = f"{venv_bin()}:{UNPACKED_BIN}:{path}:/usr/local/sbin:/usr/sbin:/sbin"
     return env
 
 

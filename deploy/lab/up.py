@@ -12,17 +12,7 @@ from .errors import LabError
 from .names import Lab, LabHost
 from .processes import clean_environment
 
-# The package of each program, for the error when it is missing.
-_PROGRAMS = {
-    "ip": "iproute2",
-    "nsenter": "util-linux",
-    "unshare": "util-linux",
-    "iptables": "iptables",
-    "containerd": "containerd",
-    "dockerd": "docker.io",
-    "docker": "docker.io",
-    "busybox": "busybox-static",
-}
+_PROGRAMS = ("ip", "nsenter", "unshare", "findmnt", "iptables", "containerd", "dockerd", "docker", "busybox")
 
 
 def up(
@@ -92,6 +82,6 @@ def _say(line: str) -> None:
 
 def _require_programs() -> None:
     path = clean_environment()["PATH"]
-    missing = {package: name for name, package in _PROGRAMS.items() if shutil.which(name, path=path) is None}
+    missing = [name for name in _PROGRAMS if shutil.which(name, path=path) is None]
     if missing:
-        raise LabError(f"not installed: {', '.join(missing.values())}; apt-get install {' '.join(missing)}")
+        raise LabError(f"not installed: {', '.join(missing)}; run 'deploy/setup.sh demo'")

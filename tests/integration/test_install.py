@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 from support.env import require_binary, require_root
-from support.installing import InstallHost, wheel
+from support.installing import InstallHost, library, wheel
 
 pytestmark = pytest.mark.integration_netns
 
@@ -167,7 +167,7 @@ def test_missing_programs_are_named_and_installed_if_asked(machine: InstallHost,
     assert done.returncode == 0, done.stderr
     assert machine.told()[:3] == [
         "apt-get update -qq",
-        "apt-get install -y -qq -o DPkg::Lock::Timeout=600 --no-install-recommends etcd-server",
+        "apt-get install -y -qq -o DPkg::Lock::Timeout=600 --no-remove --no-install-recommends etcd-server",
         "systemctl disable -q etcd",
     ]
     done = machine.run(SCRIPT, "--uninstall")
@@ -255,3 +255,12 @@ def test_install_refuses_an_old_python_and_another_program_named_pyswarm(
         True,
     )
     assert machine.changed() == before - {"/usr/local/bin/pyswarm"}
+
+
+def test_the_libraries_are_those_that_the_wheel_was_tested_with(machine: InstallHost, tmp_path: Path) -> None:
+    for version in ("1.0", "2.0"):
+        machine.take(library(tmp_path / "index", version))
+    release = machine.take(wheel(tmp_path, "1.0", tested_with="library==1.0"))
+    done = machine.run("env", "PIP_FIND_LINKS=/run/index", SCRIPT, release)
+    assert done.returncode == 0, done.stderr
+    assert "library==1.0\n" in machine.run("/opt/pyswarm/current/bin/python", "-m", "pip", "freeze").stdout

@@ -1,13 +1,15 @@
 """What pyproject.toml makes pip install."""
 
 import tomllib
-from pathlib import Path
 
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
+from support.repository import ROOT
+
 INTEL_MAC = {"sys_platform": "darwin", "platform_machine": "x86_64"}
-_PROJECT = tomllib.loads((Path(__file__).resolve().parents[2] / "pyproject.toml").read_text())
+CONSTRAINTS = ROOT / "deploy/constraints.txt"
+_PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 FOR_BUILD: list[str] = _PROJECT["build-system"]["requires"]
 
 
@@ -18,3 +20,16 @@ def dependencies(**environment: str) -> dict[str, str]:
         for each in map(Requirement, _PROJECT["project"]["dependencies"])
         if each.marker is None or each.marker.evaluate(environment)
     }
+
+
+def all_requirements() -> list[Requirement]:
+    """Those of every platform and extra."""
+    lists = (_PROJECT["project"]["dependencies"], *_PROJECT["project"]["optional-dependencies"].values())
+    return [Requirement(text) for each in lists for text in each]
+
+
+def pinned(**environment: str) -> list[str]:
+    """The lines of the constraints without their markers, for where these variables differ from this machine's."""
+    lines = filter(None, (line.partition("#")[0].strip() for line in CONSTRAINTS.read_text().splitlines()))
+    pins = (each for each in map(Requirement, lines) if each.marker is None or each.marker.evaluate(environment))
+    return [f"{each.name}{each.specifier}" for each in pins]

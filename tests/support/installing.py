@@ -60,21 +60,35 @@ esac
 _PATH = "/run/stand-ins:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
-def wheel(folder: Path, release: str) -> Path:
+def wheel(folder: Path, release: str, tested_with: str = "") -> Path:
     """Makes a wheel of pyswarm that only contains these programs.
 
-    In a release called ``broken``, they do not start.
+    In a release called ``broken``, they do not start. With the constraint ``tested_with``, it needs ``library``.
     """
     name = f"pyswarm_cluster-{release.partition('-')[0]}"
     files = {
         f"{name}.dist-info/METADATA": f"Metadata-Version: 2.1\nName: pyswarm-cluster\nVersion: {name[16:]}\n",
-        f"{name}.dist-info/WHEEL": "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
         f"{name}.data/scripts/pyswarm": _PYSWARM,
         f"{name}.data/scripts/pyswarmd": _PYSWARMD.format(release=release),
         f"{name}.data/data/lib/systemd/system/pyswarmd.service": f"[Unit]\nDescription={release}\n",
     }
-    made = folder / release / f"{name}-py3-none-any.whl"
-    made.parent.mkdir()
+    if tested_with:
+        files[f"{name}.dist-info/METADATA"] += "Requires-Dist: library\n"
+        files[f"{name}.data/data/share/pyswarm/constraints.txt"] = tested_with
+    return _pack(folder / release, name, files)
+
+
+def library(folder: Path, version: str) -> Path:
+    """Makes an empty wheel called ``library``."""
+    name = f"library-{version}"
+    metadata = f"Metadata-Version: 2.1\nName: library\nVersion: {version}\n"
+    return _pack(folder, name, {f"{name}.dist-info/METADATA": metadata})
+
+
+def _pack(folder: Path, name: str, files: dict[str, str]) -> Path:
+    made = folder / f"{name}-py3-none-any.whl"
+    folder.mkdir(exist_ok=True)
+    files = {**files, f"{name}.dist-info/WHEEL": "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n"}
     with zipfile.ZipFile(made, "w") as archive:
         for path, text in {**files, f"{name}.dist-info/RECORD": ""}.items():
             entry = zipfile.ZipInfo(path)

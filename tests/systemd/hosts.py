@@ -17,6 +17,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from pyroute2 import netns
+from support.dependencies import CONSTRAINTS
 from support.env import wait_until
 from support.steps import step
 from systemd.wheels import fetch_wheels
@@ -281,7 +282,7 @@ def run_in_machine(address: str, command: str, limit_s: float, check: bool = Tru
 def make_once(folder: Path, make: Callable[[], None], *scripts: Path) -> None:
     """Fills a folder with packages, unless it has those that this clone depends on, from the same scripts."""
     needed = repr(tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"])
-    needed += "".join(script.read_text() for script in (HERE / "root.sh", *scripts))
+    needed += "".join(script.read_text() for script in (CONSTRAINTS, HERE / "root.sh", *scripts))
     stamp = folder / "made"
     if not stamp.exists() or stamp.read_text() != needed:
         with step(f"packages are fetched into {folder}, once"):

@@ -5,7 +5,7 @@ from pathlib import Path
 from subprocess import run
 from tempfile import TemporaryDirectory
 
-from support.dependencies import FOR_BUILD, dependencies
+from support.dependencies import FOR_BUILD, dependencies, pinned
 
 
 def requirements(**environment: str) -> list[str]:
@@ -16,8 +16,12 @@ def requirements(**environment: str) -> list[str]:
 def fetch_wheels(folder: Path, python_version: str, **environment: str) -> None:
     """Fills the folder with what builds and runs pyswarm on that Python, such as ``3.13``."""
     pip = (sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check")
-    needed = [*FOR_BUILD, *requirements(python_version=python_version, **environment)]
+    environment |= {"python_version": python_version, "python_full_version": f"{python_version}.0"}
     with TemporaryDirectory() as built:
+        # pip would evaluate the file's markers for this machine.
+        constraints = Path(built, "constraints.txt")
+        constraints.write_text("\n".join(pinned(**environment)))
+        needed = [f"--constraint={constraints}", *FOR_BUILD, *requirements(**environment)]
         # pip fetches only wheels for another Python, so those that are published as source are built first.
         run([*pip, "wheel", "--wheel-dir", built, *needed], check=True)
         other = ("--python-version", python_version, "--only-binary", ":all:", "--find-links", built)

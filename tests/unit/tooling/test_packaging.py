@@ -49,6 +49,7 @@ def test_the_wheel_contains_every_module_and_the_systemd_units(built: Path) -> N
         {Path(name).name for name in names if "/data/lib/systemd/system/" in name} == units >= {"pyswarmd.service"}
     )
     assert any(name.endswith("/licenses/LICENSE") for name in names)
+    assert any(name.endswith("/share/pyswarm/constraints.txt") for name in names)
 
 
 def test_the_client_sends_hosts_the_files_of_the_wheel(built: Path) -> None:

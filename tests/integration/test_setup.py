@@ -1,0 +1,67 @@
+"""``deploy/setup.sh`` leaves a contributor's machine as it is, apart from what is missing."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from support.env import require_binary, require_root
+from support.installing import InstallHost
+from support.repository import ROOT
+
+pytestmark = pytest.mark.integration_netns
+
+SCRIPT = "/run/src/deploy/setup.sh"
+INSTALL = "apt-get -qq install -y --no-remove --no-install-recommends"
+_PYTHON = """#!/bin/sh
+case "$1 $2" in
+  '-m venv') rm -rf .venv; mkdir -p .venv/bin; cp "$0" .venv/bin/python ;;
+  '-m pip') shift 5; echo "pip $*" >>/run/told ;;
+esac
+"""
+
+
+@pytest.fixture
+def machine(tmp_path: Path) -> Iterator[InstallHost]:
+    """Has the programs of this machine, though dpkg knows only Python, as if all others came from elsewhere."""
+    require_root()
+    require_binary("unshare", "nsenter", "dockerd", "haproxy", "restic")
+    machine = InstallHost(tmp_path)
+    for name in ("deploy/setup.sh", "deploy/constraints.txt", "pyproject.toml", "setup.py", "common/version.py"):
+        machine.put(f"/run/src/{name}", (ROOT / name).read_text())
+    machine.run("rm", "/usr/bin/python3")
+    machine.put("/usr/bin/python3", _PYTHON)
+    machine.put("/run/stand-ins/dpkg-query", '#!/bin/sh\n[ "$3" = python3-venv ] && echo installed\n')
+    machine.put("/run/stand-ins/update-rc.d", '#!/bin/sh\necho "update-rc.d $*" >>/run/told\n')
+    yield machine
+    machine.close()
+
+
+def remove(machine: InstallHost, *programs: str) -> None:
+    machine.run("sh", "-c", 'for each; do rm -f $(which -a "$each"); done', "-", *programs)
+
+
+def set_up(machine: InstallHost, *arguments: str) -> list[str]:
+    done = machine.run(SCRIPT, *arguments)
+    assert done.returncode == 0, done.stderr
+    return machine.told()
+
+
+def test_the_demo_gets_only_what_it_needs_and_keeps_the_engine(machine: InstallHost) -> None:
+    remove(machine, "haproxy", "restic")
+    before = machine.changed()
+    assert set_up(machine, "demo") == [
+        "apt-get -qq update",
+        f"{INSTALL} haproxy",
+        "update-rc.d haproxy disable",
+        "pip --constraint deploy/constraints.txt -e .",
+    ]
+    assert machine.changed() == before, "services may be started again"
+
+
+def test_checks_need_no_apt_and_follow_the_constraints(machine: InstallHost) -> None:
+    remove(machine, "dockerd", "haproxy")
+    pip = ["pip --constraint deploy/constraints.txt -e .[dev]"]
+    assert set_up(machine, "python") == pip
+    assert set_up(machine, "python") == []
+    machine.put("/run/src/deploy/constraints.txt", "click==9\n")
+    assert set_up(machine, "python") == pip
