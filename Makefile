@@ -1,15 +1,21 @@
 # `make demo` and `make test` install what is missing first (apt for system tools, pip into .venv).
 PY := .venv/bin/python
+# For the programs that deploy/setup.sh could not install without removing a package.
+export PATH := $(CURDIR)/.lab/bin:$(PATH)
 # With this variable, which many containers set, each of the hundreds of processes of a run would compile its
 # modules again: half of what a start takes.
 unexport PYTHONDONTWRITEBYTECODE
 COMPONENTS := cli gateway manager agent overlay daemon proto common
-.PHONY: demo demo-down test test-long test-long-pytest test-quick test-explore test-systemd test-ssh test-vm test-failover test-names test-upgrade fuzz sim mutants chaos soak check bench bench-compose bench-growth bench-https bench-monitoring bench-network bench-scheduler bench-services bench-store bench-volumes proto docs setup format
+.PHONY: demo demo-down test test-long test-long-status test-quick test-explore test-systemd test-ssh test-vm test-failover test-names test-upgrade fuzz sim mutants chaos soak check bench bench-compose bench-growth bench-https bench-monitoring bench-network bench-scheduler bench-services bench-store bench-volumes proto docs setup venv constraints format
 
 setup:
 	@deploy/setup.sh
 
-demo: setup
+venv:
+	@deploy/setup.sh python
+
+demo:
+	@deploy/setup.sh demo
 	@$(PY) deploy/demo.py
 
 demo-down:
@@ -20,24 +26,20 @@ WORKERS ?= 4
 test: setup
 	@$(PY) -m pytest tests -m "not long" -n $(WORKERS) --dist loadgroup
 
-# make test-long [PART=tests/e2e/test_ports.py]: the tests that `make test` leaves out. Without PART, the upgrades,
-# systemd and the virtual machines follow, one after the other because each needs a quiet machine. They run even
-# after a failure, so that one run of over an hour finds all that is broken.
-test-long:
-	@$(MAKE) --no-print-directory -j1 --keep-going test-long-pytest \
-		$(if $(PART),,test-upgrade test-systemd test-ssh test-vm test-failover)
+# make test-long [PART="https soak"] [PART=tests/e2e/test_ports.py]: all that `make test` leaves out. Without PART,
+# the parts that have not passed at this commit.
+test-long: setup
+	@$(PY) tests/long/run.py --workers $(WORKERS) $(PART)
 
-test-long-pytest: setup
-	@$(PY) -m pytest $(or $(PART),tests) -m long -n $(WORKERS) --dist loadgroup
+test-long-status: venv
+	@$(PY) tests/long/run.py --list
 
 # Those that need neither root nor a server.
-test-quick:
-	@deploy/setup.sh python
+test-quick: venv
 	@$(PY) -m pytest tests/unit tests/component -m "not long" -n $(WORKERS) --dist loadgroup
 
 # The property tests with new examples; all other runs have the same ones each time.
-test-explore:
-	@deploy/setup.sh python
+test-explore: venv
 	@$(PY) -m pytest tests/unit tests/component -m hypothesis --hypothesis-profile explore -n auto --dist loadgroup
 
 # The Vagrant lab's provisioning on hosts with systemd: 2 minutes. Debian's packages stay in /var/tmp.
@@ -72,10 +74,10 @@ fuzz: setup
 # make sim SEEDS=1000 [FIRST=1]: as many simulated clusters; a seed that fails says how to run it again.
 SEEDS ?= 100
 FIRST ?= 1
-sim: setup
+sim: venv
 	@$(PY) tests/sim/run.py --seeds $(SEEDS) --first $(FIRST)
 
-check: setup
+check: venv
 	.venv/bin/ruff check .
 	.venv/bin/ruff format --check .
 	.venv/bin/mypy
@@ -115,7 +117,7 @@ bench-compose: setup
 	@$(PY) benchmarks/compose_config.py
 	@$(PY) benchmarks/compose_up.py
 
-bench-scheduler: setup
+bench-scheduler: venv
 	@$(PY) benchmarks/scheduler.py
 
 # make bench-services [ONLY=create,lost] [REPEAT=3] [REPLICAS="100 300"]: beside Docker Swarm on engines of its own, in
@@ -136,12 +138,17 @@ bench-volumes: setup
 	@$(PY) benchmarks/volumes.py $(if $(ONLY),--only $(ONLY)) $(if $(SIZE_MIB),--size-mib $(SIZE_MIB)) \
 		$(if $(REPEAT),--repeat $(REPEAT)) $(if $(VOLUMES),--volumes $(VOLUMES))
 
-proto: setup
+proto: venv
 	deploy/gen-proto.sh
 
-docs: setup
+docs: venv
 	$(PY) deploy/gen-commands.py
 
-format: setup
+# make constraints [ONLY=aiohttp]: renews the versions of the libraries that hosts and tests install.
+constraints:
+	@test -x $(PY) || deploy/setup.sh python
+	deploy/gen-constraints.sh $(ONLY)
+
+format: venv
 	.venv/bin/ruff check --fix .
 	.venv/bin/ruff format .
