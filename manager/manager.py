@@ -47,15 +47,13 @@ from pyswarm.manager.resources.domains.loop import CertificateLoop
 from pyswarm.manager.resources.domains.metrics import DomainMetrics
 from pyswarm.manager.resources.volumes.presence import PresenceWatcher
 from pyswarm.manager.resources.volumes.rejoin import RejoinWatcher
-from pyswarm.manager.storage.backups import BACKUP_KINDS
 from pyswarm.manager.storage.backups.catalog import BackupCatalog
 from pyswarm.manager.storage.backups.loop import BackupLoop
 from pyswarm.manager.storage.backups.metrics import BackupMetrics
 from pyswarm.manager.storage.backups.verify_loop import VerificationLoop
+from pyswarm.manager.storage.kinds import KINDS
 from pyswarm.manager.storage.operations.jobs import JobRunner
-from pyswarm.manager.storage.operations.kinds import KINDS
 from pyswarm.manager.storage.operations.loop import OperationLoop
-from pyswarm.manager.storage.recovery import node_failover
 from pyswarm.manager.storage.recovery.images import StoredImages
 from pyswarm.manager.storage.recovery.sync import StoreSync
 from pyswarm.manager.storage.standby.loop import StandbyLoop
@@ -315,8 +313,7 @@ class Manager:
         )
         logs = LogBroker(self._store, raft, clock=self._clock, collectors=self._collectors)
         jobs = JobRunner(self._store, queries, self._clock, self._identity.node_id)
-        kinds = KINDS | BACKUP_KINDS | {node_failover.KIND: node_failover}
-        operations = OperationLoop(self._store, self._clock, jobs, kinds, self._collectors)
+        operations = OperationLoop(self._store, self._clock, jobs, KINDS, self._collectors)
         BackupMetrics(self._store, self._clock, self._collectors)
         DomainMetrics(self._store, self._clock, self._collectors)
         usage = UsageLoop(self._store, self._clock, queries)

@@ -5,6 +5,7 @@ The copy counts only once it is complete, and the plain volume is removed only a
 
 import asyncio
 from pathlib import Path
+from typing import Any
 
 from pyswarm.agent.engine import Engine, NoSuchContainer
 from pyswarm.agent.volumes.jobs import Job, Jobs
@@ -16,6 +17,7 @@ from pyswarm.common.sizes import human_bytes
 from pyswarm.common.system.programs import ProgramFailed, require_program, run_program
 from pyswarm.common.types import VolumeInfo
 from pyswarm.common.types.conversion import VolumeConversion
+from pyswarm.proto import jobs as actions
 
 _RSYNC_OPTIONS = ("-aHAXS", "--numeric-ids", "--delete", "--quiet")
 _PROGRESS_INTERVAL_S = 0.5
@@ -28,13 +30,13 @@ class Conversions:
         self._engine = engine
         self._host = host
         self._store = host.store
-        jobs.register("conversion.prepare", self._prepare)
-        jobs.register("conversion.copy", self._copy)
-        jobs.register("conversion.switch", self._switch)
-        jobs.register("conversion.abort", self._abort)
+        jobs.register(actions.PREPARE_CONVERSION, self._prepare)
+        jobs.register(actions.COPY_CONVERSION, self._copy)
+        jobs.register(actions.SWITCH_CONVERSION, self._switch)
+        jobs.register(actions.ABORT_CONVERSION, self._abort)
 
-    async def _prepare(self, job: Job) -> bytes:
-        order = job.decoded(VolumeConversion)
+    async def _prepare(self, job: Job[VolumeConversion]) -> None:
+        order = job.request
         require_program("rsync")
         plain = await self._require_plain(order.name)
         await self._task_containers(plain)
@@ -48,10 +50,9 @@ class Conversions:
             await self._store.create(
                 order.name, order.size_bytes, order.file_system, plain.labels, is_complete=False
             )
-        return b""
 
-    async def _copy(self, job: Job) -> bytes:
-        order = job.decoded(VolumeConversion)
+    async def _copy(self, job: Job[VolumeConversion]) -> None:
+        order = job.request
         plain = await self._require_plain(order.name)
         await self._task_containers(plain)
         target, total = await self._host.mount(order.name), await used_bytes(Path(plain.mountpoint))
@@ -64,10 +65,9 @@ class Conversions:
             raise
         # After a power cut the next step is repeated, not this one.
         await flush(target)
-        return b""
 
-    async def _switch(self, job: Job) -> bytes:
-        name = job.decoded(VolumeConversion).name
+    async def _switch(self, job: Job[VolumeConversion]) -> None:
+        name = job.request.name
         async with self._store.lock(name):
             plain = await self._plain(name)
             # The engine keeps a volume as long as it has any container that mounts it.
@@ -77,16 +77,14 @@ class Conversions:
             if plain is not None:
                 await self._engine.remove_volume(name, force=False)
             await self._engine.create_volume(name, self._host.bind_options(name), self._store.get(name).labels)
-        return b""
 
-    async def _abort(self, job: Job) -> bytes:
-        name = job.decoded(VolumeConversion).name
+    async def _abort(self, job: Job[VolumeConversion]) -> None:
+        name = job.request.name
         async with self._store.lock(name):
             # Without the plain volume, the copy is all there is. A complete copy stays, as the engine may have
             # deleted a part of the plain one.
             if await self._plain(name) and self._store.has(name) and not self._store.get(name).is_complete:
                 await self._store.remove(name)
-        return b""
 
     async def _plain(self, name: str) -> VolumeInfo | None:
         return next(
@@ -111,7 +109,7 @@ class Conversions:
             names.append(container.name)
         return names
 
-    async def _show_progress(self, job: Job, name: str, total_bytes: int) -> None:
+    async def _show_progress(self, job: Job[Any], name: str, total_bytes: int) -> None:
         volume = self._store.get(name)
         empty = self._store.used_bytes(volume) or 0
         while True:

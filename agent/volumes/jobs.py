@@ -7,7 +7,8 @@ restart of the daemon the same order starts the job again, so handlers have to b
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from typing import TypeVar
+from functools import cached_property
+from typing import Any, Generic
 
 import msgspec
 
@@ -20,6 +21,7 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types.operation import JobOrder, JobStatus, StreamEnd
 from pyswarm.proto import queries
+from pyswarm.proto.jobs import NOTHING, Action, Request, Result
 from pyswarm.proto.streams import ByteStream, connect_peer
 
 log = get_logger("jobs")
@@ -28,14 +30,14 @@ log = get_logger("jobs")
 POLL_S = 1.0
 #: A job that no leader has asked about for so long is cancelled and forgotten.
 LEASE_S = 180.0
-T = TypeVar("T")
 
 
-class Job:
+class Job(Generic[Request]):
     """What a handler gets. It is cancelled like any coroutine."""
 
-    def __init__(self, order: JobOrder, identity: Callable[[], TLSIdentity]) -> None:
+    def __init__(self, order: JobOrder, of: type[Request], identity: Callable[[], TLSIdentity]) -> None:
         self._order = order
+        self._of = of
         self._identity = identity
         self._done_bytes = self._total_bytes = 0
         self._stream: ByteStream | None = None
@@ -45,10 +47,11 @@ class Job:
         """The id of the operation, or the key of a job that belongs to none."""
         return self._order.key
 
-    def decoded(self, of: type[T]) -> T:
+    @cached_property
+    def request(self) -> Request:
         """The body of the order. Raises InvalidArgument."""
         try:
-            return msgspec.msgpack.decode(self._order.body, type=of)
+            return queries.decode_body(self._order.body, self._of)
         except UNREADABLE_DATA as exc:
             raise InvalidArgument(f"the order cannot be read: {exc}") from exc
 
@@ -71,13 +74,15 @@ class Job:
         return JobStatus(done_bytes=self._done_bytes or moved, total_bytes=self._total_bytes)
 
 
-Handler = Callable[[Job], Awaitable[bytes]]
+Handler = Callable[[Job[Request]], Awaitable[Result]]
+#: Returns the encoded result.
+_Work = Handler[Any, bytes]
 
 
 class _Started:
     """A job from its start until it is forgotten."""
 
-    def __init__(self, sequence: int, job: Job) -> None:
+    def __init__(self, sequence: int, job: Job[Any]) -> None:
         self.sequence = sequence
         self.job = job
         self.asked_s = 0.0
@@ -92,18 +97,23 @@ class Jobs:
     def __init__(self, clock: Clock, identity: Callable[[], TLSIdentity]) -> None:
         self._clock = clock
         self._identity = identity
-        self._handlers: dict[str, Handler] = {"": _nothing}
+        self._handlers: dict[str, tuple[type[Any], _Work]] = {}
         self._started: dict[str, _Started] = {}
         self._tasks = TaskGroupOwner("jobs")
+        self.register(NOTHING, _nothing)
 
     def register_queries(self, handlers: QueryHandlers) -> None:
         """Lets the leader order jobs."""
         handlers.register(queries.RUN_JOB, self.run)
 
-    def register(self, action: str, handler: Handler) -> None:
+    def register(self, action: Action[Request, Result], handler: Handler[Request, Result]) -> None:
         """Has ``handler`` do the jobs of this action. A retryable error has the step repeated; any other fails the
         operation."""
-        self._handlers[action] = handler
+
+        async def work(job: Job[Request]) -> bytes:
+            return queries.encode_body(await handler(job), action.result)
+
+        self._handlers[action.name] = (action.request, work)
 
     async def stop(self) -> None:
         """Cancels all jobs."""
@@ -121,14 +131,14 @@ class Jobs:
         return started.outcome or started.job.status()
 
     def _start(self, order: JobOrder, former: _Started | None) -> _Started:
-        handler = self._handlers.get(order.action)
-        if handler is None:
+        if order.action not in self._handlers:
             raise FailedPrecondition(f'this node cannot do "{order.action}": upgrade it')
-        started = self._started[order.key] = _Started(order.sequence, Job(order, self._identity))
+        of, handler = self._handlers[order.action]
+        started = self._started[order.key] = _Started(order.sequence, Job(order, of, self._identity))
         self._tasks.spawn(self._supervise(order, handler, started, former), order.action)
         return started
 
-    async def _supervise(self, order: JobOrder, handler: Handler, own: _Started, former: _Started | None) -> None:
+    async def _supervise(self, order: JobOrder, handler: _Work, own: _Started, former: _Started | None) -> None:
         if former is not None:
             former.replaced.set()
             await former.ended.wait()
@@ -149,7 +159,7 @@ def _end(started: _Started, work: asyncio.Task[JobStatus]) -> None:
     started.ended.set()
 
 
-async def _outcome(action: str, handler: Handler, job: Job) -> JobStatus:
+async def _outcome(action: str, handler: _Work, job: Job[Any]) -> JobStatus:
     result, error, code = b"", "", ""
     try:
         result = await handler(job)
@@ -165,5 +175,5 @@ async def _outcome(action: str, handler: Handler, job: Job) -> JobStatus:
     return msgspec.structs.replace(job.status(), ended=True, result=result, error=error, error_code=code)
 
 
-async def _nothing(_job: Job) -> bytes:
-    return b""
+async def _nothing(_job: Job[None]) -> None:
+    """Like any job, it has replaced the previous one of its key."""

@@ -9,8 +9,6 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-import msgspec
-
 from pyswarm.agent.engine import Engine, NoSuchContainer
 from pyswarm.agent.volumes.backups.jobs import RESTORE_LABEL
 from pyswarm.agent.volumes.jobs import Job, Jobs
@@ -22,6 +20,7 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.durable import exchange_durably, rename_durably
 from pyswarm.common.types.replacement import FormerData, Swap
 from pyswarm.common.volume_settings import BTRFS
+from pyswarm.proto import jobs as actions
 
 log = get_logger("volumes")
 
@@ -36,29 +35,27 @@ class Replacements:
 
     def register(self, jobs: Jobs) -> None:
         """Makes the node take orders for them."""
-        jobs.register("replacement.prepare", self._prepare)
-        jobs.register("replacement.check", self._check)
-        jobs.register("replacement.swap", self._swap)
-        jobs.register("replacement.discard", self._discard)
+        jobs.register(actions.PREPARE_REPLACEMENT, self._prepare)
+        jobs.register(actions.CHECK_REPLACEMENT, self._check)
+        jobs.register(actions.SWAP_REPLACEMENT, self._swap)
+        jobs.register(actions.DISCARD_REPLACEMENT, self._discard)
 
-    async def _prepare(self, job: Job) -> bytes:
-        swap = job.decoded(Swap)
+    async def _prepare(self, job: Job[Swap]) -> None:
+        swap = job.request
         await self._require_swappable(swap, tasks_may_run=True)
         await self._remove_staging(swap)
-        return b""
 
-    async def _check(self, job: Job) -> bytes:
-        """Returns the inode of the new data."""
-        swap = job.decoded(Swap)
+    async def _check(self, job: Job[Swap]) -> int:
+        swap = job.request
         await self._require_swappable(swap, tasks_may_run=False)
         if not (inode := await self._inode(swap, swap.incoming)):
             raise NotFound(f"get {swap.incoming}: no such volume")
         if swap.is_sized:
             await self._volumes.mount(swap.incoming)
-        return msgspec.msgpack.encode(inode)
+        return inode
 
-    async def _swap(self, job: Job) -> bytes:
-        swap = job.decoded(Swap)
+    async def _swap(self, job: Job[Swap]) -> FormerData:
+        swap = job.request
         if await self._inode(swap, swap.name) != swap.inode:
             await self._require_swappable(swap, tasks_may_run=False)
             async with self._store.replicas.released(swap.name):
@@ -77,7 +74,7 @@ class Replacements:
             log.warning("replaced data cannot be checked", volume=swap.kept, reason=str(exc))
             former = FormerData.DAMAGED
         self._volumes.forget_mount_error(swap.name)
-        return msgspec.msgpack.encode(former)
+        return former
 
     async def _exchange(self, swap: Swap, operation_id: str) -> None:
         source = swap.incoming if await self._inode(swap, swap.incoming) == swap.inode else swap.kept
@@ -108,8 +105,8 @@ class Replacements:
         source, target = await self._existing(swap, name), await self._existing(swap, new_name)
         rename_durably(source, target)
 
-    async def _discard(self, job: Job) -> bytes:
-        swap = job.decoded(Swap)
+    async def _discard(self, job: Job[Swap]) -> None:
+        swap = job.request
         await self._remove_staging(swap)
         if swap.is_staged and swap.inode and await self._inode(swap, swap.kept) == swap.inode:
             await self._volumes.remove(swap.kept, force=True)
@@ -117,7 +114,6 @@ class Replacements:
             for name in (swap.kept, swap.name):
                 if await self._is_placeholder(name, job.operation_id):
                     await self._volumes.remove(name, force=True)
-        return b""
 
     async def _remove_staging(self, swap: Swap) -> None:
         if swap.is_staged:

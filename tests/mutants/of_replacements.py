@@ -25,8 +25,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "last-standby-dropped",
         "a standby that is the last copy of the replaced data is kept",
         "_clear_standby",
-        '"replica.release" if data.is_standby_last_copy else "replica.drop"',
-        '"replica.drop"',
+        "actions.RELEASE_REPLICA if data.is_standby_last_copy else actions.DROP_REPLICA",
+        "actions.DROP_REPLICA",
         f"{_OPERATION}::test_a_standby_that_is_the_last_copy_of_the_old_data_is_kept",
     ),
 )

@@ -8,7 +8,7 @@ from functools import partial
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
-from pyswarm.agent.volumes.jobs import Jobs
+from pyswarm.agent.volumes.jobs import Handler, Jobs
 from pyswarm.common.formats import NEWEST_FORMAT
 from pyswarm.common.node_formats import with_format
 from pyswarm.common.runtime.clock import SystemClock
@@ -20,6 +20,7 @@ from pyswarm.manager.storage.operations.loop import OperationLoop
 from pyswarm.manager.storage.operations.steps import Kind
 from pyswarm.manager.store.state import Transaction
 from pyswarm.manager.store.state.watch import Watch
+from pyswarm.proto.jobs import Action
 from support.fake_engine import FakeEngine
 from support.feed_hosts import FeedHost, all_ready, query_feed
 from support.managers import TestCluster, eventually, running_cluster
@@ -33,6 +34,10 @@ class JobHost(FeedHost):
         self.engine = FakeEngine()
         self.jobs = Jobs(SystemClock(), lambda: identity)
         super().__init__(identity, query_feed(self.jobs.register_queries))
+
+    def on_job(self, action: str, handler: Handler[bytes, bytes]) -> None:
+        """Does the jobs of that name with the bytes that are sent, as a node of any release sees them."""
+        self.jobs.register(Action(action, bytes, bytes), handler)
 
 
 class JobCluster:

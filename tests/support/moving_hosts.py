@@ -16,8 +16,8 @@ from pyswarm.common.types.move import MovedVolume, MoveRound
 from pyswarm.common.types.operation import Operation, OperationStatus
 from pyswarm.manager.control.operations import OperationControl
 from pyswarm.manager.resources.volumes import volume_id
+from pyswarm.manager.storage.kinds import KINDS
 from pyswarm.manager.storage.operations import move
-from pyswarm.manager.storage.operations.kinds import KINDS
 from pyswarm.manager.storage.operations.loop import OperationLoop
 from pyswarm.manager.storage.operations.steps import Order
 from pyswarm.manager.store.state import StoreLoop, Transaction

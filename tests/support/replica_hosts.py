@@ -11,7 +11,7 @@ from pyswarm.common.types import Volume, VolumeSpec
 from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.volume_settings import BTRFS, MIN_SIZE_BYTES
 from pyswarm.manager.resources.volumes import volume_id
-from pyswarm.manager.storage.operations.kinds import KINDS
+from pyswarm.manager.storage.kinds import KINDS
 from support.job_hosts import JobCluster, running
 from support.sized_volumes import volume_store
 

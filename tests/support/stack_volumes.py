@@ -22,14 +22,15 @@ from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.volume import VolumeUsage
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
-from pyswarm.manager.storage.backups import BACKUP_KINDS, records, schedule
-from pyswarm.manager.storage.operations import conversion, steps
+from pyswarm.manager.storage.backups import records, schedule
+from pyswarm.manager.storage.kinds import KINDS
+from pyswarm.manager.storage.operations import steps
 from pyswarm.manager.store.state import Transaction
 from support.stack_world import StackWorld, labels
 
 STORE = "offsite"
 #: Operations of other kinds fail, as their volumes would have to change hosts.
-_COMPLETING = {**BACKUP_KINDS, CONVERSION: conversion}
+_COMPLETING = {kind: KINDS[kind] for kind in (*records.KINDS, CONVERSION)}
 
 
 class VolumeHosts:

@@ -9,6 +9,7 @@ from pyswarm.common.backupstores.restic import Restic
 from pyswarm.common.errors import FailedPrecondition, Unavailable
 from pyswarm.common.system.programs import NO_DEVICES, ProgramFailed, require_program
 from pyswarm.common.types.backup import CheckOrder, PruneOrder
+from pyswarm.proto import jobs as actions
 
 
 class CheckJobs:
@@ -20,11 +21,11 @@ class CheckJobs:
 
     def register(self, jobs: Jobs) -> None:
         """Makes the node take orders for them."""
-        jobs.register("backup.check", self._check)
-        jobs.register("backup.drop", self._drop)
+        jobs.register(actions.CHECK_BACKUPS, self._check)
+        jobs.register(actions.DROP_BACKUPS, self._drop)
 
-    async def _check(self, job: Job) -> bytes:
-        order, program = job.decoded(CheckOrder), require_program("restic")
+    async def _check(self, job: Job[CheckOrder]) -> bytes:
+        order, program = job.request, require_program("restic")
         async with self._sources.scratch() as scratch, self._repositories.open(order.grant) as served:
             try:
                 if (snapshot := order.snapshot) is not None:
@@ -49,7 +50,6 @@ class CheckJobs:
                 return str(exc).encode()
         return b""
 
-    async def _drop(self, job: Job) -> bytes:
-        order = job.decoded(PruneOrder)
+    async def _drop(self, job: Job[PruneOrder]) -> None:
+        order = job.request
         await self._repositories.drop(order.grant, order.snapshot_ids)
-        return b""

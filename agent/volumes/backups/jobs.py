@@ -24,10 +24,11 @@ from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.system.programs import PIECE_BYTES, require_program, started
 from pyswarm.common.text import excerpt
-from pyswarm.common.types.backup import BackupOrder, BackupResult, PruneOrder, ReadOrder, RestoreOrder
+from pyswarm.common.types.backup import BackupOrder, BackupResult, PruneOrder, ReadOrder, RestoreOrder, Survey
 from pyswarm.common.types.backup_store import RepositoryGrant
 from pyswarm.common.types.operation import StreamEnd
 from pyswarm.common.volume_archive import ArchivedVolume, Checksum, header
+from pyswarm.proto import jobs as actions
 from pyswarm.proto.streams import ByteStream, connect_peer
 
 T = TypeVar("T")
@@ -57,13 +58,13 @@ class BackupJobs:
 
     def register(self, jobs: Jobs) -> None:
         """Makes the node take orders for them."""
-        jobs.register("backup.create", self._create)
-        jobs.register("backup.survey", self._survey)
-        jobs.register("backup.verify", self._verify)
-        jobs.register("backup.download", self._download)
-        jobs.register("backup.restore", self._restore)
-        jobs.register("backup.discard", self._discard)
-        jobs.register("backup.prune", self._prune)
+        jobs.register(actions.CREATE_BACKUP, self._create)
+        jobs.register(actions.SURVEY_VOLUMES, self._survey)
+        jobs.register(actions.VERIFY_BACKUP, self._verify)
+        jobs.register(actions.DOWNLOAD_BACKUP, self._download)
+        jobs.register(actions.RESTORE_BACKUP, self._restore)
+        jobs.register(actions.DISCARD_RESTORE, self._discard)
+        jobs.register(actions.PRUNE_BACKUPS, self._prune)
 
     async def _with_restic(
         self, grant: RepositoryGrant, work: Callable[[VolumeRepository], Coroutine[Any, Any, T]]
@@ -76,8 +77,8 @@ class BackupJobs:
                 # The requests were retried already, and a further attempt would pause the task again.
                 raise FailedPrecondition(str(exc)) from exc
 
-    async def _create(self, job: Job) -> bytes:
-        order = job.decoded(BackupOrder)
+    async def _create(self, job: Job[BackupOrder]) -> bytes:
+        order = job.request
 
         async def back_up(restic: VolumeRepository) -> BackupResult:
             # First, so that no task is paused for a store that is away.
@@ -97,27 +98,25 @@ class BackupJobs:
             result = BackupResult(error=str(exc))
         return msgspec.msgpack.encode(result if order.reports_pause else result.snapshot)
 
-    async def _survey(self, job: Job) -> bytes:
-        return msgspec.msgpack.encode(await self._sources.surveys(job.decoded(list[str])))
+    async def _survey(self, job: Job[list[str]]) -> dict[str, Survey]:
+        return await self._sources.surveys(job.request)
 
-    async def _verify(self, job: Job) -> bytes:
-        order = job.decoded(ReadOrder)
+    async def _verify(self, job: Job[ReadOrder]) -> None:
+        order = job.request
         progress = _progress_of(job, order)
         await self._with_restic(order.grant, lambda restic: restic.verify(order.backup.snapshot.id, progress))
-        return b""
 
-    async def _prune(self, job: Job) -> bytes:
-        order = job.decoded(PruneOrder)
+    async def _prune(self, job: Job[PruneOrder]) -> None:
+        order = job.request
         await self._with_restic(order.grant, lambda restic: restic.forget(order.snapshot_ids))
-        return b""
 
-    async def _read_into(self, directory: Path, job: Job, order: ReadOrder) -> None:
+    async def _read_into(self, directory: Path, job: Job[Any], order: ReadOrder) -> None:
         snapshot, progress = order.backup.snapshot, _progress_of(job, order)
         await self._with_restic(order.grant, lambda restic: restic.restore(snapshot, directory, progress))
 
-    async def _download(self, job: Job) -> bytes:
+    async def _download(self, job: Job[ReadOrder]) -> None:
         """restic's own archives lack hard links and holes, so the backup is restored here and packed by tar."""
-        order = job.decoded(ReadOrder)
+        order = job.request
         settings = order.backup.spec.settings
         archived = ArchivedVolume(settings.size_bytes, settings.file_system if settings.size_bytes else "")
 
@@ -138,13 +137,12 @@ class BackupJobs:
 
         async with self._stream(order.stream) as stream:
             await until_first_ends(send(stream), stream.failed())
-        return b""
 
-    async def _restore(self, job: Job) -> bytes:
-        order = job.decoded(RestoreOrder)
+    async def _restore(self, job: Job[RestoreOrder]) -> None:
+        order = job.request
         if order.backup is not None:
             await self._create_volume(job, order, partial(self._read_into, job=job, order=order.backup))
-            return b""
+            return
         async with self._stream(order.archive) as stream:
 
             async def pieces() -> AsyncIterator[bytes]:
@@ -153,9 +151,8 @@ class BackupJobs:
                     yield data
 
             await self._create_volume(job, order, partial(unpack, pieces()))
-        return b""
 
-    async def _create_volume(self, job: Job, order: RestoreOrder, fill: _Fill) -> None:
+    async def _create_volume(self, job: Job[Any], order: RestoreOrder, fill: _Fill) -> None:
         await self._remove_restored(order.volume, job.operation_id)
         labels = {**order.labels, RESTORE_LABEL: job.operation_id}
         directory = await self._volumes.create(order.volume, order.settings, labels)
@@ -166,9 +163,8 @@ class BackupJobs:
             await self._floor.guard(directory, f"volume {order.volume}", lambda: fill(directory))
             await flush(directory)
 
-    async def _discard(self, job: Job) -> bytes:
-        await self._remove_restored(job.decoded(str), job.operation_id)
-        return b""
+    async def _discard(self, job: Job[str]) -> None:
+        await self._remove_restored(job.request, job.operation_id)
 
     async def _remove_restored(self, name: str, operation_id: str) -> None:
         store = self._volumes.store
@@ -188,7 +184,7 @@ class BackupJobs:
             raise FailedPrecondition(str(exc)) from exc
 
 
-def _progress_of(job: Job, order: ReadOrder) -> Callable[[int, int], None]:
+def _progress_of(job: Job[Any], order: ReadOrder) -> Callable[[int, int], None]:
     total_bytes = order.backup.snapshot.size_bytes
     return lambda done_bytes, _total_bytes: job.progress(min(done_bytes, total_bytes), total_bytes)
 

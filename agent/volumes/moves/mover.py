@@ -11,8 +11,6 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-import msgspec
-
 from pyswarm.agent.engine import Engine, NoSuchContainer
 from pyswarm.agent.volumes.jobs import Job, Jobs
 from pyswarm.agent.volumes.local.directories import flush, used_bytes
@@ -28,12 +26,13 @@ from pyswarm.common.system.programs import require_program
 from pyswarm.common.types import VolumeInfo
 from pyswarm.common.types.move import STAGING_PREFIX, MovedVolume, MoveRound
 from pyswarm.common.volume_settings import BTRFS
+from pyswarm.proto import jobs as actions
+from pyswarm.proto.jobs import MovedVolumes
 
 #: The operation that has made a plain volume.
 MOVE_LABEL = "com.pyswarm.move"
 #: The source is not told of a move that is cancelled, so it keeps those of the latest ones.
 _MAX_BASELINES = 32
-_All = tuple[MovedVolume, ...]
 
 
 def staging_name(name: str) -> str:
@@ -54,18 +53,18 @@ class Mover:
 
     def register(self, jobs: Jobs) -> None:
         """Has ``jobs`` hand the orders of moves to this object."""
-        jobs.register("move.measure", self._measure)
-        jobs.register("move.send", self._send)
-        jobs.register("move.remove", self._remove)
-        jobs.register("move.prepare", self._prepare)
-        jobs.register("move.receive", self._receive)
-        jobs.register("move.install", self._install)
-        jobs.register("move.discard", self._discard)
+        jobs.register(actions.MEASURE_MOVE, self._measure)
+        jobs.register(actions.SEND_MOVE, self._send)
+        jobs.register(actions.REMOVE_MOVED, self._remove)
+        jobs.register(actions.PREPARE_MOVE, self._prepare)
+        jobs.register(actions.RECEIVE_MOVE, self._receive)
+        jobs.register(actions.INSTALL_MOVE, self._install)
+        jobs.register(actions.DISCARD_MOVE, self._discard)
 
     # --- the source ---
 
-    async def _measure(self, job: Job) -> bytes:
-        return msgspec.msgpack.encode([await self._measured(moved.name) for moved in job.decoded(_All)])
+    async def _measure(self, job: Job[MovedVolumes]) -> MovedVolumes:
+        return tuple([await self._measured(moved.name) for moved in job.request])
 
     async def _measured(self, name: str) -> MovedVolume:
         directory, info = await self._volumes.directory(name), await self._found(name)
@@ -104,9 +103,9 @@ class Mover:
                         f"container {container.name} uses volume {info.name}: remove it first"
                     )
 
-    async def _send(self, job: Job) -> bytes:
+    async def _send(self, job: Job[MoveRound]) -> int:
         """Returns the number of bytes sent."""
-        order = job.decoded(MoveRound)
+        order = job.request
         name = order.volume.name
         # A round that fails loses it: the target may have lost power with a file half written.
         baseline = self._baselines.pop(name, None)
@@ -117,22 +116,21 @@ class Mover:
             await rsync.send(stream, directory, order.volume.used_bytes, is_last=order.is_last, baseline=baseline)
         if baseline is not None and not order.is_last:
             self._keep_baseline(name, baseline)
-        return msgspec.msgpack.encode(stream.sent_bytes)
+        return stream.sent_bytes
 
-    async def _remove(self, job: Job) -> bytes:
-        for moved in job.decoded(_All):
+    async def _remove(self, job: Job[MovedVolumes]) -> None:
+        for moved in job.request:
             for info in await self._volumes.all(moved.name):
                 await self._require_unused(info, tasks_may_run=False)
                 # The engine keeps a volume for as long as the containers of earlier tasks exist.
                 for container_id in info.used_by:
                     await self._engine.remove(container_id)
                 await self._volumes.remove(moved.name, force=True)
-        return b""
 
     # --- the target ---
 
-    async def _prepare(self, job: Job) -> bytes:
-        volumes = job.decoded(_All)
+    async def _prepare(self, job: Job[MovedVolumes]) -> None:
+        volumes = job.request
         for moved in volumes:
             if await self._volumes.all(moved.name):
                 raise _taken(moved.name)
@@ -148,7 +146,6 @@ class Mover:
                 async with self._store.lock(moved.name):
                     size_bytes, file_system = moved.size_bytes, moved.file_system
                     await self._store.create(moved.name, size_bytes, file_system, moved.labels, is_complete=False)
-        return b""
 
     async def _copy_directory(self, moved: MovedVolume) -> Path:
         if not moved.size_bytes:
@@ -161,8 +158,8 @@ class Mover:
     def _is_incomplete(self, name: str) -> bool:
         return self._store.has(name) and not self._store.get(name).is_complete
 
-    async def _receive(self, job: Job) -> bytes:
-        order = job.decoded(MoveRound)
+    async def _receive(self, job: Job[MoveRound]) -> None:
+        order = job.request
         moved = order.volume
         async with job.stream() as stream:
             directory = await self._copy_directory(moved)
@@ -170,16 +167,15 @@ class Mover:
             # Nothing but the floor limits what a sender writes into a plain volume.
             await (receive() if moved.size_bytes else self._floor.guard(directory, "the copy", receive))
             await flush(directory)
-        return b""
 
-    async def _install(self, job: Job) -> bytes:
-        moved = job.decoded(MovedVolume)
+    async def _install(self, job: Job[MovedVolume]) -> None:
+        moved = job.request
         async with self._store.lock(moved.name):
             if moved.size_bytes:
                 if any(not self._volumes.is_bind(info) for info in await self._engine.volumes(moved.name)):
                     raise _taken(moved.name)
                 await self._store.set_complete(moved.name)
-                return b""
+                return
             directory = await self._copy_directory(moved)
             labels = {**moved.labels, VOLUME_LABEL: "", MOVE_LABEL: job.operation_id}
             volume = await self._engine.create_volume(moved.name, moved.options, labels)
@@ -188,16 +184,14 @@ class Mover:
             # It is gone if a daemon was killed after this step.
             if directory.exists():
                 await asyncio.to_thread(rename_durably, directory, Path(volume.mountpoint))
-        return b""
 
-    async def _discard(self, job: Job) -> bytes:
-        for moved in job.decoded(_All):
+    async def _discard(self, job: Job[MovedVolumes]) -> None:
+        for moved in job.request:
             if not moved.size_bytes:
                 await self._engine.remove_volume(staging_name(moved.name), force=True)
             elif self._is_incomplete(moved.name):
                 async with self._store.lock(moved.name):
                     await self._store.remove(moved.name)
-        return b""
 
 
 def _taken(name: str) -> AlreadyExists:

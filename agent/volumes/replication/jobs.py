@@ -9,11 +9,10 @@ import asyncio
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-
-import msgspec
+from typing import TypeVar
 
 from pyswarm.agent.engine import Engine
-from pyswarm.agent.volumes.jobs import Job, Jobs
+from pyswarm.agent.volumes.jobs import Handler, Job, Jobs
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.replication import btrfs
 from pyswarm.agent.volumes.replication.copies import Copies
@@ -23,7 +22,10 @@ from pyswarm.agent.volumes.replication.source import Source
 from pyswarm.common.errors import FailedPrecondition, Unavailable
 from pyswarm.common.types.replication import Replica, ReplicaOrder
 from pyswarm.common.volume_epochs import restored_replica
+from pyswarm.proto import jobs as actions
 from pyswarm.proto.streams import ByteStream
+
+T = TypeVar("T")
 
 _MAX_LINE_BYTES = 256
 _NAMES = re.compile(rb"[a-z0-9 -]*")
@@ -44,23 +46,22 @@ class Replicator:
 
     def register(self, jobs: Jobs) -> None:
         """Has ``jobs`` hand the orders of replication to this object."""
-        jobs.register("replica.list", self._list)
-        jobs.register("replica.send", self._send)
-        jobs.register("replica.receive", self._receive)
-        jobs.register("replica.prepare", self._handler(self._copies.prepare))
-        jobs.register("replica.promote", self._handler(self._promote))
-        jobs.register("replica.undo-promotion", self._handler(self._copies.undo_promotion))
-        jobs.register("replica.release", self._handler(lambda order: self._copies.release(order.uid)))
-        jobs.register("replica.drop", self._handler(lambda order: self._copies.drop(order.uid)))
-        jobs.register("replica.forget", self._handler(self._source.forget))
-        jobs.register("replica.set-aside", self._handler(self._outdated.set_aside))
-        jobs.register("replica.set-aside-by-name", self._handler(self._outdated.set_aside_by_name))
+        jobs.register(actions.LIST_REPLICAS, self._list)
+        jobs.register(actions.SEND_REPLICA, self._send)
+        jobs.register(actions.RECEIVE_REPLICA, self._receive)
+        jobs.register(actions.PREPARE_REPLICA, self._handler(self._copies.prepare))
+        jobs.register(actions.PROMOTE_REPLICA, self._handler(self._promote))
+        jobs.register(actions.UNDO_PROMOTION, self._handler(self._copies.undo_promotion))
+        jobs.register(actions.RELEASE_REPLICA, self._handler(lambda order: self._copies.release(order.uid)))
+        jobs.register(actions.DROP_REPLICA, self._handler(lambda order: self._copies.drop(order.uid)))
+        jobs.register(actions.FORGET_REPLICA, self._handler(self._source.forget))
+        jobs.register(actions.SET_ASIDE, self._handler(self._outdated.set_aside))
+        jobs.register(actions.SET_ASIDE_BY_NAME, self._handler(self._outdated.set_aside_by_name))
 
-    def _handler(self, work: Callable[[ReplicaOrder], Awaitable[object]]) -> Callable[[Job], Awaitable[bytes]]:
-        async def handle(job: Job) -> bytes:
-            order = job.decoded(ReplicaOrder)
-            async with self._alone(order):
-                return msgspec.msgpack.encode(await work(order))
+    def _handler(self, work: Callable[[ReplicaOrder], Awaitable[T]]) -> Handler[ReplicaOrder, T]:
+        async def handle(job: Job[ReplicaOrder]) -> T:
+            async with self._alone(job.request):
+                return await work(job.request)
 
         return handle
 
@@ -96,27 +97,24 @@ class Replicator:
                 return replica.epoch
         return await self._copies.promote(order)
 
-    async def _list(self, _job: Job) -> bytes:
-        return msgspec.msgpack.encode(
-            await self._restored()
-            + [
-                Replica(
-                    uid=held.record.uid,
-                    name=held.record.name,
-                    epoch=held.epoch,
-                    is_live=held.is_live,
-                    is_intact=btrfs.is_subvolume(self._store.paths(held.key).live),
-                    is_unused=self._store.get(held.key).is_unused,
-                    target_ids=self._source.target_ids(held.key),
-                    copied_at_s=held.record.received.copied_at_s if held.record.received is not None else 0,
-                )
-                for held in self._records.all()
-            ]
-        )
+    async def _list(self, _job: Job[None]) -> list[Replica]:
+        return await self._restored() + [
+            Replica(
+                uid=held.record.uid,
+                name=held.record.name,
+                epoch=held.epoch,
+                is_live=held.is_live,
+                is_intact=btrfs.is_subvolume(self._store.paths(held.key).live),
+                is_unused=self._store.get(held.key).is_unused,
+                target_ids=self._source.target_ids(held.key),
+                copied_at_s=held.record.received.copied_at_s if held.record.received is not None else 0,
+            )
+            for held in self._records.all()
+        ]
 
-    async def _send(self, job: Job) -> bytes:
+    async def _send(self, job: Job[ReplicaOrder]) -> int:
         """Returns the number of bytes sent."""
-        order = job.decoded(ReplicaOrder)
+        order = job.request
         async with self._alone(order), job.stream() as stream:
             offered, _ = await _read_names(stream)
             async with self._source.snapshot(order, offered[0] if offered else "") as (snapshot, parent):
@@ -125,10 +123,10 @@ class Replicator:
                 await stream.write_eof()
                 if await stream.read():
                     raise FailedPrecondition("the receiver has sent unexpected data")
-        return msgspec.msgpack.encode(stream.sent_bytes)
+        return stream.sent_bytes
 
-    async def _receive(self, job: Job) -> bytes:
-        order = job.decoded(ReplicaOrder)
+    async def _receive(self, job: Job[ReplicaOrder]) -> None:
+        order = job.request
         async with self._alone(order), job.stream() as stream:
             parent = await self._copies.parent(order)
             await stream.write(f"{parent}\n".encode())
@@ -136,7 +134,6 @@ class Replicator:
             if not names or names[0] == parent or names[1:] not in ([], [parent]):
                 raise FailedPrecondition("the sender has named an unexpected snapshot")
             await self._copies.receive(order, _joined(start, stream), names[0], is_incremental=len(names) > 1)
-        return b""
 
 
 async def _read_names(stream: ByteStream) -> tuple[list[str], bytes]:

@@ -16,6 +16,7 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.system.programs import output_of, started
 from pyswarm.common.types.baseline import FilesQuery, SyncOrder
 from pyswarm.common.volume_settings import VOLUME_NAME
+from pyswarm.proto import jobs as actions
 from pyswarm.proto import queries
 
 _PROGRAM = (sys.executable, "-I", "-m", "pyswarm.agent.volumes.sync.files")
@@ -27,9 +28,9 @@ class SyncJobs:
     def __init__(self, volumes: HostVolumes, jobs: Jobs, clock: Clock) -> None:
         self._volumes = volumes
         self._floor = Floor(volumes.store, clock)
-        jobs.register("sync.receive", self._receive)
-        jobs.register("sync.write", self._write)
-        jobs.register("sync.discard", self._discard)
+        jobs.register(actions.RECEIVE_EDITS, self._receive)
+        jobs.register(actions.WRITE_EDITS, self._write)
+        jobs.register(actions.DISCARD_EDITS, self._discard)
 
     def register_queries(self, handlers: QueryHandlers) -> None:
         """Lets the leader have a volume compared."""
@@ -43,8 +44,8 @@ class SyncJobs:
             raise InvalidArgument("the order names no volume")
         return self._volumes.store.directory / "sync" / order.volume
 
-    async def _receive(self, job: Job) -> bytes:
-        order = job.decoded(SyncOrder)
+    async def _receive(self, job: Job[SyncOrder]) -> None:
+        order = job.request
         directory = self._received(order)
         await self._discard(job)
         for each in (self._volumes.store.directory, directory.parent, directory):
@@ -56,19 +57,17 @@ class SyncJobs:
             # The client does not send them again.
             raise FailedPrecondition(str(exc)) from exc
         await flush(directory)
-        return b""
 
-    async def _write(self, job: Job) -> bytes:
-        order = job.decoded(SyncOrder)
+    async def _write(self, job: Job[SyncOrder]) -> bytes:
+        order = job.request
         volume = await self._volumes.directory(order.volume)
         is_written = await write(volume, self._received(order))
         await flush(volume)
         await self._discard(job)
         return b"" if is_written else b"changed"
 
-    async def _discard(self, job: Job) -> bytes:
-        await output_of(["rm", "-rf", "--one-file-system", "--", self._received(job.decoded(SyncOrder))])
-        return b""
+    async def _discard(self, job: Job[SyncOrder]) -> None:
+        await output_of(["rm", "-rf", "--one-file-system", "--", self._received(job.request)])
 
 
 async def compare(volume: Path, expected: bytes) -> bytes:

@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 
-import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common import features
@@ -20,6 +19,7 @@ from pyswarm.manager.storage.operations import steps
 from pyswarm.manager.storage.operations.steps import Order, Run, Wait
 from pyswarm.manager.storage.stores import choose_repository, grant
 from pyswarm.manager.store.state import Transaction, View
+from pyswarm.proto import jobs as actions
 
 MAX_BACKUPS_PER_VOLUME = 1000
 _PREPARING, _COPYING, _RECORDING = "choosing a store", "copying", "writing the record"
@@ -94,7 +94,7 @@ def next_step(view: View, op: Operation) -> Run | Wait:
         volume=data.spec.name, grant=access, max_pause_s=max_pause_s, reports_pause=data.reports_pause
     )
     return Run(
-        [Order(data.node_id, "backup.create", msgspec.msgpack.encode(order))],
+        [Order.of(data.node_id, actions.CREATE_BACKUP, order)],
         lambda tx, results: _copied(tx, op, data, results[0]),
     )
 

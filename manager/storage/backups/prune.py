@@ -2,8 +2,6 @@
 
 from collections.abc import Sequence
 
-import msgspec
-
 from pyswarm.common.types.backup import Backup, PruneOrder
 from pyswarm.common.types.backup_store import RepositoryAccess
 from pyswarm.common.types.operation import Operation, OperationSpec
@@ -13,6 +11,7 @@ from pyswarm.manager.storage.operations.steps import Order, Run
 from pyswarm.manager.storage.stores import grant
 from pyswarm.manager.storage.stores.choice import stores_of
 from pyswarm.manager.store.state import MAX_CHANGES, Transaction, View
+from pyswarm.proto import jobs as actions
 
 
 class _Data(records.RepositoryUser, frozen=True, kw_only=True):
@@ -58,8 +57,8 @@ def next_step(view: View, op: Operation) -> Run:
     order = PruneOrder(grant=access, snapshot_ids=tuple(data.snapshot_ids.values()))
     # restic prunes no repository that lacks data, and would rewrite what the intact backups there need.
     is_damaged = any(backup.is_repository_damaged for backup in records.in_repository(view, data.repository))
-    action = "backup.drop" if is_damaged else "backup.prune"
-    return Run([Order(data.node_id, action, msgspec.msgpack.encode(order))], then)
+    action = actions.DROP_BACKUPS if is_damaged else actions.PRUNE_BACKUPS
+    return Run([Order.of(data.node_id, action, order)], then)
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:

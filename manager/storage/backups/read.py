@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 
-import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common import features
@@ -16,6 +15,7 @@ from pyswarm.manager.storage.operations import steps
 from pyswarm.manager.storage.operations.steps import Order, Run, Wait
 from pyswarm.manager.storage.stores import grant
 from pyswarm.manager.store.state import Transaction, View
+from pyswarm.proto import jobs as actions
 
 _MAX_PATH_CHARS = 4096
 
@@ -57,7 +57,7 @@ def next_step(view: View, op: Operation) -> Run | Wait:
             tx.update(replace(backup, verified_at=tx.now))
         return steps.completed(op, data.backup.id)
 
-    job = Order(data.node_id, "backup.download", msgspec.msgpack.encode(order))
+    job = Order.of(data.node_id, actions.DOWNLOAD_BACKUP, order)
     return records.wait_for_pruning(view, op) or Run([job], then)
 
 

@@ -7,9 +7,8 @@ If the volume's node is gone, another node gets the data and the record.
 
 from collections import Counter
 from collections.abc import Sequence
-from typing import Final
+from typing import Any, Final
 
-import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common import features
@@ -21,8 +20,8 @@ from pyswarm.common.types import Node, NodeAvailability, TaskState, Volume, Volu
 from pyswarm.common.types.backup import Backup, RestoreOrder
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationSpec, StreamEnd
-from pyswarm.common.types.replacement import KEPT_INFIX, STAGING_SUFFIX, FormerData, Inode, Swap
-from pyswarm.common.types.replication import Replication
+from pyswarm.common.types.replacement import KEPT_INFIX, STAGING_SUFFIX, FormerData, Swap
+from pyswarm.common.types.replication import ReplicaOrder, Replication
 from pyswarm.common.types.volume import Replacement, VolumeSettings
 from pyswarm.manager.resources.volumes.copies import copies_of, removal_command
 from pyswarm.manager.resources.volumes.groups import group_of
@@ -33,11 +32,13 @@ from pyswarm.manager.resources.volumes.stranded import hostname_of, is_gone
 from pyswarm.manager.storage.backups import records, restore
 from pyswarm.manager.storage.operations import steps
 from pyswarm.manager.storage.operations.handover import hand_over
-from pyswarm.manager.storage.operations.replicas import order_body
-from pyswarm.manager.storage.operations.steps import Order, Run, Wait, advanced, decoded
+from pyswarm.manager.storage.operations.replicas import replica_order
+from pyswarm.manager.storage.operations.steps import Order, Run, Wait, advanced, result_of
 from pyswarm.manager.storage.operations.targets import Capacity, name_of_node, require_open
 from pyswarm.manager.storage.roles import decisions
 from pyswarm.manager.store.state import Transaction, View
+from pyswarm.proto import jobs as actions
+from pyswarm.proto.jobs import Action
 
 PREPARING: Final = "checking the volume"
 RESTORING: Final = "restoring beside the volume"
@@ -200,7 +201,7 @@ def next_step(view: View, op: Operation) -> Run | Wait:
 def cleanup(_view: View, op: Operation) -> Sequence[Order]:
     """Removes the restored data unless it has become the volume's."""
     data = steps.data_of(op, _Data)
-    return [_order(data, "replacement.discard")] if op.step in (RESTORING, STOPPING, SWAPPING) else []
+    return [_order(data, actions.DISCARD_REPLACEMENT)] if op.step in (RESTORING, STOPPING, SWAPPING) else []
 
 
 def _volume(view: View, data: _Data) -> Volume:
@@ -209,8 +210,8 @@ def _volume(view: View, data: _Data) -> Volume:
     return volume
 
 
-def _order(data: _Data, action: str) -> Order:
-    return Order(data.node_id, action, msgspec.msgpack.encode(data.swap))
+def _order(data: _Data, action: Action[Swap, Any]) -> Order:
+    return Order.of(data.node_id, action, data.swap)
 
 
 def _stopping(op: Operation, data: _Data) -> Operation:
@@ -220,7 +221,7 @@ def _stopping(op: Operation, data: _Data) -> Operation:
 
 def _prepare(_view: View, op: Operation, data: _Data, _volume: Volume) -> Run:
     following = advanced(op, RESTORING) if data.swap.is_staged else _stopping(op, data)
-    return Run([_order(data, "replacement.prepare")], lambda _tx, _results: following)
+    return Run([_order(data, actions.PREPARE_REPLACEMENT)], lambda _tx, _results: following)
 
 
 def _restore(view: View, op: Operation, data: _Data, volume: Volume) -> Run | Wait:
@@ -234,10 +235,12 @@ def _commit(_view: View, op: Operation, data: _Data, _volume_before: Volume) -> 
         volume = _volume(tx.view, data)
         if volume.node_id != data.node_id:
             _require_free(tx.view, data.swap.name, data.node_id)
-        swap = replace(data.swap, inode=decoded(results[0], Inode), epoch=volume.replication.epoch + 1)
+        swap = replace(
+            data.swap, inode=result_of(actions.CHECK_REPLACEMENT, results[0]), epoch=volume.replication.epoch + 1
+        )
         return advanced(op, SWAPPING, replace(data, swap=swap), is_committed=True)
 
-    return Run([_order(data, "replacement.check")], then)
+    return Run([_order(data, actions.CHECK_REPLACEMENT)], then)
 
 
 def _swap(view: View, op: Operation, data: _Data, _volume: Volume) -> Run | Wait:
@@ -250,8 +253,8 @@ def _swap(view: View, op: Operation, data: _Data, _volume: Volume) -> Run | Wait
         return advanced(op, SWAPPING, replace(data, swap_attempts=data.swap_attempts + 1))
 
     return Run(
-        [_order(data, "replacement.swap")],
-        lambda tx, results: _swapped(tx, op, data, decoded(results[0], FormerData)),
+        [_order(data, actions.SWAP_REPLACEMENT)],
+        lambda tx, results: _swapped(tx, op, data, result_of(actions.SWAP_REPLACEMENT, results[0])),
         on_error=again,
     )
 
@@ -353,15 +356,19 @@ def _clear_standby(view: View, op: Operation, data: _Data, volume: Volume) -> Ru
         return Run((), lambda _tx, _results: following)
 
     def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
-        if data.is_standby_last_copy and (name := decoded(results[0], str)):
+        if data.is_standby_last_copy and (name := result_of(actions.RELEASE_REPLICA, results[0])):
             ref = f"{name_of_node(tx.view, node_id)}/{one_line(name, _MAX_NAME_CHARS)}"
             return replace(
                 following, warnings=(*op.warnings, f"the standby of the replaced data is kept as {ref}")
             )
         return following
 
-    action = "replica.release" if data.is_standby_last_copy else "replica.drop"
-    return Run([Order(node_id, action, order_body(volume, node_id))], then, on_error=lambda _reason: following)
+    action: Action[ReplicaOrder, Any] = (
+        actions.RELEASE_REPLICA if data.is_standby_last_copy else actions.DROP_REPLICA
+    )
+    return Run(
+        [Order.of(node_id, action, replica_order(volume, node_id))], then, on_error=lambda _reason: following
+    )
 
 
 def _await_tasks(view: View, op: Operation, _data: _Data, volume: Volume) -> Run | Wait:

@@ -6,7 +6,6 @@ The volume is stored from the start, so that tasks which mount it wait for it. I
 
 from collections.abc import Sequence
 
-import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common import features
@@ -31,6 +30,7 @@ from pyswarm.manager.storage.operations.handover import hand_over
 from pyswarm.manager.storage.operations.steps import Order, Run, Wait
 from pyswarm.manager.storage.stores import grant
 from pyswarm.manager.store.state import Transaction, View
+from pyswarm.proto import jobs as actions
 
 _SETTING_ASIDE, _RESTORING = "renaming data that was given up", "restoring"
 _MAX_NAME_CHARS = 255
@@ -110,12 +110,12 @@ def next_step(view: View, op: Operation) -> Run | Wait:
 def _set_aside(op: Operation, removed: RemovedVolume) -> Run:
     def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
         forget_given_up(tx, removed)
-        name = one_line(steps.decoded(results[0], str), _MAX_NAME_CHARS)
+        name = one_line(steps.result_of(actions.SET_ASIDE_BY_NAME, results[0]), _MAX_NAME_CHARS)
         note = f"the data that was given up in {op.spec.name} is kept there as {name}"
         return replace(steps.advanced(op, _RESTORING), warnings=(note,) if name else ())
 
     order = ReplicaOrder(uid=removed.uid, name=removed.name, epoch=removed.epoch + 1)
-    return Run([Order(removed.given_up_on, "replica.set-aside-by-name", msgspec.msgpack.encode(order))], then)
+    return Run([Order.of(removed.given_up_on, actions.SET_ASIDE_BY_NAME, order)], then)
 
 
 def job(view: View, op: Operation, node_id: str, order: RestoreOrder, source: Backup | StreamEnd | None) -> Order:
@@ -125,13 +125,13 @@ def job(view: View, op: Operation, node_id: str, order: RestoreOrder, source: Ba
         order = replace(order, backup=ReadOrder(backup=source, grant=access))
     elif source is not None:
         order = replace(order, archive=replace(source, id=op.id))
-    return Order(node_id, "backup.restore", msgspec.msgpack.encode(order))
+    return Order.of(node_id, actions.RESTORE_BACKUP, order)
 
 
 def cleanup(_view: View, op: Operation) -> Sequence[Order]:
     """Removes the volume from its node, if this operation has made it."""
     volume = steps.data_of(op, _Data).volume
-    return [Order(volume.node_id, "backup.discard", msgspec.msgpack.encode(volume.spec.name))]
+    return [Order.of(volume.node_id, actions.DISCARD_RESTORE, volume.spec.name)]
 
 
 def _passes_over_copy(tx: Transaction, lost: Volume, backup: Backup) -> bool:

@@ -7,8 +7,6 @@ A new leader asks again.
 import asyncio
 from collections.abc import Callable, Sequence
 
-import msgspec
-
 from pyswarm.common.errors import NotLeader, PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
@@ -18,8 +16,9 @@ from pyswarm.common.types import Volume, timestamp
 from pyswarm.common.types.backup import Survey
 from pyswarm.manager.storage.backups.due import Surveyed
 from pyswarm.manager.storage.operations.jobs import JobRunner
-from pyswarm.manager.storage.operations.steps import Order, decoded
+from pyswarm.manager.storage.operations.steps import Order, result_of
 from pyswarm.manager.store.state import View
+from pyswarm.proto import jobs as actions
 
 log = get_logger("backups")
 
@@ -54,10 +53,10 @@ class Surveys:
 
     async def _ask(self, node_id: str, volumes: Sequence[Volume]) -> None:
         at = timestamp(self._clock.now())
-        order = Order(node_id, "backup.survey", msgspec.msgpack.encode([volume.spec.name for volume in volumes]))
+        order = Order.of(node_id, actions.SURVEY_VOLUMES, [volume.spec.name for volume in volumes])
         try:
             (answer,) = await self._jobs.run(new_id(), 0, [order])
-            by_name = decoded(answer, dict[str, Survey])
+            by_name = result_of(actions.SURVEY_VOLUMES, answer)
             # The backup of a volume that cannot be surveyed fails with the reason.
             self.found |= {volume.id: Surveyed(at, by_name.get(volume.spec.name, Survey())) for volume in volumes}
         except NotLeader:

@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 
-import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common import features
@@ -16,6 +15,7 @@ from pyswarm.manager.storage.operations import steps
 from pyswarm.manager.storage.operations.steps import Order, Run, Wait
 from pyswarm.manager.storage.stores import grant
 from pyswarm.manager.store.state import MAX_CHANGES, Transaction, View
+from pyswarm.proto import jobs as actions
 
 _MAX_FINDING_CHARS = 300
 
@@ -59,14 +59,15 @@ def next_step(view: View, op: Operation) -> Run | Wait:
     data = steps.data_of(op, _Data)
     access = grant(view, data.repository, data.node_id, RepositoryAccess.READ, op.id)
     node = view.nodes.get(data.node_id)
-    order: CheckOrder | ReadOrder
     if data.parts:
-        order = CheckOrder(grant=access, part=data.checked_parts % data.parts + 1, parts=data.parts)
+        part = CheckOrder(grant=access, part=data.checked_parts % data.parts + 1, parts=data.parts)
+        job = Order.of(data.node_id, actions.CHECK_BACKUPS, part)
     elif node is not None and read_by(node.description) >= features.CHECKED_BACKUPS and damage.is_supported(view):
-        order = CheckOrder(grant=access, snapshot=data.backup.snapshot)
+        job = Order.of(
+            data.node_id, actions.CHECK_BACKUPS, CheckOrder(grant=access, snapshot=data.backup.snapshot)
+        )
     else:
-        order = ReadOrder(backup=data.backup, grant=access)
-    action = "backup.check" if isinstance(order, CheckOrder) else "backup.verify"
+        job = Order.of(data.node_id, actions.VERIFY_BACKUP, ReadOrder(backup=data.backup, grant=access))
 
     def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
         finding = one_line(results[0].decode(errors="replace"), _MAX_FINDING_CHARS)
@@ -78,7 +79,6 @@ def next_step(view: View, op: Operation) -> Run | Wait:
             return steps.completed(replace(op, warnings=(f"damage was found: {finding}",)))
         return steps.aborted(op, f"the backup is damaged, and 'pyswarm status' says what to do: {finding}")
 
-    job = Order(data.node_id, action, msgspec.msgpack.encode(order))
     return records.wait_for_pruning(view, op) or Run([job], then)
 
 

@@ -5,7 +5,6 @@ The tasks are stopped only once the node has found that the files fit, and has m
 
 from collections.abc import Sequence
 
-import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.errors import NotFound
@@ -16,15 +15,20 @@ from pyswarm.manager.resources.volumes.stranded import hostname_of
 from pyswarm.manager.storage.operations import standby_change, steps
 from pyswarm.manager.storage.operations.steps import Order, Run
 from pyswarm.manager.store.state import Transaction, View
+from pyswarm.proto import jobs as actions
 
 _PREPARING, _COPYING, _SWITCHING = "preparing", "copying", "switching"
-_ACTIONS = {_PREPARING: "conversion.prepare", _COPYING: "conversion.copy", _SWITCHING: "conversion.switch"}
+_ACTIONS = {
+    _PREPARING: actions.PREPARE_CONVERSION,
+    _COPYING: actions.COPY_CONVERSION,
+    _SWITCHING: actions.SWITCH_CONVERSION,
+}
 
 
-def _order(data: ConversionData, action: str) -> Order:
+def _order(data: ConversionData, action: actions.Action[VolumeConversion, None]) -> Order:
     settings = data.settings
     body = VolumeConversion(name=data.name, size_bytes=settings.size_bytes, file_system=settings.file_system)
-    return Order(data.node_id, action, msgspec.msgpack.encode(body))
+    return Order.of(data.node_id, action, body)
 
 
 def begin(tx: Transaction, volume: Volume) -> Operation:
@@ -58,4 +62,4 @@ def next_step(_view: View, op: Operation) -> Run:
 
 def cleanup(_view: View, op: Operation) -> Sequence[Order]:
     """Removes the copy."""
-    return [_order(steps.data_of(op, ConversionData), "conversion.abort")]
+    return [_order(steps.data_of(op, ConversionData), actions.ABORT_CONVERSION)]

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Node, Volume
 from pyswarm.common.types.operation import Operation, OperationSpec
-from pyswarm.common.types.replication import Epoch, FailoverPlan, FailoverVolume
+from pyswarm.common.types.replication import FailoverPlan, FailoverVolume
 from pyswarm.common.types.synchronous import Intent
 from pyswarm.manager.resources.volumes import volume_id
 from pyswarm.manager.resources.volumes.copies import has_current_standby, newest_copy, volume_ref
@@ -27,6 +27,7 @@ from pyswarm.manager.storage.operations.replicas import age_s, promote_order, pr
 from pyswarm.manager.storage.operations.steps import Order, Run, Wait
 from pyswarm.manager.storage.operations.targets import Capacity, name_of_node, require_open
 from pyswarm.manager.store.state import Transaction, View
+from pyswarm.proto import jobs as actions
 
 KIND = "failover"
 
@@ -141,7 +142,7 @@ def next_step(view: View, op: Operation) -> Run | Wait:
         return Run((), lambda _tx, _results: steps.completed(op))
 
     def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
-        done = replace(state, epochs=(*state.epochs, steps.decoded(results[0], Epoch)))
+        done = replace(state, epochs=(*state.epochs, steps.result_of(actions.PROMOTE_REPLICA, results[0])))
         if len(done.epochs) < len(done.volume_ids):
             return steps.advanced(op, op.step, done)
         for object_id, epoch in zip(done.volume_ids, done.epochs, strict=True):

@@ -21,6 +21,7 @@ from pyswarm.manager.storage.operations.steps import Kind, Order, Run
 from pyswarm.manager.store.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.tasks.orchestrator.actions import OF_ITS_VOLUME
 from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
+from pyswarm.proto import jobs as actions
 
 log = get_logger("operations")
 
@@ -222,7 +223,10 @@ class OperationLoop(StoreLoop):
             warnings.append(f"nothing was cleaned up: {exc}")
         except Exception:
             log.exception("an operation cannot be cleaned up", what=steps.title(op))
-        orders += [Order(node_id, "") for node_id in sorted(busy - {order.node_id for order in orders})]
+        orders += [
+            Order.of(node_id, actions.NOTHING, None)
+            for node_id in sorted(busy - {order.node_id for order in orders})
+        ]
         warnings += filter(None, await asyncio.gather(*(self._attempt(op, order) for order in orders)))
         await self._save(op, lambda tx: _cleaned_up(tx, op, warnings))
 

@@ -3,7 +3,7 @@ are stopped. Until the claims change, the source is the volume; it is removed la
 standby is not copied: the target is made its standby, and the two hosts then exchange their roles. Pure."""
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 from msgspec.structs import replace
@@ -12,9 +12,8 @@ from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
 from pyswarm.common.stop_reasons import HELD
 from pyswarm.common.types import Node, Task, TaskState, Volume
-from pyswarm.common.types.move import ByteCount, MovedVolume, MoveRound
+from pyswarm.common.types.move import MovedVolume, MoveRound
 from pyswarm.common.types.operation import Operation, OperationSpec
-from pyswarm.common.types.replication import Epoch
 from pyswarm.common.types.synchronous import Intent
 from pyswarm.common.volume_settings import BTRFS
 from pyswarm.manager.resources.volumes import move_claims, volume_id
@@ -22,11 +21,12 @@ from pyswarm.manager.resources.volumes.groups import group_of
 from pyswarm.manager.resources.volumes.stopped import tasks_using
 from pyswarm.manager.resources.volumes.stranded import is_gone
 from pyswarm.manager.storage.operations import replicas, steps, switchover
-from pyswarm.manager.storage.operations.steps import Order, Run, Wait, advanced, decoded
+from pyswarm.manager.storage.operations.steps import Order, Run, Wait, advanced, result_of
 from pyswarm.manager.storage.operations.targets import name_of_node, require_movable, require_open, require_target
 from pyswarm.manager.store.state import Transaction, View
 from pyswarm.manager.tasks.orchestrator.actions import OF_ITS_VOLUME
 from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
+from pyswarm.proto import jobs as actions
 
 CATCHING_UP: Final = "bringing the standby up to date"
 MEASURING: Final = "checking the source"
@@ -116,7 +116,7 @@ def cleanup(view: View, op: Operation) -> Sequence[Order]:
     """Removes the copies that no task can mount yet. Unused btrfs copies go with those of standbys."""
     move = steps.data_of(op, Move)
     has_copies = move.volumes and op.step not in (CATCHING_UP, MEASURING)
-    return [_about_all(move.target_id, "move.discard", move)] if has_copies else []
+    return [_about_all(move.target_id, actions.DISCARD_MOVE, move)] if has_copies else []
 
 
 def needs_another_round(rounds: Sequence[int]) -> bool:
@@ -125,8 +125,8 @@ def needs_another_round(rounds: Sequence[int]) -> bool:
     return rounds[-1] > SMALL_ROUND_BYTES and is_shrinking and len(rounds) < MAX_ROUNDS
 
 
-def _about_all(node_id: str, action: str, move: Move) -> Order:
-    return Order(node_id, action, msgspec.msgpack.encode(move.volumes))
+def _about_all(node_id: str, action: actions.Action[actions.MovedVolumes, Any], move: Move) -> Order:
+    return Order.of(node_id, action, move.volumes)
 
 
 def _source(view: View, move: Move, name: str) -> Volume:
@@ -174,7 +174,7 @@ def _await_promotion(view: View, op: Operation, move: Move) -> Run | Wait:
 
 def _measure(_view: View, op: Operation, move: Move) -> Run:
     def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
-        found = decoded(results[0], tuple[MovedVolume, ...])
+        found = result_of(actions.MEASURE_MOVE, results[0])
         if [each.name for each in found] != [each.name for each in move.volumes]:
             raise FailedPrecondition("the source has described other volumes")
         # The source is not trusted with what decides about access: labels name the stack, options a device.
@@ -189,7 +189,7 @@ def _measure(_view: View, op: Operation, move: Move) -> Run:
             tx.update(replace(volume, settings=settings))
         return advanced(op, PREPARING, replace(move, volumes=volumes))
 
-    return Run([_about_all(move.source_id, "move.measure", move)], then)
+    return Run([_about_all(move.source_id, actions.MEASURE_MOVE, move)], then)
 
 
 def _quota(moved: MovedVolume) -> dict[str, str]:
@@ -198,7 +198,9 @@ def _quota(moved: MovedVolume) -> dict[str, str]:
 
 
 def _prepare(_view: View, op: Operation, move: Move) -> Run:
-    return Run([_about_all(move.target_id, "move.prepare", move)], lambda _tx, _results: advanced(op, COPYING))
+    return Run(
+        [_about_all(move.target_id, actions.PREPARE_MOVE, move)], lambda _tx, _results: advanced(op, COPYING)
+    )
 
 
 def _copy(view: View, op: Operation, move: Move) -> Run:
@@ -208,14 +210,14 @@ def _copy(view: View, op: Operation, move: Move) -> Run:
     if moved.file_system == BTRFS:
         orders = replicas.round_orders(_source(view, move, moved.name), move.target_id)
     else:
-        body = msgspec.msgpack.encode(MoveRound(volume=moved, is_first=len(move.rounds) == 1, is_last=is_last))
+        body = MoveRound(volume=moved, is_first=len(move.rounds) == 1, is_last=is_last)
         orders = (
-            Order(move.source_id, "move.send", body, peer=move.target_id),
-            Order(move.target_id, "move.receive", body, peer=move.source_id),
+            Order.of(move.source_id, actions.SEND_MOVE, body, peer=move.target_id),
+            Order.of(move.target_id, actions.RECEIVE_MOVE, body, peer=move.source_id),
         )
 
     def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
-        sent: int = decoded(results[0], ByteCount)
+        sent = result_of(actions.SEND_REPLICA if moved.file_system == BTRFS else actions.SEND_MOVE, results[0])
         rounds = (*move.rounds[:-1], move.rounds[-1] + sent)
         if move.position + 1 < len(move.volumes):
             return advanced(op, op.step, replace(move, position=move.position + 1, rounds=rounds))
@@ -252,12 +254,12 @@ def _install(view: View, op: Operation, move: Move) -> Run:
     if moved.file_system == BTRFS:
         order = replicas.promote_order(_source(view, move, moved.name), move.target_id)
     else:
-        order = Order(move.target_id, "move.install", msgspec.msgpack.encode(moved))
+        order = Order.of(move.target_id, actions.INSTALL_MOVE, moved)
 
     def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
         epochs = dict(move.epochs)
         if moved.file_system == BTRFS:
-            epochs[moved.name] = decoded(results[0], Epoch)
+            epochs[moved.name] = result_of(actions.PROMOTE_REPLICA, results[0])
         if move.position + 1 < len(move.volumes):
             return advanced(op, SWITCHING, replace(move, position=move.position + 1, epochs=epochs))
         for each in move.volumes:
@@ -306,7 +308,7 @@ def _await_tasks(view: View, op: Operation, move: Move) -> Run | Wait:
     # A task that has started proves that the copies are still there. Without its target, the source stays anyway.
     needs_check = bool(move.volumes) and not has_started and not is_gone(view, move.target_id)
     return Run(
-        [_about_all(move.target_id, "move.measure", move)] if needs_check else (),
+        [_about_all(move.target_id, actions.MEASURE_MOVE, move)] if needs_check else (),
         lambda _tx, _results: advanced(op, REMOVING, warnings=(*op.warnings, *warnings)),
         on_error=lost,
     )
@@ -336,5 +338,8 @@ def _remove_source(view: View, op: Operation, move: Move) -> Run:
         return Run((), lambda _tx, _results: kept(f"{down} is down"))
     if any(volume_id(move.source_id, name) in view.volumes for name in names):
         return Run((), lambda _tx, _results: kept("another task uses it"))
-    orders = [_about_all(move.source_id, "move.remove", move), _about_all(move.target_id, "move.discard", move)]
+    orders = [
+        _about_all(move.source_id, actions.REMOVE_MOVED, move),
+        _about_all(move.target_id, actions.DISCARD_MOVE, move),
+    ]
     return Run(orders, lambda _tx, _results: done, on_error=kept)

@@ -8,11 +8,12 @@ import msgspec
 from pyswarm.common.types import Volume
 from pyswarm.common.types.replication import ReplicaOrder, Replication
 from pyswarm.manager.storage.operations.steps import Order
+from pyswarm.proto import jobs as actions
 
 
-def order_body(volume: Volume, target_id: str, began_at_s: int = 0) -> bytes:
+def replica_order(volume: Volume, target_id: str, began_at_s: int = 0) -> ReplicaOrder:
     """Describes the volume and the node of its copy."""
-    order = ReplicaOrder(
+    return ReplicaOrder(
         uid=volume.uid,
         name=volume.spec.name,
         epoch=volume.replication.epoch,
@@ -21,21 +22,20 @@ def order_body(volume: Volume, target_id: str, began_at_s: int = 0) -> bytes:
         target_id=target_id,
         began_at_s=began_at_s,
     )
-    return msgspec.msgpack.encode(order)
 
 
 def round_orders(volume: Volume, target_id: str, began_at_s: int = 0) -> tuple[Order, Order]:
     """Bring the target's copy up to date. The result of the first is the number of bytes sent."""
-    body = order_body(volume, target_id, began_at_s)
+    body = replica_order(volume, target_id, began_at_s)
     return (
-        Order(volume.node_id, "replica.send", body, peer=target_id),
-        Order(target_id, "replica.receive", body, peer=volume.node_id),
+        Order.of(volume.node_id, actions.SEND_REPLICA, body, peer=target_id),
+        Order.of(target_id, actions.RECEIVE_REPLICA, body, peer=volume.node_id),
     )
 
 
 def promote_order(volume: Volume, target_id: str) -> Order:
     """Makes the target's copy the volume that tasks mount. The result is its epoch."""
-    return Order(target_id, "replica.promote", order_body(volume, target_id))
+    return Order.of(target_id, actions.PROMOTE_REPLICA, replica_order(volume, target_id))
 
 
 def promoted(state: Replication, target_id: str, epoch: int) -> Replication:

@@ -15,6 +15,8 @@ from pyswarm.common.node_formats import read_by
 from pyswarm.common.types import Node
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
 from pyswarm.manager.store.state import Transaction, View
+from pyswarm.proto.jobs import Action, Request, Result
+from pyswarm.proto.queries import decode_body, encode_body
 
 T = TypeVar("T")
 
@@ -31,6 +33,11 @@ class Order(NamedTuple):
     action: str
     body: bytes = b""
     peer: str = ""
+
+    @staticmethod
+    def of(node_id: str, action: Action[Request, Any], request: Request, peer: str = "") -> "Order":
+        """The order for one of the jobs in ``proto.jobs``."""
+        return Order(node_id, action.name, encode_body(request, action.request), peer)
 
 
 class Run(NamedTuple):
@@ -129,10 +136,15 @@ def data_of(op: Operation, of: type[T]) -> T:
     return decoded(op.data, of)
 
 
+def result_of(action: Action[Any, Result], data: bytes) -> Result:
+    """The result of a job. Raises FailedPrecondition."""
+    return decoded(data, action.result)
+
+
 def decoded(data: bytes, of: type[T]) -> T:
-    """Decodes the result of a job, which a node may have made up. Raises FailedPrecondition."""
+    """Decodes what a node may have made up. Raises FailedPrecondition."""
     try:
-        return msgspec.msgpack.decode(data, type=of)
+        return decode_body(data, of)
     except UNREADABLE_DATA as exc:
         raise FailedPrecondition(f"a node's response cannot be decoded: {exc}") from exc
 

@@ -5,6 +5,7 @@ save its data only when it ends. From there on the operation needs no client, an
 """
 
 from collections.abc import Sequence
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -16,6 +17,7 @@ from pyswarm.manager.resources.volumes.stranded import hostname_of
 from pyswarm.manager.storage.operations import steps
 from pyswarm.manager.storage.operations.steps import Order, Run
 from pyswarm.manager.store.state import Transaction, View
+from pyswarm.proto import jobs as actions
 
 KIND = "sync"
 _RECEIVING, _WRITING = "receiving", "writing"
@@ -42,15 +44,17 @@ def next_step(_view: View, op: Operation) -> Run:
             return steps.advanced(op, _WRITING, stops=op.spec.volumes, is_committed=True)
         return steps.completed(op, "nothing was written: the volume has changed" if results[0] else "")
 
-    return Run([_order(op, "sync.receive" if op.step == _RECEIVING else "sync.write")], then)
+    return Run(
+        [_order(op, actions.RECEIVE_EDITS) if op.step == _RECEIVING else _order(op, actions.WRITE_EDITS)], then
+    )
 
 
 def cleanup(_view: View, op: Operation) -> Sequence[Order]:
     """Removes what the node has received."""
-    return [_order(op, "sync.discard")]
+    return [_order(op, actions.DISCARD_EDITS)]
 
 
-def _order(op: Operation, action: str) -> Order:
+def _order(op: Operation, action: actions.Action[SyncOrder, Any]) -> Order:
     data = steps.data_of(op, _Data)
     order = SyncOrder(volume=data.name, archive=replace(data.sender, id=op.id))
-    return Order(data.node_id, action, msgspec.msgpack.encode(order))
+    return Order.of(data.node_id, action, order)

@@ -78,14 +78,14 @@ class Action(StrEnum):
     """What to do about a replica. The first five are jobs of its node."""
 
     #: Stop the tasks of an outdated volume, and keep it under another name.
-    SET_ASIDE = "replica.set-aside"
+    SET_ASIDE = "set-aside"
     #: Delete the snapshots that were kept for another node.
-    FORGET = "replica.forget"
-    DROP = "replica.drop"
+    FORGET = "forget"
+    DROP = "drop"
     #: Make a copy that may be the last one an ordinary volume.
-    RELEASE = "replica.release"
+    RELEASE = "release"
     #: Delete a copy that was promoted by a move or a failover which then failed.
-    UNDO_PROMOTION = "replica.undo-promotion"
+    UNDO_PROMOTION = "undo-promotion"
     #: The volume's own node has a later epoch than the swarm remembers.
     ADOPT_EPOCH = "adopt-epoch"
     #: The volume's node is gone, and this is the best copy, as on a standby's host that has joined again.

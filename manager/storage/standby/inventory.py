@@ -2,8 +2,8 @@
 failover is fenced, and how a swarm that was restored learns of later epochs."""
 
 from functools import partial
+from typing import Any
 
-import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.errors import PyswarmError
@@ -16,14 +16,22 @@ from pyswarm.common.types.volume import OutdatedCopy
 from pyswarm.manager.resources.volumes.outdated import can_set_aside, forget_copy, is_overwritten, outdated_copies
 from pyswarm.manager.resources.volumes.stranded import is_gone
 from pyswarm.manager.resources.volumes.successors import continue_as, succeeded_by
-from pyswarm.manager.storage.operations.steps import Order, decoded
+from pyswarm.manager.storage.operations.steps import Order, result_of
 from pyswarm.manager.storage.standby.decisions import Action, Step, steps_for
 from pyswarm.manager.storage.standby.orders import Orders, update_state, volume_of
 from pyswarm.manager.storage.standby.rounds import Rounds
 from pyswarm.manager.store.state import Store
+from pyswarm.proto import jobs as actions
 
 log = get_logger("standby")
 
+_JOBS: dict[Action, actions.Action[ReplicaOrder, Any]] = {
+    Action.SET_ASIDE: actions.SET_ASIDE,
+    Action.FORGET: actions.FORGET_REPLICA,
+    Action.DROP: actions.DROP_REPLICA,
+    Action.RELEASE: actions.RELEASE_REPLICA,
+    Action.UNDO_PROMOTION: actions.UNDO_PROMOTION,
+}
 _KEY = "replicas"
 _MAX_NAME_CHARS = 255
 _MAX_REMOVED = 10_000
@@ -85,21 +93,20 @@ class Inventory:
     async def _set_aside(self, volume: Volume, copy: OutdatedCopy) -> None:
         if can_set_aside(self._store.view, volume, copy):
             order = ReplicaOrder(uid=volume.uid, name=volume.spec.name, epoch=copy.epoch + 1)
-            (result,) = await self._orders.run(
-                _KEY, [Order(copy.node_id, "replica.set-aside-by-name", msgspec.msgpack.encode(order))]
-            )
+            (result,) = await self._orders.run(_KEY, [Order.of(copy.node_id, actions.SET_ASIDE_BY_NAME, order)])
             await self._note_unsent(volume, copy.node_id, result)
         elif not is_overwritten(self._store.view, volume, copy):
             return
         await self._store.update(lambda tx: forget_copy(tx, volume.uid, copy), reason="outdated copy")
 
     async def _note_unsent(self, volume: Volume, node_id: str, result: bytes) -> None:
-        if name := one_line(decoded(result, str), _MAX_NAME_CHARS):
+        if name := one_line(result_of(actions.SET_ASIDE, result), _MAX_NAME_CHARS):
             unsent = f"{self._store.view.nodes.find(node_id).description.hostname}/{name}"
             await update_state(self._store, volume, lambda v: replace(v.replication, unsent=unsent))
 
     async def _replicas(self, node_id: str, key: str) -> list[Replica]:
-        return decoded((await self._orders.run(key, [Order(node_id, "replica.list")]))[0], list[Replica])
+        (listed,) = await self._orders.run(key, [Order.of(node_id, actions.LIST_REPLICAS, None)])
+        return result_of(actions.LIST_REPLICAS, listed)
 
     async def _original(self, replica: Replica, node_id: str) -> Replica | None:
         """What the volume's own node has, if that is another one and is up."""
@@ -129,9 +136,7 @@ class Inventory:
             await update_state(self._store, volume, lambda v: _without_copy(v.replication, node_id))
         epoch = volume.replication.epoch if volume is not None else 0
         order = ReplicaOrder(uid=replica.uid, name=replica.name, epoch=epoch, target_id=step.target_id)
-        (result,) = await self._orders.run(
-            _KEY, [Order(node_id, step.action.value, msgspec.msgpack.encode(order))]
-        )
+        (result,) = await self._orders.run(_KEY, [Order.of(node_id, _JOBS[step.action], order)])
         if volume is not None and step.action is Action.SET_ASIDE:
             await self._note_unsent(volume, node_id, result)
 

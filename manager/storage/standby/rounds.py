@@ -11,15 +11,16 @@ from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Volume, timestamp
-from pyswarm.common.types.replication import Replica, Replication
+from pyswarm.common.types.replication import Replication
 from pyswarm.manager.resources.volumes.groups import group_of
 from pyswarm.manager.resources.volumes.stranded import is_gone
-from pyswarm.manager.storage.operations.replicas import order_body, round_orders
-from pyswarm.manager.storage.operations.steps import Order, decoded
+from pyswarm.manager.storage.operations.replicas import replica_order, round_orders
+from pyswarm.manager.storage.operations.steps import Order, result_of
 from pyswarm.manager.storage.standby import decisions
 from pyswarm.manager.storage.standby.metrics import StandbyMetrics
 from pyswarm.manager.storage.standby.orders import Orders, update_state
 from pyswarm.manager.store.state import Store
+from pyswarm.proto import jobs as actions
 
 log = get_logger("standby")
 
@@ -108,12 +109,13 @@ class Rounds:
                 raise FailedPrecondition("the volume's node is down")
             if volume.replication.epoch:
                 # The inventory of a node that has just returned may come later than this round.
-                (listed,) = await self._orders.run(key, [Order(target_id, "replica.list")])
-                copies = decoded(listed, list[Replica])
+                (listed,) = await self._orders.run(key, [Order.of(target_id, actions.LIST_REPLICAS, None)])
+                copies = result_of(actions.LIST_REPLICAS, listed)
                 if any(decisions.may_have_other_writes(target_id, each, volume) for each in copies):
                     raise FailedPrecondition("its outdated copy has not been set aside yet")
             try:
-                await self._orders.run(key, [Order(target_id, "replica.prepare", order_body(volume, target_id))])
+                prepare = Order.of(target_id, actions.PREPARE_REPLICA, replica_order(volume, target_id))
+                await self._orders.run(key, [prepare])
             except FailedPrecondition as exc:
                 until_s = self._clock.monotonic() + REFUSED_S
                 self._refused.setdefault(volume.uid, {})[target_id] = (until_s, str(exc))
@@ -122,7 +124,7 @@ class Rounds:
         began_at = self._now()
         sent, _ = await self._orders.run(key, round_orders(volume, target_id, int(began_at.timestamp())))
         self._metrics.rounds.labels("completed").inc()
-        self._metrics.sent_bytes.inc(max(decoded(sent, int), 0))
+        self._metrics.sent_bytes.inc(result_of(actions.SEND_REPLICA, sent))
 
         def copied(stored: Volume) -> Replication:
             if not stored.settings.has_asynchronous_standby:

@@ -47,14 +47,12 @@ from pyswarm.manager.nodes.enginelinks import EngineLinks, EngineSockets
 from pyswarm.manager.resources.allocator import Allocator
 from pyswarm.manager.resources.volumes.presence import PresenceWatcher
 from pyswarm.manager.resources.volumes.rejoin import RejoinWatcher
-from pyswarm.manager.storage.backups import BACKUP_KINDS
 from pyswarm.manager.storage.backups.catalog import BackupCatalog
 from pyswarm.manager.storage.backups.loop import BackupLoop
 from pyswarm.manager.storage.backups.verify_loop import VerificationLoop
+from pyswarm.manager.storage.kinds import KINDS
 from pyswarm.manager.storage.operations.jobs import JobRunner
-from pyswarm.manager.storage.operations.kinds import KINDS
 from pyswarm.manager.storage.operations.loop import OperationLoop
-from pyswarm.manager.storage.recovery import node_failover
 from pyswarm.manager.storage.standby.loop import StandbyLoop
 from pyswarm.manager.storage.stores.buckets import Buckets
 from pyswarm.manager.storage.synchronous.loop import SynchronousLoop
@@ -151,8 +149,7 @@ class World:
         raft: Any = SoleLeader()
         collectors = CollectorRegistry()
         jobs = JobRunner(store, queries, clock, node_id)
-        kinds = KINDS | BACKUP_KINDS | {node_failover.KIND: node_failover}
-        operations = OperationLoop(store, clock, jobs, kinds, collectors)
+        operations = OperationLoop(store, clock, jobs, KINDS, collectors)
         catalog = BackupCatalog(store, clock, queries.use_store)
         self.drbd.leader = SynchronousLoop(store, raft, clock, queries)
         self._leader = self._tasks()

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from pyswarm.proto import queries
+from pyswarm.proto import jobs, queries
 from pyswarm.proto.queries import Query, decode_body, encode_body
 
 QUERIES = [value for value in vars(queries).values() if isinstance(value, Query)]
@@ -42,3 +42,18 @@ def test_a_report_is_sent_as_it_is() -> None:
 
 def test_other_bodies_are_messagepack() -> None:
     assert encode_body("h1:2377", queries.LINK_ENGINE.request) == msgspec.msgpack.encode("h1:2377")
+
+
+def test_jobs_keep_the_names_that_release_0_4_knows() -> None:
+    names = [each.name for each in vars(jobs).values() if isinstance(each, jobs.Action)]
+    released = {
+        "backup": "check create discard download drop prune restore survey verify",
+        "conversion": "abort copy prepare switch",
+        "move": "discard install measure prepare receive remove send",
+        "replacement": "check discard prepare swap",
+        "replica": "drop forget list prepare promote receive release send set-aside set-aside-by-name "
+        "undo-promotion",
+        "sync": "discard receive write",
+    }
+    assert len(names) == len(set(names))
+    assert {f"{group}.{name}" for group, text in released.items() for name in text.split()} <= set(names)

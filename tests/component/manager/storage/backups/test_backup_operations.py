@@ -18,9 +18,10 @@ from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.volume import RestoreState, VolumeSettings
 from pyswarm.manager.monitoring.events.changes import described
 from pyswarm.manager.resources.volumes import VolumeIndex, volume_id
-from pyswarm.manager.storage.backups import BACKUP_KINDS, create, records, restore
+from pyswarm.manager.storage.backups import create, records, restore
 from pyswarm.manager.storage.backups.loop import BackupLoop
 from pyswarm.manager.storage.backups.metrics import BackupMetrics
+from pyswarm.manager.storage.kinds import KINDS
 from pyswarm.manager.storage.stores import ensure_recovery_key
 
 
@@ -32,10 +33,10 @@ class World:
         self.volume_id = volume_id(self.node_id, "data")
 
     async def back_up(self, snapshot_id: str) -> Operation:
-        async def answer(_job: Job) -> bytes:
+        async def answer(_job: Job[bytes]) -> bytes:
             return msgspec.msgpack.encode(BackupResult(snapshot=Snapshot(id=snapshot_id)))
 
-        self.swarm.hosts[0].jobs.register("backup.create", answer)
+        self.swarm.hosts[0].on_job("backup.create", answer)
         op = await self.store.update(
             lambda tx: create.begin(tx, tx.view.volumes.find(self.volume_id), max_pause_s=0)
         )
@@ -44,7 +45,7 @@ class World:
 
 @pytest.fixture
 async def world() -> AsyncIterator[World]:
-    async with running(1, BACKUP_KINDS) as swarm:
+    async with running(1, KINDS) as swarm:
         made = World(swarm)
         volume = Volume(id=made.volume_id, spec=VolumeSpec(name="data"), node_id=made.node_id)
         await swarm.store.update(lambda tx: tx.create(volume))
@@ -78,15 +79,15 @@ async def test_a_node_cannot_pass_off_an_earlier_backup_as_a_new_one(world: Worl
 async def test_a_failed_restore_leaves_no_volume(world: World) -> None:
     discarded = []
 
-    async def fail(_job: Job) -> bytes:
+    async def fail(_job: Job[bytes]) -> bytes:
         raise FailedPrecondition("no space left on device")
 
-    async def discard(job: Job) -> bytes:
-        discarded.append(job.decoded(str))
+    async def discard(job: Job[bytes]) -> bytes:
+        discarded.append(msgspec.msgpack.decode(job.request, type=str))
         return b""
 
-    world.swarm.hosts[0].jobs.register("backup.restore", fail)
-    world.swarm.hosts[0].jobs.register("backup.discard", discard)
+    world.swarm.hosts[0].on_job("backup.restore", fail)
+    world.swarm.hosts[0].on_job("backup.discard", discard)
     await world.back_up("a" * 64)
     world.swarm.cluster.owner.spawn(
         BackupLoop(world.store, SystemClock(), world.swarm.jobs, "leader").run(), "backups"
@@ -102,26 +103,26 @@ async def test_a_failed_restore_leaves_no_volume(world: World) -> None:
 
 @pytest.mark.parametrize("reason", ["a task waits", "files are left"])
 async def test_a_failed_restore_holds_its_tasks_until_the_next_one(world: World, reason: str) -> None:
-    async def fail(_job: Job) -> bytes:
+    async def fail(_job: Job[bytes]) -> bytes:
         raise FailedPrecondition("input/output error")
 
-    async def succeed(_job: Job) -> bytes:
+    async def succeed(_job: Job[bytes]) -> bytes:
         return b""
 
-    async def restore_with(handler: Handler) -> None:
-        jobs.register("backup.restore", handler)
+    async def restore_with(handler: Handler[bytes, bytes]) -> None:
+        host.on_job("backup.restore", handler)
         begin = partial(restore.begin, source=backup, spec=VolumeSpec(name="copy"), settings=VolumeSettings())
         await world.swarm.ended(await world.store.update(partial(begin, node=node)))
 
     def state() -> list[RestoreState]:
         return [volume.restore for volume in world.store.view.volumes.named("copy")]
 
-    jobs = world.swarm.hosts[0].jobs
+    host = world.swarm.hosts[0]
     container = ContainerSpec(mounts=(Mount(type="volume", source="copy", target="/data"),))
     task = Task(id="t", service_id="s", service_name="db", slot=1, spec=TaskSpec(container_spec=container))
     if reason == "a task waits":
         await world.store.update(lambda tx: tx.create(task))
-    jobs.register("backup.discard", succeed if reason == "a task waits" else fail)
+    host.on_job("backup.discard", succeed if reason == "a task waits" else fail)
     await world.back_up("a" * 64)
     world.swarm.cluster.owner.spawn(
         BackupLoop(world.store, SystemClock(), world.swarm.jobs, "leader").run(), "backups"

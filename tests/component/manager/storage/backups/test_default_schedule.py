@@ -16,8 +16,9 @@ from pyswarm.common.types.backup import BackupOrder, BackupResult, Snapshot, Sur
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.common.types.volume import Obstacle
 from pyswarm.manager.resources.volumes import volume_id
-from pyswarm.manager.storage.backups import BACKUP_KINDS, create, defaults, records
+from pyswarm.manager.storage.backups import create, defaults, records
 from pyswarm.manager.storage.backups.loop import BackupLoop
+from pyswarm.manager.storage.kinds import KINDS
 from pyswarm.manager.storage.operations.preemption import preempt
 from pyswarm.manager.storage.stores import ensure_recovery_key
 
@@ -25,7 +26,7 @@ from pyswarm.manager.storage.stores import ensure_recovery_key
 @pytest.fixture
 async def swarm() -> AsyncIterator[JobCluster]:
     """h1 has the volume ``data``."""
-    async with running(1, BACKUP_KINDS) as swarm:
+    async with running(1, KINDS) as swarm:
         node_id, claim = swarm.hosts[0].node_id, VolumeClaim(service_name="db", slot=1)
         volume = Volume(volume_id(node_id, "data"), spec=VolumeSpec(name="data"), node_id=node_id, claims=(claim,))
         await swarm.store.update(lambda tx: tx.create(replace(volume, uid="u", has_data=True)))
@@ -48,22 +49,22 @@ async def begin(swarm: JobCluster, survey: Survey | None) -> Operation:
 async def test_a_busy_volume_is_paused_in_vain_only_once_for_each_limit(swarm: JobCluster) -> None:
     pauses = []
 
-    async def too_short(job: Job) -> bytes:
-        pauses.append(job.decoded(BackupOrder).max_pause_s)
+    async def too_short(job: Job[bytes]) -> bytes:
+        pauses.append(msgspec.msgpack.decode(job.request, type=BackupOrder).max_pause_s)
         return msgspec.msgpack.encode(BackupResult(error="too short"))
 
-    swarm.hosts[0].jobs.register("backup.create", too_short)
+    swarm.hosts[0].on_job("backup.create", too_short)
     for _ in range(2):
         assert (await swarm.ended(await begin(swarm, Survey()))).error == "h1: too short"
     assert (pauses, stored(swarm).unprotected) == ([4.75, 29.75, 0], Obstacle.BUSY)
 
 
 async def test_a_default_backup_is_in_nobodys_way(swarm: JobCluster) -> None:
-    async def endless(_job: Job) -> bytes:
+    async def endless(_job: Job[bytes]) -> bytes:
         await asyncio.Event().wait()
         return b""
 
-    swarm.hosts[0].jobs.register("backup.create", endless)
+    swarm.hosts[0].on_job("backup.create", endless)
     first = await begin(swarm, Survey())
     await preempt(swarm.store, SystemClock(), stored(swarm).id)
     assert swarm.store.view.operations.find(first.id).state is OperationState.CANCELLED
@@ -76,10 +77,10 @@ async def test_a_default_backup_is_in_nobodys_way(swarm: JobCluster) -> None:
 
 
 async def test_the_removal_of_a_volume_gives_its_default_backups_a_week(swarm: JobCluster) -> None:
-    async def answer(_job: Job) -> bytes:
+    async def answer(_job: Job[bytes]) -> bytes:
         return msgspec.msgpack.encode(BackupResult(snapshot=Snapshot(id="a" * 64)))
 
-    swarm.hosts[0].jobs.register("backup.create", answer)
+    swarm.hosts[0].on_job("backup.create", answer)
     swarm.cluster.owner.spawn(BackupLoop(swarm.store, SystemClock(), swarm.jobs, "leader").run(), "backups")
     await begin(swarm, Survey(fingerprint="f"))
     await eventually(lambda: records.listed(swarm.store.view), "the backup is recorded")

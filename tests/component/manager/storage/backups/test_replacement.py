@@ -21,7 +21,8 @@ from pyswarm.common.types.replacement import FormerData
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.manager.resources.volumes import volume_id
-from pyswarm.manager.storage.backups import BACKUP_KINDS, replacement
+from pyswarm.manager.storage.backups import replacement
+from pyswarm.manager.storage.kinds import KINDS
 from pyswarm.manager.storage.operations import steps
 from pyswarm.manager.storage.stores import ensure_recovery_key
 
@@ -55,9 +56,9 @@ class World:
         }
         for host in swarm.hosts:
             for action in (*ACTIONS, "replacement.discard", "replica.release"):
-                host.jobs.register(action, partial(self._answer, action))
+                host.on_job(action, partial(self._answer, action))
 
-    async def _answer(self, action: str, _job: Job) -> bytes:
+    async def _answer(self, action: str, _job: Job[bytes]) -> bytes:
         self.done.append(action)
         if action == self.held:
             await self.released.wait()
@@ -78,7 +79,7 @@ class World:
 
 @pytest.fixture
 async def world() -> AsyncIterator[World]:
-    async with running(2, BACKUP_KINDS) as swarm:
+    async with running(2, KINDS) as swarm:
         made = World(swarm)
         await swarm.store.update(lambda tx: tx.create(made.before))
         await ensure_recovery_key(swarm.store)

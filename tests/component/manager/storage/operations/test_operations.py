@@ -41,11 +41,11 @@ class World:
         self.log: list[str] = []
         self.may_end = asyncio.Event()
         self.errors: list[Exception] = []
-        swarm.hosts[0].jobs.register("send", self._send)
-        swarm.hosts[1].jobs.register("receive", self._receive)
-        swarm.hosts[1].jobs.register("remove", self._remove)
+        swarm.hosts[0].on_job("send", self._send)
+        swarm.hosts[1].on_job("receive", self._receive)
+        swarm.hosts[1].on_job("remove", self._remove)
 
-    async def _send(self, job: Job) -> bytes:
+    async def _send(self, job: Job[bytes]) -> bytes:
         self.log.append("send")
         try:
             async with job.stream() as stream:
@@ -55,13 +55,13 @@ class World:
             self.log.append("sender ended")
         return b""
 
-    async def _receive(self, job: Job) -> bytes:
+    async def _receive(self, job: Job[bytes]) -> bytes:
         async with job.stream() as stream:
             if self.errors:
                 raise self.errors.pop()
             return b"".join([data async for data in stream])
 
-    async def _remove(self, _job: Job) -> bytes:
+    async def _remove(self, _job: Job[bytes]) -> bytes:
         self.log.append("remove")
         return b""
 

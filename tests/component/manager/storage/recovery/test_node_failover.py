@@ -41,8 +41,7 @@ from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.volume import OutdatedCopy, VolumeSettings
 from pyswarm.manager.resources.volumes import volume_id
 from pyswarm.manager.resources.volumes.stopped import stopped_volumes, why_held
-from pyswarm.manager.storage.backups import BACKUP_KINDS
-from pyswarm.manager.storage.operations.kinds import KINDS
+from pyswarm.manager.storage.kinds import KINDS
 from pyswarm.manager.storage.recovery import node_failover
 from pyswarm.manager.storage.recovery.host_loss import LossPlanner
 from pyswarm.manager.storage.standby.loop import StandbyLoop
@@ -66,9 +65,9 @@ class World:
         self.held, self.failing, self.released = "", "", asyncio.Event()
         for host in swarm.hosts:
             for action in RESULTS:
-                host.jobs.register(action, partial(self._answer, action))
+                host.on_job(action, partial(self._answer, action))
 
-    async def _answer(self, action: str, _job: Job) -> bytes:
+    async def _answer(self, action: str, _job: Job[bytes]) -> bytes:
         self.done.append(action)
         if action == self.held:
             await self.released.wait()
@@ -130,7 +129,7 @@ class World:
 
 @pytest.fixture
 async def world() -> AsyncIterator[World]:
-    async with running(2, KINDS | BACKUP_KINDS | {node_failover.KIND: node_failover}) as swarm:
+    async with running(2, KINDS) as swarm:
         made = World(swarm)
 
         def without_managers(tx: Transaction) -> None:
