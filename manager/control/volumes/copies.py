@@ -13,10 +13,11 @@ from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.volumes.found import adopt_found
 from pyswarm.manager.nodes.queries import Answers, QueryBroker
-from pyswarm.manager.resources.volumes import move_claims, volume_id
+from pyswarm.manager.resources.volumes import volume_id
 from pyswarm.manager.resources.volumes.copies import newest_copy, node_failover_command, recovery_command
 from pyswarm.manager.resources.volumes.groups import group_of
 from pyswarm.manager.resources.volumes.mounts import follows
+from pyswarm.manager.resources.volumes.relocation import move_claims
 from pyswarm.manager.resources.volumes.stranded import (
     hostname_of,
     is_gone,
@@ -198,7 +199,7 @@ def _adopt(tx: Transaction, slot_ref: str, name: str, target: str, names: Collec
     for volume in volumes:
         for service_id, slot in group.slots:
             replace_tasks(tx, service_id, slot, volume.node_id, VOLUME_ADOPTED)
-        move_claims(tx, volume, target)
+        move_claims(tx, volume, target, is_same_data=False)
     return notes
 
 

@@ -10,9 +10,10 @@ from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.ids import new_id
 from pyswarm.common.types import Volume, VolumeClaim, VolumeSpec
 from pyswarm.common.types.volume import ImageMount
-from pyswarm.manager.resources.volumes.claims import move_claims, volumes_named
+from pyswarm.manager.resources.volumes.claims import volumes_named
 from pyswarm.manager.resources.volumes.copies import removal_command
 from pyswarm.manager.resources.volumes.mounts import volume_id
+from pyswarm.manager.resources.volumes.relocation import move_claims
 from pyswarm.manager.storage.operations.steps import require_idle
 from pyswarm.manager.store.state import Transaction
 
@@ -31,7 +32,7 @@ def adopt_found(tx: Transaction, node_id: str, name: str, labels: Mapping[str, s
         if here is not None and here.claims:
             raise FailedPrecondition(f"that volume {name} has the data of {here.claims[0].service_name}")
         require_idle(tx.view, missing[0].id)
-        move_claims(tx, missing[0], node_id)
+        move_claims(tx, missing[0], node_id, is_same_data=False)
     elif not missing and (mount := named_mount(name, labels)) is not None:
         own = {key: labels[key] for key in (STACK_LABEL, IMAGE_VOLUME_LABEL)}
         new = Volume(id=volume_id(node_id, name), node_id=node_id, spec=VolumeSpec(name=name, labels=own))

@@ -17,7 +17,6 @@ from pyswarm.common.types.volume import (
     Replacement,
     RestoreState,
     TaskVolume,
-    VolumeSettings,
 )
 from pyswarm.manager.resources.volumes.copies import copies_of
 from pyswarm.manager.resources.volumes.image_mounts import with_shadowing
@@ -47,7 +46,7 @@ def claims_for(view: View, task: Task, node_id: str) -> list[Volume]:
             changed += _moved_away(view, spec.name, claim, object_id)
         volume = view.volumes.get(object_id) or Volume(id=object_id, spec=spec, node_id=node_id)
         mine = next((c for c in volume.claims if replace(c, first_task="") == claim), None)
-        kept = tuple(c for c in volume.claims if not _same_slot(c, claim))
+        kept = tuple(c for c in volume.claims if not is_same_slot(c, claim))
         if mine is None or len(kept) + 1 != len(volume.claims):
             # The data of an earlier service of this name stays known even if the task is rejected.
             first_task = task.id if len(kept) == len(volume.claims) else ""
@@ -57,13 +56,13 @@ def claims_for(view: View, task: Task, node_id: str) -> list[Volume]:
 
 def _moved_away(view: View, name: str, claim: VolumeClaim, here: str) -> list[Volume]:
     return [
-        replace(volume, claims=tuple(c for c in volume.claims if not _same_slot(c, claim)))
+        replace(volume, claims=tuple(c for c in volume.claims if not is_same_slot(c, claim)))
         for volume in view.volumes.claimed_by(claim, name)
         if volume.id != here
     ]
 
 
-def _same_slot(other: VolumeClaim, claim: VolumeClaim) -> bool:
+def is_same_slot(other: VolumeClaim, claim: VolumeClaim) -> bool:
     """Whether ``other`` is the same slot's claim, or that of an earlier service of the same name."""
     if other.slot != claim.slot:
         return False
@@ -79,7 +78,7 @@ def keep(tx: Transaction, task: Task, node_id: str) -> None:
     before = (tx.view.volumes.get(volume_id(node_id, spec.name)) for spec in named_volumes(task))
     optional = {v.spec.name for v in before if v is not None and v.has_data and may_be_made(tx.view, task, v)}
     for volume in claims_for(tx.view, task, node_id):
-        _put(tx, volume)
+        put_volume(tx, volume)
     service = tx.view.services.get(task.service_id)
     managed = {spec.name: spec for spec in managed_volumes(task, service.managed_volumes if service else ())}
     known = []
@@ -126,11 +125,13 @@ def note_created(tx: Transaction, task: Task) -> None:
             tx.update(replace(volume, has_data=True))
 
 
-def _put(tx: Transaction, volume: Volume) -> None:
-    if volume.id in tx.view.volumes:
-        tx.update(volume)
-    else:
+def put_volume(tx: Transaction, volume: Volume) -> Volume:
+    """Stores the record, in place of any with its id, and returns it."""
+    if (present := tx.view.volumes.get(volume.id)) is None:
         tx.create(volume)
+    else:
+        tx.update(replace(volume, version=present.version))
+    return tx.view.volumes.find(volume.id)
 
 
 def has_data_elsewhere(view: View, task: Task, node_id: str) -> bool:
@@ -146,34 +147,6 @@ def has_data_elsewhere(view: View, task: Task, node_id: str) -> bool:
 def volumes_named(view: View, name: str) -> list[Volume]:
     """The volumes of that name on all nodes. Unlike other names, a volume's is case-sensitive."""
     return [volume for volume in view.volumes.named(name) if volume.spec.name == name]
-
-
-def move_claims(tx: Transaction, volume: Volume, node_id: str) -> None:
-    """Makes the slots that keep data in ``volume`` use the volume of that name on another node. If the former node
-    is gone, its tasks are given up, so that the next ones need not wait for them."""
-    name = volume.spec.name
-    moved = tuple(replace(claim, first_task="") for claim in volume.claims if claim.slot)
-    if is_gone(tx.view, volume.node_id):
-        for task in [task for claim in moved for task in _users(tx.view, claim, volume.node_id)]:
-            tx.update(given_up(task, tx.now, f"the data of volume {name} is on another node now"))
-    if staying := tuple(claim for claim in volume.claims if not claim.slot):
-        tx.update(replace(volume, claims=staying))
-    else:
-        tx.delete(volume)
-    object_id = volume_id(node_id, name)
-    target = tx.view.volumes.get(object_id) or Volume(id=object_id, spec=volume.spec, node_id=node_id)
-    if volume.uid and not staying and (not target.uid or not copies_of(tx.view, target)):
-        # The volume goes on there, with its backups. One that has copies of its own keeps them.
-        target = replace(target, uid=volume.uid, has_data=target.has_data or volume.has_data)
-        target = replace(target, outdated=volume.outdated, replacement=volume.replacement)
-        if target.settings == VolumeSettings():
-            target = replace(target, settings=volume.settings)
-        elif volume.settings.is_synchronous and target.settings.size_bytes:
-            target = replace(target, settings=replace(target.settings, standby=1, is_synchronous=True))
-        if target.replication.epoch <= volume.replication.epoch:
-            target = replace(target, replication=volume.replication)
-    kept = (other for other in target.claims if not any(_same_slot(other, claim) for claim in moved))
-    _put(tx, replace(target, claims=(*kept, *moved)))
 
 
 def release_service(tx: Transaction, service: Service) -> None:
@@ -264,7 +237,7 @@ def give_up_volume(tx: Transaction, node_id: str, name: str) -> None:
     waits for them any more."""
     volume = tx.view.volumes.get(volume_id(node_id, name))
     for claim in volume.claims if volume is not None else ():
-        for task in _users(tx.view, claim, node_id):
+        for task in users_of(tx.view, claim, node_id):
             if not task.is_wanted or is_gone(tx.view, node_id):
                 tx.update(given_up(task, tx.now, f"the data of volume {name} was given up"))
     release_volume(tx, node_id, name, is_given_up=True)
@@ -286,10 +259,10 @@ def release_rejected(tx: Transaction, task: Task) -> None:
 
 
 def _is_used(view: View, claim: VolumeClaim, node_id: str) -> bool:
-    return bool(_users(view, claim, node_id))
+    return bool(users_of(view, claim, node_id))
 
 
-def _users(view: View, claim: VolumeClaim, node_id: str) -> list[Task]:
+def users_of(view: View, claim: VolumeClaim, node_id: str) -> list[Task]:
     """The claiming slot's tasks that may still run on the node."""
     tasks = view.tasks.by_slot(claim.service_id, claim.slot or node_id)
     return [t for t in tasks if t.node_id == node_id and t.is_placed and not t.status.state.ended]

@@ -18,9 +18,9 @@ from pyswarm.common.security.tls import identity_of
 from pyswarm.common.types import Node, NodeState, VolumeQuery
 from pyswarm.manager.ca.rotation import all_roots
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.resources.volumes.claims import move_claims
 from pyswarm.manager.resources.volumes.mounts import volume_id
 from pyswarm.manager.resources.volumes.outdated import move_copies, outdated_copies
+from pyswarm.manager.resources.volumes.relocation import move_claims
 from pyswarm.manager.resources.volumes.stranded import LEAVE_TOLERANCE, is_gone, last_seen_at, stranded_volumes
 from pyswarm.manager.store.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.proto.queries import LIST_VOLUMES, NODE_PROOFS
@@ -114,7 +114,7 @@ def take_over(tx: Transaction, node_id: str, proof: NodeProof, names: Collection
     move_copies(tx, proof.node_id, node_id)
     present = [v for v in volumes if v.spec.name in names and not _is_used(tx.view, node_id, v.spec.name)]
     for volume in present:
-        move_claims(tx, volume, node_id)
+        move_claims(tx, volume, node_id, is_same_data=True)
     return sorted(volume.spec.name for volume in present)
 
 

@@ -23,6 +23,7 @@ from pyswarm.common.types.operation import Operation, OperationSpec, StreamEnd
 from pyswarm.common.types.replacement import KEPT_INFIX, STAGING_SUFFIX, FormerData, Swap
 from pyswarm.common.types.replication import ReplicaOrder, Replication
 from pyswarm.common.types.volume import Replacement, VolumeSettings
+from pyswarm.manager.resources.volumes.claims import put_volume
 from pyswarm.manager.resources.volumes.copies import copies_of, removal_command
 from pyswarm.manager.resources.volumes.groups import group_of
 from pyswarm.manager.resources.volumes.mounts import volume_id
@@ -338,14 +339,7 @@ def _record_kept(tx: Transaction, data: _Data, before: Volume, other: Volume | N
             settings=VolumeSettings(size_bytes=size_bytes, file_system=file_system),
             has_data=True,
         )
-        _put(tx, kept)
-
-
-def _put(tx: Transaction, volume: Volume) -> None:
-    if (present := tx.view.volumes.get(volume.id)) is None:
-        tx.create(volume)
-    else:
-        tx.update(replace(volume, version=present.version))
+        put_volume(tx, kept)
 
 
 def _clear_standby(view: View, op: Operation, data: _Data, volume: Volume) -> Run:

@@ -4,8 +4,8 @@ from msgspec.structs import replace
 
 from pyswarm.common.types import Volume
 from pyswarm.common.types.replication import Replication
-from pyswarm.manager.resources.volumes import volume_id
 from pyswarm.manager.resources.volumes.groups import group_of
+from pyswarm.manager.resources.volumes.relocation import move_record, relocated
 from pyswarm.manager.resources.volumes.stopped import tasks_using
 from pyswarm.manager.store.state import Transaction
 from pyswarm.manager.store.state.taskhistory import given_up
@@ -24,19 +24,4 @@ def hand_over(tx: Transaction, volume: Volume, node_id: str, replication: Replic
     for task in {task.id: task for task in (*of_group, *tasks_using(tx.view, volume))}.values():
         if task.is_placed and not task.status.state.ended:
             tx.update(given_up(task, tx.now, f"volume {volume.spec.name} has failed over to another node"))
-    moved = replace(
-        volume,
-        id=volume_id(node_id, volume.spec.name),
-        node_id=node_id,
-        claims=tuple(replace(claim, first_task="") for claim in volume.claims if claim.slot),
-        removed_node=None,
-        has_data=True,
-        is_missing=False,
-        replication=replication,
-    )
-    tx.delete(volume)
-    if (named := tx.view.volumes.get(moved.id)) is None:
-        tx.create(moved)
-    else:
-        tx.update(replace(moved, version=named.version))
-    return tx.view.volumes.find(moved.id)
+    return move_record(tx, volume, replace(relocated(volume, node_id), has_data=True, replication=replication))

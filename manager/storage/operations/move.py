@@ -16,8 +16,9 @@ from pyswarm.common.types.move import MovedVolume, MoveRound
 from pyswarm.common.types.operation import Operation, OperationSpec
 from pyswarm.common.types.synchronous import Intent
 from pyswarm.common.volume_settings import BTRFS
-from pyswarm.manager.resources.volumes import move_claims, volume_id
+from pyswarm.manager.resources.volumes import volume_id
 from pyswarm.manager.resources.volumes.groups import group_of
+from pyswarm.manager.resources.volumes.relocation import move_record, relocated
 from pyswarm.manager.resources.volumes.stopped import tasks_using
 from pyswarm.manager.resources.volumes.stranded import is_gone
 from pyswarm.manager.storage.operations import replicas, steps, switchover
@@ -275,11 +276,8 @@ def _install(view: View, op: Operation, move: Move) -> Run:
 def _switch(tx: Transaction, volume: Volume, target_id: str, epoch: int) -> None:
     if tasks_using(tx.view, volume):
         raise FailedPrecondition(f"a task has started on volume {volume.spec.name} after the last copy")
-    move_claims(tx, volume, target_id)
-    copy = tx.view.volumes.find(volume_id(target_id, volume.spec.name))
     replication = replicas.promoted(volume.replication, target_id, epoch) if epoch else volume.replication
-    moved = replace(volume, id=copy.id, version=copy.version, node_id=target_id, claims=copy.claims)
-    tx.update(replace(moved, has_data=True, replication=replication))
+    move_record(tx, volume, replace(relocated(volume, target_id), has_data=True, replication=replication))
 
 
 def _await_tasks(view: View, op: Operation, move: Move) -> Run | Wait:
