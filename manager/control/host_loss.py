@@ -5,6 +5,7 @@ from pyswarm.manager.access.users import callers_view
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.monitoring.status.host_losses import HostLosses
+from pyswarm.manager.storage.backups.catalog import StoresRead
 from pyswarm.manager.storage.recovery.loss_wording import described, visible_part
 from pyswarm.manager.store.leading.leadership import RaftLeadership
 from pyswarm.manager.store.state import Store, View
@@ -15,10 +16,11 @@ from pyswarm.proto.v1 import control_pb2 as pb
 class HostLossControl:
     """Runs on the leader only."""
 
-    def __init__(self, store: Store, raft: RaftLeadership, losses: HostLosses) -> None:
+    def __init__(self, store: Store, raft: RaftLeadership, losses: HostLosses, stores_read: StoresRead) -> None:
         self._store = store
         self._raft = raft
         self._losses = losses
+        self._stores_read = stores_read
 
     @handles(calls.PLAN_HOST_LOSS)
     async def plan(self, request: pb.HostLossRequest, _context: Context) -> pb.ListReply:
@@ -26,7 +28,9 @@ class HostLossControl:
         await self._raft.read_barrier()
         view = callers_view(self._store.view)
         if request.node:
-            plans = [await self._losses.current(find_node_id(view, request.node))]
+            node_id = find_node_id(view, request.node)
+            await self._stores_read(node_id)
+            plans = [await self._losses.current(node_id)]
         else:
             plans = list(await self._losses.recent())
         return list_reply([described(view, visible_part(plan, view)) for plan in plans])

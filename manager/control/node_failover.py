@@ -9,6 +9,7 @@ from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.monitoring.status.host_losses import HostLosses
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volumes.stranded import is_gone
+from pyswarm.manager.storage.backups.catalog import StoresRead
 from pyswarm.manager.storage.operations.targets import name_of_node
 from pyswarm.manager.storage.recovery import node_failover
 from pyswarm.manager.storage.recovery.host_loss import LossPlanner
@@ -28,13 +29,20 @@ class NodeFailoverControl:
     """Runs on the leader only."""
 
     def __init__(
-        self, store: Store, raft: RaftLeadership, clock: Clock, queries: QueryBroker, losses: HostLosses
+        self,
+        store: Store,
+        raft: RaftLeadership,
+        clock: Clock,
+        queries: QueryBroker,
+        losses: HostLosses,
+        stores_read: StoresRead,
     ) -> None:
         self._store = store
         self._raft = raft
         self._clock = clock
         self._queries = queries
         self._losses = losses
+        self._stores_read = stores_read
 
     @handles(calls.FAILOVER_NODE)
     async def fail_over(self, request: pb.FailoverRequest, _context: Context) -> pb.ObjectReply:
@@ -43,6 +51,7 @@ class NodeFailoverControl:
         await self._raft.read_barrier()
         node_id = find_node_id(self._store.view, request.ref)
         await self._wait_until_down_or_answering(node_id)
+        await self._stores_read(node_id)
         facts = self._losses.facts()
 
         def build(tx: Transaction) -> Operation:

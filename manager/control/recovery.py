@@ -1,6 +1,5 @@
 """Removes lost nodes, and restores their volumes from backups on other nodes."""
 
-from collections.abc import Awaitable, Callable
 from functools import partial
 
 from msgspec.structs import replace
@@ -12,6 +11,7 @@ from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.nodes import NodeControl
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.storage.backups import restore
+from pyswarm.manager.storage.backups.catalog import StoresRead
 from pyswarm.manager.storage.recovery.placement import plan_recovery
 from pyswarm.manager.store.leading.leadership import RaftLeadership
 from pyswarm.manager.store.state import Store, Transaction
@@ -20,11 +20,9 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 class RecoveryControl:
-    """Runs on the leader only. ``stores_read`` returns once all backups in the stores are known."""
+    """Runs on the leader only."""
 
-    def __init__(
-        self, store: Store, raft: RaftLeadership, nodes: NodeControl, stores_read: Callable[[], Awaitable[None]]
-    ) -> None:
+    def __init__(self, store: Store, raft: RaftLeadership, nodes: NodeControl, stores_read: StoresRead) -> None:
         self._stores_read = stores_read
         self._store = store
         self._raft = raft
@@ -34,14 +32,14 @@ class RecoveryControl:
     async def plan(self, request: pb.RecoveryRequest, _context: Context) -> pb.ObjectReply:
         """What ``recover`` would do."""
         await self._raft.read_barrier()
-        await self._stores_read()
+        await self._stores_read("")
         return object_reply(plan_recovery(self._store.view, request.lost, request.node))
 
     @handles(calls.RECOVER_VOLUMES)
     async def recover(self, request: pb.RecoveryRequest, _context: Context) -> pb.ObjectReply:
         """Begins the restores. It can be repeated for those that had a problem."""
         await self._raft.read_barrier()
-        await self._stores_read()
+        await self._stores_read("")
         plan = plan_recovery(self._store.view, request.lost, request.node)
         # Removing a node deletes the records of volumes that no slot waits for.
         lost = {volume.id: volume for volume in self._store.view.volumes.values()}

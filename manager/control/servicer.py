@@ -1,6 +1,6 @@
 """Serves the calls of ``proto.control.calls``: forwards each to the leader, authorises, audits and counts it."""
 
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Callable
 from functools import partial
 from typing import Any
 
@@ -53,6 +53,7 @@ from pyswarm.manager.monitoring.status.collector import StatusCollector
 from pyswarm.manager.monitoring.usage.loop import UsageLoop
 from pyswarm.manager.nodes.enginelinks import EngineSockets
 from pyswarm.manager.nodes.queries import QueryBroker
+from pyswarm.manager.storage.backups.catalog import StoresRead
 from pyswarm.manager.store.leading.forward import (
     ELECTION_TIMEOUT_SHARE,
     NO_LEADER,
@@ -92,7 +93,7 @@ class ControlServicer:
         usage: UsageLoop,
         engines: EngineSockets,
         backup_stores: BackupStoreControl,
-        stores_read: Callable[[], Awaitable[None]],
+        stores_read: StoresRead,
         status: StatusCollector,
         managers: Managers | None = None,
         progress: Callable[[str], Progress] = lambda _operation_id: Progress(),
@@ -125,13 +126,13 @@ class ControlServicer:
             ClusterControl(store, raft, CAChanges(identity, clock)),
             EngineReach(store, queries, engines, self._leader, identity.node_id),
             FileControl(store, clock),
-            HostLossControl(store, raft, status.losses),
             HostSearch(store, raft, clock, queries, image_copies),
+            HostLossControl(store, raft, status.losses, stores_read),
             ImageControl(store, raft, queries, image_copies),
             NetworkCheckControl(store, raft, queries),
             NetworkControl(store, raft, clock),
             NetworkPaths(store, raft, queries, clock),
-            NodeFailoverControl(store, raft, clock, queries, status.losses),
+            NodeFailoverControl(store, raft, clock, queries, status.losses, stores_read),
             OperationControl(store, raft, clock, volumes, progress),
             Reads(store, raft, nodes, self._trail, users, registries),
             RebalanceControl(store, raft, clock),

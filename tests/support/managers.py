@@ -240,7 +240,7 @@ class TestCluster:
             engines=engines,
             status=status,
             backup_stores=BackupStoreControl(store, raft, Buckets(), list),
-            stores_read=lambda: asyncio.sleep(0),
+            stores_read=lambda _lost_id: asyncio.sleep(0),
             managers=self.group(raft) if self.group is not None else None,
         )
         etcd: dict[str, tuple[list[str], bytes, str]] = {}

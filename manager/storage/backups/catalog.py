@@ -1,11 +1,12 @@
 """The leader's loop that keeps the list of backups and the stores in agreement."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import nullcontext
 from functools import partial
 
 from pyswarm.common import features
+from pyswarm.common.backupstores.requests import Request
 from pyswarm.common.errors import NotLeader, OutcomeUnknown, PyswarmError, Unavailable
 from pyswarm.common.node_formats import read_by
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
@@ -13,6 +14,8 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Cluster, Node, NodeState
 from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.backup_store import Repository
+from pyswarm.manager.resources.volumes.copies import newest_copy
 from pyswarm.manager.storage.backups import records, rejoin
 from pyswarm.manager.storage.backups.inventory import Inventory, Send
 from pyswarm.manager.storage.backups.records import Place
@@ -27,24 +30,46 @@ SCAN_INTERVAL_S = 3600.0
 FIRST_RETRY_S, LONGEST_RETRY_S = 1.0, 300.0
 #: How long ``wait_until_read`` waits.
 READ_TIMEOUT_S = 8.0
+#: Recoveries do without a store that has not answered for so long.
+SILENT_TIMEOUT_S = 25.0
+_POLL_S = 0.1
 #: A new leader asks all nodes. This many of those that have no known backup are asked at once.
 _MAX_SEARCHES = 8
+
+
+#: ``BackupCatalog.wait_until_read``.
+StoresRead = Callable[[str], Awaitable[None]]
 
 
 class _Target:
     """One store, and when it is read next."""
 
-    def __init__(self, inventory: Inventory) -> None:
-        self.inventory = inventory
+    def __init__(self, place: Place, store: Store, clock: Clock, send: Send) -> None:
+        self._clock = clock
+        self._send = send
+        self.inventory = Inventory(place, store, clock, self._request)
         self.tasks = TaskGroupOwner("backup-catalog")
         self.is_due = asyncio.Event()
-        self.was_tried = asyncio.Event()
+        self.was_tried = False
         self.scan_at_s = 0.0
+        #: When the request began that has not been answered yet.
+        self._asked_s: float | None = None
 
     def rescan(self) -> None:
         self.scan_at_s = 0.0
-        self.was_tried.clear()
+        self.was_tried = False
         self.is_due.set()
+
+    def is_being_read(self) -> bool:
+        is_silent = self._asked_s is not None and self._clock.monotonic() - self._asked_s >= SILENT_TIMEOUT_S
+        return not self.was_tried and not is_silent
+
+    async def _request(self, repository: Repository, request: Request, body: bytes) -> bytes:
+        self._asked_s = self._clock.monotonic()
+        try:
+            return await self._send(repository, request, body)
+        finally:
+            self._asked_s = None
 
 
 class BackupCatalog(StoreLoop):
@@ -59,22 +84,32 @@ class BackupCatalog(StoreLoop):
         self._targets: dict[Place, _Target] = {}
         self._searches = asyncio.Semaphore(_MAX_SEARCHES)
         self._is_due = False
+        self._has_ended = False
 
     async def run(self) -> None:
+        self._has_ended = False
         try:
             await super().run()
         finally:
+            self._has_ended = True
             await self._stop(set(self._targets))
 
-    async def wait_until_read(self) -> None:
-        """Returns once each store has been read or has failed, so that nobody picks an older backup than there
-        is. Raises Unavailable if that takes long."""
+    async def wait_until_read(self, lost_id: str = "") -> None:
+        """Returns once each store has been read, has failed or is silent, so that no recovery picks an older
+        backup than there is. The failover of node ``lost_id`` does not wait if it needs only standbys. Raises
+        Unavailable if it takes long, and NotLeader."""
         end_s = self.clock.monotonic() + READ_TIMEOUT_S
-        for place in _places(self.store.view):
-            if (target := self._targets.get(place)) is not None:
-                await wait_at_most(target.was_tried, self.clock, max(end_s - self.clock.monotonic(), 0))
-            if target is None or not target.was_tried.is_set():
+        while self._unread(_places(self.store.view) - {Place(node_id=lost_id)}):
+            if lost_id and not _needs_backups(self.store.view, lost_id):
+                return
+            if self._has_ended:
+                raise NotLeader
+            if self.clock.monotonic() >= end_s:
                 raise Unavailable("the managers are still looking for backups in the stores: try again shortly")
+            await self.clock.sleep(_POLL_S)
+
+    def _unread(self, places: set[Place]) -> bool:
+        return any(place not in self._targets or self._targets[place].is_being_read() for place in places)
 
     async def begin(self, view: View) -> None:
         await self._stop(set(self._targets))
@@ -116,7 +151,7 @@ class BackupCatalog(StoreLoop):
         gone = self._targets.keys() - places
         await self._stop(gone)
         for place in places - self._targets.keys():
-            target = self._targets[place] = _Target(Inventory(place, self.store, self.clock, self._send))
+            target = self._targets[place] = _Target(place, self.store, self.clock, self._send)
             target.tasks.spawn(self._keep_current(place, target), place.store or place.node_id)
         # A host may have joined again before its former node was seen to be gone.
         for backup in rejoin.stranded_backups(self.store.view) if gone else ():
@@ -140,7 +175,7 @@ class BackupCatalog(StoreLoop):
                 await self._update(place, target)
                 retry_s = FIRST_RETRY_S
                 if target.scan_at_s:  # or else it was asked for meanwhile
-                    target.was_tried.set()
+                    target.was_tried = True
                     has_backups = place.store or target.inventory.backups()
                     wait_s = max(target.scan_at_s - self.clock.monotonic(), 0) if has_backups else None
             except PyswarmError as exc:
@@ -148,7 +183,7 @@ class BackupCatalog(StoreLoop):
                     store = place.store or place.node_id
                     log.warning("cannot read or write the records of backups", store=store, reason=str(exc))
                 retry_s, wait_s = min(2 * retry_s, LONGEST_RETRY_S), retry_s
-                target.was_tried.set()
+                target.was_tried = True
             await wait_at_most(target.is_due, self.clock, wait_s)
 
     async def _update(self, place: Place, target: _Target) -> None:
@@ -176,6 +211,12 @@ class BackupCatalog(StoreLoop):
     async def _finish(self, operation_ids: Sequence[str], error: str) -> None:
         if operation_ids:
             await self.store.update(partial(records.finish, operation_ids, error), reason="backup recorded")
+
+
+def _needs_backups(view: View, node_id: str) -> bool:
+    """Whether the node has a volume whose newest copy elsewhere is not a standby."""
+    copies = (newest_copy(view, each, node_id) for each in view.volumes.values() if each.node_id == node_id)
+    return any(copy is None or copy.backup is not None for copy in copies)
 
 
 def _places(view: View) -> set[Place]:

@@ -3,7 +3,7 @@
 import asyncio
 import random
 from collections.abc import Callable, Coroutine, Iterator
-from contextlib import AsyncExitStack, chdir, closing, contextmanager
+from contextlib import AsyncExitStack, chdir, closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol, TypeVar
 from unittest import mock
@@ -20,6 +20,7 @@ from pyswarm.cli.main import root
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common import ids
 from pyswarm.common.drbd_support import DrbdSupport, with_drbd_support
+from pyswarm.common.errors import NotLeader
 from pyswarm.common.formats import NEWEST_FORMAT
 from pyswarm.common.node_formats import with_format
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
@@ -91,14 +92,17 @@ class _Killed(Exception):
 
 
 class _DirectClient(ControlClient):
-    """Calls the handlers without gRPC."""
+    """Calls the handlers of the present leader without gRPC."""
 
-    def __init__(self, servicer: ControlServicer, node_id: str) -> None:
+    def __init__(self, servicer: Callable[[], ControlServicer], node_id: str) -> None:
         self._servicer, self._node_id, self._stale = servicer, node_id, False
 
     async def call(self, call: Any, request: Any, *, timeout_s: float | None = None) -> Any:
         context = Context(timeout_s or call.timeout_s, "", self._node_id, None)
-        return await HANDLERS[call].method(self._servicer._owners[call], request, context)
+        while True:
+            with suppress(NotLeader):
+                return await HANDLERS[call].method(self._servicer()._owners[call], request, context)
+            await asyncio.sleep(0.1)
 
 
 class World:
@@ -166,7 +170,7 @@ class World:
         ):
             self._leader.spawn(loop.run(), loop.name)
         no_logs: Any = None
-        servicer = ControlServicer(
+        self._servicer = ControlServicer(
             store,
             raft,
             self._pki.identity("manager", node_id),
@@ -183,7 +187,7 @@ class World:
             ),
             progress=operations.progress,
         )
-        self._rig.node.control = _DirectClient(servicer, node_id)
+        self._rig.node.control = _DirectClient(lambda: self._servicer, node_id)
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
         result = self.loop.run_until_complete(work)

@@ -1,5 +1,6 @@
 """On a simulated swarm: the exit code of ``node failover``, and the advice for a host that is down."""
 
+import asyncio
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -7,7 +8,7 @@ from unittest import mock
 
 import pytest
 from support.simulated import agents
-from support.simulated.host import Host
+from support.simulated.host import Data, Host
 from support.simulated.world import World, simulated_swarm
 
 
@@ -77,3 +78,41 @@ def test_the_same_command_is_advised_for_a_node_that_was_removed(world: World) -
     assert f"'pyswarm {command}'" in run(world, f"node rm --force {host.name}")
     assert f"'pyswarm {command}'" in run(world, "service ps --no-trunc app_db")
     assert "app_db: 1/1 running" in run(world, f"{command} --force")
+
+
+def restore_with_slow_stores(world: World, backup: bytes, delay_s: float) -> None:
+    """Restores the swarm, whose stores then take so long for their first answer."""
+    use_store, ready_s = agents.Network.use_store, world.loop.time() + delay_s
+
+    async def slow(*arguments: Any) -> bytes:
+        await asyncio.sleep(max(ready_s - world.loop.time(), 0))
+        return await use_store(*arguments)
+
+    with mock.patch.object(agents.Network, "use_store", slow):
+        world.run(world.restore_swarm(backup))
+
+
+@pytest.mark.parametrize(("delay_s", "restored"), [(15, (1, 2)), (3600, (1,))], ids=["slow", "dead"])
+def test_a_failover_waits_for_a_store_that_answers(world: World, delay_s: int, restored: Data) -> None:
+    up(world, {"volumes": ["data:/data"]})
+    host = next(host for host in world.hosts if "app_data" in host.volumes)
+    host.volumes["app_data"].data = (1,)
+    run(world, "volume backup app_data")
+    with_one_backup = world.store.snapshot()()
+    host.volumes["app_data"].data = (1, 2)
+    run(world, "volume backup app_data")
+    lose(world, host)
+    restore_with_slow_stores(world, with_one_backup, delay_s)
+    run(world, f"node failover -f {host.name}")
+    (found,) = (each.volumes["app_data"] for each in world.hosts if each.is_up and "app_data" in each.volumes)
+    assert found.data == restored
+
+
+def test_a_failover_to_standbys_waits_for_no_store(world: World) -> None:
+    host = backed_up(world, {"pyswarm.size": "1G", "pyswarm.standby": "1"})
+    world.wait(70)
+    lose(world, host)
+    restore_with_slow_stores(world, world.store.snapshot()(), 3600)
+    began_s = world.loop.time()
+    assert "from a standby" in world.pyswarm("node", "failover", "--dry-run", host.name).output
+    assert world.loop.time() - began_s < 5
