@@ -1,5 +1,6 @@
 """The Raft service: carries messages between managers, and lets managers join and leave."""
 
+import asyncio
 from collections.abc import AsyncIterator
 from typing import Any
 
@@ -12,13 +13,14 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.tcp_probe import TcpProbeResult, tcp_probe
 from pyswarm.common.security.tls import TLSIdentity, peer_identity
 from pyswarm.common.text import is_number
-from pyswarm.common.types import ManagerStatus, NodeRole
+from pyswarm.common.types import Cluster, ManagerStatus, NodeRole
 from pyswarm.manager.cluster.membership.formats import Formats
 from pyswarm.manager.cluster.membership.peers import PeerReceiver
 from pyswarm.manager.resources.allocator.ports import require_unpublished
 from pyswarm.manager.store.leading.leadership import not_leader
 from pyswarm.manager.store.raft import Member, RaftNode
 from pyswarm.manager.store.state import Store, Transaction
+from pyswarm.overlay.etcd.server import CLIENT_PORT, PEER_PORT
 from pyswarm.proto.errors import error_from_rpc, errors_to_caller
 from pyswarm.proto.v1 import raft_pb2, raft_pb2_grpc
 
@@ -74,7 +76,7 @@ class RaftServicer(raft_pb2_grpc.RaftServicer):
                 f"'pyswarm node promote {node.description.hostname}'"
             )
         if request.confirm and all(m.node_id != node_id for m in members):
-            await _require_listening(request)
+            await _require_open_ports(request, self._store.view.cluster)
         with self._formats.joining(node_id, request.reads or 1):
             if request.confirm:
                 members = await self._raft.add_member(Member(node_id, request.addr), CHANGE_TIMEOUT_S)
@@ -136,15 +138,19 @@ class RaftServicer(raft_pb2_grpc.RaftServicer):
             return reply
 
 
-async def _require_listening(request: raft_pb2.RaftJoinRequest) -> None:
-    """The caller listens by now, so a refused connection is its firewall's doing too."""
-    if await tcp_probe(request.addr, PROBE_TIMEOUT_S) is not TcpProbeResult.CONNECTED:
+async def _require_open_ports(request: raft_pb2.RaftJoinRequest, cluster: Cluster | None) -> None:
+    """The caller listens by now, so a refused connection to it is its firewall's doing too. Its etcd starts later:
+    there only silence shows a firewall."""
+    host = request.addr.rpartition(":")[0]
+    etcd_ports = () if cluster is not None and cluster.etcd_endpoints else (CLIENT_PORT, PEER_PORT)
+    etcd_addrs = [f"{host}:{port}" for port in etcd_ports]
+    manager, *etcd = await asyncio.gather(*(tcp_probe(a, PROBE_TIMEOUT_S) for a in (request.addr, *etcd_addrs)))
+    closed = [] if manager is TcpProbeResult.CONNECTED else [request.addr]
+    closed += [addr for addr, result in zip(etcd_addrs, etcd, strict=True) if result is TcpProbeResult.UNREACHABLE]
+    if closed:
         # An earlier release would give up for good after an error that it does not know.
         error = ManagerUnreachable if request.reads >= features.JOIN_ERRORS else Unavailable
-        raise error(
-            f"the leader cannot connect to {request.addr}: open that TCP port, the next one, 2379 and 2380 to "
-            "the other nodes"
-        )
+        raise error(f"the leader cannot connect to {', '.join(closed)}: allow that in the firewall")
 
 
 def _now_a_manager(tx: Transaction, node_id: str, addr: str) -> None:
