@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry
 
 from pyswarm.agent.engine import DockerEngine, Engine, EngineEvent, EngineUnavailable
 from pyswarm.agent.host.engine_monitor import ENGINE_TIMEOUT_S, EngineMonitor
-from pyswarm.agent.host.facts import HostFacts
+from pyswarm.agent.host.facts import HostFacts, first_description
 from pyswarm.agent.host.listening import register_listeners_query
 from pyswarm.agent.host.usage.kernel import KernelCounters
 from pyswarm.agent.host.usage.sampler import UsageSampler
@@ -49,7 +49,7 @@ from pyswarm.agent.volumes.replication.jobs import Replicator
 from pyswarm.agent.volumes.stores import Repositories
 from pyswarm.agent.volumes.sync.jobs import SyncJobs
 from pyswarm.common.backupstores.disk import DiskStore
-from pyswarm.common.errors import PyswarmError, Unavailable
+from pyswarm.common.errors import NodeConflict, PyswarmError, Unavailable
 from pyswarm.common.formats import NEWEST_FORMAT
 from pyswarm.common.host_report import collect_report
 from pyswarm.common.node_control import AttachOptions, ContainerAttachment
@@ -61,7 +61,7 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.credentials import credentials_in, with_credentials
 from pyswarm.common.security.node_proof import NodeProof
 from pyswarm.common.security.tls import TLSIdentity
-from pyswarm.common.types import NodeDescription, Platform, TaskStatus
+from pyswarm.common.types import NodeDescription, TaskStatus
 from pyswarm.overlay.api import name_servers
 from pyswarm.proto import queries
 from pyswarm.proto.synchronous import SynchronousClient
@@ -85,8 +85,9 @@ class Agent:
     """Runs this node's share of the cluster's tasks. Stopping it leaves the containers running.
 
     When the leader says that this node was removed from the cluster, its tasks are stopped and no manager is asked
-    any more; ``on_removed`` is awaited first, with the leader's reason. ``etcd_version`` returns the version of
-    this node's etcd, if it is a manager with one. ``proofs`` show which nodes of this swarm the host was before.
+    any more; ``on_removed`` is awaited first, with the leader's reason. ``on_conflict`` is called when the leader
+    refuses the session as another host is this node. ``etcd_version`` returns the version of this node's etcd, if
+    it is a manager with one. ``proofs`` show which nodes of this swarm the host was before.
     """
 
     def __init__(
@@ -110,6 +111,7 @@ class Agent:
         proofs: Sequence[NodeProof] = (),
         on_session: Callable[[dispatcher_pb2.SessionMessage], None],
         on_removed: Callable[[str], Awaitable[None]],
+        on_conflict: Callable[[], None] = lambda: None,
         etcd_version: Callable[[], Awaitable[str]] | None = None,
         engine_timeout_s: float = ENGINE_TIMEOUT_S,
         folders: MemoryDirectories | None = None,
@@ -119,6 +121,7 @@ class Agent:
         self._overlay = overlay
         self._engine = engine
         self._on_removed = on_removed
+        self._on_conflict = on_conflict
         self._clock = clock
         self._metrics = AgentMetrics(collectors)
         if isinstance(engine, DockerEngine):
@@ -188,7 +191,7 @@ class Agent:
             engine,
             clock,
             self._metrics,
-            description=_first_description(),
+            description=first_description(),
             on_up=self._engine_up,
             audit=self._worker.audit,
             on_down=self._worker.engine_down,
@@ -236,6 +239,7 @@ class Agent:
         register_listeners_query(handlers, self._engine)
         register_signal_query(handlers, self._engine)
         handlers.register(queries.INSPECT_BINDS, path_states)
+        handlers.register(queries.PING, lambda _: None)
         handlers.register(queries.NODE_PROOFS, lambda _: list(proofs))
         if run_dir:
             handlers.register(queries.NODE_REPORT, lambda _: asyncio.to_thread(collect_report, run_dir))
@@ -260,7 +264,11 @@ class Agent:
         # The first thing the leader hears should be what this host has.
         await self._health.asked()
         await self._host.refresh()
-        reason = await self._session.run()
+        try:
+            reason = await self._session.run()
+        except NodeConflict:
+            self._on_conflict()
+            return
         log.warning("this node was removed from the swarm: stopping its tasks", reason=reason)
         await self._on_removed(reason)
         await self._synchronous.fail_frozen_writes()
@@ -480,13 +488,3 @@ class Agent:
 
 async def _no_etcd() -> str:
     return ""
-
-
-def _first_description() -> NodeDescription:
-    """Describes the host as far as that is possible without its engine."""
-    system = os.uname()
-    return NodeDescription(
-        hostname=system.nodename,
-        platform=Platform(architecture=system.machine, os=system.sysname.lower()),
-        engine_error="the engine has not answered yet",
-    )

@@ -54,10 +54,7 @@ async def remove_leftovers(engine: LeftoverEngine, run_dir: Path) -> None:
     Raises EngineUnavailable when the engine does not answer. Anything else that cannot be removed is logged, and
     does not hinder a new membership.
     """
-    await remove_leftover_proxy(run_dir)
-    if devices := await remove_leftover_devices():
-        log.info("removed network devices of an earlier membership", devices=devices)
-    await remove_leftover_tunnel(run_dir)
+    await _remove_data_plane(run_dir)
     containers = await engine.all_of_ours()
     if containers:
         log.info("removing containers of an earlier membership", containers=len(containers))
@@ -66,6 +63,19 @@ async def remove_leftovers(engine: LeftoverEngine, run_dir: Path) -> None:
     for network_id in await engine.network_ids():
         await _tried(partial(engine.remove_network, network_id), network_id)
     await _tried(engine.remove_egress, "the egress network")
+
+
+async def stop_leftovers(engine: LeftoverEngine, run_dir: Path) -> None:
+    """Cuts this host's containers off from the swarm and stops them. What they have written stays."""
+    await _remove_data_plane(run_dir)
+    await asyncio.gather(*(engine.stop(each.id, _GRACE_S) for each in await engine.all_of_ours()))
+
+
+async def _remove_data_plane(run_dir: Path) -> None:
+    await remove_leftover_proxy(run_dir)
+    if devices := await remove_leftover_devices():
+        log.info("removed network devices of an earlier membership", devices=devices)
+    await remove_leftover_tunnel(run_dir)
 
 
 async def _end(engine: LeftoverEngine, container: ContainerInfo) -> None:

@@ -152,6 +152,12 @@ class NodeRemoved(PermissionDenied):
     code = "node_removed"
 
 
+class NodeConflict(PermissionDenied):
+    """Another daemon with the caller's identity has the node. Only the leader says so, and it is final."""
+
+    code = "node_conflict"
+
+
 class Unavailable(PyswarmError):
     """Nobody could answer: no leader, no route, or too slow. Nothing was changed; asking again may work."""
 
@@ -214,6 +220,7 @@ _BY_CODE: dict[str, type[PyswarmError]] = {
         NotAManager,
         PermissionDenied,
         NodeRemoved,
+        NodeConflict,
         Unavailable,
         Leaderless,
         LimitReached,

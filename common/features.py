@@ -69,5 +69,7 @@ SYNCHRONOUS_STANDBYS: Final = 4
 LOWERED_CPU_LIMITS: Final = 5
 #: Nodes report why their manager cannot join the others.
 JOIN_ERRORS: Final = 5
+#: A daemon stands down when another host is the same node.
+NODE_CONFLICTS: Final = 5
 #: Services and tasks know that their image is a Compose build, and for which architecture.
 COMPOSE_BUILDS: Final = 5

@@ -50,6 +50,14 @@ def present_addr(
     return last if last in leading or not leading else leading[0]
 
 
+def addr_now(joined: str, managers: Sequence[str]) -> str:
+    """The address at which other hosts reach this one, for a daemon that does not follow it."""
+    try:
+        return present_addr(joined, joined, managers, own_addrs(), source_towards)
+    except OverlayError:
+        return joined
+
+
 class OwnAddress:
     """Looks for the address every second.
 

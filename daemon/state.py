@@ -111,6 +111,11 @@ class Folders:
         return self.data / "node.msgpack"
 
     @property
+    def refused(self) -> Path:
+        """Has the node's id once this host was refused because another one is that node."""
+        return self.data / "refused"
+
+    @property
     def former_nodes(self) -> Path:
         """The proofs of which nodes this host was. They stay when it leaves a swarm."""
         return self.data / "former-nodes.msgpack"
@@ -138,6 +143,7 @@ class Folders:
     def forget_membership(self) -> None:
         """Removes all that belongs to the cluster that this node was in."""
         remove_durably(self.membership)
+        remove_durably(self.refused)
         for folder in (self.certs, self.run / "certs", self.manager, self.etcd, self.agent):
             remove_tree_durably(folder)
 

@@ -303,6 +303,7 @@ class Manager:
             withdrawals=withdrawals,
             takeover_grace_s=lambda: rescue.grace_left_s(self._restored, self._clock.now()),
             lost_primaries=lambda: synchronous.reports.lost_primaries(self._store.view),
+            queries=queries,
         )
         events = EventFeed(
             self._store,
@@ -427,6 +428,7 @@ class Manager:
             is_reachable=parts.group.is_reachable,
             resolve=ipv4_addresses,
             stored_images=parts.stored_images.known_keys,
+            refused_hosts=parts.dispatcher.conflicts.refused,
         )
         self._owner.spawn(status.run(), "status")
         self._owner.spawn(status.losses.run(), "host-losses")

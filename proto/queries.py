@@ -105,6 +105,8 @@ LINK_ENGINE = Query("engine.link", str, _EMPTY)
 SIGNAL_EXEC = Query("exec.signal", ExecSignal, _EMPTY)
 SIGNAL_CONTAINER = Query("container.signal", ContainerSignal, _EMPTY)
 
+#: Shows that the daemon that has the node's session is still there.
+PING = Query("node.ping", _EMPTY, _EMPTY)
 NODE_PROOFS = Query("node.proofs", _EMPTY, list[NodeProof])
 NODE_REPORT = Query("node.report", _EMPTY, bytes)
 READ_USAGE = Query("usage.read", SampleQuery, SamplePage[Sample])

@@ -1,6 +1,7 @@
 """Facts about the host that a node reports and that may change at any time, such as its ports and routes."""
 
 import asyncio
+import os
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Generic, TypeVar
 
@@ -17,7 +18,7 @@ from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.interfaces import links
-from pyswarm.common.types import HostRoute, NodeDescription
+from pyswarm.common.types import HostRoute, NodeDescription, Platform
 from pyswarm.common.types.node import MAX_ROUTES
 from pyswarm.overlay.api import host_routes, overlay_mtu
 
@@ -134,6 +135,16 @@ class HostFacts:
         return msgspec.structs.replace(
             description, listening=self._ports.seen, routes=self._routes.seen, mtu=self._mtu.seen
         )
+
+
+def first_description() -> NodeDescription:
+    """Describes the host as far as that is possible without its engine."""
+    system = os.uname()
+    return NodeDescription(
+        hostname=system.nodename,
+        platform=Platform(architecture=system.machine, os=system.sysname.lower()),
+        engine_error="the engine has not answered yet",
+    )
 
 
 async def routes_now() -> tuple[HostRoute, ...]:

@@ -22,6 +22,7 @@ from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import (
     FailedPrecondition,
     InvalidArgument,
+    NodeConflict,
     NodeRemoved,
     NotFound,
     NotLeader,
@@ -214,7 +215,7 @@ class LeaderSession:
 
     async def run(self) -> str:
         """Holds sessions until cancelled, or until the leader says that this node was removed; returns its
-        message."""
+        message. Raises NodeConflict when another host is this node."""
         backoff, redirects, leader = Backoff(BACKOFF_FIRST_S, BACKOFF_MAX_S), 0, ""
         while not self._removal:
             addr, leader = leader or self._next_manager(), ""
@@ -228,6 +229,9 @@ class LeaderSession:
             except NodeRemoved as exc:
                 self._lost(str(exc))
                 return str(exc)
+            except NodeConflict as exc:
+                self._lost(str(exc))
+                raise
             except _SessionOutdated:
                 leader, reason = addr, ""
             except SessionInvalid as exc:

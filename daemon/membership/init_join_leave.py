@@ -2,8 +2,8 @@
 
 import asyncio
 import socket
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -13,11 +13,11 @@ from pyswarm.agent.engine import DockerEngine, EngineError
 from pyswarm.agent.images.removal import ImageRemoval
 from pyswarm.agent.secrets.files import remove_leftover_files
 from pyswarm.common.backup_file import decode_backup
-from pyswarm.common.errors import FailedPrecondition, SwarmLocked, Unavailable, WrongMembership
+from pyswarm.common.errors import FailedPrecondition, PyswarmError, SwarmLocked, Unavailable, WrongMembership
 from pyswarm.common.node_control import AttachOptions, ContainerAttachment, InitOptions, JoinOptions, NodeInfo
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.common.security.join_token import token_digest
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import NetworkMap, timestamp
 from pyswarm.common.types.image import ImageFilter, ImagesPruned, RemovalCheck
@@ -28,15 +28,16 @@ from pyswarm.daemon.addresses import (
     host_addresses,
     port_of,
 )
-from pyswarm.daemon.certificates.recovery import leads_to
 from pyswarm.daemon.hostsettings import Defaults, HostSettings
 from pyswarm.daemon.managerlock import ManagerLock
+from pyswarm.daemon.membership.conflict import Conflict
 from pyswarm.daemon.membership.former_nodes import save_proof
 from pyswarm.daemon.membership.init_options import (
     check_availability,
 )
-from pyswarm.daemon.membership.join_client import join_cluster, manager_endpoint
+from pyswarm.daemon.membership.join_client import join_cluster
 from pyswarm.daemon.membership.leaving import leave_raft, leave_refusal, leave_warning, managers_reached
+from pyswarm.daemon.membership.lost_managers import find_managers, has_lost_managers
 from pyswarm.daemon.membership.manager_folder import refuse_data, settle
 from pyswarm.daemon.membership.new_host import clean_host, restore_host_settings
 from pyswarm.daemon.membership.preflight import (
@@ -100,7 +101,10 @@ class NodeService:
             collectors=collectors,
             on_role=lambda role: self._roles.set_role(role),
             on_failure=on_failure,
+            on_conflict=self._refused,
         )
+        self._conflict = Conflict(folders, self._engine, settings, clock)
+        self._owner = TaskGroupOwner("node", on_failure)
         self._roles = RoleFollower(self._current, self._changing, clock, on_failure, self._check_promotion)
         self._pending = False
 
@@ -113,9 +117,28 @@ class NodeService:
             self._current.resume(membership)
             if membership.role == "worker" and (self._folders.manager.exists() or self._folders.etcd.exists()):
                 self._current.remove_manager_data()  # a crash interrupted the demotion
-            await self._current.run()
+            if await self._conflict.is_known(membership):
+                self._conflict.note(membership)
+                self._conflict.start(membership)
+            else:
+                await self._current.run()
         elif not await self._has_containers():
             await asyncio.to_thread(remove_leftover_files, self._folders.run)
+
+    def _refused(self) -> None:
+        # Noted at once, so that a leave that comes first is already a local one.
+        if (membership := self._current.membership) is not None:
+            self._conflict.note(membership)
+            self._owner.spawn(self._stand_down(), "stand-down")
+
+    async def _stand_down(self) -> None:
+        async with self._changing:
+            if self._conflict.error and (membership := self._current.membership) is not None:
+                await self._roles.stop()
+                with suppress(PyswarmError):  # but for the resolver, ``Conflict`` removes the same and retries
+                    await self._current.overlay.leave_mesh()
+                await self._current.halt()
+                self._conflict.start(membership)
 
     async def _has_containers(self) -> bool:
         """Whether tasks of a former swarm may still run here. They use their secrets, and a restored swarm takes
@@ -127,6 +150,8 @@ class NodeService:
 
     async def stop(self) -> None:
         """Stops what runs. Containers and the data plane stay."""
+        await self._owner.stop()
+        await self._conflict.stop()
         await self._roles.stop()
         await self._current.halt()
         await self._engine.close()
@@ -134,7 +159,7 @@ class NodeService:
     async def info(self) -> NodeInfo:
         """Returns what this node is now."""
         current = self._current
-        membership, error = current.present, current.error
+        membership, error = current.present, self._conflict.error or current.error
         trouble = current.trouble and f"the manager does not run: {current.trouble}"
         locked = str(SwarmLocked()) if current.is_locked else ""
         troubles = (
@@ -196,7 +221,7 @@ class NodeService:
         """Starts a new cluster with this node as its first manager. Returns the node's id."""
         async with self._changing:
             present = self._current.membership
-            self._refuse_locked()
+            self._refuse_blocked()
             if options.force_new_cluster and present is not None:
                 from pyswarm.daemon.membership.rescue import force_new_cluster
 
@@ -252,8 +277,8 @@ class NodeService:
         after all have moved, nobody else can tell it.
         """
         async with self._changing:
-            if await self._has_lost_managers(options):
-                await self._find_managers(options.remote_addrs)
+            if await has_lost_managers(self._current, self._folders, options):
+                await find_managers(self._current, options.remote_addrs, READY_TIMEOUT_S)
                 return await self.info()
             self._refuse_member()
             refuse_data(self._folders)
@@ -302,7 +327,7 @@ class NodeService:
             membership, present = self._current.membership, self._current.present
             if membership is None or present is None:
                 raise WrongMembership("This node is not part of a swarm")
-            self._refuse_locked()
+            self._refuse_blocked()
             if membership.role != "manager":
                 raise FailedPrecondition(
                     "This node is a worker: the managers learn of a new address automatically within seconds"
@@ -329,6 +354,10 @@ class NodeService:
             membership = self._current.present
             if membership is None:
                 raise WrongMembership("This node is not part of a swarm")
+            if self._conflict.error:
+                await self._current.halt()
+                warning = await self._conflict.reset(membership)
+                return tuple(filter(None, (warning, await self._end_tasks_and_forget())))
             warnings = [await self._leave_managers(membership, force) if membership.role == "manager" else ""]
             warnings.append(save_proof(self._folders, timestamp(self._clock.now())))
             warnings.append(await self._end_tasks_and_forget())
@@ -338,6 +367,7 @@ class NodeService:
     async def unlock(self, key: str) -> None:
         """Starts this host's manager, which is locked."""
         async with self._changing:
+            self._conflict.require_none()
             if self._current.is_locked:
                 await asyncio.to_thread(self._lock.unlock, key)
                 with self._restarting():
@@ -393,28 +423,6 @@ class NodeService:
         check_programs(manager=True)
         await check_manager_ports(self._engine, port)
 
-    async def _has_lost_managers(self, options: JoinOptions) -> bool:
-        """Whether this node belongs to the cluster of the token, and has lost touch with its managers."""
-        if self._current.membership is None or self._current.error or not self._current.runs:
-            return False
-        if self._current.agent.connected:
-            return False
-        # After the root was replaced while this node was away, the token names one that it does not know yet.
-        identity = TLSIdentity.load(self._folders.certs)
-        return await leads_to(identity, token_digest(options.token), options.remote_addrs)
-
-    async def _find_managers(self, remote_addrs: Sequence[str]) -> None:
-        managers = [manager_endpoint(addr) for addr in remote_addrs]
-        try:
-            async with asyncio.timeout(READY_TIMEOUT_S):
-                await self._current.add_managers(managers)
-                await self._current.session_ready()
-        except TimeoutError as exc:
-            raise Unavailable(
-                f"This node is part of the swarm, but finds no manager at {', '.join(managers)}: "
-                f"{self._current.agent.error or 'no answer'}"
-            ) from exc
-
     @contextmanager
     def _restarting(self) -> Iterator[None]:
         """Within it, what runs here is stopped and started. A failure may leave nothing running, but not for
@@ -425,13 +433,14 @@ class NodeService:
             self._roles.start_again()
             raise
 
-    def _refuse_locked(self) -> None:
+    def _refuse_blocked(self) -> None:
+        self._conflict.require_none()
         if self._current.is_locked:
             raise SwarmLocked
 
     def _refuse_member(self) -> None:
         if self._current.membership is not None:
-            raise WrongMembership(_ALREADY_MEMBER)
+            raise WrongMembership(self._conflict.error or _ALREADY_MEMBER)
 
     async def _begin(self, membership: Membership, identity: TLSIdentity, *, bootstrap: bool) -> None:
         """Stores the new membership and runs it, and undoes both when that fails.
@@ -469,6 +478,7 @@ class NodeService:
     async def _take_back(self) -> None:
         await self._current.halt()
         self._current.forget()
+        self._conflict.error = ""
 
     async def _end_tasks_and_forget(self) -> str:
         """Returns a warning for the user, or an empty text."""

@@ -46,6 +46,7 @@ class MemberServices:
         on_new_addr: Callable[[str], None],
         on_roots: Callable[[bytes], None],
         on_removed: Callable[[str], None],
+        on_conflict: Callable[[], None],
         on_failure: Callable[[str, BaseException], None],
     ) -> None:
         self._identity = identity
@@ -98,6 +99,7 @@ class MemberServices:
             proofs=proofs_for(folders, membership.cluster_id),
             on_session=self._session,
             on_removed=self._removed,
+            on_conflict=on_conflict,
             etcd_version=self._etcd_version if membership.role == "manager" else None,
         )
         self._installed = InstalledEtcd()

@@ -41,7 +41,8 @@ class RunningMembership:
 
     ``error`` is why this node's manager cannot run at all, or that the node was removed from the cluster.
     ``lock`` opens the manager's data. While it does not, this host goes on as a worker.
-    ``on_role`` is called with the role that the leader says this node has, with each of its messages.
+    ``on_role`` is called with the role that the leader says this node has, with each of its messages, and
+    ``on_conflict`` when it refuses this host because another one is the same node.
     """
 
     def __init__(
@@ -55,6 +56,7 @@ class RunningMembership:
         collectors: CollectorRegistry,
         on_role: Callable[[str], None],
         on_failure: Callable[[str, BaseException], None],
+        on_conflict: Callable[[], None] = lambda: None,
     ) -> None:
         self._folders = folders
         self._lock = lock
@@ -63,6 +65,7 @@ class RunningMembership:
         self._clock = clock
         self._figures = CurrentMetrics(collectors)
         self._on_role = on_role
+        self._on_conflict = on_conflict
         self._on_failure = on_failure
         self._membership: Membership | None = None
         self._member: MemberServices | None = None
@@ -238,6 +241,7 @@ class RunningMembership:
             on_new_addr=lambda addr: self._renewal.move(addr) if self._renewal is not None else None,
             on_roots=lambda roots: self._renewal.follow(roots) if self._renewal is not None else None,
             on_removed=self._removed,
+            on_conflict=self._on_conflict,
             on_failure=self._on_failure,
         )
         self._tell_role_error()

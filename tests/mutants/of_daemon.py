@@ -61,4 +61,12 @@ MUTANTS: tuple[Mutant, ...] = (
         "        raise\n",
         BACKUP,
     ),
+    safeguard(
+        "clone-takes-the-session",
+        "the daemon whose session still answers keeps its node",
+        "Dispatcher._register",
+        "            await self.conflicts.require_vacant(node_id, whole, underlay_addr)\n",
+        "",
+        "component/manager/tasks/dispatcher/test_conflicts.py",
+    ),
 )

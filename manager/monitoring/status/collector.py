@@ -1,7 +1,7 @@
 """Gathers the facts for the status, and shares the result among callers."""
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
 from itertools import islice
@@ -27,6 +27,7 @@ from pyswarm.manager.storage.recovery.loss_wording import visible_part
 from pyswarm.manager.store.leading.leadership import RaftLeadership
 from pyswarm.manager.store.state import Store, View
 from pyswarm.manager.store.state.loop import Slices
+from pyswarm.manager.tasks.dispatcher.conflicts import RefusedHost
 from pyswarm.manager.tasks.rebalance.moves import would_help
 from pyswarm.manager.tasks.scheduler.scheduler import take_snapshot
 from pyswarm.manager.tasks.scheduler.why import why_task
@@ -68,6 +69,7 @@ class StatusCollector:
         resolve: Resolve | None = None,
         stored_images: Callable[[], frozenset[str]] = frozenset,
         missing_images: Callable[[], frozenset[str]] = frozenset,
+        refused_hosts: Callable[[], Mapping[str, Sequence[RefusedHost]]] = dict,
     ) -> None:
         finder = FactFinder(store, queries, is_reachable, resolve, stored_images)
         self.losses = HostLosses(store, raft, clock, finder)
@@ -77,6 +79,7 @@ class StatusCollector:
         self._node_usage = node_usage
         self._missing_images = missing_images
         self._is_reachable = is_reachable
+        self._refused_hosts = refused_hosts
         self._observer = NodeObserver(store, queries, clock)
         self._tails = LogTails(read_logs)
         self._lock = asyncio.Lock()
@@ -161,6 +164,7 @@ class StatusCollector:
             observer.firewall_faults,
             [visible_part(plan, view) for plan in await self.losses.recent()] if no_leader is None else (),
             missing_images=self._missing_images() if no_leader is None else frozenset(),
+            refused_hosts=self._refused_hosts(),
         )
         # A user who is limited to stacks is not told about the load of others.
         can_rebalance = no_leader is None and view is self._store.view and await would_help(view, slices)

@@ -23,9 +23,11 @@ from pyswarm.common.types.usage import NodeUsage
 from pyswarm.common.types.volume import VolumeUsage
 from pyswarm.manager.access.users.isolation import find_dependency
 from pyswarm.manager.monitoring.status import nodes, volumes
+from pyswarm.manager.monitoring.status.conflicts import conflict_problems
 from pyswarm.manager.monitoring.status.damage import damage_problems
 from pyswarm.manager.monitoring.status.missing_images import missing_images
 from pyswarm.manager.monitoring.status.missing_volumes import missing_volumes
+from pyswarm.manager.monitoring.status.promotions import stalled_promotions
 from pyswarm.manager.monitoring.status.services import ServiceHealth, explain_trouble, service_problem
 from pyswarm.manager.monitoring.status.slots import SlotTrouble, Symptom
 from pyswarm.manager.monitoring.status.synchronous import synchronous_problems
@@ -37,6 +39,7 @@ from pyswarm.manager.resources.domains.why import why_certificate
 from pyswarm.manager.resources.volumes.stranded import stranded_volumes
 from pyswarm.manager.storage.recovery.loss_wording import swarm_summary
 from pyswarm.manager.store.state import View
+from pyswarm.manager.tasks.dispatcher.conflicts import RefusedHost
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 
@@ -67,6 +70,8 @@ class Facts:
     loss_plans: Sequence[HostLossPlan] = ()
     #: The keys of the services' images that no node had when it was last asked.
     missing_images: Set[str] = frozenset()
+    #: The hosts that were refused as another one is the same node, by its id.
+    refused_hosts: Mapping[str, Sequence[RefusedHost]] = field(default_factory=dict)
 
 
 def swarm_status(view: View, facts: Facts) -> SwarmStatus:
@@ -91,6 +96,8 @@ def swarm_status(view: View, facts: Facts) -> SwarmStatus:
     if facts.no_leader is None or facts.no_leader.is_elected:
         found += volumes.copy_problems(view, facts.now)
         found += damage_problems(view)
+        found += stalled_promotions(view, facts.now)
+        found += conflict_problems(view, facts.refused_hosts)
     problems = sorted((_completed(each, affected.get(each.id, ()), facts) for each in found), key=_rank)
     return SwarmStatus(
         healthy=all(each.severity is not Severity.ERROR for each in problems),

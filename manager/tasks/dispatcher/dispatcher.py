@@ -32,10 +32,12 @@ from pyswarm.common.types import (
 )
 from pyswarm.manager.access.audit import AuditedRequest, hostname_of
 from pyswarm.manager.ca.rotation import roots_for
+from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.allocator.attachments import AttachmentRequest, attachment
 from pyswarm.manager.store.leading.leadership import RaftLeadership, not_leader
 from pyswarm.manager.store.state import Store, Transaction
 from pyswarm.manager.store.state.requester import acting_for
+from pyswarm.manager.tasks.dispatcher.conflicts import Conflicts
 from pyswarm.manager.tasks.dispatcher.liveness import (
     JITTER_S,
     LEFT_MESSAGE,
@@ -87,6 +89,7 @@ class Dispatcher:
         takeover_grace_s: Callable[[], float] = lambda: 0.0,
         probe: HostProbe = tcp_probe,
         lost_primaries: Callable[[], Collection[str]] = tuple,
+        queries: QueryBroker | None = None,
     ) -> None:
         self._store = store
         self._raft = raft
@@ -97,6 +100,7 @@ class Dispatcher:
         self._takeover_grace_s = takeover_grace_s
         self._probe = probe
         self._lost_primaries = lost_primaries
+        self.conflicts = Conflicts(queries, clock)
         self._active = False
         self._check: Callable[[], None] = lambda: None
         self._sessions: dict[str, AgentSession] = {}
@@ -187,6 +191,9 @@ class Dispatcher:
         if self._store.view.nodes.get(node_id) is None:
             raise PermissionDenied(f"node {node_id} is not a member of this swarm")
         self._heard(node_id)
+        if node_id in self._sessions and not self._leads_at(node_id, underlay_addr):
+            await self.conflicts.require_vacant(node_id, whole, underlay_addr)
+            self._heard(node_id)
 
         def build(tx: Transaction) -> None:
             node = tx.view.nodes.get(node_id)
@@ -221,6 +228,11 @@ class Dispatcher:
         self._check()
         self._count()
         return session
+
+    def _leads_at(self, node_id: str, addr: str) -> bool:
+        """Whether that is the leader's own host, which is no copy whoever else has the node."""
+        leader = self._raft.leader
+        return leader is not None and leader.node_id == node_id and leader.addr.rpartition(":")[0] == addr
 
     async def heartbeat(self, node_id: str, session_id: str, description: bytes) -> float:
         """Notes that the node is alive. Returns the seconds until its next heartbeat is expected."""

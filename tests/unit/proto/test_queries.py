@@ -20,6 +20,7 @@ def test_the_names_are_those_of_release_0_3() -> None:
     assert sorted(query.name for query in QUERIES if query not in later) == [
         "bind.inspect", "container.listeners", "engine.link", "exec.signal", "image.find", "image.give",
         "image.list", "image.prune", "image.push", "image.volumes", "job.run", "network.check", "network.paths",
+        "node.ping",
         "node.proofs", "node.report", "repository.request", "usage.read", "volume.grow", "volume.inspect",
         "volume.list", "volume.prune", "volume.remove",
     ]  # fmt: skip

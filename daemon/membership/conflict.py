@@ -1,0 +1,122 @@
+"""What a daemon does when another host is the same node, as the original of a cloned virtual machine is.
+
+It runs nothing and keeps its data until it is reset. The refusal outlasts restarts:
+otherwise a copy with old data would take the node whenever the original reboots.
+"""
+
+from contextlib import suppress
+
+import grpc
+
+from pyswarm.agent.engine import DockerEngine
+from pyswarm.agent.leader.session import connected
+from pyswarm.agent.leftovers import remove_leftovers, stop_leftovers
+from pyswarm.agent.volumes.drbd.volumes import SynchronousVolumes
+from pyswarm.agent.volumes.local.host import HostVolumes
+from pyswarm.agent.volumes.local.store import VolumeStore
+from pyswarm.common.errors import FailedPrecondition, PyswarmError
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.common.system.durable import write_durably
+from pyswarm.daemon.hostsettings import HostSettings
+from pyswarm.daemon.ownaddress import addr_now
+from pyswarm.daemon.state import Folders, Membership
+from pyswarm.proto.synchronous import SynchronousClient
+
+log = get_logger("node")
+
+REPORT_INTERVAL_S = 10.0
+
+
+class Conflict:
+    """Takes the place of the running membership on a host that was refused. ``error`` is empty on any other."""
+
+    def __init__(self, folders: Folders, engine: DockerEngine, settings: HostSettings, clock: Clock) -> None:
+        self._folders = folders
+        self._engine = engine
+        self._settings = settings
+        self._clock = clock
+        self._owner = TaskGroupOwner("conflict")
+        self.error = ""
+
+    async def is_known(self, membership: Membership) -> bool:
+        """Whether this host is refused without asking the leader: it was before, or it is a manager's copy."""
+        with suppress(FileNotFoundError):
+            if self._folders.refused.read_bytes() == membership.node_id.encode():
+                return True
+        return await self._original_answers(membership)
+
+    async def _original_answers(self, membership: Membership) -> bool:
+        """Whether this node's manager runs at an address that this host no longer has. It is asked before one
+        starts here, which would vote in its name, or lead a swarm of its own if it is the only one."""
+        if membership.role != "manager" or _addr_of(membership) == membership.advertise_addr:
+            return False
+        identity = TLSIdentity.load(self._folders.certs)
+        async with identity.channel(membership.manager_addr, expect=membership.node_id) as channel:
+            with suppress(TimeoutError):
+                await connected(channel)
+            return channel.get_state() is grpc.ChannelConnectivity.READY
+
+    def note(self, membership: Membership) -> None:
+        """Records the refusal."""
+        self.error = (
+            f"another host is node {membership.node_id}, as after cloning a disk, so this one runs no tasks. To "
+            "reset it, run 'pyswarm swarm leave' here and join again; its volumes stay. If this is the original, "
+            f"stop pyswarmd on the other host, remove {self._folders.refused} here, and restart pyswarmd"
+        )
+        log.error("this host was refused", reason=self.error)
+        try:
+            write_durably(self._folders.refused, membership.node_id.encode())
+        except OSError as exc:
+            log.warning("cannot record the refusal, so a restart asks again", reason=exc.strerror)
+
+    def start(self, membership: Membership) -> None:
+        """Stops the node's tasks. Nothing of the membership may run."""
+        self._owner.spawn(self._stop_tasks(membership), "stop-tasks")
+
+    async def stop(self) -> None:
+        await self._owner.stop()
+
+    def require_none(self) -> None:
+        """Raises FailedPrecondition on a refused host."""
+        if self.error:
+            raise FailedPrecondition(self.error)
+
+    async def reset(self, membership: Membership) -> str:
+        """Removes the node's containers and networks here, and returns a warning or an empty text. It tells and
+        signs nothing: that would be in the name of the other host."""
+        await self.stop()
+        synchronous, warning = self._synchronous(membership), ""
+        await synchronous.fail_frozen_writes()
+        try:
+            await remove_leftovers(self._engine, self._folders.run)
+        except PyswarmError as exc:
+            warning = f"containers and networks of the swarm stay on this host ({exc}); joining again removes them"
+        return "; ".join(filter(None, (warning, await synchronous.leave())))
+
+    async def _stop_tasks(self, membership: Membership) -> None:
+        synchronous = self._synchronous(membership)
+        try:
+            await synchronous.fail_frozen_writes()
+            while True:
+                try:
+                    return await stop_leftovers(self._engine, self._folders.run)
+                except PyswarmError as exc:
+                    log.warning("cannot stop this host's tasks yet", reason=str(exc))
+                await self._clock.sleep(REPORT_INTERVAL_S)
+        finally:
+            await synchronous.stop()
+
+    def _synchronous(self, membership: Membership) -> SynchronousVolumes:
+        """The copies of volumes with a synchronous standby, without a leader to report to."""
+        settings, folders = self._settings, self._folders
+        store = VolumeStore(settings.volumes_for(folders.data), self._clock, settings.volume_floor_bytes)
+        nobody = SynchronousClient(lambda: TLSIdentity.load(folders.certs), list)
+        volumes = HostVolumes(self._engine, store)
+        return SynchronousVolumes(membership.node_id, self._engine, volumes, nobody, self._clock)
+
+
+def _addr_of(membership: Membership) -> str:
+    return addr_now(membership.advertise_addr, membership.managers)

@@ -1,0 +1,36 @@
+"""``swarm join`` on a node that is in the swarm, but finds none of its managers at the addresses that it knows."""
+
+import asyncio
+from collections.abc import Sequence
+
+from pyswarm.common.errors import Unavailable
+from pyswarm.common.node_control import JoinOptions
+from pyswarm.common.security.join_token import token_digest
+from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.daemon.certificates.recovery import leads_to
+from pyswarm.daemon.membership.join_client import manager_endpoint
+from pyswarm.daemon.membership.running import RunningMembership
+from pyswarm.daemon.state import Folders
+
+
+async def has_lost_managers(current: RunningMembership, folders: Folders, options: JoinOptions) -> bool:
+    """Whether this node belongs to the cluster of the token, and has lost touch with its managers."""
+    if current.membership is None or current.error or not current.runs or current.agent.connected:
+        return False
+    # After the root was replaced while this node was away, the token names one that it does not know yet.
+    identity = TLSIdentity.load(folders.certs)
+    return await leads_to(identity, token_digest(options.token), options.remote_addrs)
+
+
+async def find_managers(current: RunningMembership, remote_addrs: Sequence[str], timeout_s: float) -> None:
+    """Returns once the node has a session again. Raises Unavailable."""
+    managers = [manager_endpoint(addr) for addr in remote_addrs]
+    try:
+        async with asyncio.timeout(timeout_s):
+            await current.add_managers(managers)
+            await current.session_ready()
+    except TimeoutError as exc:
+        raise Unavailable(
+            f"This node is part of the swarm, but finds no manager at {', '.join(managers)}: "
+            f"{current.agent.error or 'no answer'}"
+        ) from exc

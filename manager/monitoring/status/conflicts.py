@@ -1,0 +1,32 @@
+"""The problem of a node that more than one host claims to be. Pure."""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from pyswarm.common.text import abridged
+from pyswarm.common.types.status import Problem, Severity
+from pyswarm.manager.monitoring.status.wording import MAX_NAMED, node_name
+from pyswarm.manager.store.state import View
+from pyswarm.manager.tasks.dispatcher.conflicts import RefusedHost
+
+
+def conflict_problems(view: View, refused: Mapping[str, Sequence[RefusedHost]]) -> Iterator[Problem]:
+    """``refused`` has the hosts that were refused, by the node's id. They run nothing, so it is a warning."""
+    for node_id, hosts in refused.items():
+        if (node := view.nodes.get(node_id)) is None:
+            continue
+        name, others = node_name(node), abridged([f"{h.hostname} at {h.addr}" for h in hosts], MAX_NAMED)
+        yield Problem(
+            id=f"node/{node_id}/conflict",
+            severity=Severity.WARNING,
+            kind="node",
+            name=name,
+            title=f"Another host claims to be node {name}",
+            cause=(
+                f"The host at {node.status.addr} has the node. The same identity, as after cloning a disk, was "
+                f"refused to {others}."
+            ),
+            remedy=(
+                "Run 'pyswarm swarm leave' on the refused host, which changes only that host. If it is the "
+                "original, 'pyswarm info' there says how to give it the node back."
+            ),
+        )
