@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
+from pyswarm.overlay.linux.conntrack import conntrack_usage
 from pyswarm.overlay.types.mesh import Publication
 from pyswarm.overlay.types.network import Entries
 
@@ -62,6 +63,14 @@ class OverlayMetrics:
             "Probed tasks on other hosts that did not respond.",
             registry=collectors,
         )
+        Gauge(
+            "pyswarm_conntrack_entries", "Entries in the host's connection tracking table.", registry=collectors
+        ).set_function(lambda: conntrack_usage().entries)
+        Gauge(
+            "pyswarm_conntrack_entries_limit",
+            "Entries at which the kernel drops new connections; 0 without a limit.",
+            registry=collectors,
+        ).set_function(lambda: conntrack_usage().limit)
         self.failures = Counter(
             "pyswarm_overlay_failures_total", "Reconciles of a network that did not succeed.", registry=collectors
         )

@@ -5,6 +5,7 @@ one byte: the kind's position in that list, counted from 1, or 0 if there is no 
 """
 
 from pyswarm.common.types.base import Object
+from pyswarm.common.types.conntrack import ConntrackUsage
 
 MAX_KINDS = 255
 
@@ -16,6 +17,20 @@ class PathKind(Object, frozen=True, omit_defaults=False):
     error: str = ""
 
 
+class HostNetwork(Object, frozen=True):
+    """What makes a host's probes fail, other than a firewall. ``has_addrs_of`` are the ids of the nodes whose
+    data-path address it has itself, and ``rival_mac`` is that of another machine that answers for its own."""
+
+    conntrack: ConntrackUsage = ConntrackUsage()
+    has_addrs_of: tuple[str, ...] = ()
+    rival_mac: str = ""
+
+    @property
+    def has_fault(self) -> bool:
+        """Whether anything needs attention."""
+        return self.conntrack.is_nearly_full or bool(self.has_addrs_of or self.rival_mac)
+
+
 class ProbedPaths(Object, frozen=True):
     """A host's answer to the leader. ``to`` has a byte for each mesh index."""
 
@@ -23,6 +38,7 @@ class ProbedPaths(Object, frozen=True):
     to: bytes = b""
     #: What the host's own firewall drops although containers need it.
     firewall_faults: tuple[str, ...] = ()
+    host: HostNetwork = HostNetwork()
 
 
 class NodePaths(Object, frozen=True, omit_defaults=False):

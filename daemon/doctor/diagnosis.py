@@ -205,6 +205,21 @@ def _addresses(facts: Facts) -> Iterator[Problem]:
         )
 
 
+def _shared_addresses(facts: Facts) -> Iterator[Problem]:
+    for addr in facts.addrs_of_peers:
+        yield _broken(f"this host has {addr}, the address of another node: remove it; 'ip addr' shows where it is")
+    if facts.rival_mac:
+        yield _broken(
+            f"the machine with the MAC address {facts.rival_mac} has this host's address too, so packets go "
+            "astray: give one of them another"
+        )
+
+
+def _conntrack(facts: Facts) -> Iterator[Problem]:
+    if facts.conntrack.is_nearly_full:
+        yield Problem(facts.conntrack.is_full, f"{facts.conntrack}: {facts.conntrack.remedy}")
+
+
 def _mtu(facts: Facts) -> Iterator[Problem]:
     if facts.overlay_mtu and facts.overlay_mtu < MIN_MTU:
         yield _broken(
@@ -235,6 +250,8 @@ def _managers(facts: Facts) -> Iterator[Problem]:
                 f"the host at {manager.addr} answers, but no manager runs there: if it is locked, run 'pyswarm "
                 "swarm unlock' on it; otherwise 'pyswarm doctor' there says why"
             )
+        elif manager.error and (facts.conntrack.is_full or facts.rival_mac):
+            yield _broken(f"the manager at {manager.addr} does not answer ({manager.error}): mend the above first")
         elif manager.error:
             yield _broken(
                 f"the manager at {manager.addr} does not answer ({manager.error}): is it up, and do firewalls let "
@@ -313,7 +330,7 @@ def _firewall(facts: Facts) -> Iterator[Problem]:
 
 
 def _names(facts: Facts) -> Iterator[Problem]:
-    if facts.failed_lookups:
+    if facts.failed_lookups and not facts.conntrack.is_full:
         yield _broken(
             f"{facts.failed_lookups[0]}: the host's firewall must accept TCP and UDP to {RESOLVER_ADDR} port "
             f"{_DNS_PORT} on the interfaces pswgw, pswb* and docker_gwbridge"
@@ -332,6 +349,6 @@ def _disks(facts: Facts) -> Iterator[Problem]:
 
 
 _CHECKS = (
-    _configuration, _programs, _engine, _daemon, _ports, _metrics, _addresses, _mtu, _clock, _managers, _data_path,
-    _wireguard, _replication, _firewall, _names, _disks,
+    _configuration, _programs, _engine, _daemon, _ports, _metrics, _addresses, _shared_addresses, _conntrack,
+    _mtu, _clock, _managers, _data_path, _wireguard, _replication, _firewall, _names, _disks,
 )  # fmt: skip

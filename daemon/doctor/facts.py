@@ -3,6 +3,7 @@
 import msgspec
 
 from pyswarm.common.drbd_support import DrbdSupport
+from pyswarm.common.types.conntrack import ConntrackUsage
 from pyswarm.overlay.mesh.firewall.rules import BaseChain
 
 
@@ -86,6 +87,11 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     #: Hosts on that data path that large packets do not reach, and the size of the largest that does.
     narrow_peers: dict[str, int] = {}
     own_addrs: tuple[str, ...] = ()
+    #: Those of them that are other hosts' data-path addresses.
+    addrs_of_peers: tuple[str, ...] = ()
+    #: The MAC of another machine that answers for this host's data-path address.
+    rival_mac: str = ""
+    conntrack: ConntrackUsage = ConntrackUsage()
     certificate_left_s: float = 1e9
     #: Ports that pyswarm needs and others hold, such as ``2377/tcp``, and what it needs them for.
     taken_ports: dict[str, str] = {}

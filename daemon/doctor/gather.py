@@ -54,6 +54,8 @@ from pyswarm.overlay.api import (
     proxy_runs,
     uses_forwarder,
 )
+from pyswarm.overlay.linux.arp import rival_mac
+from pyswarm.overlay.linux.conntrack import conntrack_usage
 from pyswarm.overlay.mesh.firewall.host import has_replication_device, outer_interfaces, read_firewalls
 from pyswarm.overlay.reachability.plan import TABLE_PREFIX
 
@@ -94,6 +96,7 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> F
     data_path_addr = membership.separate_data_path_addr if membership else ""
     # With a data path of their own, containers' packets need not fit the path to the managers.
     to_managers_bytes = 0 if data_path_addr else packet_bytes
+    peers = await _peer_addrs() if membership else []
     firewalls = await asyncio.to_thread(read_firewalls, with_sets=True)
     return Facts(
         hostname=socket.gethostname(),
@@ -119,8 +122,14 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> F
         data_path_port=membership.data_path_port if membership else 4789,
         advertise_addr=membership.advertise_addr if membership else "",
         data_path_addr=data_path_addr,
-        narrow_peers=await _narrow_peers(packet_bytes) if data_path_addr and room_bytes else {},
+        narrow_peers=await _narrow_peers(peers[:_MAX_PROBED_PEERS], packet_bytes)
+        if data_path_addr and room_bytes
+        else {},
         own_addrs=own_addrs,
+        # A host that has joined again has the address of its old node.
+        addrs_of_peers=tuple(peer for peer in peers if peer in own_addrs and peer != addr),
+        rival_mac=await asyncio.to_thread(rival_mac, addr),
+        conntrack=conntrack_usage(),
         certificate_left_s=_certificate_left_s(folders) if membership else 1e9,
         taken_ports={} if membership else dict(_taken_ports()),
         listeners=listeners_in(output_of("ss", "-H", "-lntup")),
@@ -251,12 +260,14 @@ def _overlay_mtu(addr: str) -> int:
     return 0
 
 
-async def _narrow_peers(packet_bytes: int) -> dict[str, int]:
-    """Probes some hosts on the data path. Returns those that only smaller packets reach, with that size."""
-    try:
-        peers = (await asyncio.to_thread(peer_addrs))[:_MAX_PROBED_PEERS]
-    except OverlayError:
-        return {}
+async def _peer_addrs() -> list[str]:
+    with suppress(OverlayError):
+        return await asyncio.to_thread(peer_addrs)
+    return []
+
+
+async def _narrow_peers(peers: Sequence[str], packet_bytes: int) -> dict[str, int]:
+    """Probes hosts on the data path. Returns those that only smaller packets reach, with that size."""
     found = await asyncio.gather(*(asyncio.to_thread(narrow_path_bytes, peer, packet_bytes) for peer in peers))
     return {peer: room_bytes for peer, room_bytes in zip(peers, found, strict=True) if room_bytes}
 

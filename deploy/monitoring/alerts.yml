@@ -299,7 +299,15 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Hosts that cannot reach {{ $labels.node }} through the tunnel: {{ $value }}."
-          remedy: "`pyswarm network check` shows the pairs. Open 4789/udp and 4790/udp between them."
+          remedy: "`pyswarm network check` shows the pairs, and `pyswarm status` the cause. Mostly 4789/udp or 4790/udp is closed."
+
+      - alert: PyswarmConntrackNearlyFull
+        expr: pyswarm_conntrack_entries / (pyswarm_conntrack_entries_limit > 0) >= 0.8
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The connection tracking table of {{ $labels.instance }} is nearly full; then new connections are dropped.
+          remedy: Raise net.netfilter.nf_conntrack_max there. `pyswarm status` suggests a value.
 
       - alert: PyswarmTasksUnreachable
         expr: pyswarm_overlay_containers_silent > 0

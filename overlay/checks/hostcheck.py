@@ -1,13 +1,16 @@
 """Probes the other hosts on each transport, with ICMP echoes that their kernels answer."""
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 
 from pyswarm.common.types import Finding, ProbeResult
+from pyswarm.common.types.paths import HostNetwork
 from pyswarm.overlay.checks.hosts import HostPaths, host_paths, mtu_findings, oversized, probe_result, with_sizes
 from pyswarm.overlay.checks.pathmtu import path_mtus
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState
+from pyswarm.overlay.linux.address import own_addrs
+from pyswarm.overlay.linux.arp import rival_mac
 from pyswarm.overlay.linux.linkchanges import netlink
 from pyswarm.overlay.linux.networks import Kernel
 from pyswarm.overlay.linux.ping import ping
@@ -47,6 +50,17 @@ class HostCheck:
         paths = host_paths(state, self._node_id, underlay, self._transports())
         echoes = await asyncio.gather(*(asyncio.to_thread(_echoes, each) for each in paths))
         return tuple(probe_result(node_id, zip(paths, echoes, strict=True)) for node_id in others)
+
+    async def conflicts(self, state: OverlayState, unreachable: Collection[str]) -> HostNetwork:
+        """Looks for an address that two machines have, as the reason why these nodes do not answer."""
+        if not unreachable:
+            return HostNetwork()
+        try:
+            own = await asyncio.to_thread(own_addrs)
+        except OverlayError:
+            return HostNetwork()  # the probes have reported it
+        owners = tuple(sorted(node_id for node_id in unreachable if state.nodes[node_id].underlay_addr in own))
+        return HostNetwork(has_addrs_of=owners, rival_mac=await asyncio.to_thread(rival_mac, self._underlay_addr))
 
     async def measure(
         self, state: OverlayState, reached: Sequence[ProbeResult]

@@ -6,7 +6,7 @@ import msgspec
 
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Finding, NetworkTransport, ProbeResult, TransportProbe
-from pyswarm.common.types.paths import PathKind, ProbedPaths, kind_number
+from pyswarm.common.types.paths import HostNetwork, PathKind, ProbedPaths, kind_number
 from pyswarm.overlay.etcd.model import NetworkEntry, OverlayState
 from pyswarm.overlay.mesh import names
 from pyswarm.overlay.mesh.plan import probe_addrs, probe_device
@@ -105,6 +105,18 @@ def probed_paths(results: Iterable[ProbeResult], state: OverlayState) -> ProbedP
             kind = PathKind(tuple(probe.name for probe in result.transports), result.error)
             to[node.mesh_index] = kind_number(kinds, kind)
     return ProbedPaths(tuple(kinds), bytes(to))
+
+
+def host_findings(host: HostNetwork, state: OverlayState, node_id: str) -> list[Finding]:
+    """Names what makes this host's probes fail, other than a firewall."""
+    texts = [f"{host.conntrack}: {host.conntrack.remedy}"] if host.conntrack.is_full else []
+    if host.rival_mac:
+        texts.append(f"the machine with the MAC address {host.rival_mac} has this host's address too")
+    own = state.nodes[node_id].underlay_addr if node_id in state.nodes else ""
+    # A node with this host's own address may be its earlier self, or behind another NAT; only the leader knows.
+    owners = (node for node in map(state.nodes.get, host.has_addrs_of) if node and node.underlay_addr != own)
+    texts += [f"this host has {node.underlay_addr}, the address of {node.hostname}" for node in owners]
+    return [Finding("network", FAILED, text, repaired=False) for text in texts]
 
 
 def with_sizes(result: ProbeResult, measured: Iterable[tuple[HostPaths, Mapping[str, int]]]) -> ProbeResult:

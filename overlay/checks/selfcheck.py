@@ -16,14 +16,15 @@ import msgspec
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Finding, NodeReport, ProbeResult, UnreachableContainer
-from pyswarm.common.types.paths import ProbedPaths
+from pyswarm.common.types.paths import HostNetwork, ProbedPaths
 from pyswarm.overlay.checks.hostcheck import HostCheck
-from pyswarm.overlay.checks.hosts import probed_paths
+from pyswarm.overlay.checks.hosts import host_findings, probed_paths
 from pyswarm.overlay.checks.pathcheck import PathCheck
 from pyswarm.overlay.dns.probe import RunningContainer, ask_resolver, failed_lookups
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState, endpoint_name
 from pyswarm.overlay.forwarding.service import PassFindings
+from pyswarm.overlay.linux.conntrack import conntrack_usage
 from pyswarm.overlay.metrics import OverlayMetrics
 from pyswarm.overlay.repairs import Repairs
 from pyswarm.overlay.types.findings import FAILED
@@ -75,6 +76,7 @@ class SelfCheck:
         self._check_other_parts = check_other_parts
         self._unreachable: set[str] = set()
         self._last_probes: tuple[ProbeResult, ...] = ()
+        self._conflicts = HostNetwork()
 
     async def run(self) -> None:
         """Probes the other hosts regularly, until cancelled."""
@@ -87,14 +89,20 @@ class SelfCheck:
         state = self._state()
         if state is None:
             return ()
-        reached = self._last_probes = await self._hosts.probe(state)
+        reached = await self._hosts.probe(state)
         probed = [result for result in reached if result.transports]
-        self._tell(state, {result.node_id for result in probed if not result.ok}, len(probed))
+        unreachable = {result.node_id for result in probed if not result.ok}
+        self._last_probes, self._conflicts = reached, await self._hosts.conflicts(state, unreachable)
+        self._tell(state, unreachable, len(probed))
         return reached
 
     def last_paths(self) -> ProbedPaths:
-        """Returns what the last probes have found."""
-        return probed_paths(self._last_probes, self._state() or OverlayState())
+        """Returns what the last probes have found, and how full the connection tracking table is now."""
+        paths = probed_paths(self._last_probes, self._state() or OverlayState())
+        return msgspec.structs.replace(paths, host=self._host_network())
+
+    def _host_network(self) -> HostNetwork:
+        return msgspec.structs.replace(self._conflicts, conntrack=conntrack_usage())
 
     def _tell(self, state: OverlayState, unreachable: set[str], asked: int) -> None:
         def name(node_id: str) -> str:
@@ -135,7 +143,8 @@ class SelfCheck:
         if not failed:
             self._repairs.all_in_order()
         wanted = self._network_names(networks)
-        found = (*failed, *narrow, *self._repairs.recent(failed))
+        causes = host_findings(self._host_network(), self._state() or OverlayState(), self._node_id)
+        found = (*causes, *failed, *narrow, *self._repairs.recent(failed))
         findings = [f for f in found if wanted is None or f.network in wanted]
         return NodeReport(
             node_id=self._node_id,

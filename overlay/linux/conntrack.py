@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from pyswarm.common.types.conntrack import ConntrackUsage
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux import rtnetlink
 from pyswarm.overlay.linux.netfilter import BE32, BE64, NESTED, NFGENMSG, U32, NetfilterSocket
@@ -97,6 +98,14 @@ def delete_flows(search: FlowSearch) -> None:
     """Runs one search on a socket of its own. Raises OverlayError."""
     with Conntrack() as conntrack:
         conntrack.delete(search)
+
+
+def conntrack_usage() -> ConntrackUsage:
+    """Returns how full the namespace's table is; empty while the kernel tracks no connections."""
+    with suppress(OSError):
+        entries, limit = (int((_SETTINGS / f"nf_conntrack_{each}").read_text()) for each in ("count", "max"))
+        return ConntrackUsage(entries, limit)
+    return ConntrackUsage()
 
 
 def keep_half_closed() -> None:

@@ -269,6 +269,19 @@ tests:
           - {labels: '{alertname="PyswarmTasksUnreachable",instance="m1"}', value: 1}
           - {labels: '{alertname="PyswarmWireguardPeersMissing",instance="m1"}', value: 1}
 
+  - name: a connection tracking table is nearly full
+    interval: 1m
+    input_series:
+      - {series: 'pyswarm_conntrack_entries{instance="w1"}', values: 800x3}
+      - {series: 'pyswarm_conntrack_entries_limit{instance="w1"}', values: 1000x3}
+      - {series: 'pyswarm_conntrack_entries{instance="w2"}', values: 800x3}
+      - {series: 'pyswarm_conntrack_entries_limit{instance="w2"}', values: 0x3}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="PyswarmConntrackNearlyFull",instance="w1"}', value: 1}
+
   - name: hosts cannot keep their networks
     interval: 1m
     input_series:

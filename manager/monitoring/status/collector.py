@@ -165,6 +165,7 @@ class StatusCollector:
             [visible_part(plan, view) for plan in await self.losses.recent()] if no_leader is None else (),
             missing_images=self._missing_images() if no_leader is None else frozenset(),
             refused_hosts=self._refused_hosts(),
+            host_networks=observer.host_networks,
         )
         # A user who is limited to stacks is not told about the load of others.
         can_rebalance = no_leader is None and view is self._store.view and await would_help(view, slices)

@@ -1,8 +1,8 @@
-"""Asks nodes for what the store does not have: which of their probes fail, what their firewalls block, and how
-full volumes are."""
+"""Asks nodes for what the store does not have: which of their probes fail and why, what their firewalls block, and
+how full volumes are."""
 
 from collections.abc import Iterator, Mapping
-from datetime import timedelta
+from datetime import datetime, timedelta
 from itertools import islice
 
 import msgspec
@@ -11,6 +11,7 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.text import one_line
 from pyswarm.common.types import Node, NodeState, VolumeQuery, paths, timestamp
 from pyswarm.common.types.volume import VolumeUsage
+from pyswarm.manager.monitoring.status.host_networks import host_network_problems
 from pyswarm.manager.monitoring.status.tunnels import FailedPath
 from pyswarm.manager.monitoring.status.volumes import nearly_full
 from pyswarm.manager.nodes.queries import QueryBroker
@@ -22,10 +23,11 @@ from pyswarm.proto.queries import LIST_VOLUMES, NETWORK_PATHS
 #: How many nodes are asked in turn in one round. Each has probed all others, so few are enough to find a host that
 #: is cut off. As many again are asked because of the last round's failures.
 SAMPLE_NODES = 20
-#: Hosts probe every 30 s, so for a while their results are from before a node became ready.
+#: Hosts probe every 30 s, so for a while their results are from before a node became ready, or was mended.
 _SETTLE_TIME = timedelta(seconds=45)
 _TIMEOUT_S = 3.0
 _MAX_ERROR_CHARS = 200
+_MAC_CHARS = 17
 
 
 class NodeObserver:
@@ -39,11 +41,15 @@ class NodeObserver:
         self.failed_paths: list[FailedPath] = []
         #: By the ids of nodes.
         self.firewall_faults: dict[str, str] = {}
+        self.host_networks: dict[str, paths.HostNetwork] = {}
+        #: When a fault in ``host_networks`` last explained a node's failing probes.
+        self._explained_at: dict[str, datetime] = {}
         self.usages: dict[str, VolumeUsage] = {}
 
     def forget(self) -> None:
         """Drops the results, which a manager that does not lead cannot keep current."""
         self.failed_paths, self.firewall_faults, self.usages = [], {}, {}
+        self.host_networks, self._explained_at = {}, {}
 
     async def observe(self) -> None:
         """Makes one round."""
@@ -59,11 +65,12 @@ class NodeObserver:
         }
         ids = [node.id for node in self._store.view.nodes.values() if node.status.state is NodeState.READY]
         self.firewall_faults = {each: self.firewall_faults[each] for each in ids if each in self.firewall_faults}
+        self.host_networks = {each: self.host_networks[each] for each in ids if each in self.host_networks}
         if not ids:
             return []
         start, self._next = self._next % len(ids), self._next + SAMPLE_NODES
         known = dict.fromkeys(end for path in self.failed_paths for end in (path.target, path.source))
-        known |= dict.fromkeys(self.firewall_faults)
+        known = dict.fromkeys(self.host_networks) | known | dict.fromkeys(self.firewall_faults)
         asked = (*(ids[start:] + ids[:start])[:SAMPLE_NODES], *islice(known, SAMPLE_NODES))
         answers = await self._queries.ask_all(NETWORK_PATHS, dict.fromkeys(asked), at_most_s=_TIMEOUT_S)
         reports = answers.replies
@@ -85,7 +92,23 @@ class NodeObserver:
             *more.replies,
             *(i for i, e in errors.items() if not isinstance(e, NodeUnreachable)),
         }
-        return [path for path in failed if path.target in alive]
+        explained = self._note_host_networks({**reports, **more.replies})
+        return [
+            path for path in failed if path.target in alive and explained.isdisjoint((path.source, path.target))
+        ]
+
+    def _note_host_networks(self, reports: Mapping[str, paths.ProbedPaths]) -> set[str]:
+        """Returns the nodes whose probes fail, or have failed until lately, for another reason than a firewall."""
+        for node_id, report in reports.items():
+            self.host_networks.pop(node_id, None)
+            if report.host.has_fault:
+                mac = one_line(report.host.rival_mac, _MAC_CHARS)
+                self.host_networks[node_id] = msgspec.structs.replace(report.host, rival_mac=mac)
+        now = timestamp(self._clock.now())
+        self._explained_at = {each: at for each, at in self._explained_at.items() if now - at < _SETTLE_TIME}
+        for node_ids, _ in host_network_problems(self._store.view, self.host_networks):
+            self._explained_at |= dict.fromkeys(node_ids, now)
+        return set(self._explained_at)
 
     def _note_firewalls(self, reports: Mapping[str, paths.ProbedPaths]) -> None:
         for node_id, report in reports.items():

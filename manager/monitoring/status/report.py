@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from pyswarm.common.types import EPOCH, Node, NodeAvailability, NodeState, TaskDiagnosis, Volume
 from pyswarm.common.types.domain_status import DomainState
 from pyswarm.common.types.host_loss import HostLossPlan
+from pyswarm.common.types.paths import HostNetwork
 from pyswarm.common.types.status import (
     ManagerCount,
     NodeCount,
@@ -25,6 +26,7 @@ from pyswarm.manager.access.users.isolation import find_dependency
 from pyswarm.manager.monitoring.status import nodes, volumes
 from pyswarm.manager.monitoring.status.conflicts import conflict_problems
 from pyswarm.manager.monitoring.status.damage import damage_problems
+from pyswarm.manager.monitoring.status.host_networks import host_network_problems
 from pyswarm.manager.monitoring.status.missing_images import missing_images
 from pyswarm.manager.monitoring.status.missing_volumes import missing_volumes
 from pyswarm.manager.monitoring.status.promotions import stalled_promotions
@@ -72,6 +74,8 @@ class Facts:
     missing_images: Set[str] = frozenset()
     #: The hosts that were refused as another one is the same node, by its id.
     refused_hosts: Mapping[str, Sequence[RefusedHost]] = field(default_factory=dict)
+    #: The faults of each node's own network, by its id.
+    host_networks: Mapping[str, HostNetwork] = field(default_factory=dict)
 
 
 def swarm_status(view: View, facts: Facts) -> SwarmStatus:
@@ -195,7 +199,8 @@ class _RootCauses:
             self._stranded |= {(claim.service_id, claim.slot): problem_id for claim in volume.claims}
 
     def _of_tunnels(self, facts: Facts) -> Iterator[Problem]:
-        for ends, problem in tunnel_problems(self._view, facts.failed_paths):
+        of_hosts = host_network_problems(self._view, facts.host_networks)
+        for ends, problem in (*of_hosts, *tunnel_problems(self._view, facts.failed_paths)):
             self._tunnels = dict.fromkeys(ends, problem.id) | self._tunnels
             yield problem
 

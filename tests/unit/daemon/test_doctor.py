@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from pyswarm.common.drbd_support import DrbdSupport
+from pyswarm.common.types.conntrack import ConntrackUsage
 from pyswarm.daemon.doctor import __main__ as program
 from pyswarm.daemon.doctor.diagnosis import diagnose
 from pyswarm.daemon.doctor.facts import DiskSpace, EngineFacts, Facts, Listener, ManagerFacts
@@ -84,6 +85,12 @@ BROKEN = {
         "if it is locked, run 'pyswarm swarm unlock'",
     ),
     "names": (member(failed_lookups=("web.1 cannot",)), "web.1 cannot: the host's firewall must accept"),
+    "conntrack, not the firewall": (
+        member(conntrack=ConntrackUsage(990, 1000), failed_lookups=("web.1 cannot",)),
+        "table is full (990 of 1000 entries)",
+    ),
+    "address of a peer": (member(addrs_of_peers=("192.0.2.2",)), "has 192.0.2.2, the address of another node"),
+    "address in use": (member(rival_mac="02:00:00:00:00:09"), "02:00:00:00:00:09 has this host's address too"),
     "clocks": (member(managers=(ManagerFacts(addr="m", clock_ahead_s=-7200.0),)), "are 7200 s apart"),
     "narrow way": (member(managers=(ManagerFacts(addr="m", room_bytes=1400),)), "set mtu = 1350"),
     "disk": (without(disks=(DiskSpace("/var", 10**6, 100 * GB),)), "the disk with /var has room for 0 MB"),
@@ -98,6 +105,7 @@ DOUBTFUL = {
         "dockerd (pid 9) holds port 9323/tcp, so pyswarm serves no metrics: set metrics-addr",
     ),
     "several addresses": (without(address_error="could not choose an IP address"), "could not choose"),
+    "conntrack soon": (without(conntrack=ConntrackUsage(800, 1000)), "nf_conntrack_max=2000"),
     "pools": (without(pool_error="all of it overlaps"), "all of it overlaps"),
     "host name": (without(hostname="localhost.localdomain"), "hostnamectl hostname NAME"),
     "useless MTU": (without(configured_mtu=9000), "mtu = 9000 in the configuration has no effect"),

@@ -1,0 +1,92 @@
+"""A full connection tracking table and an address that two machines have are named, and no firewall is blamed."""
+
+from collections.abc import Mapping
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+from support.status_world import NOW, node, status_of, view_of
+from support.virtual_clock import VirtualClock
+
+from pyswarm.common.types import Node
+from pyswarm.common.types.conntrack import ConntrackUsage
+from pyswarm.common.types.paths import HostNetwork, PathKind, ProbedPaths
+from pyswarm.manager.monitoring.status.observer import NodeObserver
+from pyswarm.manager.nodes.queries.broker import Answers
+
+
+def host(index: int, at: int = 0, *, is_down: bool = False) -> Node:
+    return replace(node(f"h{index}", is_down=is_down), mesh_index=index, underlay_addr=f"192.0.2.{at or index}")
+
+
+H1, H2 = host(1), host(2)
+MAC = "02:00:00:00:00:09"
+
+
+def said(*nodes: Node, **reports: HostNetwork) -> list[tuple[str, str]]:
+    by_id = {each.id: reports.get(each.description.hostname, HostNetwork()) for each in nodes}
+    return [(each.severity.value, each.title) for each in status_of(*nodes, host_networks=by_id).problems]
+
+
+@pytest.mark.parametrize(
+    ("entries", "limit", "expected"),
+    [
+        (799, 1000, []),
+        (800, 1000, [("warning", "The connection tracking table of h2 is nearly full")]),
+        (990, 1000, [("error", "The connection tracking table of h2 is full")]),
+        (990, 0, []),
+    ],
+)
+def test_the_table_is_named_from_80_percent_on(entries: int, limit: int, expected: list[tuple[str, str]]) -> None:
+    assert said(H1, H2, h2=HostNetwork(ConntrackUsage(entries, limit))) == expected
+
+
+def test_a_shared_address_is_one_problem_whoever_reports_it() -> None:
+    same = [("error", "Nodes h1 and h2 have the same address")]
+    assert said(H1, H2, h1=HostNetwork(has_addrs_of=(H2.id,)), h2=HostNetwork(rival_mac=MAC)) == same
+    assert (
+        said(H1, host(2, 1), h1=HostNetwork(has_addrs_of=(H2.id,)), h2=HostNetwork(has_addrs_of=(H1.id,))) == same
+    )
+    assert said(H1, H2, h2=HostNetwork(rival_mac=MAC)) == [("error", "Another machine has the address of node h2")]
+
+
+def test_a_host_that_has_joined_again_may_have_the_address_of_its_old_node() -> None:
+    assert said(H1, host(2, 1, is_down=True), h1=HostNetwork(has_addrs_of=(H2.id,))) == [
+        ("error", "Node h2 is down")
+    ]
+
+
+@pytest.mark.parametrize(
+    ("fault", "explains"),
+    [
+        (HostNetwork(ConntrackUsage(1000, 1000)), True),
+        (HostNetwork(rival_mac=MAC), True),
+        (HostNetwork(has_addrs_of=(H1.id,)), True),
+        (HostNetwork(ConntrackUsage(850, 1000)), False),
+    ],
+)
+async def test_no_firewall_is_blamed_until_hosts_have_probed_again(fault: HostNetwork, explains: bool) -> None:
+    probed = {
+        H1.id: ProbedPaths((PathKind(("vxlan",), "no answer"),), bytes((0, 0, 1))),
+        H2.id: ProbedPaths(host=fault),
+    }
+
+    async def ask_all(_query: object, requests: Mapping[str, None], **_limits: float) -> Answers[ProbedPaths]:
+        return Answers({each: probed[each] for each in requests}, {})
+
+    store: Any = SimpleNamespace(view=view_of(H1, H2))
+    queries: Any = SimpleNamespace(ask_all=ask_all)
+    clock = VirtualClock(NOW.timestamp())
+    observer = NodeObserver(store, queries, clock)
+    await observer.observe()
+    assert observer.host_networks == {H2.id: fault}
+    assert bool(observer.failed_paths) is not explains
+    probed[H2.id] = ProbedPaths()
+    await clock.advance(30)
+    await observer.observe()
+    assert not observer.host_networks
+    assert bool(observer.failed_paths) is not explains
+    await clock.advance(30)
+    await observer.observe()
+    assert observer.failed_paths
