@@ -135,6 +135,7 @@ class _Parts:
     usage: UsageLoop
     stored_images: StoredImages
     synchronous: SynchronousLoop
+    image_loop: ImageLoop
 
 
 class Manager:
@@ -327,7 +328,8 @@ class Manager:
         sync = self._make_store_sync(raft, images)
         catalog = BackupCatalog(self._store, self._clock, relay.send)
         of_nodes = (raft, group, etcd, dispatcher, logs, queries, events)
-        return _Parts(*of_nodes, jobs, operations, sync, catalog, usage, images, synchronous)
+        image_loop = ImageLoop(self._store, self._clock, queries)
+        return _Parts(*of_nodes, jobs, operations, sync, catalog, usage, images, synchronous, image_loop)
 
     def _make_store_sync(self, raft: RaftNode, images: StoredImages) -> StoreSync:
         async def read_backup() -> bytes:
@@ -359,7 +361,7 @@ class Manager:
             ("reaper", TaskReaper(store, clock)),
             ("volume-presence", PresenceWatcher(store, clock, parts.queries)),
             ("rejoin", RejoinWatcher(store, clock, parts.queries)),
-            ("images", ImageLoop(store, clock, parts.queries)),
+            ("images", parts.image_loop),
             ("operations", parts.operations),
             ("standby", StandbyLoop(store, clock, parts.jobs, self._collectors)),
             ("synchronous", parts.synchronous),
@@ -428,6 +430,7 @@ class Manager:
             is_reachable=parts.group.is_reachable,
             resolve=ipv4_addresses,
             stored_images=parts.stored_images.known_keys,
+            missing_images=lambda: parts.image_loop.missing,
             refused_hosts=parts.dispatcher.conflicts.refused,
         )
         self._owner.spawn(status.run(), "status")
