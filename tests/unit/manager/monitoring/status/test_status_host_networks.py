@@ -73,7 +73,7 @@ async def test_no_firewall_is_blamed_until_hosts_have_probed_again(fault: HostNe
     }
 
     async def ask_all(_query: object, requests: Mapping[str, None], **_limits: float) -> Answers[ProbedPaths]:
-        return Answers({each: probed[each] for each in requests}, {})
+        return Answers({each: probed.get(each, ProbedPaths()) for each in requests}, {})
 
     store: Any = SimpleNamespace(view=view_of(H1, H2))
     queries: Any = SimpleNamespace(ask_all=ask_all)
