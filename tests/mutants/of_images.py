@@ -90,6 +90,14 @@ MUTANTS: tuple[Mutant, ...] = (
         "component/manager/tasks/images/test_images_rebuilt.py::test_a_registry_is_believed_before_another_node",
     ),
     safeguard(
+        "push-before-build",
+        "no earlier push of its tag replaces a Compose build",
+        "TaskImages._with_key",
+        "            if task.build_architecture:\n",
+        "            if False:\n",
+        "component/manager/tasks/images/test_project_images.py::test_a_build_wins_over_an_earlier_push_of_its_tag",
+    ),
+    safeguard(
         "all-remove-their-copies",
         "of nodes that remove an image at the same time, one keeps it",
         "ImageNeeds.last_copy_of",
