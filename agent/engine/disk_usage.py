@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Mapping
 from typing import Any
 
+from pyswarm.common.system.priority import without_priority
 from pyswarm.common.text import is_number
 
 
@@ -17,6 +18,7 @@ async def upper_dir_bytes(shown: Mapping[str, Any]) -> int | None:
         return None
     try:
         du = await asyncio.create_subprocess_exec(
+            *without_priority(),
             *("du", "--summarize", "--one-file-system", "--block-size=1", "--", upper_dir),
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,

@@ -24,6 +24,8 @@ DESCRIBE_S = 30.0
 #: After this long without an engine, the tasks of its host are to run elsewhere. Restarting an engine with all its
 #: containers takes less.
 ENGINE_TIMEOUT_S = 60.0
+#: The leader waits 15 s for a daemon that restarts, and a call to the engine may take twice as long.
+FIRST_ANSWER_S = 3.0
 #: Events are asked for from a little before the look at all containers, so that none is missed in between.
 _OVERLAP_S = 1.0
 
@@ -71,8 +73,8 @@ class EngineMonitor:
         return self._up
 
     async def asked(self) -> None:
-        """Waits until the engine was asked once, with or without an answer."""
-        await self._asked.wait()
+        """Waits until the engine was asked once, with or without an answer, but only briefly for a busy one."""
+        await wait_at_most(self._asked, self._clock, FIRST_ANSWER_S)
 
     async def run(self) -> None:
         """Follows the engine until cancelled."""

@@ -14,7 +14,7 @@ from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, VolumeInUse
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.sizes import human_bytes
-from pyswarm.common.system.programs import ProgramFailed, require_program, run_program
+from pyswarm.common.system.programs import ISOLATED, ProgramFailed, require_program, run_program
 from pyswarm.common.types import VolumeInfo
 from pyswarm.common.types.conversion import VolumeConversion
 from pyswarm.proto import jobs as actions
@@ -56,7 +56,7 @@ class Conversions:
         plain = await self._require_plain(order.name)
         await self._task_containers(plain)
         target, total = await self._host.mount(order.name), await used_bytes(Path(plain.mountpoint))
-        rsync = run_program("rsync", *_RSYNC_OPTIONS, f"{plain.mountpoint}/", f"{target}/")
+        rsync = run_program("rsync", *_RSYNC_OPTIONS, f"{plain.mountpoint}/", f"{target}/", confinement=ISOLATED)
         try:
             await until_first_ends(rsync, self._show_progress(job, order.name, total))
         except ProgramFailed as exc:

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import cast
 
 from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.system.priority import without_priority
 from pyswarm.common.text import one_line
 
 #: The Debian package of each program that every host should have.
@@ -70,7 +71,8 @@ class ProgramFailed(FailedPrecondition):
 class Confinement:
     """What a program is kept from. The default takes nothing away."""
 
-    #: It has a session of its own, which is killed with it, and of the daemon's environment only ``PATH``.
+    #: It has a session of its own, which is killed with it, of the daemon's environment only ``PATH``, and no
+    #: priority over containers.
     is_isolated: bool = False
     #: Without CAP_MKNOD it creates no device, whether or not the daemon runs under its systemd unit.
     drops_mknod: bool = False
@@ -82,10 +84,11 @@ class Confinement:
         line = [require_program("setpriv"), "--pdeathsig", "KILL"]
         if self.drops_mknod:
             line += ["--bounding-set", "-mknod"]
+        line += ["--", *(without_priority() if self.is_isolated else ())]
         if self.capabilities:
-            line += ["--", "unshare", "--net", "--", "setpriv", "--no-new-privs", "--inh-caps=-all"]
-            line.append(f"--bounding-set={self.capabilities}")
-        return [*line, "--", *map(str, argv)]
+            line += ["unshare", "--net", "--", "setpriv", "--no-new-privs", "--inh-caps=-all"]
+            line += [f"--bounding-set={self.capabilities}", "--"]
+        return [*line, *map(str, argv)]
 
     def environment(self) -> dict[str, str]:
         """The variables that the program starts with. Its messages are in English, as callers search them."""
@@ -210,11 +213,11 @@ async def output_of(argv: Sequence[str | Path], *, cwd: Path | None = None) -> b
         return await _read_all(program.stdout, end_bytes=_MAX_LINE_BYTES)
 
 
-async def run_program(program: str, *args: str | Path) -> str:
-    """Runs one of ``PACKAGES`` unconfined, and returns its output. Raises ProgramMissing, and ProgramFailed with
-    the program's name."""
+async def run_program(program: str, *args: str | Path, confinement: Confinement = UNCONFINED) -> str:
+    """Runs one of ``PACKAGES``, and returns its output. Raises ProgramMissing, and ProgramFailed with the
+    program's name."""
     try:
-        async with started([require_program(program), *args], UNCONFINED) as running:
+        async with started([require_program(program), *args], confinement) as running:
             return (await running.stdout.read()).decode(errors="replace")
     except ProgramFailed as exc:
         message = _complaint(program, exc.stderr) or f"{program} ended with exit code {exc.exit_code}"

@@ -154,7 +154,7 @@ class Guest:
         return run_in_machine(self.address, command, LIMIT_S, check)
 
     def update_source(self) -> None:
-        """Replaces the installed source and unit with this clone's. They are used from the daemon's next start."""
+        """Replaces the installed source and units with this clone's. The daemon's next start uses them."""
         staged = self._folder / "source"
         exclude = "--exclude=__pycache__"
         run("rsync", "-a", "--delete", exclude, *(str(ROOT / name) for name in _COMPONENTS), str(staged))
@@ -163,7 +163,7 @@ class Guest:
         installed = wait_until(lambda: self.sh(find, check=False), LIMIT_S, f"{self.name} is up", 2.0).strip()
         remote = f"rsync://{self.address}/root"
         run("rsync", "-a", "--whole-file", "--delete", f"{staged}/", f"{remote}{installed}")
-        if run("rsync", "-ci", str(ROOT / "deploy/pyswarmd.service"), f"{remote}/etc/systemd/system/"):
+        if run("rsync", "-ci", *map(str, ROOT.glob("deploy/*.service")), f"{remote}/etc/systemd/system/"):
             self.sh("systemctl daemon-reload")
 
     def diagnosis(self) -> str:

@@ -40,6 +40,11 @@ c.sock.connect('/run/pyswarm/docker.sock')
 c.request('GET', sys.argv[1])
 print(c.getresponse().read().decode())
 """
+#: Notes how the daemon runs restic.
+RECORDING_RESTIC = """#!/bin/sh
+cat /proc/self/oom_score_adj /proc/self/cgroup >>/tmp/restic
+exec /usr/bin/restic "$@"
+"""
 HELD_MIB = 32
 VOLUME_DIRECTORY = "/var/lib/pyswarm-volumes"
 MOUNT = "source=data,target=/data,volume-opt=size=256M"
@@ -108,11 +113,18 @@ def tell(manager: Host, worker: Host) -> None:
         assert made == [1, 0], made
     with step("a volume with a size is backed up, restored and moved within the limits of the unit"):
         use_volume(manager, worker)
-    with step("the worker is started again"):
+    with step("the daemon has priority over containers, and its backups do not"):
+        check_priority(manager, worker)
+    with step("the worker is started again, with a saved ruleset that only the boot cleans up"):
+        worker.sh("echo 'table ip pyswarm_saved {}' >/etc/nftables.conf && systemctl enable -q nftables")
         worker.shut_down()
         worker.start()
+        assert worker.sh("systemctl is-active pyswarm-ruleset", check=False) == "active\n"
         wait_until_all_answer(manager, worker)
         wait_until(lambda: in_db(worker, "cat /data/order") == "42\n", worker.limit_s, "the data is back")
+    with step("a restart of the daemon waits for no other unit"):
+        manager.sh("systemctl restart pyswarmd")
+        assert manager.sh("systemctl show --value -p ExecMainStartTimestampMonotonic pyswarm-ruleset") == "0\n"
     with step("the daemon ends amid its work, and systemd starts it again"):
         manager.sh("kill -9 $(cat /run/pyswarm/pyswarmd.pid)")
         wait_until(
@@ -166,6 +178,16 @@ def use_volume(manager: Host, worker: Host) -> None:
     assert manager.sh(f"cat {VOLUME_DIRECTORY}/volumes/restored/mnt/live/order") == "42\n"
     manager.sh(f"pyswarm volume move restored {worker.name}")
     assert worker.sh(f"cat {VOLUME_DIRECTORY}/volumes/restored/mnt/live/order") == "42\n"
+
+
+def check_priority(manager: Host, worker: Host) -> None:
+    """Checks the control groups, not their effect: the controllers may be in use by this machine in version 1."""
+    shown = worker.sh("systemctl show -p ControlGroup -p CPUWeight -p IOWeight pyswarmd").split()
+    assert sorted(shown) == ["CPUWeight=500", "ControlGroup=/pyswarmd.service", "IOWeight=500"], shown
+    worker.sh(f"printf '%s' '{RECORDING_RESTIC}' >/usr/local/bin/restic && chmod +x /usr/local/bin/restic")
+    manager.sh("pyswarm volume backup data")
+    seen = worker.sh("rm /usr/local/bin/restic && grep -v '^[1-9]' /tmp/restic | sort -u").split()
+    assert seen == ["0", "0::/system.slice/pyswarm-jobs.service"], seen
 
 
 def in_db(host: Host, command: str) -> str:

@@ -10,11 +10,12 @@ import msgspec
 import pytest
 from support.agents import RememberingOverlay, a_network, a_task, an_agent, until
 from support.dispatcher import FakeDispatcher, agent_identity, gone
-from support.fake_engine import FakeEngine
+from support.fake_engine import BlockedEngine, FakeEngine
 from support.pki import Pki
 from support.virtual_clock import VirtualClock
 
 from pyswarm.agent.agent import Agent
+from pyswarm.agent.host import engine_monitor
 from pyswarm.agent.leader import late_replies, session
 from pyswarm.agent.leader.leave_notice import TIMEOUT_S
 from pyswarm.agent.leader.session import BACKOFF_FIRST_S
@@ -152,6 +153,18 @@ async def test_a_node_finds_its_known_managers_even_if_the_user_gives_a_wrong_ad
         agent.add_managers([former.addr])
         leader.leads = True
         await until(lambda: agent.connected, "a session")
+
+
+async def test_a_busy_engine_does_not_keep_a_restarted_agent_from_its_leader(
+    node: Node, leader: FakeDispatcher, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(engine_monitor, "FIRST_ANSWER_S", 0.01)
+    node.engine = engine = BlockedEngine("describe")
+    async with node.running(leader):
+        await until(lambda: leader.heartbeats, "a heartbeat")
+        assert leader.descriptions[-1].engine_error
+        engine.release()
+        await until(lambda: not leader.descriptions[-1].engine_error, "the engine's description")
 
 
 async def test_the_daemon_gets_the_list_of_managers_from_the_session(node: Node, leader: FakeDispatcher) -> None:

@@ -1,0 +1,33 @@
+"""Programs that work on volumes leave the daemon's control group."""
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from pyswarm.common.system.priority import without_priority
+
+JOBS = "system.slice/pyswarm-jobs.service/cgroup.procs"
+V1 = "3:cpu,cpuacct:/pyswarmd.service\n2:cpuset:/\n1:memory:/pyswarmd.service\n0::/pyswarmd.service\n"
+
+
+@pytest.mark.parametrize(
+    ("own", "hierarchies", "moves"),
+    [
+        ("0::/pyswarmd.service\n", [""], True),
+        (V1, ["cpu,cpuacct", "memory"], True),
+        ("0::/user.slice/session-1.scope\n", [""], False),
+        ("0::/pyswarmd.service\n", [], False),
+    ],
+)
+def test_a_program_moves_to_the_unit_of_jobs_only_from_that_of_the_daemon(
+    tmp_path: Path, own: str, hierarchies: list[str], moves: bool
+) -> None:
+    files = [tmp_path / "proc/self/oom_score_adj", *(tmp_path / "sys/fs/cgroup" / h / JOBS for h in hierarchies)]
+    for file in files:
+        file.parent.mkdir(parents=True)
+        file.touch()
+    (tmp_path / "proc/self/cgroup").write_text(own)
+    printed = subprocess.check_output([*without_priority(tmp_path), "printf", "%s|", "a b", "$0"], text=True)
+    assert printed == "a b|$0|"
+    assert {file.read_text() for file in files} == {"0\n" if moves else ""}
