@@ -27,6 +27,7 @@ import of_image_volumes
 import of_images
 import of_isolation
 import of_limits
+import of_liveness
 import of_log
 import of_managers
 import of_mounts
@@ -57,6 +58,7 @@ import of_wireguard
 from safeguard import Mutant
 
 MUTANTS: tuple[Mutant, ...] = (
+    *of_liveness.MUTANTS,
     *of_log.MUTANTS,
     *of_replication.MUTANTS,
     *of_elections.MUTANTS,

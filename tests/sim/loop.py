@@ -189,7 +189,7 @@ class SimLoop(asyncio.AbstractEventLoop):
             if not task.done():
                 try:
                     task.get_coro().close()  # type: ignore[union-attr]
-                except (Exception, PowerCut):  # noqa: BLE001, S112 - of no consequence: the world has ended
+                except (Exception, BaseExceptionGroup, PowerCut):  # noqa: BLE001, S112 - the world has ended
                     continue
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:

@@ -8,6 +8,8 @@ TCP connection to the host, which its kernel accepts or refuses however slow its
     it answers                                    down after ``SLOW_GRACE_S``
     the daemon has exited                         down after ``RESTART_GRACE_S``
 
+A leader that is behind suspects no node, and waits twice as long for one whose host answers no probes.
+
 The period grows with the number of nodes, so that the leader answers a bounded number of heartbeats per second,
 whatever the size of the cluster.
 """
@@ -44,7 +46,7 @@ PROBE_INTERVAL_S = 1.0
 #: After how many periods a worker that is heard is probed again, as its firewall may have changed. A firewall may
 #: log what it drops, so a host that does not answer is probed less and less often.
 REPROBE_PERIODS, MAX_REPROBE_PERIODS = 10, 300
-#: The leader is behind if most of this many last heartbeats came late.
+#: From this many last heartbeats the leader tells whether it is behind.
 RECENT_HEARTBEATS = 8
 SILENT_MESSAGE = "heartbeat failure"
 LEFT_MESSAGE = "left the swarm"
@@ -107,6 +109,31 @@ class _Peer(msgspec.Struct):
     reprobe_periods: int = 1
 
 
+class _Backlog:
+    """Tells whether the leader itself is behind: it was paused, most heartbeats come late, or those of all nodes
+    have stopped, which include its own host's."""
+
+    def __init__(self) -> None:
+        #: The sender of each of the last heartbeats, and whether it came late.
+        self._recent: deque[tuple[str, bool]] = deque(maxlen=RECENT_HEARTBEATS)
+        self._keeps_up_until_s = self._paused_until_s = -math.inf
+
+    def heard(self, node_id: str, next_by_s: float, *, is_late: bool) -> None:
+        self._recent.append((node_id, is_late))
+        if 2 * sum(late for _, late in self._recent) > len(self._recent):
+            self._keeps_up_until_s = -math.inf
+        elif all(sender == node_id for sender, _ in self._recent):
+            self._keeps_up_until_s = math.inf  # the silence of the only node says nothing about the leader
+        else:
+            self._keeps_up_until_s = min(self._keeps_up_until_s, next_by_s) if is_late else next_by_s
+
+    def paused(self, until_s: float) -> None:
+        self._paused_until_s = until_s
+
+    def is_behind(self, now_s: float) -> bool:
+        return not self._paused_until_s <= now_s <= self._keeps_up_until_s
+
+
 class Liveness:
     """Holds what was heard of each node and its host, and says what follows from it."""
 
@@ -114,8 +141,7 @@ class Liveness:
         self._jitter_s = jitter_s
         self._restart_grace_s = restart_grace_s
         self._peers: dict[str, _Peer] = {}
-        self._came_late: deque[bool] = deque(maxlen=RECENT_HEARTBEATS)
-        self._behind_until_s = -math.inf
+        self._backlog = _Backlog()
 
     def limit_s(self, period_s: float) -> float:
         """How long a node may be silent before it is overdue."""
@@ -131,9 +157,7 @@ class Liveness:
     def heard(self, node_id: str, now_s: float, period_s: float) -> None:
         """Notes a heartbeat or another message of the node."""
         peer = self._peers.setdefault(node_id, _Peer(now_s, period_s, self._restart_grace_s))
-        self._came_late.append(not self._is_fresh(peer, now_s))
-        if 2 * sum(self._came_late) > RECENT_HEARTBEATS:
-            self._behind_until_s = now_s + self.limit_s(period_s)
+        self._backlog.heard(node_id, now_s + period_s + self._jitter_s, is_late=not self._is_fresh(peer, now_s))
         peer.is_testable = peer.is_testable and not peer.is_unanswered
         peer.heard_s, peer.period_s, peer.grace_s = now_s, period_s, self._restart_grace_s
         peer.is_expected = peer.is_unanswered = peer.is_restarting = False
@@ -175,7 +199,7 @@ class Liveness:
     def postpone(self, by_s: float, now_s: float, period_s: float) -> None:
         """Gives all nodes ``by_s`` seconds more, because this process did not run and could not receive
         heartbeats."""
-        self._behind_until_s = now_s + self.limit_s(period_s)
+        self._backlog.paused(now_s + self.limit_s(period_s))
         for peer in self._peers.values():
             peer.heard_s = min(peer.heard_s + by_s, now_s)
             peer.answered_s = min(peer.answered_s + by_s, now_s)
@@ -244,7 +268,7 @@ class Liveness:
             return Verdict.LOST
         if peer.is_restarting:
             return Verdict.EXITED
-        return Verdict.UNDECIDED if now_s < self._behind_until_s else Verdict.SUSPECT
+        return Verdict.UNDECIDED if self._backlog.is_behind(now_s) else Verdict.SUSPECT
 
     def verdicts(self, now_s: float) -> dict[str, Verdict]:
         """The verdict on each node that was heard or is expected."""
@@ -276,8 +300,12 @@ class Liveness:
 
     def _deadline_s(self, peer: _Peer, now_s: float) -> float:
         limit_s = self.limit_s(peer.period_s)
-        may_be_slow = not peer.is_restarting and (peer.answered_s > peer.heard_s or now_s < self._behind_until_s)
-        latest_s = peer.heard_s + max(limit_s, peer.grace_s, SLOW_GRACE_S if may_be_slow else 0.0)
+        grace_s = max(limit_s, peer.grace_s)
+        if peer.answered_s > peer.heard_s and not peer.is_restarting:
+            grace_s = max(grace_s, SLOW_GRACE_S)
+        elif self._backlog.is_behind(now_s):
+            grace_s = max(grace_s, 2 * self._restart_grace_s)
+        latest_s = peer.heard_s + grace_s
         if peer.is_testable and peer.is_unanswered:
             return min(latest_s, max(peer.heard_s, peer.answered_s) + limit_s)
         return latest_s

@@ -71,6 +71,11 @@ class Rig:
         self.watch.check()
         await self.run(4 * self.period_s)
 
+    def take_over(self, grace_s: float = 0.0) -> None:
+        """Begins to lead. Only the second worker opens a session."""
+        self.watch.take_over(grace_s)
+        self.sessions["other"] = AgentSession("other")
+
     async def run(self, seconds: float) -> None:
         for _ in range(round(seconds / STEP_S)):
             await self.clock.advance(STEP_S)
@@ -206,6 +211,13 @@ async def test_a_leader_that_gets_to_heartbeats_late_suspects_nobody_but_finds_a
     assert rig.status("manager").state is NodeState.DOWN
 
 
+async def test_a_leader_that_hears_nobody_suspects_nobody(rig: Rig) -> None:
+    rig.hosts["worker"] = DROPS
+    await rig.connect()
+    rig.silent = set(rig.hosts)
+    assert await rig.course("worker") == {"down": 30}
+
+
 async def test_one_slow_node_does_not_make_the_leader_count_as_behind(rig: Rig) -> None:
     await rig.connect()
     rig.silent.add("manager")
@@ -244,13 +256,13 @@ async def test_a_new_leader_waits_by_the_same_rule(
     rig: Rig, name: str, answer: TcpProbeResult, course: dict[str, float]
 ) -> None:
     rig.hosts[name] = answer
-    rig.watch.take_over(0.0)
+    rig.take_over()
     assert await rig.course(name) == course
 
 
 async def test_a_new_leader_gives_up_a_host_that_is_lost_while_its_daemon_is_awaited(rig: Rig) -> None:
     rig.hosts["manager"] = REFUSES
-    rig.watch.take_over(0.0)
+    rig.take_over()
     await rig.run(5)
     rig.hosts["manager"] = DROPS
     assert (await rig.course("manager"))["down"] <= 3.5
@@ -261,15 +273,15 @@ async def test_a_new_leader_probes_no_node_behind_nat_and_none_whose_daemon_has_
     await rig.add(Node(id="private", underlay_addr="private", description=behind_nat, status=READY))
     hung_up = NodeStatus(state=NodeState.DISCONNECTED, message=HUNG_UP_MESSAGE)
     await rig.add(Node(id="exited", underlay_addr="exited", status=hung_up))
-    rig.watch.take_over(0.0)
+    rig.take_over()
     assert await rig.course("private") == {"suspect": 3.5, "down": 15}
     assert rig.status("exited").state is NodeState.DOWN
-    assert set(rig.probed) == set(rig.hosts)
+    assert set(rig.probed) <= set(rig.hosts)
 
 
 async def test_workers_of_a_restored_swarm_are_expected_for_longer(rig: Rig) -> None:
     rig.hosts["worker"] = DROPS
-    rig.watch.take_over(RESTORED_GRACE_S)
+    rig.take_over(RESTORED_GRACE_S)
     assert (await rig.course("worker"))["down"] == RESTORED_GRACE_S
 
 
@@ -279,7 +291,7 @@ async def test_hundreds_of_nodes_that_fall_silent_at_once_are_all_marked_as_down
     for name in names:
         await rig.add(Node(id=name, description=NodeDescription(routes=routes), status=READY))
         rig.hear(name)
-    await rig.clock.advance(15.1)
+    await rig.clock.advance(30.1)
     assert {rig.status(name).state for name in names} == {NodeState.DOWN}
 
 

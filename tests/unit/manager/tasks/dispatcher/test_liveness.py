@@ -151,6 +151,7 @@ def test_a_node_without_a_session_is_there_until_it_is_suspect_or_lost() -> None
     liveness.heard("a", now_s=100.0, period_s=1.0)
     liveness.heard("b", now_s=100.0, period_s=1.0)
     liveness.hung_up("b", now_s=101.0)
-    assert set(liveness.there(103.0)) == {"an earlier leader's", "a", "b"}
-    assert set(liveness.there(103.5)) == {"b"}, "a suspect node would hold up each task of an update"
-    assert set(liveness.there(101.0 + RESTART_GRACE_S)) == set()
+    liveness.heard("c", now_s=103.0, period_s=1.0)
+    assert set(liveness.there(103.0)) == {"an earlier leader's", "a", "b", "c"}
+    assert set(liveness.there(103.5)) == {"b", "c"}, "a suspect node would hold up each task of an update"
+    assert "b" not in set(liveness.there(101.0 + RESTART_GRACE_S))

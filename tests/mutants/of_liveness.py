@@ -1,0 +1,41 @@
+"""Safeguards of hosts that are slow, not lost."""
+
+from safeguard import Mutant, safeguard
+
+_TESTS = "component/manager/tasks/dispatcher/test_silence.py"
+_SIMULATION = "sim/test_hosts.py"
+
+MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "answer-gives-no-time",
+        "a silent node whose host answers keeps its tasks for longer",
+        "Liveness._deadline_s",
+        "grace_s = max(grace_s, SLOW_GRACE_S)",
+        "pass",
+        _SIMULATION,
+    ),
+    safeguard(
+        "firewall-counts-as-loss",
+        "a probe without an answer is evidence only if the host used to answer",
+        "Liveness._deadline_s",
+        "if peer.is_testable and peer.is_unanswered:",
+        "if peer.is_unanswered:",
+        _SIMULATION,
+    ),
+    safeguard(
+        "late-leader-suspects",
+        "a leader that is behind takes no task out of load balancing",
+        "Liveness.verdict",
+        "Verdict.UNDECIDED if self._backlog.is_behind(now_s) else Verdict.SUSPECT",
+        "Verdict.SUSPECT",
+        _SIMULATION,
+    ),
+    safeguard(
+        "frozen-primary-waited-for",
+        "a silent primary that its standby has lost is given up at once",
+        "SilenceWatch._give_up_lost",
+        "lost |= overdue.intersection(self._lost_primaries())",
+        "pass",
+        f"{_TESTS}::test_a_silent_primary_whose_standby_has_lost_it_is_down_although_its_host_answers",
+    ),
+)
