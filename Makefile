@@ -124,7 +124,7 @@ bench-scheduler: venv
 # the same run.
 bench-services: setup
 	@$(PY) benchmarks/services.py $(if $(ONLY),--only $(ONLY)) $(if $(REPEAT),--repeat $(REPEAT)) \
-		$(if $(REPLICAS),--replicas $(REPLICAS))
+		$(if $(REPLICAS),--replicas $(REPLICAS)) $(if $(HOSTS),--hosts $(HOSTS))
 
 # What further tasks cost a host's daemons as their number grows, beside Docker Swarm's.
 bench-growth: setup

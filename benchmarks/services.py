@@ -20,6 +20,7 @@ sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy"), str(ROOT / "benchmark
 from servicebench import agents, certificates, heartbeats  # noqa: E402 - the folders above are not packages
 from servicebench.create_remove import REPLICAS, CreateRemove  # noqa: E402
 from servicebench.engines import bench_engines  # noqa: E402
+from servicebench.false_alarms import bench_leader_lost, bench_paused, replaced_table  # noqa: E402
 from servicebench.footprint import bench_footprint  # noqa: E402
 from servicebench.growth import bench_growth  # noqa: E402
 from servicebench.idle import bench_idle, bench_idle_with_tasks  # noqa: E402
@@ -30,7 +31,7 @@ from servicebench.table import Figure, account_table, table  # noqa: E402
 from servicebench.update import bench_update  # noqa: E402
 from storebench.figures import log, some_of  # noqa: E402
 
-PARTS = ("create", "update", "rotate", "remove", "lost", "heartbeats", "certificates")
+PARTS = ("create", "update", "rotate", "remove", "lost", "paused", "leader", "heartbeats", "certificates")
 #: These need one host of their own.
 OF_AGENTS = {"heartbeats", "certificates"}
 #: Only measured when asked for. The first downloads engines of other releases.
@@ -47,6 +48,7 @@ def main() -> None:
     parser.add_argument("--only", type=some_of(parts), default=PARTS, help=f"some of {','.join(parts)}")
     parser.add_argument("--engine", default="own,26,28", help="for 'engines': as 'lab up' takes them [own,26,28]")
     parser.add_argument("--agents", type=int, default=1_000, help="how many send heartbeats [1000]")
+    parser.add_argument("--hosts", type=int, default=30, help="for 'leader', at least 3 [30]")
     parser.add_argument(
         "--replicas", type=int, nargs="+", default=REPLICAS, help="of 'create', 'remove' and 'footprint' [30 100]"
     )
@@ -62,8 +64,12 @@ def main() -> None:
         if GROWTH in args.only:
             log("measuring: growth")
             results["growth"] = bench_growth()
-        if set(args.only) - {*OF_AGENTS, ENGINES, FOOTPRINT, GROWTH}:
+        if set(args.only) - {*OF_AGENTS, "leader", ENGINES, FOOTPRINT, GROWTH}:
             _beside_swarm(args.only, args.repeat, args.replicas, results)
+        if "leader" in args.only:
+            log("measuring: leader")
+            results["replaced_when_leader_lost"] = replaced = bench_leader_lost(args.hosts)
+            log(f"\n{replaced_table(f'leader of {args.hosts} hosts lost', replaced)}\n")
         if "heartbeats" in args.only:
             log("measuring: heartbeats")
             results["heartbeats"] = asyncio.run(heartbeats.bench_heartbeats(args.agents))
@@ -99,6 +105,10 @@ def _beside_swarm(parts: Container[str], repeat: int, replicas: Sequence[int], r
         if "rotate" in parts:
             log("measuring: rotate")
             _show(results, bench_rotate(systems, repeat))
+        if "paused" in parts:
+            log("measuring: paused")
+            results["replaced_when_paused"] = replaced = bench_paused(systems, repeat)
+            log(f"\n{replaced_table('daemon paused', replaced)}\n")
         if "lost" in parts:
             log("measuring: lost")
             _show(results, bench_lost(systems, repeat))

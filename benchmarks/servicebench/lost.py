@@ -1,17 +1,23 @@
 """Measures how long after a worker's cable is pulled its tasks run elsewhere."""
 
-from collections import defaultdict
+from collections import defaultdict, deque
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 
 from storebench.figures import log, timed
 from support.cluster import Cluster
+from support.lab import Lab
+from upgrade.releases import RELEASES, Release
 
-from servicebench.operations import create_service, poll, remove_service
-from servicebench.systems import Systems
+from servicebench.operations import create_service, make_network, poll, remove_service
+from servicebench.systems import MANAGERS, Systems
 from servicebench.table import Figure
 
 REPLICAS = 8
 NAME = "moving"
 AIM = ("pyswarm s", 5.0)
+FIREWALL_AIM = ("pyswarm/swarm", 1.0)
+RELEASE = RELEASES["0.4"]
 
 
 def lose_worker(cluster: Cluster) -> tuple[float, int]:
@@ -37,11 +43,54 @@ def lose_worker(cluster: Cluster) -> tuple[float, int]:
 
 
 def bench_lost(systems: Systems, repeat: int) -> list[Figure]:
-    """Measures both systems."""
+    """Measures both systems and the last release that waited for no evidence, also with a firewall."""
+    with _cluster_of(RELEASE, len(systems.pyswarm.hosts)) as earlier:
+        clusters = [(RELEASE.version, earlier), *systems.in_turn(0)]
+        plain = _rounds(clusters, repeat, "host lost")
+        with ExitStack() as firewalls:
+            for _, cluster in clusters:
+                firewalls.enter_context(_firewall(cluster))
+            firewalled = _rounds(clusters, repeat, "host behind a firewall lost")
+    return [
+        Figure("host lost, tasks run elsewhere", plain, AIM),
+        Figure("the same behind a firewall", firewalled, FIREWALL_AIM),
+    ]
+
+
+def _rounds(clusters: Sequence[tuple[str, Cluster]], repeat: int, what: str) -> dict[str, list[float]]:
     samples: dict[str, list[float]] = defaultdict(list)
-    for number in range(repeat):
-        for name, cluster in systems.in_turn(number):
+    order = deque(clusters)
+    for _ in range(repeat):
+        for name, cluster in order:
             took_s, moving = lose_worker(cluster)
             samples[name].append(took_s)
-            log(f"host lost, {name}: {moving} tasks run elsewhere after {took_s:.2f} s")
-    return [Figure("host lost, tasks run elsewhere", samples, AIM)]
+            log(f"{what}, {name}: {moving} tasks run elsewhere after {took_s:.2f} s")
+        order.rotate()
+    return samples
+
+
+@contextmanager
+def _cluster_of(release: Release, hosts: int) -> Iterator[Cluster]:
+    release.install()
+    with Lab("bold") as lab:
+        lab.down()
+        with release.daemons():
+            lab.up(hosts)
+        cluster = Cluster(lab, hosts, MANAGERS)
+        cluster.form()
+        make_network(cluster)
+        yield cluster
+
+
+@contextmanager
+def _firewall(cluster: Cluster) -> Iterator[None]:
+    """Has the worker drop connections to the managers' port, from before its session with the leader."""
+    host = cluster.hosts[-1]
+    chain = "chain input { type filter hook input priority 0; tcp dport 2377 drop; }"
+    cluster.lab.sh(host, "nft", f"table ip bench {{ {chain}; }}")
+    cluster.lab.cut(host)
+    poll(lambda: cluster.node_state(host) == "down", f"{host} is down")
+    cluster.lab.heal(host)
+    poll(lambda: cluster.node_state(host) == "ready", f"{host} is back")
+    yield
+    cluster.lab.sh(host, "nft", "delete table ip bench")

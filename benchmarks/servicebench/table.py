@@ -6,7 +6,8 @@ from typing import Any
 
 from storebench.figures import median
 
-SYSTEMS = ("pyswarm", "swarm", "engines")
+SYSTEMS = ("pyswarm", "swarm", "engines", "0.4")
+RATIOS = (("pyswarm", "swarm"), ("pyswarm", "engines"), ("swarm", "engines"), ("pyswarm", "0.4"))
 
 
 @dataclass(frozen=True)
@@ -29,8 +30,7 @@ class Figure:
     def ratios(self) -> dict[str, float]:
         """Returns the ratios between systems that were both measured."""
         found = self.medians
-        pairs = [("pyswarm", "swarm"), ("pyswarm", "engines"), ("swarm", "engines")]
-        return {f"{a}/{b}": round(found[a] / found[b], 2) for a, b in pairs if a in found and found.get(b)}
+        return {f"{a}/{b}": round(found[a] / found[b], 2) for a, b in RATIOS if a in found and found.get(b)}
 
     def as_json(self) -> dict[str, Any]:
         aim = {} if self.aim is None else {"aim": dict([self.aim])}
@@ -44,12 +44,13 @@ class Figure:
 
 def table(figures: Sequence[Figure]) -> str:
     """Returns a line for each figure."""
-    ratios = ("pyswarm/swarm", "pyswarm/engines", "swarm/engines")
-    lines = [["", *(f"{system} s" for system in SYSTEMS), *ratios, "aim"]]
+    systems = [system for system in SYSTEMS if any(system in figure.medians for figure in figures)]
+    ratios = [f"{a}/{b}" for a, b in RATIOS if a in systems and b in systems]
+    lines = [["", *(f"{system} s" for system in systems), *ratios, "aim"]]
     for figure in figures:
         aim = "" if figure.aim is None else f"{figure.aim[0]} <= {figure.aim[1]:g}"
         medians, found = figure.medians, figure.ratios
-        cells = [*(_cell(medians.get(s)) for s in SYSTEMS), *(_cell(found.get(r)) for r in ratios)]
+        cells = [*(_cell(medians.get(s)) for s in systems), *(_cell(found.get(r)) for r in ratios)]
         lines.append([figure.what, *cells, aim])
     return aligned(lines)
 

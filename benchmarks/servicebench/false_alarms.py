@@ -1,0 +1,109 @@
+"""Counts the tasks that are replaced although their hosts are up: when a daemon is paused, and when the leader's
+host is lost."""
+
+import time
+from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+
+from storebench.figures import log
+from support.cluster import Cluster
+from support.lab import Lab
+
+from servicebench.dockerswarm import DockerSwarm
+from servicebench.operations import create_service, make_network, must, poll, remove_service, spec_of
+from servicebench.systems import MANAGERS, Systems
+from servicebench.table import aligned
+
+NAME = "steady"
+PAUSE_S = 8.0
+CUTS = 3
+STARTED_AT_ONCE = 6
+#: Longer than either system waits for a silent node.
+WATCHED_S = 45.0
+#: The replaced tasks in each round, by system.
+Replaced = dict[str, list[int]]
+
+
+def bench_paused(systems: Systems, repeat: int) -> Replaced:
+    """Pauses the process that sends a worker's heartbeats."""
+    replaced: Replaced = defaultdict(list)
+    for number in range(repeat):
+        for name, cluster in systems.in_turn(number):
+            host, process = cluster.hosts[-1], "engine" if cluster is systems.swarm else "daemon"
+            create_service(cluster, NAME, 3 * len(cluster.hosts))
+            before = _wanted(cluster)
+            cluster.lab.kill(host, process, "STOP")
+            time.sleep(PAUSE_S)
+            cluster.lab.kill(host, process, "CONT")
+            time.sleep(PAUSE_S)
+            replaced[name].append(len(before.keys() - _wanted(cluster).keys()))
+            log(f"daemon paused, {name}: {replaced[name][-1]} of {len(before)} tasks replaced")
+            remove_service(cluster, NAME)
+    return replaced
+
+
+def bench_leader_lost(hosts: int) -> Replaced:
+    """Measures one system after the other, as so many hosts keep the machine busy."""
+    replaced: Replaced = {}
+    for name, kind in (("pyswarm", Cluster), ("swarm", DockerSwarm)):
+        with _cluster(kind, hosts) as cluster:
+            # Docker Swarm's routing mesh needs IPVS, which not every machine's kernel has.
+            if kind is Cluster:
+                _publish_everywhere(cluster)
+            create_service(cluster, NAME, 2 * hosts)
+            replaced[name] = [_cut_leader(cluster, name) for _ in range(CUTS)]
+    return replaced
+
+
+def replaced_table(what: str, replaced: Replaced) -> str:
+    """Returns the number of each round."""
+    counts = (", ".join(map(str, each)) for each in replaced.values())
+    return aligned([["tasks replaced without need", *replaced, "aim"], [what, *counts, "0"]])
+
+
+@contextmanager
+def _cluster(kind: type[Cluster], hosts: int) -> Iterator[Cluster]:
+    with Lab("bmany") as lab:
+        lab.down()
+        for some in (*range(STARTED_AT_ONCE, hosts, STARTED_AT_ONCE), hosts):
+            lab.up(some, engines_only=kind is DockerSwarm)
+        cluster = kind(lab, hosts, MANAGERS)
+        cluster.form()
+        if kind is Cluster:
+            cluster.wait_etcd()
+        make_network(cluster)
+        yield cluster
+
+
+def _publish_everywhere(cluster: Cluster) -> None:
+    """Every host then has work to do when another one is lost."""
+    ports = {"Ports": [{"TargetPort": 80, "PublishedPort": 8080}]}
+    must(cluster, "POST", "/services/create", spec_of("front", 0, Mode={"Global": {}}, EndpointSpec=ports))
+    poll(lambda: len(cluster.running("front")) == len(cluster.hosts), "a task of front runs on each host")
+
+
+def _cut_leader(cluster: Cluster, name: str) -> int:
+    poll(lambda: _is_whole(cluster), "all hosts are ready, and all tasks run")
+    leader = cluster.leader()
+    cluster.ask = next(host for host in cluster.managers if host != leader)
+    elsewhere = {task_id for task_id, host in _wanted(cluster).items() if host != leader}
+    cluster.lab.cut(leader)
+    time.sleep(WATCHED_S)
+    cluster.lab.heal(leader)
+    poll(lambda: _is_whole(cluster), f"{leader} is back, and all tasks run")
+    replaced = len(elsewhere - _wanted(cluster).keys())
+    log(f"leader lost, {name}: {replaced} of {len(elsewhere)} tasks on other hosts replaced")
+    return replaced
+
+
+def _is_whole(cluster: Cluster) -> bool:
+    with suppress(AssertionError, OSError):  # there is no leader
+        are_ready = all(node["Status"]["State"] == "ready" for node in cluster.nodes())
+        return are_ready and len(cluster.running(NAME)) == 2 * len(cluster.hosts) and bool(cluster.leader())
+    return False
+
+
+def _wanted(cluster: Cluster) -> dict[str, str]:
+    """The host of each task that should run."""
+    return {task.id: task.node for task in cluster.tasks(NAME, desired_state="running")}
