@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
@@ -22,21 +22,26 @@ _SCHEMES = {
 _MAX_SHOWN = 8
 
 
-def swarm_address(host: str, snapshot: Snapshot) -> str:
+def swarm_address(host: str, ipv4_addrs: Collection[str], snapshot: Snapshot) -> str:
     """A name or address of the swarm for the client that connects to ``host``, which is empty if it does not do so
-    directly. A single word may mean nothing to a browser, and a tunnel's end forwards only one port, so a
-    manager's address is used for those."""
-    if ("." in host or ":" in host) and not _is_loopback(host):
+    directly, and resolves to ``ipv4_addrs``. A single word may mean nothing to a browser, a tunnel's end forwards
+    only one port, and the routing mesh has no IPv6, so a node's address is used for those."""
+    if "." in host and any(not ip_address(addr).is_loopback for addr in ipv4_addrs):
         return host
     ready = [node for node in snapshot.nodes.values() if node["Status"]["State"] == "ready"]
-    ready.sort(
-        key=lambda node: (node["Description"]["Hostname"] != host, "ManagerStatus" not in node, _addr(node))
-    )
-    return _addr(ready[0]) if ready else host
+
+    def rank(node: Node) -> tuple[bool, bool, bool, str]:
+        names = (node["Description"]["Hostname"], *node["Description"].get("PublicAddrs", ()))
+        return ":" in _addr(node), host not in names, "ManagerStatus" not in node, _addr(node)
+
+    return _addr(min(ready, key=rank)) if ready else host
 
 
 def addresses_of(service: Service, snapshot: Snapshot, swarm: str) -> list[str]:
-    """Where the service is reached. Ports of the routing mesh are on every host, and so at ``swarm``."""
+    """Where the service is reached, while it has tasks. Ports of the routing mesh are on every host, and so at
+    ``swarm``."""
+    if not snapshot.running(service):
+        return []
     found = list(dict.fromkeys(_addresses(service, snapshot, swarm)))
     return (
         found
@@ -68,13 +73,6 @@ def _address(host: str, port: PortConfig) -> str:
         if port["Protocol"] == "tcp"
         else f"{place}/{port['Protocol']}"
     )
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ip_address(host).is_loopback
-    except ValueError:
-        return False
 
 
 def _addr(node: Node) -> str:

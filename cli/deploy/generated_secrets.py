@@ -1,30 +1,42 @@
 """Creates the missing files of secrets that have ``x-pyswarm-generate``, so that a project needs no default
-password."""
+password.
+
+A password that no deployment has used must not replace one that is in use. Until it is deployed, its file has a
+fixed modification time. Unlike a second file, that stays out of builds and repositories, and it is gone as soon as
+the user edits or replaces the file.
+"""
 
 import json
 import os
 import secrets
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import filters_of, listed
+from pyswarm.cli.composefile.convert.stack import FileObject
 from pyswarm.cli.composefile.project.model import Project
+from pyswarm.cli.composefile.syntax.merge import Config
+from pyswarm.cli.deploy.contents import compare_contents
+from pyswarm.cli.deploy.stack.deployment import StackFile
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_file
 from pyswarm.common.text import escaped
 
 _KEY = "x-pyswarm-generate"
 _PLACEHOLDER = "{password}"
 _PASSWORD_BYTES = 16
+#: In 2001, which every file system can store.
+_UNUSED_MTIME_S = 1_000_000_000
 
 
 def generate_secrets(client: Client, project: Project) -> None:
     """Raises ComposeError, before any file is written, if the swarm has such a secret already, or the data
     of a project that is down: a new password would lock the services out of what the old one protects."""
-    missing = {
-        key: secret
-        for key, secret in project.model.get("secrets", {}).items()
-        if _KEY in (project.position("secrets", key).data or ()) and not os.path.lexists(secret.get("file", ""))
-    }
-    if not missing:
+    unused = _still_unused(client, project)
+    missing = {key: each for key, each in _generated(project).items() if not os.path.lexists(each.get("file", ""))}
+    if not missing and not unused:
         return
     deployed = {secret["Spec"]["Name"] for secret in client.listed("secrets")}
     templates = {key: project.position("secrets", key, _KEY).data for key in missing}
@@ -32,14 +44,17 @@ def generate_secrets(client: Client, project: Project) -> None:
         if "file" not in secret or not isinstance(templates[key], str) or _PLACEHOLDER not in templates[key]:
             message = f'it must be a text with "{_PLACEHOLDER}", in a secret that has a file'
             raise project.error("secrets", key, _KEY, message=message)
+    problems = dict.fromkeys(missing, "is missing") | dict.fromkeys(unused, "is from a deployment that failed")
+    for key, secret in (missing | unused).items():
         if secret["name"] in deployed:
-            message = f"{secret['file']} is missing, and the swarm has this secret: get a copy of the file"
+            message = f"{secret['file']} {problems[key]}, and the swarm has this secret: get a copy of the file"
             raise project.error("secrets", key, "file", message=message)
     if volume := _volume_left(client, project.name):
-        key, secret = next(iter(missing.items()))
+        key, secret = next(iter((missing | unused).items()))
         message = (
-            f"{secret['file']} is missing, and the data in the volume {volume} may need its password: get a copy "
-            "of the file, write a new one, or delete the data with 'pyswarm compose down -v'"
+            f"{secret['file']} {problems[key]}, and the data in the volume {volume} may need "
+            f"{'another' if key in unused else 'its'} password: get a copy of the file, write a new one, or "
+            "delete the data with 'pyswarm compose down -v'"
         )
         raise project.error("secrets", key, "file", message=message)
     for key, secret in missing.items():
@@ -49,6 +64,56 @@ def generate_secrets(client: Client, project: Project) -> None:
             message = f"cannot create {secret['file']}: {exc.strerror}"
             raise project.error("secrets", key, "file", message=message) from exc
         print(escaped(f"Generated {secret['file']}: keep it, and do not commit it"), file=sys.stderr)
+
+
+@contextmanager
+def deploying_secrets(client: Client, project: Project) -> Iterator[None]:
+    """Around a deployment, after which the generated passwords count as used: all of them, or if it fails, those
+    that the swarm has got."""
+    try:
+        yield
+    except BaseException:
+        # If the swarm does not answer, the next deployment asks.
+        with suppress(CliError):
+            _still_unused(client, project)
+        raise
+    for secret in _unused(project).values():
+        _mark_used(secret["file"])
+
+
+def _generated(project: Project) -> dict[str, Config]:
+    declared = project.model.get("secrets", {})
+    return {key: each for key, each in declared.items() if _KEY in (project.position("secrets", key).data or ())}
+
+
+def _unused(project: Project) -> dict[str, Config]:
+    found = {}
+    for key, secret in _generated(project).items():
+        with suppress(OSError, ValueError):
+            if os.stat(secret.get("file", "")).st_mtime == _UNUSED_MTIME_S:
+                found[key] = secret
+    return found
+
+
+def _still_unused(client: Client, project: Project) -> dict[str, Config]:
+    """Marks the files as used whose content the swarm has, and returns the other unused ones."""
+    unused, files = _unused(project), {}
+    for key, secret in unused.items():
+        # The deployment reports a file that cannot be read.
+        with suppress(OSError):
+            declared = FileObject(key, {"Name": secret["name"], "Labels": {}}, secret["file"])
+            files[key] = StackFile.of("secret", declared, read_file(secret["file"], MAX_CREDENTIAL_BYTES))
+    versions = compare_contents(client, project.name, list(files.values()), ()).versions if files else {}
+    for key, file in files.items():
+        if versions[file.key] is not None:
+            _mark_used(unused.pop(key)["file"])
+    return unused
+
+
+def _mark_used(path: str) -> None:
+    # A file that is read-only by now is compared with the swarm's secret each time.
+    with suppress(OSError):
+        os.utime(path)
 
 
 def _volume_left(client: Client, project: str) -> str:
@@ -63,3 +128,5 @@ def _write(path: str, text: str) -> None:
     os.makedirs(os.path.dirname(path), exist_ok=True)
     with open(path, "xb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
         file.write(text.encode())
+        file.flush()
+        os.utime(file.fileno(), (_UNUSED_MTIME_S, _UNUSED_MTIME_S))

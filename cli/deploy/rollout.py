@@ -4,13 +4,13 @@ from typing import Literal
 from urllib.parse import urlsplit
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.remote.ssh_config import direct_hostname
+from pyswarm.cli.api.remote.ssh_config import direct_hostname, ipv4_addrs
 from pyswarm.cli.composefile.cluster.translate import Translation
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.addresses import addresses_of, swarm_address
 from pyswarm.cli.deploy.builds.images import build_images
 from pyswarm.cli.deploy.dependencies import with_dependencies
-from pyswarm.cli.deploy.generated_secrets import generate_secrets
+from pyswarm.cli.deploy.generated_secrets import deploying_secrets, generate_secrets
 from pyswarm.cli.deploy.plan import Choices, Plan, Planner
 from pyswarm.cli.deploy.snapshot import Snapshot
 from pyswarm.cli.deploy.stopping import start_services
@@ -36,6 +36,8 @@ def deploy_project(
     # Planned before the builds too, so that a refusal does not come after minutes.
     plan = planner.plan()
     if build != "never" and build_images(client, project, force=build == "always", quiet=quiet_build):
+        # Another clone may have deployed its password during the builds.
+        generate_secrets(client, project)
         plan = planner.plan()
     warn(None, [escaped(warning) for warning in plan.warnings])
     stopped = to_start(plan, translation, choices)
@@ -45,7 +47,8 @@ def deploy_project(
     services = plan.before.services
     later = [name for name in stopped if not plan.services.keys().isdisjoint(with_dependencies([name], services))]
     start_services(client, plan.before, set(stopped) - set(later))
-    planner.apply(plan)
+    with deploying_secrets(client, project):
+        planner.apply(plan)
     start_services(client, plan.before, later)
     return plan
 
@@ -83,9 +86,8 @@ def print_addresses(client: Client, names: list[str], snapshot: Snapshot) -> Non
         warn_if_not_served(snapshot.services[name])
         warn_if_unavailable(client, snapshot.services[name])
     url = client.host.endpoint.url
-    swarm = swarm_address(
-        direct_hostname(url) if url.startswith("ssh://") else urlsplit(url).hostname or "", snapshot
-    )
+    host = direct_hostname(url) if url.startswith("ssh://") else urlsplit(url).hostname or ""
+    swarm = swarm_address(host, ipv4_addrs(host), snapshot)
     rows = [
         [name, address] for name in names for address in addresses_of(snapshot.services[name], snapshot, swarm)
     ]

@@ -74,7 +74,12 @@ def direct_hostname(url: str) -> str:
 
 def direct_addrs(url: str) -> list[str]:
     """The IPv4 addresses of ``direct_hostname``."""
-    if hostname := direct_hostname(url):
+    return ipv4_addrs(direct_hostname(url))
+
+
+def ipv4_addrs(hostname: str) -> list[str]:
+    """What a name or an address resolves to; nothing if that fails."""
+    if hostname:
         with suppress(OSError, UnicodeError):
             return socket.gethostbyname_ex(hostname)[2]
     return []

@@ -1,6 +1,7 @@
 """``x-pyswarm-generate`` creates a secret's missing file, and never replaces a password."""
 
 import re
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -8,7 +9,7 @@ import pytest
 
 from pyswarm.cli.composefile.project.load import load_project
 from pyswarm.cli.composefile.project.model import ProjectOptions
-from pyswarm.cli.deploy.generated_secrets import generate_secrets
+from pyswarm.cli.deploy.generated_secrets import deploying_secrets, generate_secrets
 from pyswarm.cli.shared.errors import CliError
 
 PROJECT = """
@@ -20,17 +21,33 @@ secrets:
 """
 
 
-def generate(directory: Path, *deployed: str, text: str = PROJECT, has_volume: bool = False) -> dict[str, str]:
+def generate(
+    directory: Path,
+    *deployed: str,
+    text: str = PROJECT,
+    has_volume: bool = False,
+    is_same: bool = False,
+    succeeds: bool = True,
+) -> dict[str, str]:
+    """``is_same`` tells whether the ``deployed`` secrets have the content of the files."""
+
     class Daemon:
         def listed(self, _kind: str, _filters: object = None) -> list[Any]:
-            return [{"Spec": {"Name": name}} for name in deployed]
+            return [{"Spec": {"Name": name, "Labels": {}}} for name in deployed]
 
         def get(self, _path: str, filters: str) -> Any:
             return {"Volumes": [{"Name": "shop_data"}] if has_volume and "=shop" in filters else []}
 
+        def post(self, _path: str, _body: object) -> Any:
+            return {"Secrets": [] if is_same else deployed, "Configs": [], "Services": []}
+
     (directory / "compose.yaml").write_text(text)
     daemon: Any = Daemon()
-    generate_secrets(daemon, load_project(ProjectOptions((str(directory / "compose.yaml"),), "shop"), {}))
+    project = load_project(ProjectOptions((str(directory / "compose.yaml"),), "shop"), {})
+    generate_secrets(daemon, project)
+    with suppress(CliError), deploying_secrets(daemon, project):
+        if not succeeds:
+            raise CliError("the deployment fails")
     return {path.name: path.read_text() for path in directory.rglob("*.txt")}
 
 
@@ -56,6 +73,23 @@ def test_the_data_of_a_project_that_is_down_keeps_its_password(tmp_path: Path) -
         generate(tmp_path, has_volume=True)
     assert not list(tmp_path.rglob("*.txt"))
     assert generate(tmp_path, "shop_db", has_volume=True), "a running project can get another secret"
+
+
+def test_the_password_of_a_failed_deployment_replaces_none_that_is_in_use(tmp_path: Path) -> None:
+    generate(tmp_path, succeeds=False)
+    with pytest.raises(CliError, match=r"root\.txt is from a deployment that failed, and the swarm has this"):
+        generate(tmp_path, "shop_root")
+    with pytest.raises(CliError, match="the data in the volume shop_data may need another password"):
+        generate(tmp_path, has_volume=True)
+    (tmp_path / "root.txt").write_text("copied")
+    assert generate(tmp_path, "shop_root")["root.txt"] == "copied"
+
+
+def test_a_failed_deployment_is_repeated_with_its_passwords(tmp_path: Path) -> None:
+    files = generate(tmp_path, succeeds=False)
+    assert generate(tmp_path, succeeds=False) == files
+    assert generate(tmp_path, "shop_root", "shop_login", is_same=True, succeeds=False) == files
+    assert generate(tmp_path, has_volume=True) == files, "the swarm had them, so its data has them too"
 
 
 def test_a_text_without_a_password_is_refused(tmp_path: Path) -> None:

@@ -133,10 +133,20 @@ def test_addresses_say_where_each_port_answers() -> None:
 
 
 def test_the_swarm_is_named_as_the_client_reaches_it_unless_that_may_be_an_alias() -> None:
-    found = [
-        swarm_address(host, snapshot()) for host in ("shop.example.org", "198.51.100.7", "h2", "", "127.0.0.1")
-    ]
-    assert found == ["shop.example.org", "198.51.100.7", "192.0.2.2", "192.0.2.1", "192.0.2.1"]
+    assert swarm_address("shop.example.org", ["198.51.100.7"], snapshot()) == "shop.example.org"
+    assert swarm_address("198.51.100.7", ["198.51.100.7"], snapshot()) == "198.51.100.7"
+    assert swarm_address("h2", ["198.51.100.7"], snapshot()) == "192.0.2.2"
+    assert swarm_address("", [], snapshot()) == "192.0.2.1"
+
+
+def test_a_node_is_named_if_the_routing_mesh_does_not_answer_where_the_client_connects() -> None:
+    for host, addrs in (("2001:db8::9", []), ("six.example.org", []), ("tunnel.example.org", ["127.0.0.1"])):
+        assert swarm_address(host, addrs, snapshot()) == "192.0.2.1"
+
+
+def test_a_service_without_a_running_task_has_no_address() -> None:
+    seen = snapshot(task("web", "complete"), Endpoint={"Ports": [port(8080, 80)]})
+    assert addresses_of(seen.services["web"], seen, "192.0.2.1") == []
 
 
 def test_a_hosts_public_address_is_shown_instead_of_its_private_one() -> None:
@@ -144,5 +154,5 @@ def test_a_hosts_public_address_is_shown_instead_of_its_private_one() -> None:
     seen = snapshot(task("web", "running", node="h2", PortStatus={"Ports": own}), Endpoint={"Ports": own})
     for node in seen.nodes.values():
         node["Description"]["PublicAddrs"] = [f"203.0.113.{node['Description']['Hostname'][1:]}", "2001:db8::1"]
-    assert swarm_address("", seen) == "203.0.113.1"
+    assert swarm_address("", [], seen) == "203.0.113.1"
     assert addresses_of(seen.services["web"], seen, "") == ["https://203.0.113.2:9000"]
