@@ -1,23 +1,12 @@
-"""Reads the values of the labels ``pyswarm.domain.*``, and recognizes mistakes in their names. Pure, and shared by
-the client and the managers.
+"""Reads the values of the labels ``pyswarm.domain.*``. Pure, and shared by the client and the managers.
 
 Every function that parses raises InvalidArgument.
 """
 
 import math
-import re
-from collections.abc import Iterable, Iterator
-from difflib import get_close_matches
 from ipaddress import IPv6Network
 from typing import Final
 
-from pyswarm.common.docker.labels import (
-    DOMAIN_ALLOW_LABEL,
-    DOMAIN_AUTH_LABEL,
-    DOMAIN_LABEL,
-    DOMAIN_LABELS,
-    PROTECTION_LABELS,
-)
 from pyswarm.common.durations import parse_duration
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.ip_networks import parse_network
@@ -28,10 +17,6 @@ MAX_ALLOWED_NETWORKS: Final = 1_000
 MAX_TIMEOUT_S: Final = 24 * 3600
 
 _MAPPED_IPV4 = IPv6Network("::ffff:0:0/96")
-#: Parts of what other proxies call these options.
-_SYNONYMS = {DOMAIN_AUTH_LABEL: re.compile("auth|passw"), DOMAIN_ALLOW_LABEL: re.compile("allow|whitelist")}
-_OPTIONS = {label.rpartition(".")[2]: label for label in DOMAIN_LABELS}
-_MAX_LABEL_CHARS = 64
 
 
 def parse_port(text: str) -> int:
@@ -95,42 +80,9 @@ def parse_is_h2c(text: str) -> bool:
     return text.lower() == "h2c"
 
 
-def misspelt_labels(keys: Iterable[str]) -> Iterator[tuple[str, str]]:
-    """The labels that look like one of ``DOMAIN_LABELS`` but are none, each with the nearest."""
-    for key in keys:
-        if key not in DOMAIN_LABELS and (meant := _meant(key[:_MAX_LABEL_CHARS].strip().lower())):
-            yield key, meant
-
-
-def refuse_misspelt_protection(keys: Iterable[str]) -> None:
-    """Raises InvalidArgument for a label that was meant to protect a service, and would leave it open."""
-    for key, meant in misspelt_labels(keys):
-        if meant in PROTECTION_LABELS:
-            raise InvalidArgument(f"unknown label {excerpt(key)}, which protects nothing: did you mean {meant}?")
-
-
 def empty_protection(label: str) -> str:
     """Why one of ``PROTECTION_LABELS`` must not be empty, as it is when a variable was not set."""
     return f"the label {label} is empty, which protects nothing: give it a value, or remove it"
-
-
-def _meant(key: str) -> str:
-    project, *words = re.split(r"[._-]+", key)
-    if not words or not _is_near(project, "pyswarm"):
-        return ""
-    if not (words[0].startswith("domain") or _is_near(words[0], "domain")):
-        return _OPTIONS[words[0]] if words in (["auth"], ["allow"]) else ""
-    option = "".join(words)
-    for label, synonyms in _SYNONYMS.items():
-        if synonyms.search(option):
-            return label
-    nearest = get_close_matches("".join(words[1:]), _OPTIONS, 1, 0.7)
-    return _OPTIONS[nearest[0]] if nearest else DOMAIN_LABEL
-
-
-def _is_near(word: str, wanted: str) -> bool:
-    # Other tools have labels that begin with "swarm.".
-    return word[:1] == wanted[0] and bool(get_close_matches(word, [wanted], 1, 0.8))
 
 
 def _invalid(option: str, text: str, reason: str) -> InvalidArgument:

@@ -44,7 +44,7 @@ class LimitedConnection(web.RequestHandler):
         self._open.release(self)
         super().connection_lost(exc)
 
-    async def _handle_request(self, *args: Any) -> tuple[web.StreamResponse, bool]:  # type: ignore[override]
+    async def _handle_request(self, *args: Any) -> tuple[web.StreamResponse, bool]:
         # A middleware would not do: the response is sent after it has returned.
         if self._limits.has_streams:
             self._drop_after(None)

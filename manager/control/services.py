@@ -45,6 +45,7 @@ from pyswarm.manager.control.validate.domains import (
     require_passwords,
     require_proxy_ports,
 )
+from pyswarm.manager.control.validate.labels import service_label_warnings
 from pyswarm.manager.control.validate.mode import check_same_mode, with_numbers
 from pyswarm.manager.control.validate.thread import run_check
 from pyswarm.manager.control.volumes.mounted import MountedVolumes
@@ -295,7 +296,8 @@ class ServiceChanges:
                     raise
             await self._clock.sleep(REMOVED_POLL_S)
         view = callers_view(self._store.view, built)
-        warnings = [*cluster_checks.warnings(view, built.spec), *domain_warnings(view, built, before)]
+        warnings = [*cluster_checks.warnings(view, built.spec), *service_label_warnings(built.spec)]
+        warnings += domain_warnings(view, built, before)
         if before is not None:
             warnings += loss_warnings(self._store.view, view, before)
         return StoredService(view.services.get(built.id) or built, warnings)

@@ -12,6 +12,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.parsing.base import command, is_confirmed, may_be_stale, pass_client, refused
 from pyswarm.cli.shared.errors import DaemonError, UsageError
 from pyswarm.cli.shared.key_values import pairs
+from pyswarm.cli.shared.labels import warn_of_labels
 from pyswarm.cli.shared.output import Row, each, emit, list_rows, natural, parse_filters, truncated_id, warn
 from pyswarm.cli.shared.output import inspect as print_inspected
 
@@ -111,6 +112,7 @@ def create(
         "Labels": pairs(label),
     }
     emit(client.post("/networks/create", body)["Id"])
+    warn_of_labels(pairs(label), "network")
     if driver == "bridge" and (ignored := sorted(pairs(opt).keys() & {"encrypted", "transport"})):
         warn(
             None, [f"{name} is a local bridge, which ignores --opt {' and '.join(ignored)}: use --driver overlay"]

@@ -15,6 +15,7 @@ from pyswarm.cli.commands.node.promotion import wait_until_manager
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.key_values import pairs
+from pyswarm.cli.shared.labels import warn_of_labels
 from pyswarm.cli.shared.output import each, emit
 from pyswarm.cli.specs.values import LABEL
 from pyswarm.cli.tasks.progress.convergence import Display
@@ -144,6 +145,7 @@ def update(client: Client, node: str, quiet: bool, wait: bool, move_data: bool, 
     found = change_node(client, node, put)
     if given["role"] == "manager":
         wait_until_manager(client, found, node)
+    warn_of_labels(pairs(given["label_add"]), "node")
     if move_data:
         follow(client, client.post(f"/pyswarm/nodes/{found['ID']}/drain"), quiet=quiet)
     emit(node)

@@ -15,6 +15,7 @@ from pyswarm.cli.parsing.base import command, may_be_stale, pass_client, refused
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.input_files import TooLarge, read_input
 from pyswarm.cli.shared.key_values import pairs
+from pyswarm.cli.shared.labels import warn_of_labels
 from pyswarm.cli.shared.output import Row, each, emit, emit_lines, list_rows, natural, parse_filters
 from pyswarm.cli.shared.output import inspect as print_inspected
 from pyswarm.cli.shared.units import ago, shown_time
@@ -53,6 +54,7 @@ def _make_create(kind: str, unsupported: tuple[str, ...], example: str) -> click
         data = base64.b64encode(content(kind, path)).decode()
         body = {"Name": name, "Labels": pairs(label), "Data": data, **templating}
         emit(client.post(f"/{kind}s/create", body)["ID"])
+        warn_of_labels(pairs(label), kind)
 
     return create
 

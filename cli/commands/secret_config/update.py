@@ -14,6 +14,7 @@ from pyswarm.cli.commands.secret_config.commands import content
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.key_values import pairs
+from pyswarm.cli.shared.labels import warn_of_labels
 from pyswarm.cli.shared.output import emit, fail_with, warn
 from pyswarm.cli.specs.file_versions import newest_version
 from pyswarm.cli.tasks.progress.convergence import wait_converged
@@ -53,6 +54,7 @@ def _make_update(kind: str, example: str) -> click.Command:
         spec = {**found["Spec"], "Data": data}
         if label:
             spec["Labels"] = pairs(label)
+            warn_of_labels(pairs(label), kind)
         if template_driver is not None:
             spec["Templating"] = None if template_driver == "none" else {"Name": template_driver}
         version = str(found["Version"]["Index"])

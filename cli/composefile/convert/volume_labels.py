@@ -1,19 +1,12 @@
 """Reads the labels that say what is done for volumes, which Docker Compose ignores. Pure."""
 
-import re
-from collections.abc import Iterable, Mapping
-from difflib import get_close_matches
+from collections.abc import Mapping
 
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import InvalidValue
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt
-
-#: The client sets those below ``pyswarm.compose`` itself.
-_MEANT_FOR_US = re.compile(r"pyswarm[._-](?!compose\.)", re.IGNORECASE)
-#: How similar any other label must be to a setting's, to count as misspelt.
-_MISSPELT_RATIO = 0.88
 
 
 def options_of(key: str, volume: Config) -> dict[str, str]:
@@ -33,12 +26,13 @@ def _setting(label: str, text: str, volume: Config) -> Mapping[str, str]:
     if not label.lower().startswith("py"):
         return {}
     # Only now, as the stored types make a command start slower.
+    from pyswarm.common.known_labels import has_our_prefix, similar_label
     from pyswarm.common.types.volume import VolumeSettings
     from pyswarm.common.volume_settings import SETTINGS, engine_options, with_options
 
     names = {setting.label: setting.name for setting in SETTINGS}
     if (name := names.get(label)) is None:
-        if _MEANT_FOR_US.match(label) or _is_similar(label, names):
+        if has_our_prefix(label) or similar_label(label, names):
             raise InvalidArgument(f'a volume has no label "{excerpt(label)}": it has {", ".join(names)}')
         return {}
     options = volume.get("driver_opts", {})
@@ -56,11 +50,15 @@ def check_cache_label(key: str, service: Config) -> None:
     """Raises InvalidValue for a misspelling of the label that makes the volumes of a service's image a cache."""
     for under, part in (((), service), (("deploy",), service.get("deploy", {}))):
         for label, text in part.get("labels", {}).items():
-            if (label, text) != (IMAGE_VOLUMES_LABEL, "cache") and _is_similar(label, [IMAGE_VOLUMES_LABEL]):
+            if (label, text) != (IMAGE_VOLUMES_LABEL, "cache") and _is_like_cache_label(label):
                 given = excerpt(f"{label}: {text}")
                 message = f'invalid label "{given}": write "{IMAGE_VOLUMES_LABEL}: cache"'
                 raise InvalidValue(message, "services", key, *under, "labels", label)
 
 
-def _is_similar(label: str, known: Iterable[str]) -> bool:
-    return label.lower().startswith("py") and bool(get_close_matches(label.lower(), known, cutoff=_MISSPELT_RATIO))
+def _is_like_cache_label(label: str) -> bool:
+    if not label.lower().startswith("py"):
+        return False
+    from pyswarm.common.known_labels import similar_label
+
+    return bool(similar_label(label, [IMAGE_VOLUMES_LABEL]))

@@ -13,6 +13,7 @@ from pyswarm.cli.api.stack_objects import failed, listed, remove_services, swarm
 from pyswarm.cli.deploy.stack.order import in_order
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest
 from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.cli.shared.labels import warn_of_labels
 from pyswarm.cli.shared.output import emit, fail_with, warn
 from pyswarm.cli.specs.digests import unless_spread
 from pyswarm.cli.specs.domains import require_protection
@@ -180,6 +181,7 @@ class Deployment:
         for file in sorted(files, key=self.owns):
             kind, spec, found = file.kind, file.spec, self._files[file.key]
             version = str(found["Version"]["Index"])
+            warn_of_labels(spec["Labels"], kind)
             try:
                 warn(self._client.post(f"/{kind}s/{found['ID']}/update", spec, version=version))
             except DaemonError as exc:
@@ -195,6 +197,7 @@ class Deployment:
         """Creates the networks."""
         for spec in networks:
             emit(f"Creating network {spec['Name']}")
+            warn_of_labels(spec["Labels"], "network")
             try:
                 self._client.post("/networks/create", spec)
             except DaemonError as exc:
@@ -204,6 +207,7 @@ class Deployment:
         """Creates secrets and configs."""
         for kind, spec, _ in files:
             emit(f"Creating {kind} {spec['Name']}")
+            warn_of_labels(spec["Labels"], kind)
             try:
                 self._file_ids[kind, spec["Name"]] = self._client.post(f"/{kind}s/create", spec)["ID"]
             except DaemonError as exc:

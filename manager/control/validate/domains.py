@@ -5,8 +5,8 @@ An automatic rollback skips these checks, and needs only what ``allocator.domain
 
 from collections.abc import Iterable, Iterator
 
-from pyswarm.common.docker.labels import DOMAIN_LABEL, DOMAIN_LABELS, PROTECTION_LABELS
-from pyswarm.common.domain_options import empty_protection, misspelt_labels, refuse_misspelt_protection
+from pyswarm.common.docker.labels import DOMAIN_LABEL, PROTECTION_LABELS
+from pyswarm.common.domain_options import empty_protection
 from pyswarm.common.domains import (
     PROXY_LABEL,
     PROXY_PORTS,
@@ -17,9 +17,10 @@ from pyswarm.common.domains import (
     read_spec,
 )
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.known_labels import refuse_misspelt_protection
 from pyswarm.common.security.htpasswd import read_htpasswd
 from pyswarm.common.security.own_certificate import read_own_certificate
-from pyswarm.common.text import abridged, excerpt
+from pyswarm.common.text import abridged
 from pyswarm.common.types import Endpoint, Node, Service, ServiceSpec
 from pyswarm.manager.resources.allocator.domains import port_refusal
 from pyswarm.manager.resources.domains.protection import unreachable_proxies
@@ -108,8 +109,6 @@ def check_certificate(secret: str, data: bytes, names: Iterable[str]) -> None:
 
 def domain_warnings(view: View, service: Service, before: Service | None) -> Iterator[str]:
     """What is allowed, but probably a mistake. ``before`` is None for a new service."""
-    for key, meant in misspelt_labels(labels_of(service.spec)):
-        yield f"the label {excerpt(key)} has no effect: {_advice(key, meant)}"
     yield from _protection_warnings(view, service, before)
     endpoint = service.endpoint
     if endpoint.domains and not any(map(may_run_proxy, view.nodes.values())):
@@ -121,12 +120,6 @@ def domain_warnings(view: View, service: Service, before: Service | None) -> Ite
                 "the newest secret among the services of a name serves all its paths"
             )
             return
-
-
-def _advice(key: str, meant: str) -> str:
-    if meant == DOMAIN_LABEL and key.startswith(f"{DOMAIN_LABEL}."):
-        return f"there are {', '.join(DOMAIN_LABELS)}"
-    return f"did you mean {meant}?"
 
 
 def _protection_warnings(view: View, service: Service, before: Service | None) -> Iterator[str]:

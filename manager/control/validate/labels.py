@@ -1,4 +1,4 @@
-"""Limits the number and size of an object's labels. Pure.
+"""Limits the number and size of an object's labels, and warns of mistakes in them. Pure.
 
 A service's labels are copied into each of its tasks and into its log lines.
 """
@@ -7,7 +7,9 @@ from collections.abc import Mapping
 from typing import Final
 
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.known_labels import label_warnings
 from pyswarm.common.text import excerpt
+from pyswarm.common.types import ServiceSpec
 
 MAX_KEY_CHARS: Final = 256
 MAX_VALUE_CHARS: Final = 8_192
@@ -40,3 +42,15 @@ def check_switch_label(labels: Mapping[str, str], key: str) -> None:
     value = labels.get(key, "false")
     if value not in ("true", "false"):
         raise InvalidArgument(f'invalid label {key} "{excerpt(value)}": it must be true or false')
+
+
+def service_label_warnings(spec: ServiceSpec) -> list[str]:
+    """About the labels of the service, its containers and its volumes."""
+    container = spec.task_template.container_spec
+    volumes = (mount.volume_options for mount in container.mounts if mount.volume_options is not None)
+    found = [
+        *label_warnings(spec.labels, "service"),
+        *label_warnings((key for key in container.labels if key not in spec.labels), "container"),
+        *label_warnings(dict.fromkeys(key for volume in volumes for key in volume.labels), "volume"),
+    ]
+    return list(dict.fromkeys(found))

@@ -11,10 +11,10 @@ from hypothesis import strategies as st
 from support.htpasswd import BCRYPT, MD5, SHA256, SHA512
 
 from pyswarm.common.docker.labels import DOMAIN_LABELS
-from pyswarm.common.domain_options import misspelt_labels
 from pyswarm.common.domains import DomainLabels, read_labels
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.formats import decode_spec, encode_spec, format_of
+from pyswarm.common.known_labels import label_warnings
 from pyswarm.common.security.htpasswd import read_htpasswd
 from pyswarm.common.types import Domain, DomainOptions, DomainTarget, Endpoint, Service, ServiceSpec, Task
 from pyswarm.manager.store.state import entry
@@ -86,23 +86,23 @@ def test_an_accepted_network_is_plain_text(text: str) -> None:
         (".allow", "pyswarm.domain.alow pyswarm.domain.allowed pyswarm.domain.ipwhitelist pyswarm.allow"),
         (".timeout", "pyswarm.domain.timout pyswarm.domain.time-out"),
         (".redirect", "pyswarm.domain.redirects"),
-        ("", "pyswarm.domains pyswarm.domain.cors"),
+        ("", "pyswarm.domains"),
     ],
 )
 def test_a_misspelt_label_gets_the_nearest_name(meant: str, keys: str) -> None:
-    assert dict(misspelt_labels(keys.split())) == dict.fromkeys(keys.split(), f"pyswarm.domain{meant}")
+    assert label_warnings(keys.split(), "service") == [
+        f"the label {key} has no effect: did you mean pyswarm.domain{meant}?" for key in keys.split()
+    ]
 
 
 def test_other_labels_are_not_taken_for_mistakes() -> None:
     others = (
-        "pyswarm.proxy",
-        "pyswarm.author",
         "swarm.domain.auth",
         "traefik.http.middlewares.a.basicauth",
         "",
         ".",
     )
-    assert not list(misspelt_labels((*DOMAIN_LABELS, *others)))
+    assert not label_warnings((*DOMAIN_LABELS, *others), "service")
 
 
 def test_a_leader_of_release_0_3_cannot_decode_a_protected_spec() -> None:
