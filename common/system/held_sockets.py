@@ -1,5 +1,6 @@
 """Sockets that outlive the daemon: a small process holds them and passes them on over a control socket."""
 
+import os
 import socket
 import subprocess
 import sys
@@ -20,6 +21,8 @@ def received_from(control_path: Path, connection: socket.socket, count: int) -> 
         _, fds, _, _ = socket.recv_fds(connection, 1, count)
     except OSError:
         return []
+    for fd in fds:
+        os.set_inheritable(fd, False)  # or etcd would listen too
     # A holder that ends at this moment closes the connection without sending any.
     return [socket.socket(fileno=fd) for fd in fds]
 
