@@ -352,4 +352,8 @@ def resolved(client: Client, task: RunningTask, path: str) -> str:
 
 def tmpfs_mounts(client: Client, task: RunningTask) -> TmpfsMounts:
     """The mounts of a container that hide what the engine copies."""
-    return TmpfsMounts(task.name, client.get(f"/containers/{quote(task.container)}/json")["Mounts"] or ())
+    container = client.get(f"/containers/{quote(task.container)}/json")
+    # Others are shown no mounts, and the refusal of their next request, a HEAD, would have no text.
+    if "Mounts" not in container:
+        raise CliError("copying files from or to a task needs the role admin")
+    return TmpfsMounts(task.name, container["Mounts"] or ())
