@@ -90,7 +90,7 @@ class Host:
 
     def announce(self) -> None:
         """Names a remote swarm once, as a forgotten context or variable may have chosen it."""
-        if self.endpoint.is_remote and not self._is_named and sys.stderr is not None:
+        if self.endpoint.is_remote and not self._is_named:
             self._is_named = True
             print(escaped(f"Using the swarm at {self}"), file=sys.stderr)
 

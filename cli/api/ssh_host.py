@@ -87,7 +87,7 @@ class SshHost:
         self.sudo_user = "" if access == "root" else user
 
     def _ask_password(self, user: str) -> None:
-        if sys.stdin is None or not sys.stdin.isatty():
+        if not sys.stdin.isatty():
             raise CliError(f"sudo needs the password of {user}: run this in a terminal, or log in as root")
         password = click.prompt(escaped(f"[sudo] password on {self.name}"), hide_input=True, err=True)
         self._sudo, self._password = _SUDO_WITH_PASSWORD, f"{password}\n".encode()

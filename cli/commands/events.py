@@ -60,8 +60,7 @@ def events(
             emit(template.render_row(_fields(json.loads(line))))
         else:
             emit_lines([line if form else _pretty(json.loads(line))])
-        if sys.stdout is not None:
-            sys.stdout.flush()
+        sys.stdout.flush()
 
 
 def follow_events(client: Client, query: dict[str, str]) -> Iterator[str]:

@@ -69,7 +69,7 @@ def _show(found: Any, form: str | None) -> None:
 
 def _watch(client: Client, found: Any, form: str | None) -> None:
     """Redraws a terminal; other output gets each change. It outlasts a restart of the daemon."""
-    redraws = not form and sys.stdout is not None and sys.stdout.isatty()
+    redraws = not form and sys.stdout.isatty()
     shown = None
     while True:
         state = found if isinstance(found, str) else {**found, "Time": None}

@@ -39,12 +39,12 @@ def read_file(path: str | os.PathLike[str], max_bytes: int) -> bytes:
 
 def read_input(path: str, max_bytes: int) -> bytes:
     """The content of a file, or of standard input for ``-``."""
-    return _read(_stdin(), max_bytes) if path == "-" else read_file(path, max_bytes)
+    return _read(sys.stdin.buffer, max_bytes) if path == "-" else read_file(path, max_bytes)
 
 
 def read_input_line(max_bytes: int) -> bytes:
     """The first line of standard input, without waiting for its writer to close it."""
-    line = _stdin().readline(max_bytes + 1)
+    line = sys.stdin.buffer.readline(max_bytes + 1)
     if len(line) > max_bytes:
         raise TooLarge(max_bytes)
     return line
@@ -53,11 +53,6 @@ def read_input_line(max_bytes: int) -> bytes:
 def with_line_feeds(text: str) -> str:
     """The text with the line ends of any system as line feeds."""
     return text.replace("\r\n", "\n").replace("\r", "\n")
-
-
-def _stdin() -> BinaryIO:
-    # It is None when the calling process closed it.
-    return io.BytesIO() if sys.stdin is None else sys.stdin.buffer
 
 
 def _read(file: BinaryIO, max_bytes: int) -> bytes:

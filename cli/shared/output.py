@@ -44,8 +44,6 @@ def natural(text: str) -> list[tuple[int, int, str]]:
 
 def emit(text: str) -> None:
     """Prints text, whose line ends stay, and a newline. Text with users' values goes through ``emit_lines``."""
-    if sys.stdout is None:  # closed by the calling process
-        return
     sys.stdout.write(escaped(text, keep="\n\t") + "\n")
 
 
@@ -61,8 +59,8 @@ def note(line: str) -> None:
 
 
 def write_bytes(stream: Any, data: bytes | memoryview) -> None:
-    """Passes a container's output on unchanged. The stream is None when the calling process closed it."""
-    if data and stream is not None:
+    """Passes a container's output on unchanged."""
+    if data:
         stream.buffer.write(data)
         stream.flush()
 

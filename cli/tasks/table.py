@@ -75,7 +75,7 @@ def shown_state(task: Task) -> str:
 def _shown_error(text: str, no_trunc: bool) -> str:
     if not text:
         return ""
-    on_terminal = sys.stdout is not None and sys.stdout.isatty()
+    on_terminal = sys.stdout.isatty()
     if not no_trunc and on_terminal and len(text) > _MAX_ERROR_CHARS:
         text = text[: _MAX_ERROR_CHARS - 1] + "…"
     return f'"{text}"'

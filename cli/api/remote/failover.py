@@ -227,7 +227,7 @@ class Failover:
         raise NoManager(f"Cannot connect to any manager of context {self._endpoint.context}: {reasons}{remedy}")
 
     def _use(self, chosen: Attempt, first: Attempt) -> None:
-        if chosen.manager.url != self.url and sys.stderr is not None:
+        if chosen.manager.url != self.url:
             old, new = _named(self.url), _named(chosen.manager.url)
             text = f"WARNING: cannot use {old}: {_reason(first)}. Switching to {new}"
             print(escaped(text), file=sys.stderr, flush=True)

@@ -61,7 +61,7 @@ def logs(
         *((name, "1") for name, is_on in switches.items() if is_on),
         *((name, value) for name, value in (("since", since), ("until", until), ("tail", tail)) if value),
     ]
-    is_colored = not (no_color or os.environ.get("NO_COLOR")) and sys.stdout is not None and sys.stdout.isatty()
+    is_colored = not (no_color or os.environ.get("NO_COLOR")) and sys.stdout.isatty()
     with closing(Client(client.host)) as streaming:
         prefixes = _Prefixes(client, services, is_colored=is_colored)
         lines = LogLines(None if no_log_prefix else prefixes.of, timestamps=timestamps, prefix_first=True)

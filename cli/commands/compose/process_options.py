@@ -22,7 +22,7 @@ def wants_tty(tty: bool | None, no_tty: bool) -> bool:
     """Without an option, whether input and output are both a terminal: a pseudo-TTY would alter piped data."""
     if no_tty or tty is not None:
         return bool(tty) and not no_tty
-    return all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stdout))
+    return sys.stdin.isatty() and sys.stdout.isatty()
 
 
 def variables(given: Sequence[str], environment: Mapping[str, str]) -> dict[str, str]:

@@ -58,7 +58,7 @@ def run(client: Client, service: str, words: tuple[str, ...], **options: Any) ->
     with_input = options["interactive"] and not detach
     is_attached = not detach and _may_attach(client, with_input)
     with_tty = is_attached and wants_tty(options["tty"], options["no_tty"])
-    if with_input and with_tty and not (sys.stdin and sys.stdin.isatty()):
+    if with_input and with_tty and not sys.stdin.isatty():
         raise CliError("the input device is not a TTY")
     overrides = {**_overrides(project, words, options), "tty": with_tty, "stdin_open": with_input}
     key = job_key(project.name, service, secrets.token_hex(3))

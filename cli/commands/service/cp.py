@@ -80,7 +80,7 @@ def copy_out(
     if target != "-":
         files.unpack(client, reply, target, content_only=content_only, keep_owner=keep_owner)
         return
-    while sys.stdout is not None and (data := client.received(reply.read_some)):
+    while data := client.received(reply.read_some):
         sys.stdout.buffer.write(data)
 
 

@@ -74,7 +74,7 @@ def execute(
     detach_keys: str = "",
 ) -> None:
     """Runs a process in the first of the tasks that still runs. Raises RemoteExit with its exit code."""
-    if interactive and tty and not detach and not (sys.stdin and sys.stdin.isatty()):
+    if interactive and tty and not detach and not sys.stdin.isatty():
         raise CliError("the input device is not a TTY")
     wanted = {
         "Cmd": list(process.words),

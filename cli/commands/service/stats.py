@@ -52,7 +52,7 @@ def follow_stats(
         began_s = time.monotonic()
         found, errors = ask_each(client, tasks(), _sample)
         if before or not found:
-            if not no_stream and sys.stdout is not None and sys.stdout.isatty():
+            if not no_stream and sys.stdout.isatty():
                 sys.stdout.write(_CLEAR)
             rows = [_row(task, names, before.get(task.container), sample) for task, sample in found]
             rows.sort(key=lambda row: natural(row["Name"]))
@@ -60,8 +60,7 @@ def follow_stats(
             if no_stream:
                 fail_with(errors)
                 return
-            if sys.stdout is not None:
-                sys.stdout.flush()
+            sys.stdout.flush()
         before = {task.container: sample for task, sample in found}
         time.sleep(max(0.0, began_s + _EVERY_S - time.monotonic()))
 

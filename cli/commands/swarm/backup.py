@@ -116,7 +116,7 @@ def _opened(content: bytes, name: str, passphrase_file: str | None) -> bytes:
         if lock is not None and not passphrase:
             made_on = datetime.fromtimestamp(lock.made_at_s, UTC)
             needed = f"{name} is encrypted: it needs its {lock.opened_by} of {made_on:%Y-%m-%d %H:%M} UTC"
-            if sys.stdin is None or not sys.stdin.isatty():
+            if not sys.stdin.isatty():
                 raise CliError(f"{needed}, in a file that --passphrase-file names")
             passphrase = click.prompt(needed, hide_input=True, err=True)
         if lock is not None and lock.opened_by == "recovery key":

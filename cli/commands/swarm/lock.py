@@ -31,7 +31,7 @@ def _unlock_key(client: Client) -> str:
 
 def read_unlock_key() -> str:
     """Asks for the key on the terminal, or reads it from standard input."""
-    if sys.stdin is not None and sys.stdin.isatty():
+    if sys.stdin.isatty():
         return str(click.prompt("Please enter unlock key", hide_input=True, err=True)).strip()
     try:
         line = read_input_line(MAX_CREDENTIAL_BYTES)

@@ -45,7 +45,7 @@ def _recovery_key_text(path: str | None) -> str:
             return text_of(_read(path))
         except UnicodeDecodeError as exc:
             raise CliError(f"cannot read {path}: it is not UTF-8") from exc
-    if sys.stdin is None or not sys.stdin.isatty():
+    if not sys.stdin.isatty():
         raise UsageError("a store needs --recovery-key-file")
     return str(click.prompt("Recovery key", hide_input=True, err=True))
 

@@ -37,8 +37,7 @@ class Display:
 
     def __init__(self, quiet: bool) -> None:
         self._quiet = quiet
-        # Standard output is None when the calling process closed it.
-        self.is_terminal = sys.stdout is not None and sys.stdout.isatty()
+        self.is_terminal = sys.stdout.isatty()
         self._lines: dict[str, str] = {}
 
     def set(self, key: str, text: str) -> None:

@@ -51,8 +51,7 @@ def events(client: Client, services: tuple[str, ...], as_json: bool, since: str 
                 moment = datetime.fromtimestamp(time_ns / 1e9)
                 line = f"{moment:%Y-%m-%d %H:%M:%S.%f} container {action} {task_id} ({shown})"
             emit_lines([line])
-        if sys.stdout is not None:
-            sys.stdout.flush()
+        sys.stdout.flush()
 
 
 def container_actions(action: str, attributes: Mapping[str, str]) -> Iterator[str]:

@@ -69,7 +69,7 @@ def _is_over(snapshot: Snapshot, name: str) -> bool:
 def _is_confirmed(client: Client, question: str) -> bool:
     client.host.announce()
     click.echo(f"{escaped(question)}? [y/N] ", nl=False)
-    answer = sys.stdin.readline() if sys.stdin is not None else ""
+    answer = sys.stdin.readline()
     if not answer:
         raise CliError("nothing was removed, as there is no input: add --force")
     return answer.strip().lower() in ("y", "yes")

@@ -54,11 +54,6 @@ def test_input_without_a_size_is_read_only_up_to_the_limit(monkeypatch: pytest.M
         read_file("/dev/zero", 10)
 
 
-def test_closed_standard_input_is_empty(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sys, "stdin", None)
-    assert read_input("-", 10) == b""
-
-
 @pytest.mark.parametrize(
     ("command", "limit"),
     [
