@@ -11,6 +11,8 @@ _PERIODS = {"h": "%Y-%j %H", "d": "%Y-%j", "w": "%G-%V", "m": "%Y-%m", "y": "%Y"
 _RULE = re.compile(r"([0-9]{1,3})([hdwmy]?)")
 #: Half of the backups that a volume may have.
 _MAX_KEPT = 500
+#: With periods alone, each backup would replace the one before it, which may be the last from before a mistake.
+_LATEST_KEPT = 3
 
 
 def parse_keep(text: str) -> dict[str, int]:
@@ -27,10 +29,10 @@ def parse_keep(text: str) -> dict[str, int]:
 
 
 def kept_times(times: Sequence[datetime], keep: str) -> set[datetime]:
-    """The times of the backups to keep: for ``7d``, the latest of each of the last seven days that have one. So
-    nothing expires while backups fail."""
+    """The times of the backups to keep: for ``7d``, the latest of each of the last seven days that have one, and
+    the latest three. So nothing expires while backups fail."""
     kept: set[datetime] = set()
-    for unit, count in parse_keep(keep or DEFAULT_KEEP).items():
+    for unit, count in ({"": _LATEST_KEPT} | parse_keep(keep or DEFAULT_KEEP)).items():
         latest = {time.strftime(_PERIODS[unit]) if unit else time: time for time in sorted(times)}
         kept.update(list(latest.values())[-count:])
     return kept

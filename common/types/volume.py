@@ -103,10 +103,11 @@ class ExceededPause(Object, frozen=True):
 
 
 class Replacement(Object, frozen=True):
-    """When a restore last gave a volume other data: by ``--replace``, or although a newer copy existed."""
+    """When a volume last got other data: by ``restore --replace``, by ``adopt``, or by a recovery although a newer
+    copy existed."""
 
     at: datetime = EPOCH
-    #: Empty if the data came from an archive, or was brought back.
+    #: Empty if the data came from an archive, or was adopted or brought back.
     backup_id: str = ""
 
 

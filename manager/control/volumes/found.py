@@ -13,7 +13,7 @@ from pyswarm.common.types.volume import ImageMount
 from pyswarm.manager.resources.volumes.claims import volumes_named
 from pyswarm.manager.resources.volumes.copies import removal_command
 from pyswarm.manager.resources.volumes.mounts import volume_id
-from pyswarm.manager.resources.volumes.relocation import move_claims
+from pyswarm.manager.resources.volumes.relocation import move_claims, with_other_data
 from pyswarm.manager.storage.operations.steps import require_idle
 from pyswarm.manager.store.state import Transaction
 
@@ -25,7 +25,7 @@ def adopt_found(tx: Transaction, node_id: str, name: str, labels: Mapping[str, s
     here = tx.view.volumes.get(volume_id(node_id, name))
     missing = [volume for volume in volumes_named(tx.view, name) if volume.is_missing]
     if here is not None and here.is_missing:
-        tx.update(replace(here, is_missing=False, found_on=()))
+        tx.update(replace(with_other_data(tx, here), is_missing=False, found_on=()))
     elif here is not None and here.is_shadowed:
         tx.update(replace(here, is_shadowed=False))
     elif len(missing) == 1:

@@ -2,8 +2,9 @@
 
 from msgspec.structs import replace
 
+from pyswarm.common import features
 from pyswarm.common.types import Volume, VolumeClaim
-from pyswarm.common.types.volume import VolumeSettings
+from pyswarm.common.types.volume import Replacement, VolumeSettings
 from pyswarm.manager.resources.volumes.claims import is_same_slot, put_volume, users_of
 from pyswarm.manager.resources.volumes.copies import copies_of
 from pyswarm.manager.resources.volumes.mounts import volume_id
@@ -47,13 +48,19 @@ def move_claims(tx: Transaction, volume: Volume, node_id: str, *, is_same_data: 
     elif not volume.uid or (found.uid and copies_of(tx.view, found)):
         move_record(tx, volume, found)  # a volume with copies of its own keeps its identity, and so them
     else:
-        move_record(tx, volume, _merged(moved if is_same_data else _with_files_of(moved, found), found))
+        move_record(tx, volume, _merged(moved if is_same_data else _with_files_of(tx, moved, found), found))
 
 
-def _with_files_of(moved: Volume, found: Volume) -> Volume:
+def with_other_data(tx: Transaction, volume: Volume) -> Volume:
+    """The record of a volume whose data a user has chosen. Its earlier backups stay, but no recovery takes one."""
+    can_mark = tx.can_store(features.REPLACED_VOLUMES)
+    return replace(volume, replacement=Replacement(at=tx.now)) if can_mark else volume
+
+
+def _with_files_of(tx: Transaction, moved: Volume, found: Volume) -> Volume:
     """What was known of the former files does not hold for other ones."""
     return replace(
-        moved,
+        with_other_data(tx, moved),
         restore=found.restore,
         is_labelled=found.is_labelled,
         is_shadowed=found.is_shadowed,

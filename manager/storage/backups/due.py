@@ -131,9 +131,11 @@ def _scheduled(view: View, now: datetime, locked: set[str]) -> Iterator[_Schedul
             if latest is not None:
                 # Nobody knows how old a redated backup is.
                 due_at = latest.fresh_at if latest.fresh_at == latest.redated_at else latest.fresh_at + every
+            elif volume.uid in begun or volume.replacement is not None:
+                due_at = volume.created_at
             else:
-                due_at = volume.created_at if volume.uid in begun else _first_due_at(view, volume, every)
-        elif _is_alone_with_backups(view, volume, own):
+                due_at = _first_due_at(view, volume, every)
+        elif _needs_another_backup(view, volume, own):
             latest, due_at, every = None, volume.created_at, timedelta(seconds=defaults.DAY_S)
         else:
             continue
@@ -161,10 +163,13 @@ def _latest_in_place(view: View, volume: Volume, backups: Sequence[Backup], now:
     return next((backup for backup in current if is_in_place(backup.repository)), None)
 
 
-def _is_alone_with_backups(view: View, volume: Volume, backups: Sequence[Backup]) -> bool:
-    """Whether a volume without a schedule needs one more backup, as after a move to the host that has its own."""
+def _needs_another_backup(view: View, volume: Volume, backups: Sequence[Backup]) -> bool:
+    """Whether a volume without a schedule needs one more backup: its backups are of other data, or all on its
+    own host, as after a move."""
     if not backups or defaults.has_own_interval(volume):
         return False
+    if all(volume.is_superseded(backup.fresh_at, backup.id) for backup in backups):
+        return True
     is_alone = all(backup.repository.node_id == volume.node_id for backup in backups)
     return is_alone and (bool(stores_of(view).stores) or has_other_host(view, volume.node_id))
 

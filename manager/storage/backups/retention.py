@@ -53,8 +53,11 @@ def _kept(view: View, volume: Volume, backups: Sequence[Backup]) -> set[str]:
     if len(good) < len(backups):
         kept |= _kept_by_rules(good, keep)
     elsewhere = [b.id for b in good if is_elsewhere(view, b.repository, volume.node_id)]
-    if volume.replacement is not None and all(volume.is_superseded(backup.fresh_at) for backup in good):
-        kept.add(volume.replacement.backup_id)
+    if volume.replacement is not None:
+        earlier = [backup for backup in good if volume.is_superseded(backup.fresh_at)]
+        # The backup that follows a restore at once is an extra one, and the user may still want another of these.
+        if len(good) - len(earlier) <= 1:
+            kept |= {volume.replacement.backup_id, *_kept_by_rules(earlier, keep)}
     return kept.union(elsewhere[-1:])
 
 

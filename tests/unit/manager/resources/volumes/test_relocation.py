@@ -63,9 +63,9 @@ def test_a_move_or_failover_takes_all_but_what_concerns_the_former_node() -> Non
     assert values_set(moved) == OF_THE_VOLUME | OF_THE_FILES
 
 
-@pytest.mark.parametrize(("is_same_data", "expected"), [(True, OF_THE_FILES), (False, {})])
+@pytest.mark.parametrize("is_same_data", [True, False])
 async def test_a_host_that_rejoins_keeps_what_is_known_of_the_files_and_adopted_data_does_not(
-    is_same_data: bool, expected: dict[str, object]
+    is_same_data: bool,
 ) -> None:
     store, _ = local_store(VirtualClock())
     await add(store, Node(id="n2"), VOLUME)
@@ -73,4 +73,5 @@ async def test_a_host_that_rejoins_keeps_what_is_known_of_the_files_and_adopted_
         lambda tx: move_claims(tx, tx.view.volumes.find(VOLUME.id), "n2", is_same_data=is_same_data)
     )
     (moved,) = store.view.volumes.values()
+    expected = OF_THE_FILES if is_same_data else {"replacement": Replacement(at=moved.updated_at)}
     assert (moved.node_id, moved.claims, values_set(moved)) == ("n2", (CLAIM,), OF_THE_VOLUME | expected)

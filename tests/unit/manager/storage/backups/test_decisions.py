@@ -64,11 +64,13 @@ def _operation(kind: str, state: OperationState, ago: timedelta = HOUR, locked: 
     return Operation(id=kind, spec=spec, state=state, data=data, created_at=NOW - ago, updated_at=NOW - ago)
 
 
-def test_retention_keeps_the_last_backup_of_each_period_that_has_one() -> None:
+def test_retention_keeps_the_last_three_and_the_last_of_each_period_that_has_one() -> None:
     times = [NOW - 6 * HOUR * count for count in range(200)]
     kept = sorted(kept_times(times, "3d,3w"), reverse=True)
     assert [f"{time:%a %d %H}" for time in kept] == [
         "Wed 18 20",
+        "Wed 18 14",
+        "Wed 18 08",
         "Tue 17 20",
         "Mon 16 20",
         "Sun 15 20",
