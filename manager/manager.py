@@ -417,6 +417,8 @@ class Manager:
             role_of=self._role_of,
             guard=self._guard,
             leads=lambda: raft.is_leader,
+            progress=raft,
+            clock=self._clock,
         )
         budgets = CallBudgetInterceptor(self._clock, self._collectors)
         server = grpc.aio.server(interceptors=(self._calls, interceptor, budgets), options=SERVER_OPTIONS)

@@ -2,12 +2,13 @@
 
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 import grpc
 import grpc.aio
 
 from pyswarm.common.errors import NodeRemoved, PermissionDenied, PyswarmError, Unavailable
+from pyswarm.common.runtime.clock import Clock, SystemClock
 from pyswarm.common.security.tls import PeerIdentity, peer_identity
 from pyswarm.proto.control.calls import CALLS
 from pyswarm.proto.errors import abort_with, role_refusal
@@ -56,6 +57,32 @@ ROLES: dict[str, frozenset[str]] = {
 UNKNOWN_CALLER = "this manager does not know node"
 #: What a manager accepts from managers that it does not know: its store may be behind, and catches up by Raft.
 _OF_UNKNOWN_MANAGERS = frozenset({"/pyswarm.v1.Raft/Stream", "/pyswarm.v1.Raft/Join", "/pyswarm.v1.Raft/Leave"})
+#: Raft keeps its own list of members, and is how a leader comes about. The others are served by the leader alone.
+_ALWAYS_OPEN = tuple(
+    f"/pyswarm.v1.{service}/"
+    for service in ("Raft", "Dispatcher", "SynchronousVolumes", "LogBroker", "NodeQueries")
+)
+#: Networks must not depend on Raft's leader. etcd has a quorum of its own, which a manager that is cut off lacks.
+_ETCD = "/etcdserverpb."
+#: How long a node's call waits for a leader, so that an election does not fail it.
+LEADER_TIMEOUT_S = 5.0
+_POLL_S = 0.05
+
+
+class LogProgress(Protocol):
+    """Tells whether a manager's store can lack the removal of a node."""
+
+    @property
+    def node_id(self) -> str:
+        """The manager's own node."""
+
+    @property
+    def has_replayed(self) -> bool:
+        """False after a restart, while the store is that of the last snapshot."""
+
+    @property
+    def hears_leader(self) -> bool:
+        """If not, the other managers may have gone on without this one."""
 
 
 if TYPE_CHECKING:
@@ -77,7 +104,8 @@ class RoleInterceptor(_Interceptor):
     ``role_of`` returns a node's present role, or None if the node is unknown: a manager that became a worker, or
     was removed, keeps a manager's certificate for a while, but not its rights. Methods that workers may call check
     themselves which nodes they serve. ``guard`` gets method and metadata of each call from this cluster first, and
-    may refuse it with a PyswarmError of its own.
+    may refuse it with a PyswarmError of its own. While ``progress`` says that any node may have been removed, only
+    the manager's own host is served.
     """
 
     def __init__(
@@ -87,12 +115,16 @@ class RoleInterceptor(_Interceptor):
         role_of: Callable[[str], str | None] = lambda _node_id: "manager",
         guard: Callable[[str, Mapping[str, str]], None] = lambda _method, _metadata: None,
         leads: Callable[[], bool] = lambda: False,
+        progress: LogProgress | None = None,
+        clock: Clock | None = None,
     ) -> None:
         self._cluster_id = cluster_id
         self._is_removed = is_removed
         self._role_of = role_of
         self._guard = guard
         self._leads = leads
+        self._progress = progress
+        self._clock = clock or SystemClock()
 
     def check(self, method: str, peer: PeerIdentity, metadata: Mapping[str, str]) -> None:
         """Raises PermissionDenied, or the error of ``guard``, unless ``peer`` may call ``method`` now. Also used
@@ -107,6 +139,22 @@ class RoleInterceptor(_Interceptor):
                 raise PermissionDenied(role_refusal(role, method.rpartition("/")[2]))
         if known_as is None and ROLES[method] == _MANAGERS and method not in _OF_UNKNOWN_MANAGERS:
             raise Unavailable(f"{UNKNOWN_CALLER} {peer.node_id} yet, or no longer")
+        if self._may_be_removed(method, peer):
+            raise Unavailable(f"{UNKNOWN_CALLER} {peer.node_id} to be a member until it has heard from a leader")
+
+    def _may_be_removed(self, method: str, peer: PeerIdentity) -> bool:
+        progress = self._progress
+        if progress is None or peer.node_id == progress.node_id or method.startswith(_ALWAYS_OPEN):
+            return False
+        return not (progress.has_replayed and (progress.hears_leader or method.startswith(_ETCD)))
+
+    async def _await_leader(self, method: str, peer: PeerIdentity) -> None:
+        """Managers and etcd's clients do not wait, as they try another manager."""
+        if ROLES.get(method) != _ALL or method.startswith(_ETCD):
+            return
+        until_s = self._clock.monotonic() + LEADER_TIMEOUT_S
+        while self._may_be_removed(method, peer) and self._clock.monotonic() < until_s:
+            await self._clock.sleep(_POLL_S)
 
     def _require_member(self, peer: PeerIdentity) -> None:
         if self._is_removed(peer.node_id):
@@ -125,6 +173,7 @@ class RoleInterceptor(_Interceptor):
         try:
             metadata: Any = dict(context.invocation_metadata() or ())
             peer = peer_identity(context)
+            await self._await_leader(method, peer)
             self.check(method, peer, metadata)
         except PyswarmError as exc:
             await abort_with(context, exc)

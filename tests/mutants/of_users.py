@@ -71,4 +71,21 @@ MUTANTS: tuple[Mutant, ...] = (
         "for role in (peer.role,):",
         "unit/proto/test_roles.py::test_who_was_a_manager_or_only_just_became_one_has_no_managers_rights",
     ),
+    safeguard(
+        "removed-node-without-leader",
+        "a manager that may have missed a node's removal does not serve that node",
+        "RoleInterceptor.check",
+        "if self._may_be_removed(method, peer):",
+        "if False:",
+        "unit/proto/test_roles.py::test_a_manager_that_may_have_missed_a_removal_serves_only_its_own_host",
+    ),
+    safeguard(
+        "sidecar-into-other-stack",
+        "an operator's sidecar gets no network of another stack from its owner",
+        "_check_tasks",
+        "for joined in _possible_specs(other, view):",
+        "for joined in ():",
+        "component/manager/access/users/test_isolation.py"
+        "::test_a_sidecar_does_not_lead_an_operator_into_the_network_of_another_stack",
+    ),
 )

@@ -100,7 +100,8 @@ class Election:
         for node in engine.others:
             self._send(node.id, Vote(engine.config.addr, engine.term + 1, last_index, last_term, True, False))
 
-    def _leader_is_heard(self) -> bool:
+    def leader_is_heard(self) -> bool:
+        """Whether this node leads, or its leader has sent something lately."""
         engine = self._engine
         if engine.state == LEADER:
             return True
@@ -118,7 +119,7 @@ class Election:
             granted = (
                 self._standing.confirmed
                 and request.term > engine.term
-                and not self._leader_is_heard()
+                and not self.leader_is_heard()
                 and (request.last_term, request.last_index)
                 >= (engine.journal.last_term, engine.journal.last_index)
             )
@@ -131,7 +132,7 @@ class Election:
             return
         # A node that was cut off must not disturb the leader, unless the leader itself asked for the election.
         wanted = request.transfer and engine.is_member(sender)
-        if request.term > engine.term and self._leader_is_heard() and not wanted:
+        if request.term > engine.term and self.leader_is_heard() and not wanted:
             return
         engine.consider(sender, request.term, request.last_index, request.last_term)
 

@@ -70,6 +70,11 @@ class RaftEngine(StockEngine):
     # -- state -----------------------------------------------------------------------------------------------
 
     @property
+    def hears_leader(self) -> bool:
+        """See ``Election.leader_is_heard``. Any thread may read it."""
+        return self._election.leader_is_heard()
+
+    @property
     def next_due(self) -> float:
         """When ``tick`` has something to do even if nothing comes in."""
         if self.state == LEADER:

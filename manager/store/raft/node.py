@@ -417,6 +417,11 @@ class RaftNode:
         return self._status.leader
 
     @property
+    def hears_leader(self) -> bool:
+        """Whether there is a leader now. A follower that is cut off goes on naming its last ``leader``."""
+        return self._core is not None and self._core.engine.hears_leader
+
+    @property
     def members(self) -> tuple[Member, ...]:
         """The newest membership in this node's log."""
         return self._status.members

@@ -1,6 +1,7 @@
 """The table of roles names every method of the services on the cluster's port, and nothing else."""
 
 from contextlib import nullcontext
+from types import SimpleNamespace
 
 import pytest
 
@@ -88,3 +89,18 @@ def test_who_was_a_manager_or_only_just_became_one_has_no_managers_rights(certif
     with pytest.raises(PermissionDenied, match="worker"):
         interceptor.check("/pyswarm.v1.Control/CreateService", peer, {})
     interceptor.check("/pyswarm.v1.Dispatcher/Heartbeat", peer, {})
+
+
+@pytest.mark.parametrize(("has_replayed", "has_leader"), [(False, False), (False, True), (True, False)])
+def test_a_manager_that_may_have_missed_a_removal_serves_only_its_own_host(
+    has_replayed: bool, has_leader: bool
+) -> None:
+    progress = SimpleNamespace(node_id="m1", has_replayed=has_replayed, hears_leader=has_leader)
+    interceptor = RoleInterceptor("c1", is_removed=lambda _node_id: False, progress=progress)
+    served = {"Raft", "Dispatcher", "SynchronousVolumes", "LogBroker", "NodeQueries"}
+    served |= {"KV", "Watch"} if has_replayed else set()
+    for method in ROLES:
+        interceptor.check(method, PeerIdentity("m1", "manager", "c1"), {})
+        is_served = method.split("/")[1].rpartition(".")[2] in served
+        with nullcontext() if is_served else pytest.raises(Unavailable, match="until it has heard from a leader"):
+            interceptor.check(method, PeerIdentity("m2", "manager", "c1"), {})
