@@ -135,6 +135,7 @@ _OPERATION = {
 _DOMAIN = {
     "ca": Entry("commands.domain", "ca", "Print the root certificate of the swarm's CA for domains"),
     "ls": Entry("commands.domain", "ls", "List domains and their certificates", "list"),
+    "release": Entry("commands.domain", "release", "Open protected paths that have lost their service"),
     "renew": Entry("commands.domain", "renew", "Renew the certificate of one or more domains now"),
 }
 _IMAGE = {

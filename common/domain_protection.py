@@ -1,11 +1,11 @@
-"""Words the warnings for a change after which requests no longer need ``auth`` or ``allow``. Pure, and shared by
-the client and the managers."""
+"""What a change does to the requests that needed ``auth`` or ``allow``, and the warnings for it. Pure, and shared
+by the client and the managers."""
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from pyswarm.common.docker.labels import DOMAIN_ALLOW_LABEL, DOMAIN_AUTH_LABEL
-from pyswarm.common.domains import lost_protection
+from pyswarm.common.domains import lost_protection, names_of
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Domain, DomainOptions, ServiceSpec
 
@@ -17,6 +17,10 @@ class Site(NamedTuple):
     domains: tuple[Domain, ...]
     options: DomainOptions
 
+    def without(self, domains: Collection[Domain]) -> "Site":
+        """The site with only its other domains."""
+        return self._replace(domains=tuple(domain for domain in self.domains if domain not in domains))
+
 
 def dropped_labels(before: ServiceSpec, after: ServiceSpec) -> Iterator[str]:
     """The warning for an update that keeps serving domains, but with less protection."""
@@ -25,21 +29,55 @@ def dropped_labels(before: ServiceSpec, after: ServiceSpec) -> Iterator[str]:
         yield f"the update removes {labels} from service {after.name}: its domains lose that protection"
 
 
+def paths_to_close(before: Site, sites: Collection[Site]) -> list[Domain]:
+    """The protected paths of ``before`` that none of ``sites`` has any more, while their name is still served.
+    One whose requests keep the very same protection stays open."""
+    if not before.options.is_protected:
+        return []
+    routes = _routes(sites)
+    names = set(names_of(routes))
+    return [
+        domain
+        for domain in before.domains
+        if domain.path and domain.name in names and domain not in routes
+        if (site := _serving(domain, routes)) is None
+        or (site.options.auth, site.options.allow) != (before.options.auth, before.options.allow)
+    ]
+
+
+def closed_warnings(domains: Sequence[Domain]) -> Iterator[str]:
+    """The warning for paths that a change closes."""
+    if domains:
+        paths = list(map(str, domains))
+        yield (
+            f"requests for {abridged(paths)} get 403 until a service has that path again; "
+            f"'pyswarm domain release {' '.join(paths)}' leaves them to the service of a shorter path"
+        )
+
+
 def exposed_paths(absent: Site, sites: Collection[Site]) -> Iterator[str]:
     """The warnings for those domains of ``absent`` whose requests go to another of ``sites``, with less
     protection."""
     if not absent.options.is_protected:
         return
-    routes = {domain: site for site in sites for domain in site.domains}
+    routes = _routes(sites)
     exposed: dict[tuple[str, str], list[str]] = {}
     for domain in absent.domains:
-        site = next((routes[prefix] for prefix in _prefixes(domain) if prefix in routes), None)
+        site = _serving(domain, routes)
         if site is None or site.service == absent.service or domain.name in site.options.redirects:
             continue
         if lost := [label for label in _protection(absent) if label not in _protection(site)]:
             exposed.setdefault((site.service, " and ".join(lost)), []).append(str(domain))
     for (service, labels), domains in exposed.items():
         yield f"requests for {abridged(domains)} go to {service}, which serves them without {labels}"
+
+
+def _routes(sites: Collection[Site]) -> dict[Domain, Site]:
+    return {domain: site for site in sites for domain in site.domains}
+
+
+def _serving(domain: Domain, routes: Mapping[Domain, Site]) -> Site | None:
+    return next((routes[prefix] for prefix in _prefixes(domain) if prefix in routes), None)
 
 
 def _prefixes(domain: Domain) -> Iterator[Domain]:

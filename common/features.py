@@ -73,3 +73,5 @@ JOIN_ERRORS: Final = 5
 NODE_CONFLICTS: Final = 5
 #: Services and tasks know that their image is a Compose build, and for which architecture.
 COMPOSE_BUILDS: Final = 5
+#: The swarm remembers the protected paths that have lost their service, and keeps them closed.
+CLOSED_PATHS: Final = 5

@@ -70,3 +70,16 @@ def renew(client: Client, names: tuple[str, ...]) -> None:
     """Get a new certificate now, or retry after a failure. 'domain ls' shows the result. CAs limit how often a
     name can be renewed."""
     each(names, lambda name: warn(client.post("/pyswarm/domains/renew", name=name)))
+
+
+@command("release", "pyswarm domain release shop.example.org/admin")
+@click.argument("paths", metavar="NAME/PATH [NAME/PATH...]", nargs=-1, required=True)
+@pass_client
+def release(client: Client, paths: tuple[str, ...]) -> None:
+    """Open protected paths that have lost their service. 'domain ls' shows them as closed. Afterwards the service
+    of a shorter path gets their requests, with only its own protection."""
+
+    def release_one(path: str) -> None:
+        client.post("/pyswarm/domains/release", name=path)
+
+    each(paths, release_one)

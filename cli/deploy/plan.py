@@ -152,7 +152,7 @@ class Planner:
             *unchangeable,
             *self._unresolved(services),
             *self._warnings(networks, left, contents.is_certain),
-            *left_unprotected(self._project, before.services, steps),
+            *left_unprotected(self._client, self._project, before.services, steps),
         ]
         return Plan(before, steps, services, warnings, self._seeds, edits, volumes, warnings != self._notices)
 

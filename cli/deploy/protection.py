@@ -1,4 +1,4 @@
-"""Finds the domains that a deployment leaves with less protection. Pure."""
+"""Finds the domains that a deployment closes, or leaves with less protection."""
 
 from __future__ import annotations
 
@@ -7,35 +7,42 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from pyswarm.cli.api.client import Client
 from pyswarm.cli.composefile.convert.domains import domain_labels
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.stack.deployment import Steps
 from pyswarm.cli.specs.domains import labels_in
-from pyswarm.common.domain_protection import Site, dropped_labels, exposed_paths
+from pyswarm.cli.specs.release import is_before
+from pyswarm.common.domain_protection import Site, closed_warnings, dropped_labels, exposed_paths, paths_to_close
 from pyswarm.common.domains import read_labels
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.types import DomainOptions, ServiceSpec
+from pyswarm.common.types import Domain, DomainOptions, ServiceSpec
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
 
 #: Of a service in the swarm, or of one that is to be sent.
 Spec = Mapping[str, Any]
+_FIRST_CLOSING_RELEASE = (0, 5)
 
 
-def left_unprotected(project: Project, present: Mapping[str, Service], steps: Steps) -> Iterator[str]:
+def left_unprotected(
+    client: Client, project: Project, present: Mapping[str, Service], steps: Steps
+) -> Iterator[str]:
     """The warnings for protected paths whose services are in the files, but not in the swarm after the steps.
     ``present`` are the stack's services by name."""
     after = _specs_after(present, steps)
     sites = _sites(after.values())
     for key, service in project.all_services.items():
         if (name := service_name(project.name, key)) not in after:
-            for warning in exposed_paths(_site(name, domain_labels(project.name, service, {})), sites):
+            absent = _site(name, domain_labels(project.name, service, {}))
+            closed = _closed_paths(client) if any(exposed_paths(absent, sites)) else ()
+            for warning in exposed_paths(absent.without(closed), sites):
                 yield f"{name} is not deployed, so {warning}"
 
 
-def removed_protection(present: Mapping[str, Service], steps: Steps) -> Iterator[str]:
+def removed_protection(client: Client, present: Mapping[str, Service], steps: Steps) -> Iterator[str]:
     """The warnings that the leader will give for the steps."""
     sites = _sites(_specs_after(present, steps).values())
     for spec in steps.services:
@@ -43,7 +50,16 @@ def removed_protection(present: Mapping[str, Service], steps: Steps) -> Iterator
             yield from dropped_labels(*(msgspec.convert(each, ServiceSpec) for each in (service["Spec"], spec)))
     changed = {spec["Name"] for spec in steps.services} | _gone(steps)
     for site in _sites(service["Spec"] for name, service in present.items() if name in changed):
-        yield from exposed_paths(site, sites)
+        closing = paths_to_close(site, sites)
+        if closing and is_before(client, _FIRST_CLOSING_RELEASE):
+            closing = []
+        yield from closed_warnings(closing)
+        yield from exposed_paths(site.without(closing), sites)
+
+
+def _closed_paths(client: Client) -> list[Domain]:
+    domains = client.get("/pyswarm/domains")
+    return [Domain(each["Name"], each["Path"]) for each in domains if each["State"] == "closed"]
 
 
 def _gone(steps: Steps) -> set[str]:

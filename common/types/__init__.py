@@ -45,6 +45,7 @@ from pyswarm.common.types.container import (
     VolumeOptions,
 )
 from pyswarm.common.types.domain import (
+    ClosedPath,
     Domain,
     DomainOptions,
     DomainTarget,
@@ -186,6 +187,7 @@ __all__ = [
     "Bandwidth",
     "BindOptions",
     "CASettings",
+    "ClosedPath",
     "Cluster",
     "ClusterEvent",
     "ClusterExtras",

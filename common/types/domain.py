@@ -17,6 +17,15 @@ class Domain(Object, frozen=True, order=True):
         return self.name + self.path
 
 
+class ClosedPath(Object, frozen=True):
+    """A protected path that has lost its service. The proxy refuses its requests, which would otherwise go to the
+    service of a shorter path. ``service_name`` and ``stack`` are those of the service that had it."""
+
+    domain: Domain
+    service_name: str
+    stack: str = ""
+
+
 class DomainOptions(Object, frozen=True):
     """How the proxy treats the requests for a service's domains."""
 

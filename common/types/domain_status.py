@@ -18,6 +18,8 @@ class DomainState(StrEnum):
     FAILED = "failed"
     #: No proxy or no task takes the requests.
     UNAVAILABLE = "unavailable"
+    #: A protected path has no service any more, and every request is refused.
+    CLOSED = "closed"
 
 
 class IssuerKind(StrEnum):
@@ -43,7 +45,8 @@ class DomainProblem(Object, frozen=True):
 class DomainStatus(Object, frozen=True):
     """One domain of a service. ``issuer``, ``issuer_name`` and ``not_after`` describe the certificate that the
     proxies serve. ``ports`` are those of the healthy tasks. ``problems`` has the worst first. ``redirect``
-    is the name to which clients are sent instead."""
+    is the name to which clients are sent instead. A closed path has no ``service_id``, and the name of the service
+    that had it."""
 
     name: str
     path: str

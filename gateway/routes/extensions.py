@@ -79,6 +79,13 @@ async def renew_domain(request: web.Request) -> web.Response:
     return json_response({"Warnings": list(reply.warnings)})
 
 
+async def release_domain(request: web.Request) -> web.Response:
+    """Opens a closed path."""
+    control = await request.app[BACKEND].control()
+    await control.call(calls.RELEASE_DOMAIN, pb.ReleaseDomainRequest(name=request.query.get("name", "")))
+    return web.Response(status=204)
+
+
 ROUTES = (
     Route("GET", "/pyswarm/whoami", whoami, "viewer"),
     Route("POST", "/pyswarm/swarm/advertise", advertise),
@@ -90,4 +97,5 @@ ROUTES = (
     Route("GET", "/pyswarm/domains", list_domains, "viewer"),
     Route("GET", "/pyswarm/domains/ca", domains_ca, "viewer"),
     Route("POST", "/pyswarm/domains/renew", renew_domain, "operator"),
+    Route("POST", "/pyswarm/domains/release", release_domain, "operator"),
 )

@@ -1,8 +1,8 @@
-"""Shows the state of domains and the swarm's CA for them, and has certificates renewed."""
+"""Shows the state of domains and the swarm's CA for them, has certificates renewed, and releases closed paths."""
 
 from msgspec.structs import replace
 
-from pyswarm.common.domains import names_of, parse_name
+from pyswarm.common.domains import names_of, parse_domain, parse_name
 from pyswarm.common.errors import FailedPrecondition, NotFound, PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
@@ -15,6 +15,7 @@ from pyswarm.manager.control.reads import wait_until_readable
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.domains import local_ca
+from pyswarm.manager.resources.domains.closed_paths import closed_paths, release_path
 from pyswarm.manager.resources.domains.issuers import acme_server
 from pyswarm.manager.resources.domains.keys import ensure_keys
 from pyswarm.manager.resources.domains.plan import with_issued
@@ -45,7 +46,7 @@ class DomainControl:
         await wait_until_readable(self._store, self._raft, request.stale)
         view, slices = callers_view(self._store.view), Slices(self._clock)
         statuses = DomainStatuses(view, timestamp(self._clock.now()))
-        found: list[DomainStatus] = []
+        found = [statuses.of_closed(each) for each in closed_paths(view, require_caller(view, ORIGIN.get()))]
         for service in [service for service in view.services.values() if service.endpoint.domains]:
             found += statuses.of(service)
             await slices.pause()
@@ -115,6 +116,15 @@ class DomainControl:
         return pb.WarningsReply(
             warnings=await self._store.update(build, reason=f"renew the certificate of {name}")
         )
+
+    @handles(calls.RELEASE_DOMAIN)
+    async def release(self, request: pb.ReleaseDomainRequest, _context: Context) -> pb.Empty:
+        """Opens a closed path."""
+        domain, _ = parse_domain(request.name.removeprefix("https://"))
+        await self._store.update(
+            lambda tx: release_path(tx, domain, require_caller(tx.view, ORIGIN.get())), reason=f"release {domain}"
+        )
+        return pb.Empty()
 
 
 def _sign_again(tx: Transaction, record: DomainCertificate) -> list[str]:

@@ -54,6 +54,7 @@ from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.allocator.endpoints import allocate_endpoint
 from pyswarm.manager.resources.allocator.ingress import ensure_ingress
 from pyswarm.manager.resources.allocator.names import ContainerNameConflict, require_no_container
+from pyswarm.manager.resources.domains.closed_paths import update_closed_paths
 from pyswarm.manager.resources.domains.protection import loss_warnings
 from pyswarm.manager.resources.fileversions.following import followed
 from pyswarm.manager.resources.fileversions.leaving import leave
@@ -284,6 +285,7 @@ class ServiceChanges:
             stored = self._store.view.services.get(service.id)
             require_certificate(tx.view, service, stored)
             require_passwords(tx.view, service, stored)
+            update_closed_paths(tx, stored, service)
             return service, stored
 
         until_s = self._clock.monotonic() + REMOVED_TIMEOUT_S
@@ -309,6 +311,7 @@ class ServiceChanges:
             service = callers_view(tx.view).services.find(ref)
             release_service(tx, service)
             tx.delete(service)
+            update_closed_paths(tx, service, None)
             return list(loss_warnings(tx.view, callers_view(tx.view), service))
 
         return await self._store.update(build, reason="service remove")

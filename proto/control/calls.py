@@ -188,5 +188,6 @@ READ_RECOVERY_KEY = Call("ReadRecoveryKey", pb.Empty, pb.RecoveryKey, IDEMPOTENT
 LIST_DOMAINS = Call("ListDomains", pb.ListDomainsRequest, pb.ListReply, READ, None, large_reply=True)
 GET_DOMAIN_CA = Call("GetDomainCA", pb.Empty, pb.DomainCA, IDEMPOTENT, None, always_fail_over=True)
 RENEW_DOMAIN = Call("RenewDomain", pb.RenewDomainRequest, pb.WarningsReply, WRITE, "operator")
+RELEASE_DOMAIN = Call("ReleaseDomain", pb.ReleaseDomainRequest, pb.Empty, WRITE, "operator")
 
 CALLS = tuple(value for value in list(globals().values()) if isinstance(value, Call))

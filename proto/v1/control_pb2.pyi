@@ -136,6 +136,12 @@ class RenewDomainRequest(_message.Message):
     name: str
     def __init__(self, name: _Optional[str] = ...) -> None: ...
 
+class ReleaseDomainRequest(_message.Message):
+    __slots__ = ("name",)
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    def __init__(self, name: _Optional[str] = ...) -> None: ...
+
 class AddBackupStoreRequest(_message.Message):
     __slots__ = ("name", "url", "secret")
     NAME_FIELD_NUMBER: _ClassVar[int]

@@ -453,6 +453,11 @@ class ControlStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RenewDomainRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.FromString,
                 _registered_method=True)
+        self.ReleaseDomain = channel.unary_unary(
+                '/pyswarm.v1.Control/ReleaseDomain',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ReleaseDomainRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+                _registered_method=True)
         self.Session = channel.stream_stream(
                 '/pyswarm.v1.Control/Session',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_calls__pb2.Calls.SerializeToString,
@@ -1008,6 +1013,13 @@ class ControlServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ReleaseDomain(self, request, context):
+        """Opens a protected path that was closed when it lost its service.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def Session(self, request_iterator, context):
         """Any of the calls above, many of them on one stream.
         """
@@ -1432,6 +1444,11 @@ def add_ControlServicer_to_server(servicer, server):
                     servicer.RenewDomain,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RenewDomainRequest.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.SerializeToString,
+            ),
+            'ReleaseDomain': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReleaseDomain,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ReleaseDomainRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
             ),
             'Session': grpc.stream_stream_rpc_method_handler(
                     servicer.Session,
@@ -3683,6 +3700,33 @@ class Control:
             '/pyswarm.v1.Control/RenewDomain',
             pyswarm_dot_proto_dot_v1_dot_control__pb2.RenewDomainRequest.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReleaseDomain(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/ReleaseDomain',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ReleaseDomainRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
             options,
             channel_credentials,
             insecure,

@@ -229,11 +229,19 @@ MUTANTS: tuple[Mutant, ...] = (
     ),
     safeguard(
         "removal-exposes-a-path",
-        "a removal says that a protected path goes to another service",
+        "a removal says what becomes of a protected path",
         "ServiceChanges.remove",
         "loss_warnings(tx.view, callers_view(tx.view), service)",
         "()",
-        f"{_CLI}::test_a_protected_path_that_goes_to_another_service_is_reported",
+        f"{_CLI}::test_a_protected_path_without_its_service_is_reported",
+    ),
+    safeguard(
+        "removal-opens-a-path",
+        "a protected path stays closed when its service is removed",
+        "ServiceChanges.remove",
+        "update_closed_paths(tx, service, None)",
+        "pass",
+        f"{_CLAIMS}::test_a_removal_closes_a_protected_path",
     ),
     safeguard(
         "partial-up-exposes-a-path",
@@ -241,7 +249,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "left_unprotected",
         "not in after:",
         "in ():",
-        f"{_CLI}::test_a_protected_path_that_goes_to_another_service_is_reported",
+        f"{_CLI}::test_a_protected_path_without_its_service_is_reported",
     ),
     safeguard(
         "protected-path-removed-first",

@@ -37,8 +37,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "path-below-another-stack",
         "a limited user gets no path of a name that another stack has",
         "require_own_domains",
-        "if not sees(user, other, view):",
-        "if False:",
+        "if not sees(user, other, view)]",
+        "if False]",
         _GRANTED,
     ),
     safeguard(

@@ -2,6 +2,7 @@
 
 from pyswarm.common.types import Task
 from pyswarm.manager.access.users.isolation import isolated_stacks
+from pyswarm.manager.cluster.overlaymap.closed_paths import closed_paths_entry
 from pyswarm.manager.cluster.overlaymap.entries import (
     endpoints_of,
     is_ready,
@@ -18,11 +19,13 @@ from pyswarm.overlay.etcd.model import EndpointEntry, EntryKey, OverlayState
 
 def overlay_state(view: View) -> OverlayState:
     """All nodes, networks, services, and the endpoint of every task that may run."""
-    isolated, protected = isolated_stacks(view), names_with_protected_path(view.services.values())
+    isolated, protected = isolated_stacks(view), names_with_protected_path(view)
     ports = replicated_ports(view.volumes.values())
     nodes = {n.id: node_entry(n, replicates=ports.get(n.id, ())) for n in view.nodes.values() if n.underlay_addr}
     networks = {n.id: network_entry(n) for n in view.networks.values()}
     services = {service.id: service_entry(service, isolated, protected) for service in view.services.values()}
+    if closed := closed_paths_entry(view):
+        services[closed.service_id] = closed
     endpoints: dict[tuple[str, str], EndpointEntry] = {}
     for node in view.nodes.values():
         if node.id in nodes:

@@ -30,7 +30,7 @@ def diff(client: Client, exit_code: bool, **options: Any) -> None:
     project, translation, choices = selected(options)
     plan = Planner(client, project, translation, choices).plan()
     builds = [] if options["no_build"] else outdated(client, project)
-    warnings = [*plan.warnings, *removed_protection(plan.before.services, plan.steps)]
+    warnings = [*plan.warnings, *removed_protection(client, plan.before.services, plan.steps)]
     warn(None, [escaped(warning) for warning in warnings])
     lines = [f"~ image {build.image}: build, and update its services if it differs" for build in builds]
     lines += _lines(plan)

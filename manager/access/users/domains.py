@@ -7,6 +7,7 @@ from pyswarm.common.errors import InvalidArgument, PermissionDenied
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Endpoint, Service, User
 from pyswarm.manager.access.users.visibility import sees, stacks_in_words
+from pyswarm.manager.resources.domains.closed_paths import closed_paths
 from pyswarm.manager.store.state import View
 from pyswarm.manager.store.state.domains import sharing_names
 
@@ -53,8 +54,9 @@ def require_own_domains(user: User | None, service: Service, view: View) -> None
                 f"'pyswarm user update {user.name} --domain {name}' by an admin allows it"
             )
     # Paths of one name share its cookies, and a longer path would take the other's requests.
-    for name, other in sharing_names(view, service.id, claimed):
-        if not sees(user, other, view):
-            raise PermissionDenied(
-                f"user {user.name} may not use the domain {name}: it is in use outside {stacks_in_words(user)}"
-            )
+    taken = [name for name, other in sharing_names(view, service.id, claimed) if not sees(user, other, view)]
+    closed = set(closed_paths(view)).difference(closed_paths(view, user))
+    for name in (*taken, *sorted(each.domain.name for each in closed if each.domain.name in claimed)):
+        raise PermissionDenied(
+            f"user {user.name} may not use the domain {name}: it is in use outside {stacks_in_words(user)}"
+        )

@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import Cluster, Network, Node, Service, Task, Volume
 from pyswarm.manager.access.users.isolation import isolated_stacks
+from pyswarm.manager.cluster.overlaymap.closed_paths import CLOSED_PATHS_ID, closed_paths_entry
 from pyswarm.manager.cluster.overlaymap.entries import (
     endpoints_of,
     is_ready,
@@ -59,13 +60,13 @@ class OverlayMap:
         """
         view, state = self._store.view, self.state
         self._isolated, self._encrypted = isolated_stacks(view), is_encrypted(view)
-        self._protected_names = names_with_protected_path(view.services.values())
+        self._protected_names = names_with_protected_path(view)
         self._replicated = replicated_ports(view.volumes.values())
         self._served.clear()
         kinds: tuple[tuple[type, Table[Any], Iterable[str]], ...] = (
             (Node, view.nodes, state.nodes),
             (Network, view.networks, state.networks),
-            (Service, view.services, state.services),
+            (Service, view.services, (*state.services, CLOSED_PATHS_ID)),
         )
         for kind, table, known in kinds:
             for object_id in _ids(table, known):
@@ -85,10 +86,11 @@ class OverlayMap:
         changed: dict[EntryKey, object] = {}
         tasks: dict[str, None] = {}
         others: dict[tuple[type, str], None] = {}
-        has_volumes = False
+        has_volumes = has_cluster = False
         service_ids: set[str] = set()
         self._served.clear()
         for event in events:
+            has_cluster |= isinstance(event.obj, Cluster)
             if isinstance(event.obj, Task):
                 tasks[event.obj.id] = None
                 service_ids.add(event.obj.service_id)
@@ -100,7 +102,8 @@ class OverlayMap:
                 affected, self._isolated = isolated ^ self._isolated, isolated
                 others |= {(Service, s.id): None for s in view.services.values() if _is_in(s, affected)}
                 tasks |= {task.id: None for task in view.tasks.values() if _is_in(task, affected)}
-        if any(kind is Service for kind, _ in others):
+        if has_cluster or any(kind is Service for kind, _ in others):
+            others[Service, CLOSED_PATHS_ID] = None
             others |= {(Service, service.id): None for service in self._follow_protected_names()}
         if has_volumes:
             others |= {(Node, node_id): None for node_id in self._follow_replicated_ports()}
@@ -120,7 +123,7 @@ class OverlayMap:
     def _follow_protected_names(self) -> list[Service]:
         """Returns the services of the names that have got their first protected path, or lost their last."""
         services = self._store.view.services
-        names = names_with_protected_path(services.values())
+        names = names_with_protected_path(self._store.view)
         affected, self._protected_names = names ^ self._protected_names, names
         return [service for service in services.values() if has_name_among(service, affected)] if affected else []
 
@@ -132,6 +135,9 @@ class OverlayMap:
     def _take(self, kind: type, object_id: str, changed: dict[EntryKey, object]) -> list[Task]:
         """Takes over a node, network or service. Returns the tasks whose endpoints may have changed with it."""
         view, state = self._store.view, self.state
+        if (kind, object_id) == (Service, CLOSED_PATHS_ID):
+            _put(state.services, "services", object_id, closed_paths_entry(view), changed)
+            return []
         if kind is Service:
             service = view.services.get(object_id)
             entry = None if service is None else service_entry(service, self._isolated, self._protected_names)

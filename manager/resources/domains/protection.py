@@ -1,20 +1,21 @@
 """Where the protection of domains depends on other services or on hosts. Pure."""
 
-from collections.abc import Iterable, Iterator, Set
+from collections.abc import Iterator, Set
 
-from pyswarm.common.domain_protection import Site, dropped_labels, exposed_paths
+from pyswarm.common.domain_protection import closed_warnings, dropped_labels, exposed_paths
 from pyswarm.common.domains import may_run_proxy, names_of
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Config, Secret, Service
+from pyswarm.manager.resources.domains.closed_paths import closed_paths, site_of
 from pyswarm.manager.store.state import View
 from pyswarm.manager.store.state.references import protected_by
 
 
-def names_with_protected_path(services: Iterable[Service]) -> frozenset[str]:
-    """The names below which some path has ``auth`` or ``allow``."""
-    return frozenset(
+def names_with_protected_path(view: View) -> frozenset[str]:
+    """The names below which some path has ``auth`` or ``allow``, or is closed."""
+    return frozenset(each.domain.name for each in closed_paths(view)).union(
         domain.name
-        for service in services
+        for service in view.services.values()
         if service.endpoint.domain_options.is_protected
         for domain in service.endpoint.domains
         if domain.path
@@ -27,23 +28,22 @@ def has_name_among(service: Service, names: Set[str]) -> bool:
 
 
 def loss_warnings(view: View, visible: View, before: Service) -> Iterator[str]:
-    """What the update or removal of ``before`` has left with less protection. ``view`` is the whole store after
-    it, and ``visible`` what the caller sees of that."""
+    """What the update or removal of ``before`` has closed, or left with less protection. ``view`` is the whole
+    store after it, and ``visible`` what the caller sees of that."""
     if not before.endpoint.domain_options.is_protected:
         return
     if after := view.services.get(before.id):
         yield from dropped_labels(before.spec, after.spec)
     names = set(names_of(before.endpoint.domains))
     sites = [
-        _site(each, f"service {each.spec.name}" if each.id in visible.services else "another stack")
+        site_of(each, "" if each.id in visible.services else "another stack")
         for each in view.services.values()
         if has_name_among(each, names)
     ]
-    yield from exposed_paths(_site(before, f"service {before.spec.name}"), sites)
-
-
-def _site(service: Service, name: str) -> Site:
-    return Site(name, service.endpoint.domains, service.endpoint.domain_options)
+    closed = [each.domain for each in closed_paths(view) if each.domain in before.endpoint.domains]
+    yield from closed_warnings(closed)
+    # Paths are closed only once all managers can remember them.
+    yield from exposed_paths(site_of(before).without(closed), sites)
 
 
 def password_warnings(view: View, secret: Secret | Config) -> Iterator[str]:

@@ -4,11 +4,13 @@ from collections.abc import Iterator, Mapping, Sequence, Set
 from datetime import datetime
 from types import MappingProxyType
 
+from msgspec.structs import replace
+
 from pyswarm.common import features
 from pyswarm.common.domains import PROXY_LABEL, format_domain, may_run_proxy, protection_of
 from pyswarm.common.node_formats import read_by
 from pyswarm.common.text import abridged
-from pyswarm.common.types import Domain, HttpsSettings, Node, Service, Task
+from pyswarm.common.types import ClosedPath, Domain, HttpsSettings, Node, Service, Task
 from pyswarm.common.types.domain_certificate import CertifiedKey
 from pyswarm.common.types.domain_status import DomainProblem, DomainState, DomainStatus, IssuerKind, Listener
 from pyswarm.manager.resources.domains.issuers import acme_server
@@ -32,7 +34,7 @@ class DomainStatuses:
         self._settings = view.cluster.spec.pyswarm.https if view.cluster is not None else HttpsSettings()
         self._nodes = tuple(view.nodes.values())
         self._proxy_problems = tuple(_why_proxies(self._nodes))
-        self._protected_names = names_with_protected_path(view.services.values())
+        self._protected_names = names_with_protected_path(view)
 
     def of(self, service: Service, found: Mapping[str, DomainProblem] = _NONE) -> Iterator[DomainStatus]:
         """The status of each domain of a service. ``found`` has, by domain, problems that the store does not
@@ -45,23 +47,40 @@ class DomainStatuses:
             tasks, shared = ([], of_proxies) if is_redirect else (serving, [*of_proxies, *of_requests])
             if str(domain) in found:
                 shared = [found[str(domain)], *shared]
-            record = self._view.domain_certificates.get(domain.name)
-            own = why_certificate(record, acme_server(self._settings, domain.name), self._nodes, self._now)
-            problems = sorted([own, *shared] if own else shared, key=lambda each: -_SEVERITY[each.state])
-            served = record.served if record is not None else None
-            yield DomainStatus(
-                name=domain.name,
-                path=domain.path,
+            yield replace(
+                self._status(domain, service.spec.name, shared),
                 service_id=service.id,
-                service_name=service.spec.name,
                 ports=tuple(sorted({task.port_of(domain) for task in tasks})),
-                issuer=_issuer_kind(served),
-                issuer_name=served.issuer if served is not None else "",
-                not_after=served.not_after if served is not None else None,
-                state=problems[0].state if problems else DomainState.READY,
-                problems=tuple(problems),
                 redirect=endpoint.domains[0].name if is_redirect else "",
             )
+
+    def of_closed(self, closed: ClosedPath) -> DomainStatus:
+        """The status of a path that has lost its service."""
+        problem = DomainProblem(
+            DomainState.CLOSED,
+            f"clients get 403, as {closed.service_name} no longer protects it: see 'pyswarm domain release'",
+            hint=f"give a service this path, or run 'pyswarm domain release {closed.domain}'",
+        )
+        return self._status(closed.domain, closed.service_name, [problem])
+
+    def _status(self, domain: Domain, service_name: str, found: list[DomainProblem]) -> DomainStatus:
+        """With the name's certificate, and its problem among those ``found``."""
+        record = self._view.domain_certificates.get(domain.name)
+        own = why_certificate(record, acme_server(self._settings, domain.name), self._nodes, self._now)
+        problems = sorted([own, *found] if own else found, key=lambda each: -_SEVERITY[each.state])
+        served = record.served if record is not None else None
+        return DomainStatus(
+            name=domain.name,
+            path=domain.path,
+            service_id="",
+            service_name=service_name,
+            ports=(),
+            issuer=_issuer_kind(served),
+            issuer_name=served.issuer if served is not None else "",
+            not_after=served.not_after if served is not None else None,
+            state=problems[0].state if problems else DomainState.READY,
+            problems=tuple(problems),
+        )
 
     def _why_requests(self, service: Service, tasks: Sequence[Task]) -> Iterator[DomainProblem]:
         if not tasks:

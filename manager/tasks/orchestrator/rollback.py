@@ -8,6 +8,7 @@ from pyswarm.common.ids import new_id
 from pyswarm.common.types import ENGINE_NETWORKS, GivenAuth, Service, ServiceSpec, TaskState
 from pyswarm.manager.resources.allocator.endpoints import allocate_endpoint
 from pyswarm.manager.resources.allocator.ingress import ensure_ingress
+from pyswarm.manager.resources.domains.closed_paths import update_closed_paths
 from pyswarm.manager.resources.fileversions.leaving import leave
 from pyswarm.manager.store.state import Transaction, View
 from pyswarm.manager.store.state.references import missing_files
@@ -48,7 +49,9 @@ def roll_back(tx: Transaction, service: Service, action: RollBack) -> Service:
     )
     try:
         ensure_ingress(tx, spec, new_id())
-        return allocate_endpoint(tx.view, back)
+        back = allocate_endpoint(tx.view, back)
+        update_closed_paths(tx, service, back)
+        return back
     except PyswarmError as error:
         return replace(service, update_status=cannot_roll_back(service, str(error)))
 

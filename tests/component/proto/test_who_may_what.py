@@ -306,7 +306,7 @@ FOR_OPERATORS = (
     "GET /pyswarm/volumes/{name}/baseline",
     "DELETE /pyswarm/backups/{ref}",
     "POST /pyswarm/operations/{ref}/cancel",
-    "POST /pyswarm/domains/renew",
+    *("POST /pyswarm/domains/renew", "POST /pyswarm/domains/release"),
     "GET /distribution/{image}/json",
     *("POST /containers/{ref}/exec", "POST /exec/{id}/start", "POST /exec/{id}/resize"),
     *("GET /exec/{id}/json", "POST /pyswarm/exec/{id}/kill", "POST /pyswarm/containers/{ref}/port-forward"),

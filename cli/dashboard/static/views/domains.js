@@ -10,7 +10,7 @@ import { href } from "../lib/router.js";
 import { html, useStylesheet } from "../lib/ui.js";
 
 /** The worst first. */
-const TONES = { unavailable: "error", failed: "error", pending: "busy", warning: "warning", ready: "ok" };
+const TONES = { unavailable: "error", failed: "error", pending: "busy", warning: "warning", closed: "warning", ready: "ok" };
 const rank = (domain) => Object.keys(TONES).indexOf(domain.State);
 const ISSUERS = { swarm: "the swarm's own CA", acme: "ACME", secret: "from a secret" };
 
@@ -39,7 +39,7 @@ const COLUMNS = [
     title: "Service",
     wide: true,
     sort: (domain) => domain.ServiceName,
-    cell: (domain) => html`<a href=${href(`/services/${domain.ServiceID}`)}>${domain.ServiceName}</a><span class="muted">${domain.Ports.length > 0 && `:${domain.Ports.join(", ")}`}</span>`,
+    cell: (domain) => !domain.ServiceID ? "–" : html`<a href=${href(`/services/${domain.ServiceID}`)}>${domain.ServiceName}</a><span class="muted">${domain.Ports.length > 0 && `:${domain.Ports.join(", ")}`}</span>`,
   },
   {
     title: "Issuer",

@@ -321,6 +321,7 @@ async def test_compose_up_names_the_line_of_a_wrong_option(
 
 
 EXPOSED = "requests for app.test/admin go to service app_web, which serves them without pyswarm.domain.allow\n"
+CLOSED = "requests for app.test/admin get 403 until a service has that path again"
 
 
 def with_admin(domain: str = "app.test/admin") -> dict[str, Any]:
@@ -328,20 +329,22 @@ def with_admin(domain: str = "app.test/admin") -> dict[str, Any]:
     return web(**{"pyswarm.domain": "app.test"}) | {"adm": admin}
 
 
-async def test_a_protected_path_that_goes_to_another_service_is_reported(swarm: ComposeSwarm) -> None:
+async def test_a_protected_path_without_its_service_is_reported(swarm: ComposeSwarm) -> None:
     swarm.write(with_admin())
     for command in (("diff",), ("up", "-d"), ("up", "-d")):
         assert f"WARNING: app_adm is not deployed, so {EXPOSED}" in await swarm.compose(*command, "web")
     for removal in (("service", "rm", "app_adm"), ("compose", "down", "adm")):
         assert "requests for" not in await swarm.compose("up", "-d")
         assert "requests for" not in await swarm.compose("up", "-d", "web")
-        assert EXPOSED in await swarm.pyswarm(*removal)
+        assert CLOSED in await swarm.pyswarm(*removal)
+        assert "requests for" not in await swarm.compose("up", "-d", "web")
+        assert re.search(r"app.test/admin +app_adm .* closed ", await swarm.pyswarm("domain", "ls"))
     for services in (with_admin("admin.test"), web(**{"pyswarm.domain": "app.test"})):
         swarm.write(with_admin())
         await swarm.compose("up", "-d")
         swarm.write(services)
         for command in (("diff",), ("up", "-d")):
-            assert (await swarm.compose(*command, "--remove-orphans")).count(EXPOSED) == 1
+            assert (await swarm.compose(*command, "--remove-orphans")).count(CLOSED) == 1
 
 
 async def test_a_protected_path_is_removed_after_the_other_services(swarm: ComposeSwarm) -> None:

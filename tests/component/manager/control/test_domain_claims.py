@@ -11,11 +11,14 @@ from support.htpasswd import BCRYPT, MD5
 from support.own_certificates import certificate_pem, new_key, own_certificate
 from support.stack_world import Response, StackWorld, file_spec, labels, stack_world
 
+from pyswarm.common import features
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.formats import NEWEST_FORMAT
 from pyswarm.common.node_formats import with_format
 from pyswarm.common.types import Domain, HttpsSettings, NodeDescription, NodeState, NodeStatus, UpdateStatus
 from pyswarm.manager.resources.allocator.domains import refuse_host_without_proxy
+from pyswarm.manager.tasks.orchestrator.actions import RollBack
+from pyswarm.manager.tasks.orchestrator.rollback import roll_back
 
 
 @pytest.fixture
@@ -282,24 +285,86 @@ async def test_a_label_that_would_not_protect_is_refused_or_reported(world: Stac
     assert "nothing is protected" in await put(world, with_options("web", "", allow="192.0.2.1"))
 
 
+async def closed(world: StackWorld, by: str = "admin") -> list[str]:
+    listed = (await getattr(world, by)("GET", "/pyswarm/domains")).json
+    return [each["Name"] + each["Path"] for each in listed if each["State"] == "closed"]
+
+
 @pytest.mark.parametrize(
-    ("domain", "options", "is_exposed"),
+    ("domain", "options", "is_closed"),
     [
         ("a.test", {}, True),
         ("a.test/x", {}, True),
-        ("a.test", {"allow": "192.0.2.2"}, False),
-        ("a.test/x/ad", {}, False),
-        ("b.test", {"redirect": "a.test"}, False),
+        ("a.test", {"allow": "192.0.2.0/24"}, True),
+        ("a.test/x/ad", {}, True),
+        ("b.test", {"redirect": "a.test"}, True),
+        ("a.test", {"allow": "192.0.2.1"}, False),
+        ("b.test", {}, False),
     ],
 )
-async def test_a_removal_says_who_gets_a_protected_path(
-    world: StackWorld, domain: str, options: dict[str, str], is_exposed: bool
+async def test_a_removal_closes_a_protected_path(
+    world: StackWorld, domain: str, options: dict[str, str], is_closed: bool
 ) -> None:
     assert await put(world, with_options("blog_web", domain, **options)) == ""
     assert await put(world, with_options("shop_adm", "a.test/x/admin", allow="192.0.2.1")) == ""
-    said = "requests for a.test/x/admin go to another stack, which serves them without pyswarm.domain.allow"
     removed = await world.operator("DELETE", "/services/shop_adm")
-    assert (removed.status, removed.text and outcome(removed)) == (200, said if is_exposed else "")
+    assert (removed.status, "'pyswarm domain release a.test/x/admin'" in removed.text) == (200, is_closed)
+    assert await closed(world, "operator") == ["a.test/x/admin"] * is_closed
+
+
+async def test_a_path_is_closed_until_it_is_released_or_served_or_its_name_is_unused(world: StackWorld) -> None:
+    paths = [f"a.test/{letter}" for letter in "abc"]
+    await put(world, service("web", "a.test"))
+    await put(world, with_options("adm", ",".join(paths), allow="192.0.2.1"))
+    assert "get 403" in await put(world, service("adm", "b.test"))
+    assert await closed(world) == paths
+    assert await world.api.pyswarm("domain", "release", "https://A.test/a/") == (0, "https://A.test/a/\n", "")
+    assert "is not a closed path" in (await world.api.pyswarm("domain", "release", "a.test/a"))[2]
+    await put(world, with_options("other", "a.test/b", allow="192.0.2.1"))
+    await world.admin("DELETE", "/services/web")
+    assert await closed(world) == ["a.test/c"]
+    await world.admin("DELETE", "/services/other")
+    await put(world, service("web", "a.test"))
+    assert await closed(world) == []
+
+
+async def test_an_automatic_rollback_closes_the_path_that_the_update_added(world: StackWorld) -> None:
+    await put(world, service("web", "a.test"))
+    for domains in ("b.test", "b.test,a.test/admin"):
+        await put(world, with_options("adm", domains, allow="192.0.2.1"))
+    stored = world.store.view.services.find("adm")
+    await world.store.update(lambda tx: tx.update(roll_back(tx, stored, RollBack("failed"))))
+    assert await closed(world) == ["a.test/admin"]
+
+
+async def test_a_limited_operator_neither_sees_nor_opens_a_path_of_another_stack(world: StackWorld) -> None:
+    await grant(world, "a.test")
+    assert await put(world, service("shop_web", "a.test"), "operator") == ""
+    await put(world, with_options("blog_adm", "a.test/admin", allow="192.0.2.1"))
+    await world.admin("DELETE", "/services/blog_adm")
+    assert (await world.operator("POST", "/pyswarm/domains/release?name=a.test/admin")).status == 404
+    for path in ("a.test/admin", "a.test/admin/users"):
+        assert "in use outside the stack shop" in await put(world, service("shop_adm", path), "operator")
+    assert (await closed(world), await closed(world, "operator")) == (["a.test/admin"], [])
+
+
+async def test_a_stack_has_a_limited_number_of_closed_paths(world: StackWorld) -> None:
+    async def move(number: int) -> str:
+        paths = ",".join(f"a.test/{number}/{each}" for each in range(100))
+        return await put(world, with_options("shop_adm", paths, allow="192.0.2.1"))
+
+    assert ["may have 200 closed paths" in await move(number) for number in range(4)] == [False] * 3 + [True]
+
+
+async def test_before_all_managers_can_close_a_path_a_removal_says_who_gets_it(
+    world: StackWorld, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(world.store, "can_store", lambda number: number < features.CLOSED_PATHS)
+    await put(world, service("blog_web", "a.test"))
+    await put(world, with_options("shop_adm", "a.test/admin", allow="192.0.2.1"))
+    assert outcome(await world.operator("DELETE", "/services/shop_adm")) == (
+        "requests for a.test/admin go to another stack, which serves them without pyswarm.domain.allow"
+    )
 
 
 async def test_options_need_release_0_4_on_every_node_even_if_it_is_down(world: StackWorld) -> None:

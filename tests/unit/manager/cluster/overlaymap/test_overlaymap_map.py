@@ -11,6 +11,7 @@ from support.overlay_state import differences, overlay_state
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import (
     Access,
+    ClosedPath,
     Cluster,
     Domain,
     DomainOptions,
@@ -36,6 +37,9 @@ from pyswarm.manager.cluster.overlaymap.map import OverlayMap, withdraws
 from pyswarm.manager.store.state import Event
 from pyswarm.overlay.etcd.codec import Keys
 from pyswarm.overlay.etcd.model import EntryKey, OverlayState, ReplicatedPort, ServiceEntry
+from pyswarm.overlay.mesh.proxy import proxy_routes
+from pyswarm.overlay.proxy.words import is_plain_route
+from pyswarm.overlay.types.proxy import ProxyRoute
 
 STATES = [TaskState.PENDING, TaskState.ASSIGNED, TaskState.RUNNING, TaskState.RUNNING, TaskState.FAILED]
 STACKS = ("shop", "blog")
@@ -230,3 +234,27 @@ def test_the_port_of_a_synchronous_volume_is_listed_for_its_own_nodes() -> None:
         "a": (ReplicatedPort(62000, "b"), ReplicatedPort(62007)),
         "b": (ReplicatedPort(62000, "a"),),
     }
+
+
+def test_closed_paths_are_a_service_that_allows_no_client() -> None:
+    def close(*domains: Domain) -> list[ProxyRoute]:
+        world.cluster = Cluster(id="c", closed_paths=tuple(ClosedPath(domain, "adm") for domain in domains))
+        followed.follow([Event("update", None, world.cluster)])
+        rescanned = OverlayMap(world)
+        list(rescanned.scan_all())
+        assert rescanned.state == followed.state
+        served = [entry for entry in followed.state.services.values() if entry.mesh_network_id]
+        return [route for route in proxy_routes(served, {}, {}, {}) if route.service_id != "web"]
+
+    world: Any = World(1)
+    world.services["web"] = Service(id="web", endpoint=Endpoint(domains=(Domain("a.test"),), mesh_network_id="n"))
+    followed = OverlayMap(world)
+    list(followed.scan_all())
+    (route,) = close(Domain("a.test", "/admin"))
+    assert (route.domains, route.servers, route.options.allow) == (
+        (Domain("a.test", "/admin"),),
+        (),
+        ("0.0.0.0/32",),
+    )
+    assert is_plain_route(route)
+    assert close() == []
