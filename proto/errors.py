@@ -36,6 +36,7 @@ _REASONS = {
     "Connection refused": "Connection refused",
     "No route to host": "No route to host",
     "Network is unreachable": "Network is unreachable",
+    "certificate is not yet valid": "its certificate is not valid yet: check the clocks",
     "CERTIFICATE_VERIFY_FAILED": "its certificate is not from this swarm",
     "reset by peer": "the connection broke",
     "Broken pipe": "the connection broke",

@@ -126,6 +126,11 @@ def _identity_in(pem: bytes) -> PeerIdentity:
     return identity_of(x509.load_pem_x509_certificate(pem))
 
 
+def begins_s(certificate_pem: bytes) -> float:
+    """When a certificate becomes valid, in seconds since the epoch."""
+    return x509.load_pem_x509_certificate(certificate_pem).not_valid_before_utc.timestamp()
+
+
 def expires_s(certificate_pem: bytes) -> float:
     """When a certificate expires, in seconds since the epoch."""
     return x509.load_pem_x509_certificate(certificate_pem).not_valid_after_utc.timestamp()

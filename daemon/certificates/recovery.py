@@ -1,7 +1,8 @@
 """Gets a new certificate for a node whose certificate the managers no longer accept.
 
-That happens to a node that was offline while the swarm's root was replaced, or until its certificate expired. It
-gets a new certificate by its old key, on the port where hosts join. ``manager/ca/returning.py`` says when.
+That happens to a node that was offline while the swarm's root was replaced, or until its certificate expired, and
+to one whose certificate was issued while the clocks were ahead. It gets a new certificate by its old key, on the
+port where hosts join. ``manager/ca/returning.py`` says when.
 """
 
 import base64
@@ -21,7 +22,7 @@ from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.join_token import digest_of
 from pyswarm.common.security.joining import RETURN_PATH, ReturnReply, ReturnRequest, to_prove
 from pyswarm.common.security.roots import issuer_among, key_id, root_ids, roots_in
-from pyswarm.common.security.tls import TLSIdentity, expires_s
+from pyswarm.common.security.tls import TLSIdentity, begins_s, expires_s
 from pyswarm.daemon.certificates.join_port import JoinPort, trusted_roots
 
 log = get_logger("returning")
@@ -32,7 +33,7 @@ AGAIN_S = 15.0
 
 
 def is_accepted(identity: TLSIdentity, roots: Sequence[x509.Certificate], now_s: float) -> bool:
-    """Whether managers that trust these roots accept a node's certificate, and the node theirs."""
+    """Whether managers that trust these roots accept a node's certificate once valid, and the node theirs."""
     certificate = x509.load_pem_x509_certificate(identity.cert_pem)
     if certificate.not_valid_after_utc.timestamp() <= now_s or not issuer_among(certificate, roots):
         return False
@@ -54,7 +55,8 @@ async def returned(identity: TLSIdentity, managers: Sequence[str], now_s: float)
             try:
                 reply = await join_port.root()
                 roots = trusted_roots(reply, roots_in(identity.ca_pem))
-                if is_accepted(identity, roots, now_s):
+                is_usable = is_accepted(identity, roots, now_s)
+                if is_usable and begins_s(identity.cert_pem) <= now_s:
                     accepted = True
                     continue
                 key_pem, csr_pem = new_key_and_request()
@@ -65,6 +67,9 @@ async def returned(identity: TLSIdentity, managers: Sequence[str], now_s: float)
             except PyswarmError as exc:
                 # Of those who answer, one says more than others who are away.
                 failure = failure if isinstance(failure, PermissionDenied) else exc
+                continue
+            if is_usable and begins_s(answer.certificate_pem.encode()) > now_s:
+                accepted = True  # no better: this host's clock is behind, or that manager's ahead
                 continue
             return TLSIdentity(answer.roots_pem.encode(), answer.certificate_pem.encode(), key_pem)
     if accepted:
@@ -143,7 +148,8 @@ class CertificateRecovery:
         wait_s = FIRST_S
         while True:
             await self._clock.sleep(wait_s * random.uniform(0.8, 1.2))  # noqa: S311 - spreads load, keeps no secret
-            if self._is_connected():
+            # A session outlasts the correction of a clock, but no other connection can be made.
+            if self._is_connected() and begins_s(self._load().cert_pem) <= self._clock.now():
                 wait_s, self.refusal = FIRST_S, ""
                 continue
             wait_s = AGAIN_S

@@ -10,15 +10,12 @@ from pyswarm.common.ids import new_id
 from pyswarm.common.node_control import InitOptions
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.common.security.tls import TLSIdentity, expires_s
 from pyswarm.common.system.durable import remove_durably, write_durably
-from pyswarm.daemon.certificates.first import manager_identity
 from pyswarm.daemon.membership.new_cluster import rescued_membership
-from pyswarm.daemon.membership.restore import state_of
+from pyswarm.daemon.membership.own_certificate import replace_expired
 from pyswarm.daemon.membership.running import RunningMembership
 from pyswarm.daemon.state import Folders, Membership
 from pyswarm.manager.cluster.membership.rescue import RescueOrder, has_begun
-from pyswarm.manager.control.swarm_backups import backup_of_folder
 from pyswarm.manager.store.raft import UnlockKeys
 
 log = get_logger("node")
@@ -48,7 +45,7 @@ async def force_new_cluster(
     log.warning("making this manager the only one of its swarm", node=membership.node_id)
     await current.halt()
     try:
-        await replace_expired(folders, rescued, unlock_keys)
+        await replace_expired(folders, rescued, unlock_keys, SystemClock())
         current.adopt(rescued)
         await current.run()
         await _until_rescued(current, membership, rescued, timeout_s)
@@ -59,21 +56,6 @@ async def force_new_cluster(
             raise Unavailable(f"cannot write {exc.filename}: {exc.strerror}; nothing was changed") from exc
         raise
     return membership.node_id
-
-
-async def replace_expired(folders: Folders, membership: Membership, unlock_keys: UnlockKeys) -> None:
-    """Gives this manager a new certificate if its own has expired, as no other manager will.
-
-    That happens when a whole swarm was off for long.
-    """
-    clock = SystemClock()
-    if expires_s(TLSIdentity.load(folders.certs).cert_pem) > clock.now():
-        return
-    backup = await asyncio.to_thread(backup_of_folder, folders.raft, clock, unlock_keys)
-    _, cluster = await asyncio.to_thread(state_of, backup, clock)
-    identity = await manager_identity(cluster, membership.node_id, membership.advertise_addr)
-    identity.save(folders.certs)
-    log.warning("this manager's certificate had expired; it issued itself a new one")
 
 
 async def _give_up(current: RunningMembership, membership: Membership, folders: Folders) -> None:

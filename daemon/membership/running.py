@@ -24,6 +24,7 @@ from pyswarm.daemon.children import Child
 from pyswarm.daemon.hostsettings import HostSettings
 from pyswarm.daemon.managerlock import ManagerLock
 from pyswarm.daemon.membership.member import MemberServices
+from pyswarm.daemon.membership.own_certificate import FutureCertificate
 from pyswarm.daemon.ownaddress import OwnAddress
 from pyswarm.daemon.state import Folders, Membership, save_membership
 from pyswarm.overlay.api import Overlay
@@ -200,6 +201,9 @@ class RunningMembership:
                 self.is_locked = not await asyncio.to_thread(self._lock.open)
             except FailedPrecondition as exc:
                 self.error = str(exc)
+        future = FutureCertificate(self._folders, lambda: self._membership, self._lock.keys, self._clock)
+        if not self.is_locked and not self.error:
+            await future.replace_before_start()
         identity = self._newest = TLSIdentity.load(self._folders.certs)
         self._address = OwnAddress(
             lambda: self._membership.advertise_addr if self._membership is not None else "",
@@ -265,6 +269,8 @@ class RunningMembership:
             on_removed=self._member.agent.removed,
         )
         self._recovery_tasks.spawn(self._recovery.run(), "certificate-recovery")
+        if self._manager is not None:
+            self._recovery_tasks.spawn(future.watch(self._manager, renewal.take), "clock")
 
     @property
     def agent(self) -> Agent:

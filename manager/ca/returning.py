@@ -1,11 +1,11 @@
 """Which members get a new certificate although managers no longer accept their old one. Pure.
 
-A node was offline while the root was replaced, or until its certificate expired. It proves by its key that it is
-the node that the store knows.
+A node was offline while the root was replaced, or until its certificate expired; or it got one while the clocks
+were ahead. It proves by its key that it is the node that the store knows.
 
 | | |
 |---|---|
-| the certificate is valid, and the node reported its key | admitted at once |
+| the certificate has not expired, and the node reported its key | admitted at once |
 | it has expired, or the key is not known | when an operator said so (``node readmit``) |
 | the node was removed | never |
 
@@ -81,7 +81,9 @@ def returning_node(view: View, certificate: x509.Certificate, now: datetime) -> 
         # Whoever has the key of a former root can make certificates that never expire.
         expires_s = min(expires_s, reported.expires_s)
     is_valid = expires_s > now.timestamp()
-    if (reported is not None and is_valid) or (node.readmit_until is not None and node.readmit_until > now):
+    # A later end was set by a clock that was ahead.
+    is_readmitted = node.readmit_until is not None and now < node.readmit_until <= now + 2 * READMISSION
+    if (reported is not None and is_valid) or is_readmitted:
         is_hosts_key = is_locked(said) and reported == credentials_of(said)
         return ReturningNode(node, peer.is_locked or is_hosts_key)
     name = said.hostname or node.id

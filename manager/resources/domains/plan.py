@@ -68,9 +68,8 @@ def pruned(record: DomainCertificate, wanted: Wanted | None, now: datetime) -> D
     if wanted is None:
         return replace(record, is_used=False, own=None, own_error=None, is_renewal_requested=False)
     server, order, failure = wanted.server, record.order, record.failure
-    if order and (
-        server is None or order.directory != server.directory or order.created_at + ORDER_LIFETIME < now
-    ):
+    is_recent = order is not None and now - ORDER_LIFETIME <= order.created_at <= now + _MAX_SKEW
+    if order and (server is None or order.directory != server.directory or not is_recent):
         order = None
     if failure and (server is None or failure.settings_digest != server.digest or failure.at > now + _MAX_SKEW):
         failure = None
@@ -99,7 +98,11 @@ def schedule(record: DomainCertificate, wanted: Wanted | None, now: datetime) ->
         elif record.order is not None or record.is_renewal_requested or not is_current:
             due[Action.ORDER] = EPOCH
         else:
-            due |= {Action.ORDER: record.renew_at, Action.ASK_RENEWAL_INFO: record.renewal_info_at}
+            # Times beyond these limits were set by a clock that was ahead.
+            is_info_due = record.renewal_info_at > now + RENEWAL_INFO_INTERVAL + _MAX_SKEW
+            is_too_late = record.renew_at >= record.issued.not_after
+            due[Action.ORDER] = _latest_renewal(record.issued) if is_too_late else record.renew_at
+            due[Action.ASK_RENEWAL_INFO] = EPOCH if is_info_due else record.renewal_info_at
     return due
 
 
@@ -142,5 +145,8 @@ def with_renewal_info(record: DomainCertificate, suggested: datetime | None, now
     record = replace(record, renewal_info_at=now + RENEWAL_INFO_INTERVAL)
     if suggested is None or record.issued is None:
         return record
-    lifetime = record.issued.not_after - record.issued.not_before
-    return replace(record, renew_at=min(suggested, record.issued.not_before + lifetime * _LATEST_RENEWAL_SHARE))
+    return replace(record, renew_at=min(suggested, _latest_renewal(record.issued)))
+
+
+def _latest_renewal(issued: CertifiedKey) -> datetime:
+    return issued.not_before + (issued.not_after - issued.not_before) * _LATEST_RENEWAL_SHARE

@@ -20,13 +20,21 @@ from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.security.credentials import credentials_in, with_credentials
 from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.roots import root_ids
-from pyswarm.common.security.tls import TLSIdentity, expires_s
-from pyswarm.common.types import CASettings, Cluster, ClusterSpec, ConfigSpec, NodeAvailability, NodeDescription
+from pyswarm.common.security.tls import TLSIdentity, begins_s, expires_s
+from pyswarm.common.types import (
+    CASettings,
+    Cluster,
+    ClusterSpec,
+    ConfigSpec,
+    NodeAvailability,
+    NodeDescription,
+    timestamp,
+)
 from pyswarm.daemon.certificates.renewal import CertificateRenewal
 from pyswarm.daemon.managerlock import ManagerLock
 from pyswarm.daemon.membership.join_client import join_cluster
 from pyswarm.daemon.membership.new_cluster import new_cluster
-from pyswarm.daemon.membership.rescue import replace_expired
+from pyswarm.daemon.membership.own_certificate import FutureCertificate, replace_expired
 from pyswarm.daemon.state import Folders, Membership
 from pyswarm.manager.ca import sign_node_certificate
 from pyswarm.manager.cluster.membership.bootstrap import save_bootstrap
@@ -228,7 +236,7 @@ async def test_a_manager_alone_whose_certificate_has_expired_is_rescued_with_a_n
     await client.close()
     await host.stop()
     valid = host.identity
-    await replace_expired(host.folders, membership, UnlockKeys())
+    await replace_expired(host.folders, membership, UnlockKeys(), host.clock)
     assert host.identity == valid, "as it is valid"
     key_pem, csr_pem = new_key_and_request()
     expired = sign_node_certificate(
@@ -241,7 +249,7 @@ async def test_a_manager_alone_whose_certificate_has_expired_is_rescued_with_a_n
         life_s=-60.0,
     )
     TLSIdentity(valid.ca_pem, expired, key_pem).save(host.folders.certs)
-    await replace_expired(host.folders, membership, UnlockKeys())
+    await replace_expired(host.folders, membership, UnlockKeys(), host.clock)
     assert expires_s(host.identity.cert_pem) > host.clock.now()
     assert host.identity.peer == valid.peer
     await host.start_manager()
@@ -249,3 +257,31 @@ async def test_a_manager_alone_whose_certificate_has_expired_is_rescued_with_a_n
     assert len(await eventually(client.list_nodes, "it leads again", 30.0)) == 1
     await client.close()
     await host.stop()
+
+
+async def test_a_manager_replaces_a_certificate_from_a_clock_that_was_ahead(tmp_path: Path) -> None:
+    host = Host(tmp_path, 1)
+    cluster, membership = await bootstrapped(host)
+    client = ControlClient(host.identity, host.endpoint)
+    await eventually(client.list_nodes, "the manager leads", 30.0)
+    await client.close()
+    await host.stop()
+    valid, future = host.identity, FutureCertificate(host.folders, lambda: membership, UnlockKeys(), host.clock)
+    await future.replace_before_start()
+    assert host.identity == valid
+    key_pem, csr_pem = new_key_and_request()
+    early = sign_node_certificate(
+        root_cert_pem=cluster.root_ca_cert,
+        root_key_pem=cluster.root_ca_key,
+        csr_pem=csr_pem,
+        node_id=membership.node_id,
+        role="manager",
+        cluster_id=cluster.id,
+        life_s=90 * 86_400,
+        now=timestamp(host.clock.now() + 80 * 86_400),
+    )
+    TLSIdentity(valid.ca_pem, early, key_pem).save(host.folders.certs)
+    await future.replace_before_start()
+    assert begins_s(host.identity.cert_pem) < host.clock.now()
+    assert expires_s(host.identity.cert_pem) >= expires_s(early) - 1, "in case this clock is the wrong one"
+    assert host.identity.peer == valid.peer

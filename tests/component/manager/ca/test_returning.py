@@ -169,6 +169,17 @@ async def test_a_node_whose_certificate_has_expired_returns_once_an_operator_say
     assert roots_in(renewed.cert_pem)[0].not_valid_after_utc > datetime.now(UTC) + DAY
 
 
+async def test_a_node_with_a_certificate_from_the_future_gets_one_that_is_valid(swarm: Swarm) -> None:
+    early = swarm.second.identity("worker", "n1", now=datetime.now(UTC) + 80 * DAY)
+    node = Node(id="n1", description=with_credentials(NodeDescription(hostname="h1"), credentials_in(early)))
+    await swarm.store.update(lambda tx: tx.create(node))
+    renewed = await swarm.returned(early)
+    assert renewed is not None
+    assert roots_in(renewed.cert_pem)[0].not_valid_before_utc < datetime.now(UTC)
+    behind_s = SystemClock().now() - 7200
+    assert await returned(early, [f"127.0.0.1:{swarm.port - 1}"], behind_s) is None, "as the new one is no better"
+
+
 async def test_a_node_that_is_there_cannot_be_readmitted(swarm: Swarm) -> None:
     await swarm.away()
 
@@ -183,7 +194,8 @@ async def test_a_node_that_is_there_cannot_be_readmitted(swarm: Swarm) -> None:
 
 async def test_a_node_looks_for_its_way_back_only_while_it_has_no_session(monkeypatch: pytest.MonkeyPatch) -> None:
     pki = Pki()
-    identity, clock = pki.identity("worker", "n1"), VirtualClock()
+    clock = VirtualClock()
+    identity = pki.identity("worker", "n1", now=datetime.fromtimestamp(clock.now(), UTC))
     answers: list[TLSIdentity | Exception | None] = [
         FailedPrecondition("an operator has to decide"),
         PermissionDenied("this node is not a member"),

@@ -85,9 +85,10 @@ def test_otherwise_an_operator_decides_and_that_counts_for_an_hour(swarm: Swarm,
         swarm.admit()
     swarm.node = replace(swarm.node, readmit_until=NOW + READMISSION)
     assert swarm.admit() == swarm.node
-    swarm.node = replace(swarm.node, readmit_until=NOW)
-    with pytest.raises(FailedPrecondition, match=reason):
-        swarm.admit()
+    for until in (NOW, NOW + DAY):  # the second is from a clock that was ahead
+        swarm.node = replace(swarm.node, readmit_until=until)
+        with pytest.raises(FailedPrecondition, match=reason):
+            swarm.admit()
 
 
 def test_whoever_has_a_former_root_cannot_extend_a_certificate() -> None:

@@ -119,6 +119,15 @@ def test_a_backoff_from_a_clock_that_was_ahead_is_forgotten() -> None:
     assert plan.pruned(record, Wanted(server=SERVER), NOW) == RECORD
 
 
+def test_a_clock_that_was_ahead_delays_no_renewal_and_keeps_no_order() -> None:
+    record, wanted = plan.with_issued(RECORD, ISSUED, NOW + 200 * DAY), Wanted(server=SERVER)
+    due = plan.schedule(record, wanted, NOW)
+    assert due[Action.ORDER] < ISSUED.not_after
+    assert due[Action.ASK_RENEWAL_INFO] <= NOW
+    order = AcmeOrder(directory=SERVER.directory, created_at=NOW + 200 * DAY)
+    assert plan.pruned(replace(RECORD, order=order), wanted, NOW) == RECORD
+
+
 def test_the_stored_encoding_has_not_changed() -> None:
     record = replace(
         RECORD,

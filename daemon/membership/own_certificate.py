@@ -1,0 +1,102 @@
+"""A manager signs its own certificate when no other manager may be able to. Its process must not run meanwhile,
+as the swarm's key is read from its log."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from pyswarm.common.errors import FailedPrecondition, PyswarmError
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.roots import roots_in
+from pyswarm.common.security.tls import TLSIdentity, begins_s, expires_s
+from pyswarm.common.types import Cluster
+from pyswarm.daemon.certificates.first import manager_identity
+from pyswarm.daemon.children import Child
+from pyswarm.daemon.membership.restore import state_of
+from pyswarm.daemon.state import Folders, Membership
+from pyswarm.manager.control.swarm_backups import backup_of_folder
+from pyswarm.manager.store.raft import UnlockKeys
+
+log = get_logger("node")
+
+CHECK_S, RETRY_S = 15.0, 300.0
+
+
+def is_from_the_future(identity: TLSIdentity, now_s: float) -> bool:
+    """Whether a certificate is not valid yet, although its root is. So a new one would be."""
+    return roots_in(identity.ca_pem)[0].not_valid_before_utc.timestamp() <= now_s < begins_s(identity.cert_pem)
+
+
+async def replace_expired(folders: Folders, membership: Membership, unlock_keys: UnlockKeys, clock: Clock) -> None:
+    """Replaces a certificate that has expired, as when a whole swarm was off for long. Only an operator may decide
+    that."""
+    if expires_s(TLSIdentity.load(folders.certs).cert_pem) > clock.now():
+        return
+    cluster = await _stored_cluster(folders, unlock_keys, clock)
+    identity = await manager_identity(cluster, membership.node_id, membership.advertise_addr)
+    identity.save(folders.certs)
+    log.warning("this manager's certificate had expired; it issued itself a new one")
+
+
+class FutureCertificate:
+    """Replaces a manager's certificate that was issued while the clock was ahead."""
+
+    def __init__(
+        self, folders: Folders, membership: Callable[[], Membership | None], unlock_keys: UnlockKeys, clock: Clock
+    ) -> None:
+        self._folders = folders
+        self._membership = membership
+        self._unlock_keys = unlock_keys
+        self._clock = clock
+
+    async def replace_before_start(self) -> None:
+        """Does nothing on a worker, or with a certificate that is valid."""
+        if (membership := self._affected()) and (identity := await self._replacement(membership)):
+            with suppress(OSError):  # ``watch`` tries again, and says why that fails
+                identity.save(self._folders.certs)
+
+    async def watch(self, manager: Child, take: Callable[[TLSIdentity], Awaitable[bool]]) -> None:
+        """For a clock that is corrected while ``manager`` runs. ``take`` stores and uses the new identity."""
+        while True:
+            await self._clock.sleep(CHECK_S)
+            if membership := self._affected():
+                await manager.stop()
+                identity = await self._replacement(membership)
+                is_replaced = identity is not None and await take(identity)
+                manager.start()
+                if not is_replaced:
+                    await self._clock.sleep(RETRY_S)
+
+    def _affected(self) -> Membership | None:
+        membership = self._membership()
+        if membership is not None and membership.role == "manager":
+            with suppress(FailedPrecondition):  # no descriptor may be free at the moment
+                if is_from_the_future(TLSIdentity.load(self._folders.certs), self._clock.now()):
+                    return membership
+        return None
+
+    async def _replacement(self, membership: Membership) -> TLSIdentity | None:
+        try:
+            present = TLSIdentity.load(self._folders.certs)
+            cluster = await _stored_cluster(self._folders, self._unlock_keys, self._clock)
+            # If the clock is behind instead, its correction must not end the new certificate before the present
+            # one. Removed nodes are remembered for two lifetimes.
+            life_ns = cluster.spec.node_cert_expiry_ns
+            left_ns = round((expires_s(present.cert_pem) - self._clock.now()) * 1e9)
+            spec = replace(cluster.spec, node_cert_expiry_ns=min(max(life_ns, left_ns), 2 * life_ns))
+            new = await manager_identity(
+                replace(cluster, spec=spec), membership.node_id, membership.advertise_addr
+            )
+        except (OSError, PyswarmError) as exc:
+            log.error("this manager's certificate is not valid yet, and cannot be replaced", reason=str(exc))
+            return None
+        log.warning("this manager's certificate was not valid yet; it issued itself a new one")
+        return new
+
+
+async def _stored_cluster(folders: Folders, unlock_keys: UnlockKeys, clock: Clock) -> Cluster:
+    backup = await asyncio.to_thread(backup_of_folder, folders.raft, clock, unlock_keys)
+    return (await asyncio.to_thread(state_of, backup, clock))[1]
