@@ -62,6 +62,11 @@ def public_addrs(node: Node) -> list[str]:
     return sorted(dict.fromkeys(_valid([*reported, *labelled])), key=lambda addr: ":" in addr)
 
 
+def known_addrs(node: Node) -> set[str]:
+    """All addresses by which a DNS record may name the node."""
+    return {node.status.addr, node.underlay_addr, node.data_path_addr, *public_addrs(node)} - {""}
+
+
 def _parts(value: str) -> list[str]:
     return [part for part in value.split(",") if part.strip()]
 

@@ -5,7 +5,7 @@ from ipaddress import IPv4Address
 
 import msgspec
 
-from pyswarm.common.disk_space import is_nearly_full
+from pyswarm.common.disk_space import is_nearly_full, lacks_inodes
 from pyswarm.common.domains import PROXY_PORTS
 from pyswarm.common.replication_network import REPLICATION_PORTS
 from pyswarm.common.wireguard import WIREGUARD_OVERHEAD_BYTES
@@ -346,6 +346,8 @@ def _disks(facts: Facts) -> Iterator[Problem]:
             )
         elif is_nearly_full(disk.free_bytes, disk.size_bytes):
             yield _warning(f"the disk with {disk.path} has {disk.free_bytes // 1024**2} MB left: free up space")
+        elif lacks_inodes(disk.free_files, disk.files):
+            yield _warning(f"the disk with {disk.path} has {disk.free_files} inodes left: remove files")
 
 
 _CHECKS = (

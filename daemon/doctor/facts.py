@@ -24,6 +24,7 @@ class DiskSpace(msgspec.Struct, frozen=True):
     free_bytes: int
     size_bytes: int
     free_files: int = 1_000_000
+    files: int = 0
 
 
 class ManagerFacts(msgspec.Struct, frozen=True, kw_only=True):

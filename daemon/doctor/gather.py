@@ -320,7 +320,9 @@ def _disks(paths: Sequence[str]) -> Iterator[DiskSpace]:
         found = os.statvfs(existing)
         # Some file systems do not count their files.
         files = found.f_favail if found.f_files else DiskSpace("", 0, 0).free_files
-        yield DiskSpace(path, found.f_bavail * found.f_frsize, found.f_blocks * found.f_frsize, files)
+        yield DiskSpace(
+            path, found.f_bavail * found.f_frsize, found.f_blocks * found.f_frsize, files, found.f_files
+        )
 
 
 async def _next_kernel_without_drbd() -> str:

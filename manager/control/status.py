@@ -47,8 +47,8 @@ class StatusControl:
 
     @handles(calls.GET_STATUS, local=lambda _request: True)
     async def status(self, request: pb.Empty, context: Context) -> pb.ObjectReply:
-        """Returns the leader's status. Unlike other reads it works without a leader, and waits for one only just
-        after this manager's start."""
+        """Returns the leader's status. Unlike other reads it works without a leader, and waits for one only
+        while an election can succeed."""
         caller = require_caller(self._store.view, ORIGIN.get())
 
         async def on_leader() -> pb.ObjectReply:
@@ -60,7 +60,7 @@ class StatusControl:
             return await ask(forwarded=True)
         cause = f"it has not answered in {_LEADER_TIMEOUT_S:g} s"
         try:
-            if self._status.has_leader():
+            if self._status.has_leader() or self._status.can_elect():
                 async with asyncio.timeout(_LEADER_TIMEOUT_S):
                     return await ask(forwarded=False)
         except PermissionDenied:

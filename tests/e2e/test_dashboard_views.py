@@ -445,13 +445,13 @@ def test_without_a_quorum_the_last_state_is_shown_and_nothing_can_be_changed(swa
     wait_until(lambda: swarm.get("/pyswarm/status")["Stale"], 60, "h1 has no leader")
     with dashboard_of(swarm.lab, "h1") as url, chromium() as browser, opened(browser, url) as page:
         expect(page.get_by_role("alert")).to_contain_text("The managers have no leader")
-        shows(page, "/", "quorum")
+        shows(page, "/", "cannot reach the other managers")
         shows(page, "/nodes", "unknown, was ready")
         for view in ("/nodes/h2", "/stacks/shop", "/volumes", "/domains", "/services/shop_db/update"):
             shows(page, view, VIEWS[view])
         expect(button(page, "Scale")).to_have_accessible_description("Needs a quorum of managers")
         visit(page, "/logs?service=shop_db")
-        expect(page.get_by_role("main")).to_contain_text("Lines may be missing. The swarm has lost its quorum.")
+        expect(page.get_by_role("main")).to_contain_text("Lines may be missing. Manager h1 cannot reach the other")
         shows(page, "/map", "needs a leader")
 
         swarm.lab.mend(swarm.hosts)

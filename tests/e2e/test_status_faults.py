@@ -251,7 +251,8 @@ def test_a_lost_node_and_a_lost_quorum(operator: Operator) -> None:
 
     lab.off("h2")
     step = "Bring back at least 1 of h2, h3"
-    operator.sees("lost-quorum", "The swarm has lost its quorum", cause="nothing can be changed", step=step)
+    title = "Manager h1 cannot reach the other managers"
+    operator.sees("lost-quorum", title, cause="nothing can be changed", step=step)
 
     lab.up(3)
     operator.repairs()

@@ -66,6 +66,7 @@ class StatusCollector:
         node_usage: Callable[[], Mapping[str, NodeUsage]],
         read_logs: ReadLogs,
         is_reachable: Callable[[str], bool],
+        clock_offsets_s: Callable[[], Mapping[str, float]] = dict,
         resolve: Resolve | None = None,
         stored_images: Callable[[], frozenset[str]] = frozenset,
         missing_images: Callable[[], frozenset[str]] = frozenset,
@@ -78,6 +79,7 @@ class StatusCollector:
         self._clock = clock
         self._node_usage = node_usage
         self._missing_images = missing_images
+        self._clock_offsets_s = clock_offsets_s
         self._is_reachable = is_reachable
         self._refused_hosts = refused_hosts
         self._observer = NodeObserver(store, queries, clock)
@@ -111,6 +113,11 @@ class StatusCollector:
         has_one = self._raft.is_leader or (leader is not None and self._is_reachable(leader.node_id))
         self._leaderless_since = None if has_one else self._leaderless_since or timestamp(self._clock.now())
         return has_one
+
+    def can_elect(self) -> bool:
+        """Whether this manager reaches a majority, which usually has a leader within seconds."""
+        managers = self._store.view.nodes.managers()
+        return 2 * sum(self._is_reachable(node.id) for node in managers) > len(managers)
 
     async def current(self, caller: User | None) -> SwarmStatus:
         """The status as the leader knows it, limited to the caller's stacks."""
@@ -166,6 +173,7 @@ class StatusCollector:
             missing_images=self._missing_images() if no_leader is None else frozenset(),
             refused_hosts=self._refused_hosts(),
             host_networks=observer.host_networks,
+            clock_offsets_s=self._clock_offsets_s(),
         )
         # A user who is limited to stacks is not told about the load of others.
         can_rebalance = no_leader is None and view is self._store.view and await would_help(view, slices)

@@ -7,6 +7,7 @@ from contextlib import suppress
 
 from pyswarm.common import features
 from pyswarm.common.docker.templates import has_template
+from pyswarm.common.public_addrs import known_addrs
 from pyswarm.common.types.hosts import PathState
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.storage.recovery.host_loss import Facts, bind_sources, devices
@@ -56,7 +57,7 @@ class FactFinder:
         view = self._store.view
         # A host that has joined again has the address of its old node.
         nodes = sorted(view.nodes.values(), key=lambda node: node.created_at)
-        owners = {addr: n.id for n in nodes for addr in (n.underlay_addr, n.data_path_addr, n.status.addr)}
+        owners = {addr: n.id for n in nodes for addr in known_addrs(n)}
         hosts = {name: {owners.get(addr, "") for addr in found} for name, found in self._addresses.items()}
         return Facts(
             missing_paths=self._missing_paths,

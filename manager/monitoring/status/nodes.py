@@ -1,10 +1,10 @@
 """The problems of nodes and of the managers' quorum. Pure."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
-from pyswarm.common.disk_space import is_nearly_full
+from pyswarm.common.disk_space import is_nearly_full, lacks_inodes
 from pyswarm.common.security.credentials import is_locked
 from pyswarm.common.sizes import human_bytes
 from pyswarm.common.text import abridged
@@ -18,6 +18,7 @@ from pyswarm.manager.resources.volumes.index import why_closed
 from pyswarm.manager.resources.volumes.stranded import down_since, is_needed, rejoined_as
 from pyswarm.manager.storage.recovery.loss_wording import Advice, advice_for
 from pyswarm.manager.store.state import View
+from pyswarm.manager.store.state.clock_skew import MAX_SKEW_S, usual_offset_s
 from pyswarm.manager.tasks.dispatcher.liveness import LEFT_MESSAGE, SILENT_MESSAGE, is_down_on_purpose
 
 LEADER_PROBLEM_ID = "swarm/leader"
@@ -32,8 +33,11 @@ class NoLeader(NamedTuple):
     is_elected: bool = False
 
 
-def leader_problem(missing: NoLeader, unreachable: Sequence[Node], managers: int, *, autolock: bool) -> Problem:
-    """The problem of a swarm without a working leader."""
+def leader_problem(
+    missing: NoLeader, unreachable: Sequence[Node], all_managers: Sequence[Node], *, autolock: bool
+) -> Problem:
+    """The problem of a manager that has no working leader."""
+    managers = len(all_managers)
     severity, title, cause = Severity.ERROR, "The swarm has no leader", sentence(missing.cause)
     remedy = (
         "Wait a few seconds for an election. If this lasts, run 'pyswarm doctor' on each manager: "
@@ -45,16 +49,23 @@ def leader_problem(missing: NoLeader, unreachable: Sequence[Node], managers: int
         remedy = "If this lasts, run 'pyswarm doctor' on the leader, or upgrade it if it runs an older release."
     elif unreachable and 2 * len(unreachable) >= managers:
         title = "The swarm has lost its quorum"
-        cause += " Tasks keep running, but nothing can be changed or restarted."
+        consequence = " Tasks keep running, but nothing can be changed or restarted."
         needed = managers // 2 + 1 - (managers - len(unreachable))
         names = abridged(sorted(map(node_name, unreachable)), MAX_NAMED)
         some = names if needed == len(unreachable) else f"at least {needed} of {names}"
         remedy = f"Bring back {some}: start the host and pyswarmd, or repair its network."
+        condition = "that is impossible"
+        if 2 * len(unreachable) > managers:
+            # They may have a quorum among themselves. Nothing here tells that from their being down.
+            own = sorted(node_name(node) for node in all_managers if node not in unreachable)
+            title = f"Manager{'s' * (len(own) > 1)} {abridged(own, MAX_NAMED)} cannot reach the other managers"
+            consequence = " Tasks keep running. If the others are down, nothing can be changed or restarted."
+            remedy += " If 'pyswarm status' there shows a leader, only this side is cut off."
+            condition = "they are gone for good, and not just cut off"
+        cause += consequence
         if autolock:
             remedy += " Run 'pyswarm swarm unlock' on each manager that has restarted."
-        last_resort = (
-            "Only if that is impossible, run this on one of the remaining managers to make it the only one."
-        )
+        last_resort = f"Only if {condition}, run this on one of the remaining managers to make it the only one."
     return Problem(
         id=LEADER_PROBLEM_ID,
         severity=severity,
@@ -183,12 +194,36 @@ def node_warnings(node: Node, usage: NodeUsage | None, *, is_unreachable: bool) 
         yield _problem(node, f"/{aspect}", title, cause, remedy, severity=Severity.WARNING)
 
 
+def clock_problems(view: View, offsets_s: Mapping[str, float]) -> Iterator[Problem]:
+    """The nodes whose clocks differ from most. ``offsets_s`` has by how much each is ahead of the leader's."""
+    usual_s = usual_offset_s(offsets_s.values())
+    for node_id, offset_s in offsets_s.items():
+        if abs(ahead_s := offset_s - usual_s) > MAX_SKEW_S and (node := view.nodes.get(node_id)) is not None:
+            name, way = node_name(node), "ahead of" if ahead_s > 0 else "behind"
+            yield _problem(
+                node,
+                "/clock",
+                f"The clock of node {name} differs from the others",
+                f"It is {_rounded(abs(ahead_s))} {way} theirs. Schedules and certificates depend on the clocks.",
+                "Compare 'date -u' on the hosts, and run 'timedatectl set-ntp true' where it is wrong.",
+                severity=Severity.WARNING,
+            )
+
+
+def _rounded(seconds: float) -> str:
+    units = (("days", 86_400), ("hours", 3600), ("minutes", 60), ("seconds", 1))
+    return next(f"{round(seconds / size_s)} {unit}" for unit, size_s in units if seconds >= 2 * size_s)
+
+
 def _lack_of_space(node: Node, usage: NodeUsage | None) -> str:
     if usage is not None:
         size_bytes, free_bytes = usage.disk_size_bytes, usage.disk_size_bytes - usage.disk_used_bytes
         if is_nearly_full(free_bytes, size_bytes):
             left = f"{human_bytes(free_bytes)} of {human_bytes(size_bytes)}"
             return f"It has {left} left. On a full disk, tasks cannot start, and a manager cannot vote."
+        if lacks_inodes(usage.free_inodes, usage.inodes):
+            left = f"{usage.free_inodes} of {usage.inodes}"
+            return f"It has {left} inodes left ('df -i'). Without any, no file can be made, so tasks cannot start."
     space = node.description.volume_space
     has_none = space is not None and space.sizes and not space.free_bytes
     return "It has no space for new volumes or backups." if has_none else ""

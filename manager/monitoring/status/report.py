@@ -76,6 +76,8 @@ class Facts:
     refused_hosts: Mapping[str, Sequence[RefusedHost]] = field(default_factory=dict)
     #: The faults of each node's own network, by its id.
     host_networks: Mapping[str, HostNetwork] = field(default_factory=dict)
+    #: By how much the clock of each node is ahead of the leader's, by its id.
+    clock_offsets_s: Mapping[str, float] = field(default_factory=dict)
 
 
 def swarm_status(view: View, facts: Facts) -> SwarmStatus:
@@ -162,6 +164,7 @@ class _RootCauses:
         self._full: dict[tuple[str, int], str] = {}
         self.problems = [*self._of_nodes(facts), *self._of_tunnels(facts), *self._of_volumes(facts)]
         self.problems += firewall_problems(view, facts.firewall_faults)
+        self.problems += nodes.clock_problems(view, facts.clock_offsets_s)
         #: The nodes that work, but are drained or paused; and by id those for which ``root_of`` found a service
         #: waiting.
         self._inactive = [
@@ -181,7 +184,7 @@ class _RootCauses:
             managers = view.nodes.managers()
             unreachable = [node for node in managers if node.id in facts.unreachable_managers]
             autolock = view.cluster is not None and view.cluster.spec.auto_lock_managers
-            yield nodes.leader_problem(facts.no_leader, unreachable, len(managers), autolock=autolock)
+            yield nodes.leader_problem(facts.no_leader, unreachable, managers, autolock=autolock)
         for node in view.nodes.values():
             is_unreachable = node.id in facts.unreachable_managers
             kept = stranded.get(node.id, [])

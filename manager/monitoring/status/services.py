@@ -5,14 +5,17 @@ from datetime import datetime, timedelta
 from typing import NamedTuple
 
 from pyswarm.common.docker.image_volumes import without_volumes
-from pyswarm.common.types import Service, ServiceStatus, Task, TaskDiagnosis, TaskState, UpdateStatus
+from pyswarm.common.types import EPOCH, Service, ServiceStatus, Task, TaskDiagnosis, TaskState, UpdateStatus
 from pyswarm.common.types.status import Problem, Severity
+from pyswarm.manager.access.users.isolation import find_dependency
 from pyswarm.manager.monitoring.status.failures import Explanation, explain_failure
 from pyswarm.manager.monitoring.status.slots import (
     PLACEMENT_GRACE,
     SlotTrouble,
     Symptom,
     has_given_up,
+    is_recovering,
+    schedule_troubles,
     slot_troubles,
 )
 from pyswarm.manager.monitoring.status.wording import command, node_name, sentence
@@ -38,7 +41,7 @@ class ServiceHealth(NamedTuple):
     @property
     def unplaced(self) -> Task | None:
         """The task for which the scheduler's explanation is needed."""
-        return next((each.task for each in self.troubles[:1] if each.symptom is Symptom.UNPLACED), None)
+        return next((each.task for each in self.troubles if each.symptom is Symptom.UNPLACED), None)
 
     @property
     def is_down(self) -> bool:
@@ -58,7 +61,8 @@ def examine(view: View, service: Service, now: datetime) -> ServiceHealth:
     is_empty = service.spec.mode.is_global and not counts.desired_tasks and not counts.completed_tasks
     is_late = is_empty and now - service.updated_at > PLACEMENT_GRACE
     no_node = why_no_node(service, list(view.nodes.values())) if is_late else ""
-    return ServiceHealth(service, counts, slot_troubles(view, service, now), no_node)
+    troubles = slot_troubles(view, service, now) or schedule_troubles(view, service, now)
+    return ServiceHealth(service, counts, troubles, no_node)
 
 
 def service_problem(
@@ -67,15 +71,25 @@ def service_problem(
     """The service's problem, if it has one. ``placement`` explains ``health.unplaced``."""
     service = health.service
     if health.troubles:
-        trouble = health.troubles[0]
-        severity = Severity.WARNING if trouble.symptom is Symptom.SLOW else Severity.ERROR
+        repaired_at = _dependencies_started_at(view, service)
+        acute = [each for each in health.troubles if not is_recovering(each, repaired_at, now)]
+        trouble = (acute or health.troubles)[0]
+        severity = Severity.ERROR if acute and trouble.symptom < Symptom.SLOW else Severity.WARNING
         if rollback.is_halted(service):
             severity = Severity.ERROR
-        told = _with_context(health, _explain(view, service, trouble, placement, now))
+        told = _with_context(health, trouble.task, _explain(view, service, trouble, placement, now))
+        if not acute:
+            told = told._replace(what="runs again after repeated failures")
         return _problem(service, told, trouble.since, next(iter(trouble.failures), None), severity)
     if health.no_node:
         return _problem(service, _no_node(view, service, health.no_node), service.updated_at)
     return _update_problem(view, service, now)
+
+
+def _dependencies_started_at(view: View, service: Service) -> datetime:
+    needed = (find_dependency(view, service.spec, each.service) for each in service.spec.pyswarm.depends_on)
+    tasks = (task for each in needed if each is not None for task in view.tasks.by_service(each.id))
+    return max((task.status.running_since or EPOCH for task in tasks if task.is_serving), default=EPOCH)
 
 
 def explain_trouble(view: View, service: Service, trouble: SlotTrouble) -> Explanation:
@@ -122,6 +136,14 @@ def _explain(
         node = view.nodes.get(task.node_id)
         remedy = f"Run 'docker unpause {task.container_name}' on {node_name(node) if node else 'its host'}."
         return Explanation("has a paused task", f"Task {task.name} gets no new connections.", remedy)
+    if trouble.symptom is Symptom.OVERDUE:
+        name = service.spec.name
+        return Explanation(
+            "is still running when its next run is due",
+            f"Task {task.name} has not ended, and no other run begins until it has.",
+            "See what it does. If it hangs, stop it and begin a new run. If not, give the schedule more time.",
+            (command("service", "logs", "--tail", "50", name), command("service", "update", "--force", name)),
+        )
     if task.waiting_for:
         cause = f"Task {task.name} is {task.waiting_for}."
         return Explanation("waits for another service", cause, "Start or repair that service.", (why,))
@@ -164,9 +186,9 @@ def _no_node(view: View, service: Service, why: str) -> Explanation:
     return Explanation("has no node to run on", sentence(why), remedy, (command("node", "ls"),))
 
 
-def _with_context(health: ServiceHealth, told: Explanation) -> Explanation:
+def _with_context(health: ServiceHealth, task: Task, told: Explanation) -> Explanation:
     """Adds how much of the service still works, and whether an update brought the trouble."""
-    service, counts, task = health.service, health.counts, health.troubles[0].task
+    service, counts = health.service, health.counts
     name, facts = service.spec.name, [told.cause]
     if has_given_up(task):
         facts.append(sentence(f"it is {task.stop_reason}"))

@@ -13,6 +13,7 @@ from pyswarm.manager.resources.volumes.stranded import is_gone
 from pyswarm.manager.store.state import View
 from pyswarm.manager.tasks.orchestrator.details import ended_unasked
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
+from pyswarm.manager.tasks.orchestrator.schedule import next_run_of
 
 #: A task may lack a node for a moment, for example until a node has reported that another task has ended.
 PLACEMENT_GRACE = timedelta(seconds=5)
@@ -20,6 +21,8 @@ PLACEMENT_GRACE = timedelta(seconds=5)
 START_GRACE = timedelta(minutes=5)
 #: After repeated failures, a task has recovered once it has run for twice as long as the last one, within these.
 MIN_RECOVERY, MAX_RECOVERY = timedelta(seconds=30), timedelta(minutes=10)
+#: A task's end is reported within this time.
+_REPORT_TIME = timedelta(seconds=2)
 #: With such a restart delay, a service whose tasks exit with 0 is a periodic job.
 _PERIODIC_DELAY_S = 60
 
@@ -31,6 +34,7 @@ class Symptom(IntEnum):
     UNPLACED = 2
     PAUSED = 3
     SLOW = 4
+    OVERDUE = 5
 
 
 class SlotTrouble(NamedTuple):
@@ -59,6 +63,38 @@ def slot_troubles(view: View, service: Service, now: datetime) -> list[SlotTroub
         (each for each in found if each is not None and not (is_stopping and each.symptom is Symptom.UNPLACED)),
         key=lambda each: (each.symptom, each.since, each.task.id),
     )
+
+
+def schedule_troubles(view: View, service: Service, now: datetime) -> list[SlotTrouble]:
+    """What a scheduled job's present run does not show: that the last one has failed, until this one completes;
+    and that this one holds up the next."""
+    schedule, job = service.schedule, service.job_status
+    if schedule is None or job is None or not schedule.is_running:
+        return []
+    tasks, run = view.tasks.by_service(service.id), job.job_iteration.index
+    present = [task for task in tasks if task.job_iteration == run]
+    completed = {task.slot_key for task in present if task.status.state is TaskState.COMPLETE}
+    found = [
+        SlotTrouble(Symptom.FAILING, task, ended_at(failures[-1]), failures)
+        for task in tasks
+        if task.job_iteration == run - 1 and task.slot_key not in completed and has_given_up(task)
+        if (failures := _failures(view, service, task))
+    ]
+    due = schedule.next_run
+    if due is not None and now >= min(due + START_GRACE, next_run_of(service.spec, due) or due):
+        running = (task for task in present if task.status.state is TaskState.RUNNING)
+        found += [SlotTrouble(Symptom.OVERDUE, task, due) for task in running]
+    return sorted(found, key=lambda each: (each.symptom, each.since, each.task.id))
+
+
+def is_recovering(trouble: SlotTrouble, repaired_at: datetime, now: datetime) -> bool:
+    """Whether a slot that kept failing has a task that runs and is not expected to end like the others: it has
+    outlived them, or what they need was ``repaired_at`` a time after the last of them was made."""
+    task, failures = trouble.task, trouble.failures
+    if trouble.symptom is not Symptom.FAILING or not task.is_serving:
+        return False
+    has_outlived = now - (task.status.running_since or now) > 2 * _run_time(failures[0]) + _REPORT_TIME
+    return has_outlived or repaired_at > failures[0].created_at
 
 
 def has_given_up(task: Task) -> bool:

@@ -5,7 +5,7 @@ from datetime import datetime, timedelta
 
 from pyswarm.common.domains import PROXY_LABEL, may_run_proxy
 from pyswarm.common.host_addresses import is_public
-from pyswarm.common.public_addrs import public_addrs
+from pyswarm.common.public_addrs import known_addrs
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Node
 from pyswarm.common.types.domain_certificate import AcmeFailure, AcmeStep, CertifiedKey, DomainCertificate
@@ -112,7 +112,7 @@ def _trust(server: AcmeServer) -> str:
 def _unanswered(failure: AcmeFailure, name: str, nodes: Sequence[Node]) -> tuple[str, str]:
     """The CA resolved the name. Its address may be ours without being a node's: behind NAT or a load balancer."""
     address, is_closed = failure.address, failure.problem in _NOT_ANSWERED
-    host = next((node for node in nodes if address and address in _addresses(node)), None)
+    host = next((node for node in nodes if address and address in known_addrs(node)), None)
     if host is not None and not may_run_proxy(host):
         text = f"the name resolves to {host.description.hostname}, which has the label {PROXY_LABEL}=false"
         return text, _point_at(name, nodes)
@@ -128,11 +128,7 @@ def _unanswered(failure: AcmeFailure, name: str, nodes: Sequence[Node]) -> tuple
     return f"another server answers on port 80 of {where}", hint
 
 
-def _addresses(node: Node) -> set[str]:
-    return {node.status.addr, node.underlay_addr, node.data_path_addr, *public_addrs(node)} - {""}
-
-
 def _point_at(name: str, nodes: Sequence[Node]) -> str:
-    known = {address for node in nodes if may_run_proxy(node) for address in _addresses(node)}
+    known = {address for node in nodes if may_run_proxy(node) for address in known_addrs(node)}
     public = sorted(address for address in known if is_public(address))
     return f"point the A and AAAA records of {name} at the hosts" + (f" ({abridged(public)})" if public else "")

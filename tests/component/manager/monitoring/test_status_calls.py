@@ -77,5 +77,5 @@ async def test_a_follower_does_not_wait_for_a_leader_that_it_cannot_reach() -> N
     async with running_cluster(managers=3) as cluster:
         cluster.dead = {each.seat.node_id for each in cluster.managers[:2]}
         (problem,) = (await status_from(cluster, 2)).problems
-        assert problem.title == "The swarm has lost its quorum"
+        assert problem.title == "Manager m3 cannot reach the other managers"
         assert "m1, m2" in problem.remedy

@@ -192,7 +192,7 @@ def test_the_host_with_most_failing_paths_is_blamed(transport: str, port: int) -
 
 @pytest.mark.parametrize(
     ("unreachable", "title"),
-    [({"h3"}, "The swarm has no leader"), ({"h2", "h3"}, "The swarm has lost its quorum")],
+    [({"h3"}, "The swarm has no leader"), ({"h2", "h3"}, "Manager h1 cannot reach the other managers")],
 )
 def test_a_new_cluster_is_suggested_only_without_a_quorum(unreachable: set[str], title: str) -> None:
     missing = NoLeader("no leader", ago(5))
@@ -201,7 +201,7 @@ def test_a_new_cluster_is_suggested_only_without_a_quorum(unreachable: set[str],
     )
     assert titles(status) == {title: ("db",)}
     assert (status.stale, status.summary.managers.reachable) == (True, 3 - len(unreachable))
-    assert bool(status.problems[0].commands) is ("quorum" in title)
+    assert bool(status.problems[0].commands) is (len(unreachable) == 2)
 
 
 @pytest.mark.parametrize("autolock", [False, True])
@@ -229,3 +229,35 @@ def test_a_user_who_is_limited_to_a_stack_learns_nothing_of_others() -> None:
     assert titles(status) == {"Node h3 is down": ("blog",)}
     assert "data" not in repr(status)
     assert (status.summary.services.total, status.summary.tasks.desired) == (1, 1)
+
+
+def test_the_quorum_is_called_lost_only_if_the_others_cannot_have_one() -> None:
+    missing = NoLeader("no leader", ago(5))
+    (problem,) = status_of(*MANAGERS[:2], no_leader=missing, unreachable_managers={"h2"}).problems
+    assert problem.title == "The swarm has lost its quorum"
+    (problem,) = status_of(*MANAGERS, no_leader=missing, unreachable_managers={"h2", "h3"}).problems
+    assert "quorum" not in problem.title + problem.cause
+    assert "not just cut off" in problem.last_resort
+
+
+@pytest.mark.parametrize(
+    ("free", "inodes", "is_low"), [(0, 5000, True), (600, 5000, False), (10**6, 10**8, False), (0, 0, False)]
+)
+def test_a_disk_without_inodes_is_full(free: int, inodes: int, is_low: bool) -> None:
+    status = status_of(node_usage={"h1": NodeUsage(0, 0, 1 << 30, 20 << 30, free, inodes)})
+    assert ["inodes left" in each.cause for each in status.problems] == [True] * is_low
+
+
+@pytest.mark.parametrize(
+    ("offsets_s", "found"),
+    [
+        ((0, 50, -5), {}),
+        ((0, 1, 7300), {"h3": "2 hours ahead"}),
+        ((0, 3 * 86_400, 3 * 86_400), {"h1": "3 days behind"}),
+    ],
+)
+def test_a_clock_that_differs_from_most_is_a_warning(offsets_s: tuple[int, ...], found: dict[str, str]) -> None:
+    status = status_of(clock_offsets_s=dict(zip(("h1", "h2", "h3"), offsets_s, strict=True)))
+    assert status.healthy
+    assert [each.name for each in status.problems] == [*found]
+    assert all(found[each.name] in each.cause for each in status.problems)

@@ -50,10 +50,18 @@ def test_a_failure_is_told_by_its_error(err: str, what: str, detail: str, has_lo
     assert (status.healthy, status.summary.services.healthy) == (False, 0)
 
 
-@pytest.mark.parametrize(("runs_s", "is_healthy"), [(29, False), (31, True)])
-def test_a_crash_loop_ends_only_once_a_task_has_run_for_a_while(runs_s: int, is_healthy: bool) -> None:
+@pytest.mark.parametrize(("runs_s", "severities"), [(3, ["error"]), (5, ["warning"]), (29, ["warning"]), (31, [])])
+def test_a_crash_loop_ends_only_once_a_task_has_run_for_a_while(runs_s: int, severities: list[str]) -> None:
     tasks = (failed(WEB, age_s=100), failed(WEB, age_s=90), running(WEB, age_s=runs_s, restarts=2))
-    assert status_of(WEB, *tasks).healthy is is_healthy
+    assert [each.severity.value for each in status_of(WEB, *tasks).problems] == severities
+
+
+def test_a_service_that_runs_since_its_dependency_is_back_is_no_error() -> None:
+    db, web = service("db"), service("web", needs="db")
+    tasks = (failed(web, age_s=20), failed(web, age_s=10), running(web, age_s=1, restarts=2))
+    assert not status_of(db, running(db), web, *tasks).healthy
+    status = status_of(db, running(db, age_s=4), web, *tasks)
+    assert (status.healthy, [*titles(status)]) == (True, ["Service web runs again after repeated failures"])
 
 
 def test_one_crash_is_forgotten_when_the_next_task_runs() -> None:
