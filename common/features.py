@@ -75,3 +75,5 @@ NODE_CONFLICTS: Final = 5
 COMPOSE_BUILDS: Final = 5
 #: The swarm remembers the protected paths that have lost their service, and keeps them closed.
 CLOSED_PATHS: Final = 5
+#: The leader corrects times that a wrong clock has put into the future.
+REDATED_BACKUPS: Final = 5

@@ -62,6 +62,7 @@ from pyswarm.manager.storage.stores.relay import RepositoryRelay
 from pyswarm.manager.storage.synchronous.loop import SynchronousLoop
 from pyswarm.manager.storage.synchronous.servicer import SynchronousServicer
 from pyswarm.manager.store.leading.components import Component, LeaderComponents
+from pyswarm.manager.store.leading.redating import RedatingLoop
 from pyswarm.manager.store.raft import (
     Keyring,
     LogPace,
@@ -354,6 +355,7 @@ class Manager:
             ("queries", parts.queries),
             ("dispatcher", parts.dispatcher),
             ("usage", parts.usage),
+            ("redating", RedatingLoop(store, clock, parts.usage.clock_offsets_s)),
             ("allocator", Allocator(store, clock)),
             ("scheduler", Scheduler(store, clock)),
             ("orchestrator", Orchestrator(store, clock)),
@@ -428,6 +430,7 @@ class Manager:
             self._clock,
             queries=parts.queries,
             node_usage=lambda: parts.usage.ledger.current.nodes,
+            clock_offsets_s=parts.usage.clock_offsets_s,
             read_logs=parts.logs.read,
             is_reachable=parts.group.is_reachable,
             resolve=ipv4_addresses,

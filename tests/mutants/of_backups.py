@@ -5,6 +5,7 @@ from safeguard import Mutant, safeguard
 _ARCHIVES = "integration/test_backup_archives.py"
 _DEFAULTS = "unit/manager/storage/backups/test_defaults.py"
 _DECISIONS = "unit/manager/storage/backups/test_decisions.py"
+_CLOCKS = "component/manager/storage/backups/test_wrong_clocks.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -38,6 +39,22 @@ MUTANTS: tuple[Mutant, ...] = (
         "if backup.repository.volume_id in removed_uids:",
         "if True:",
         f"{_DEFAULTS}::test_default_backups_expire_a_week_after_their_volume_is_removed",
+    ),
+    safeguard(
+        "retention-after-jump",
+        "a jump of the clock pushes out no backup",
+        "expired_backups",
+        "volume.uid not in held_uids or",
+        "True or",
+        f"{_CLOCKS}::test_a_jump_forward_pushes_out_no_backup",
+    ),
+    safeguard(
+        "recorded-dates-ignored",
+        "a clock that is behind costs no backup",
+        "_kept_by_rules",
+        " or backup.started_at in started",
+        "",
+        f"{_CLOCKS}::test_a_clock_that_was_behind_costs_no_backup_and_no_date",
     ),
     safeguard(
         "pruned-while-read",

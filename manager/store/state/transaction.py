@@ -105,6 +105,10 @@ class Transaction:
         stamped = _stamp(obj, obj.version, created_at=current.created_at, updated_at=self._now)
         table.stage(obj.id, stamped)
 
+    def redate(self, obj: Stored) -> None:
+        """Replaces an object that was read in this transaction, with the times that it has."""
+        self._view.tables[kind_of(obj)].stage(obj.id, obj)
+
     def delete(self, obj: Stored) -> None:
         """Removes an object, read at any version. Raises NotFound when there is none."""
         table = self._view.tables[kind_of(obj)]

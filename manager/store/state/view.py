@@ -51,6 +51,8 @@ class View(ABC):
     backups: Table[Backup]
     baselines: Table[Baseline]
     domain_certificates: Table[DomainCertificate]
+    #: All of them, by kind.
+    tables: Mapping[str, Table[Stored]]
 
     @property
     @abstractmethod

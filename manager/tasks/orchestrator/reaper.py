@@ -45,7 +45,7 @@ class TaskReaper(StoreLoop):
 
     def _note_down(self, old: Node | None, new: Node | None) -> None:
         at_s = lost_at_s(new) if new is not None else None
-        if new is not None and at_s is not None and (old is None or lost_at_s(old) is None):
+        if new is not None and at_s is not None and (old is None or lost_at_s(old) != at_s):
             heapq.heappush(self._due, (at_s, new.id))
 
     async def tick(self) -> None:

@@ -33,6 +33,9 @@ class VirtualLoop(asyncio.SelectorEventLoop):
     def __init__(self) -> None:
         self._jumping = _JumpingSelector()
         super().__init__(self._jumping)
+        self.start_s = _START_S
+        #: By how much the date is wrong.
+        self.offset_s = 0.0
 
     def time(self) -> float:
         return self._jumping.now_s
@@ -42,7 +45,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
 
     def now(self) -> float:
         self._jumping.now_s += _TICK_S
-        return _START_S + self.time()
+        return self.start_s + self.offset_s + self.time()
 
     async def sleep(self, delay_s: float) -> None:
         await asyncio.sleep(delay_s + _TICK_S if delay_s > 0 else 0)

@@ -10,6 +10,7 @@ from pyswarm.common.types import NodeAvailability, Task, Volume
 from pyswarm.manager.resources.volumes.copies import is_lost
 from pyswarm.manager.storage.operations.steps import unfinished
 from pyswarm.manager.storage.standby import rounds
+from pyswarm.manager.store.leading import redating
 from support.simulated.admin import Admin
 from support.simulated.agents import DOWN_AFTER_S, IMAGE_WITH_VOLUME
 from support.simulated.host import Host
@@ -23,6 +24,7 @@ _SIZED = {**_PLAIN, "pyswarm.size": "1G"}
 _WITH_STANDBY = {**_SIZED, "pyswarm.standby": "1"}
 _VOLUMES = ("data", "files")
 _MAX_HOSTS = 6
+_CLOCK_ERRORS_S = (300, 7200, 80 * 86_400)
 _MAX_REPAIRS, _REPAIR_S = 10, 20.0
 #: How often each step is drawn.
 WEIGHTS = {
@@ -222,6 +224,20 @@ class Walk:
         """Long enough for default backups, their retention, and rounds of standbys."""
         for _ in range(self._rng.randint(1, 3)):
             self._pass(BACKUP_EVERY_S + 5)
+
+    def set_clock_ahead(self) -> None:
+        self._set_clock(self._rng.choice(_CLOCK_ERRORS_S))
+
+    def set_clock_behind(self) -> None:
+        self._set_clock(-self._rng.choice(_CLOCK_ERRORS_S))
+
+    def correct_clock(self) -> None:
+        self._set_clock(0)
+
+    def _set_clock(self, offset_s: float) -> None:
+        self.log.append(f"the clock is {offset_s:+} s off")
+        self.world.loop.offset_s = offset_s
+        self.world.wait(redating.TAKEOVER_S + redating.CHECK_INTERVAL_S)
 
     def pass_round(self) -> None:
         """Long enough for a round of each standby."""

@@ -57,6 +57,7 @@ from pyswarm.manager.storage.operations.loop import OperationLoop
 from pyswarm.manager.storage.standby.loop import StandbyLoop
 from pyswarm.manager.storage.stores.buckets import Buckets
 from pyswarm.manager.storage.synchronous.loop import SynchronousLoop
+from pyswarm.manager.store.leading.redating import RedatingLoop
 from pyswarm.manager.tasks.orchestrator import Orchestrator, TaskReaper, VersionFollower
 from pyswarm.manager.tasks.scheduler import Scheduler
 from pyswarm.proto.control.client import ControlClient
@@ -159,6 +160,7 @@ class World:
         self._leader = self._tasks()
         for loop in (
             *(kind(store, clock) for kind in (Allocator, Scheduler, Orchestrator, VersionFollower, TaskReaper)),
+            RedatingLoop(store, clock, dict),
             PresenceWatcher(store, clock, queries),
             RejoinWatcher(store, clock, queries),
             operations,

@@ -38,6 +38,20 @@ def test_no_data_is_lost_in_many_walks(tmp_path: Path, seed: int) -> None:
     walk_through(tmp_path, seed)
 
 
+@pytest.mark.parametrize(
+    "seed", [*range(4), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(4, 40))]
+)
+def test_no_data_is_lost_while_the_clock_jumps(tmp_path: Path, seed: int) -> None:
+    jumps = {4: ("set_clock_ahead", "set_clock_behind")[seed % 2], 10: "correct_clock"}
+    with walking(tmp_path, seed) as walk:
+        # A clock cannot be behind the swarm's beginning, as no certificate would be valid.
+        walk.world.loop.start_s += 100 * 86_400
+        for number, step in enumerate(draw(seed, STEPS)):
+            if number in jumps:
+                walk.take(jumps[number], seed)
+            walk.take(*step)
+
+
 def test_a_missing_volume_fails_over_without_those_that_have_no_standby(tmp_path: Path) -> None:
     model, log = Model(), list[str]()
     with simulated_swarm(tmp_path, 0, model) as world:

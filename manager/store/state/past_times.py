@@ -1,0 +1,67 @@
+"""Finds and replaces the times at which stored objects say that something has happened. Pure.
+
+A leader whose clock is ahead stores such times in the future. After the correction they would count as newer than
+all that follows, and whatever waits for an interval after them would wait until that future.
+"""
+
+from collections.abc import Collection, Iterator, Mapping
+from datetime import datetime, timedelta
+from typing import Any, TypeVar
+
+import msgspec
+
+from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.domain_certificate import DomainCertificate
+
+T = TypeVar("T")
+
+#: The fields that a leader fills from its clock when something happens. Deadlines are up to those who set them.
+PAST_FIELDS = frozenset({
+    "at", "checked_at", "completed_at", "copied_at", "created_at", "dependencies_met", "ended_at",
+    "last_execution", "last_seen_at", "outdated_at", "previous_dependencies_met", "redated_at", "restored_at",
+    "running_since", "seen_at", "since", "started_at", "unchanged_at", "updated_at", "verified_at",
+})  # fmt: skip
+#: These are large, and have no times.
+_SKIPPED = frozenset({"spec", "previous_spec", "description", "endpoint"})
+_STEP = timedelta(microseconds=1)
+
+
+def past_times(value: object) -> Iterator[datetime]:
+    """All such times in a stored object."""
+    for name, part in _fields(value):
+        if not isinstance(part, datetime):
+            for each in part if isinstance(part, tuple) else (part,):
+                yield from past_times(each)
+        elif name in PAST_FIELDS:
+            yield part
+
+
+def corrections(times: Collection[datetime], before: datetime) -> dict[datetime, datetime]:
+    """Maps the times to moments just ``before`` another, in the same order."""
+    return {time: before - rank * _STEP for rank, time in enumerate(sorted(times, reverse=True), 1)}
+
+
+def redated(value: T, corrected: Mapping[datetime, datetime]) -> T:
+    """The object with the corrected times."""
+    changes: dict[str, Any] = {}
+    for name, part in _fields(value):
+        if isinstance(part, tuple):
+            new: Any = tuple(redated(each, corrected) for each in part)
+        elif isinstance(part, datetime):
+            new = corrected.get(part, part) if name in PAST_FIELDS else part
+        else:
+            new = redated(part, corrected)
+        if new != part:
+            changes[name] = new
+    if isinstance(value, Backup) and "started_at" in changes:
+        changes["redated_at"] = changes.pop("started_at")
+    return msgspec.structs.replace(value, **changes) if changes and isinstance(value, msgspec.Struct) else value
+
+
+def _fields(value: object) -> Iterator[tuple[str, Any]]:
+    # A certificate's times belong to its deadlines, and its own plan drops those from the future.
+    if isinstance(value, msgspec.Struct) and not isinstance(value, DomainCertificate):
+        is_redated = isinstance(value, Backup) and value.redated_at is not None
+        for name in value.__struct_fields__:
+            if name not in _SKIPPED and not (is_redated and name == "started_at"):
+                yield name, getattr(value, name)
