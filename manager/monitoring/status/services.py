@@ -180,9 +180,9 @@ def _unmet_constraints(service: Service, detail: str) -> Explanation:
 
 
 def _no_node(view: View, service: Service, why: str) -> Explanation:
-    if not any(map(Fitness(service, {}).matches, view.nodes.values())):
+    if not any(map(Fitness(service, {}).meets_constraints, view.nodes.values())):
         return _unmet_constraints(service, "")
-    remedy = "Make a node available that meets its constraints."
+    remedy = "Make a node available that meets its constraints and can run its image."
     return Explanation("has no node to run on", sentence(why), remedy, (command("node", "ls"),))
 
 
