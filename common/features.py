@@ -73,6 +73,8 @@ JOIN_ERRORS: Final = 5
 NODE_CONFLICTS: Final = 5
 #: Services and tasks know that their image is a Compose build, and for which architecture.
 COMPOSE_BUILDS: Final = 5
+#: Volumes are declared to be caches. Earlier agents would pass the option on, and their engine refuses it.
+CACHE_VOLUMES: Final = 5
 #: The swarm remembers the protected paths that have lost their service, and keeps them closed.
 CLOSED_PATHS: Final = 5
 #: The leader corrects times that a wrong clock has put into the future.

@@ -99,6 +99,12 @@ def _standby(text: str) -> int:
     return int(text != "0")
 
 
+def _switch(text: str) -> bool:
+    if text.lower() not in ("true", "false"):
+        raise ValueError("true or false")
+    return text.lower() == "true"
+
+
 SETTINGS = (
     Setting("size", "size_bytes", _size, "BYTES", "Grow the volume, or give a plain volume a size"),
     Setting("fs", "file_system", _file_system, "NAME", 'File system for a plain volume ("btrfs", "xfs")'),
@@ -109,6 +115,7 @@ SETTINGS = (
         "backup-max-pause", "backup_max_pause_s", parse_pause, "DURATION", "Let scheduled backups pause containers"
     ),
     Setting("standby", "standby", _standby, "0|1|sync", "Keep a copy on another node (1: asynchronous)"),
+    Setting("cache", "is_cache", _switch, "true|false", "Make no backups, and start empty in 'node failover'"),
 )
 _BY_NAME = {setting.name: setting for setting in SETTINGS}
 

@@ -61,6 +61,8 @@ class VolumeSettings(Object, frozen=True):
     backups_off: Annotated[bool, Since(4)] = False
     #: The standby has each write before that is acknowledged.
     is_synchronous: Annotated[bool, Since(4)] = False
+    #: Its data may be lost: no schedule backs it up, and ``node failover`` starts it empty.
+    is_cache: Annotated[bool, Since(5)] = False
 
     @property
     def has_asynchronous_standby(self) -> bool:

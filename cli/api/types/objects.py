@@ -384,6 +384,7 @@ class VolumeSettings(TypedDict, total=False):
     BackupsOff: bool
     Standby: int
     IsSynchronous: bool
+    IsCache: bool
 
 
 # --- secrets and configs

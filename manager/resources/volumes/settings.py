@@ -1,7 +1,9 @@
 """Decides whether a volume may have the settings that a user asks for. Pure."""
 
+from pyswarm.common import features
 from pyswarm.common.docker.volume_drivers import local_options
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.node_formats import require_format
 from pyswarm.common.sizes import human_bytes
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Service, ServiceSpec, Volume
@@ -14,6 +16,9 @@ from pyswarm.manager.store.state import View
 
 def check_settings(view: View, name: str, settings: VolumeSettings, present: VolumeSettings) -> None:
     """Raises InvalidArgument if the volume cannot go from the ``present`` settings to these."""
+    if settings.is_cache and (settings.standby or settings.backup_every_s):
+        other = "standby" if settings.standby else "backup-every"
+        raise InvalidArgument(f"volume {name} cannot be a cache and have copies: set {other} 0, or cache false")
     _check_backups(view, name, settings, present)
     if settings.is_synchronous and not settings.size_bytes:
         raise InvalidArgument(f"volume {name} needs a size to have a synchronous standby: set both, as size 10G")
@@ -54,6 +59,8 @@ def check_mounts(view: View, service: Service, present: Service | None) -> None:
         options = own_options(local_options(mount))
         if mount in known or not options:
             continue
+        if "cache" in options:
+            require_format(view.nodes.values(), features.CACHE_VOLUMES, "the volume setting cache")
         if mount.source in service.managed_volumes and can_be_managed(mount):
             check_settings(view, mount.source, with_options(VolumeSettings(), options), VolumeSettings())
         elif unknown := sorted(options.keys() - {"size"}):

@@ -25,7 +25,8 @@ def swarm_interval_s(view: View) -> int:
 def has_own_interval(volume: Volume) -> bool:
     """Whether its interval was set, even to 0. A mount's 0 stays in the spec, as release 0.3 has stored it."""
     settings = volume.settings
-    return bool(settings.backup_every_s) or settings.backups_off or "backup-every" in volume.spec.options
+    is_off = settings.backups_off or settings.is_cache
+    return bool(settings.backup_every_s) or is_off or "backup-every" in volume.spec.options
 
 
 def applies(view: View, volume: Volume, backups: Sequence[Backup]) -> bool:
@@ -38,7 +39,7 @@ def applies(view: View, volume: Volume, backups: Sequence[Backup]) -> bool:
 def interval_s(view: View, volume: Volume, backups: Sequence[Backup]) -> int:
     """The time between the volume's backups, by its own schedule or the default one; 0 if it has neither."""
     if not applies(view, volume, backups):
-        return volume.settings.backup_every_s
+        return 0 if volume.settings.is_cache else volume.settings.backup_every_s
     is_daily = max_pause_s(volume) == LONG_PAUSE_S or obstacle_of(volume) is Obstacle.BUSY
     return max(swarm_interval_s(view), DAY_S if is_daily else 0)
 

@@ -17,7 +17,7 @@ def mount_of(directory: Path, volume: dict[str, Any]) -> Any:
 
 def test_each_setting_has_a_label(tmp_path: Path) -> None:
     values = {"size": "10G", "fs": "btrfs", "standby": 1, "backup-every": "0", "backup-keep": "7d,4w"}
-    values |= {"backup-to": "s3", "backup-max-pause": "30s"}
+    values |= {"backup-to": "s3", "backup-max-pause": "30s", "cache": "false"}
     labels = {f"pyswarm.{setting.name}": values[setting.name] for setting in SETTINGS}
     options = mount_of(tmp_path, {"labels": labels})["DriverConfig"]["Options"]
     assert options == {name: str(value) for name, value in values.items()}

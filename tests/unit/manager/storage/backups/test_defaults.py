@@ -84,6 +84,7 @@ def test_a_volume_is_surveyed_and_then_backed_up() -> None:
         replace(VOLUME, claims=()),
         replace(VOLUME, is_missing=True),
         replace(VOLUME, settings=VolumeSettings(backups_off=True)),
+        replace(VOLUME, settings=VolumeSettings(is_cache=True)),
         replace(VOLUME, spec=VolumeSpec(name="data", options={"backup-every": "0"})),
     ],
 )
