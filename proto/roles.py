@@ -28,6 +28,7 @@ ROLES: dict[str, frozenset[str]] = {
     "/pyswarm.v1.Dispatcher/Applied": _ALL,
     "/pyswarm.v1.Dispatcher/Attach": _ALL,
     "/pyswarm.v1.Dispatcher/Leave": _ALL,
+    "/pyswarm.v1.Dispatcher/Refused": _ALL,
     "/pyswarm.v1.SynchronousVolumes/Report": _ALL,
     "/pyswarm.v1.SynchronousVolumes/Fence": _ALL,
     "/pyswarm.v1.Logs/Read": _MANAGERS,

@@ -1,10 +1,12 @@
 """What a daemon does when another host is the same node, as the original of a cloned virtual machine is.
 
-It runs nothing and keeps its data until it is reset. The refusal outlasts restarts:
+It runs nothing, keeps its data, and reports itself to the leader until it is reset. The refusal outlasts restarts:
 otherwise a copy with old data would take the node whenever the original reboots.
 """
 
+import socket
 from contextlib import suppress
+from typing import Any
 
 import grpc
 
@@ -14,7 +16,7 @@ from pyswarm.agent.leftovers import remove_leftovers, stop_leftovers
 from pyswarm.agent.volumes.drbd.volumes import SynchronousVolumes
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.store import VolumeStore
-from pyswarm.common.errors import FailedPrecondition, PyswarmError
+from pyswarm.common.errors import FailedPrecondition, PermissionDenied, PyswarmError, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
@@ -23,11 +25,14 @@ from pyswarm.common.system.durable import write_durably
 from pyswarm.daemon.hostsettings import HostSettings
 from pyswarm.daemon.ownaddress import addr_now
 from pyswarm.daemon.state import Folders, Membership
+from pyswarm.proto.askleader import ask_leader
 from pyswarm.proto.synchronous import SynchronousClient
+from pyswarm.proto.v1 import dispatcher_pb2, dispatcher_pb2_grpc
 
 log = get_logger("node")
 
 REPORT_INTERVAL_S = 10.0
+_REPORT_TIMEOUT_S = 3.0
 
 
 class Conflict:
@@ -73,8 +78,9 @@ class Conflict:
             log.warning("cannot record the refusal, so a restart asks again", reason=exc.strerror)
 
     def start(self, membership: Membership) -> None:
-        """Stops the node's tasks. Nothing of the membership may run."""
+        """Stops the node's tasks, and begins to report. Nothing of the membership may run."""
         self._owner.spawn(self._stop_tasks(membership), "stop-tasks")
+        self._owner.spawn(self._report(membership), "report")
 
     async def stop(self) -> None:
         await self._owner.stop()
@@ -116,6 +122,26 @@ class Conflict:
         nobody = SynchronousClient(lambda: TLSIdentity.load(folders.certs), list)
         volumes = HostVolumes(self._engine, store)
         return SynchronousVolumes(membership.node_id, self._engine, volumes, nobody, self._clock)
+
+    async def _report(self, membership: Membership) -> None:
+        identity = TLSIdentity.load(self._folders.certs)
+
+        async def report(addr: str) -> None:
+            request = dispatcher_pb2.RefusedRequest(addr=_addr_of(membership), hostname=socket.gethostname())
+            async with identity.channel(addr) as channel:
+                try:
+                    await connected(channel)
+                except TimeoutError as exc:
+                    raise Unavailable(f"the manager at {addr} does not answer") from exc
+                stub: Any = dispatcher_pb2_grpc.DispatcherStub(channel)
+                await stub.Refused(request, timeout=_REPORT_TIMEOUT_S)
+
+        while True:
+            try:
+                await ask_leader(membership.managers, report, final=PermissionDenied)
+            except PyswarmError as exc:
+                log.debug("cannot report the refusal to the leader", reason=str(exc))
+            await self._clock.sleep(REPORT_INTERVAL_S)
 
 
 def _addr_of(membership: Membership) -> str:

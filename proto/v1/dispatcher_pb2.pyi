@@ -185,3 +185,15 @@ class LeaveClusterRequest(_message.Message):
 class LeaveClusterReply(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
+
+class RefusedRequest(_message.Message):
+    __slots__ = ("addr", "hostname")
+    ADDR_FIELD_NUMBER: _ClassVar[int]
+    HOSTNAME_FIELD_NUMBER: _ClassVar[int]
+    addr: str
+    hostname: str
+    def __init__(self, addr: _Optional[str] = ..., hostname: _Optional[str] = ...) -> None: ...
+
+class RefusedReply(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...

@@ -71,6 +71,11 @@ class DispatcherStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_dispatcher__pb2.LeaveClusterRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_dispatcher__pb2.LeaveClusterReply.FromString,
                 _registered_method=True)
+        self.Refused = channel.unary_unary(
+                '/pyswarm.v1.Dispatcher/Refused',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_dispatcher__pb2.RefusedRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_dispatcher__pb2.RefusedReply.FromString,
+                _registered_method=True)
 
 
 class DispatcherServicer:
@@ -79,8 +84,8 @@ class DispatcherServicer:
     """
 
     def Session(self, request, context):
-        """Opens the node's session, replacing an older one. The first message comes at once, later ones when their
-        content changed. The stream ends when the session does.
+        """Opens the node's session, replacing an older one unless that still answers (error "node_conflict"). The first
+        message comes at once, later ones when their content changed. The stream ends when the session does.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -127,6 +132,13 @@ class DispatcherServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Refused(self, request, context):
+        """The caller was refused because another host is the same node. It repeats this until it is reset.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_DispatcherServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -164,6 +176,11 @@ def add_DispatcherServicer_to_server(servicer, server):
                     servicer.Leave,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_dispatcher__pb2.LeaveClusterRequest.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_dispatcher__pb2.LeaveClusterReply.SerializeToString,
+            ),
+            'Refused': grpc.unary_unary_rpc_method_handler(
+                    servicer.Refused,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_dispatcher__pb2.RefusedRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_dispatcher__pb2.RefusedReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -357,6 +374,33 @@ class Dispatcher:
             '/pyswarm.v1.Dispatcher/Leave',
             pyswarm_dot_proto_dot_v1_dot_dispatcher__pb2.LeaveClusterRequest.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_dispatcher__pb2.LeaveClusterReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Refused(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Dispatcher/Refused',
+            pyswarm_dot_proto_dot_v1_dot_dispatcher__pb2.RefusedRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_dispatcher__pb2.RefusedReply.FromString,
             options,
             channel_credentials,
             insecure,

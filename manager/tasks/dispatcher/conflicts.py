@@ -2,6 +2,8 @@
 
 Both have the node's key, so only one thing tells a copy from a daemon that has restarted or moved: the session
 that the node already has still answers. An agent closes its session before it asks for the next.
+
+Nothing is stored. A refused daemon reports itself until it is reset, so a new leader learns of it too.
 """
 
 from collections.abc import Mapping
@@ -21,7 +23,7 @@ log = get_logger("dispatcher")
 
 #: What a daemon waits whose former session died unnoticed. It is less than a node may be silent.
 ANSWER_TIMEOUT_S = 2.0
-#: For how long a report counts.
+#: For how long a report counts: three intervals of ``daemon.membership.conflict``.
 REPORT_LASTS_S = 30.0
 _MAX_PER_NODE = 16
 _MAX_CHARS = 64
@@ -43,7 +45,7 @@ class Conflicts:
         #: When each was reported, by the node's id; the latest last.
         self._reported_s: dict[str, dict[RefusedHost, float]] = {}
 
-    async def require_vacant(self, node_id: str, newcomer: NodeDescription, addr: str) -> None:
+    async def require_vacant(self, node_id: str, newcomer: NodeDescription) -> None:
         """Raises NodeConflict if the daemon that has the node's session answers.
 
         An agent of an earlier release could not stand down, so it is never refused. It does not answer either, as
@@ -56,7 +58,6 @@ class Conflicts:
         except PyswarmError:
             return
         log.warning("refused a second daemon of a node", node=node_id, hostname=newcomer.hostname)
-        self.report(node_id, addr, newcomer.hostname)
         raise NodeConflict(f"another host is node {node_id}")
 
     def report(self, node_id: str, addr: str, hostname: str) -> None:

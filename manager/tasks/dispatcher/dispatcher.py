@@ -192,7 +192,7 @@ class Dispatcher:
             raise PermissionDenied(f"node {node_id} is not a member of this swarm")
         self._heard(node_id)
         if node_id in self._sessions and not self._leads_at(node_id, underlay_addr):
-            await self.conflicts.require_vacant(node_id, whole, underlay_addr)
+            await self.conflicts.require_vacant(node_id, whole)
             self._heard(node_id)
 
         def build(tx: Transaction) -> None:
@@ -233,6 +233,11 @@ class Dispatcher:
         """Whether that is the leader's own host, which is no copy whoever else has the node."""
         leader = self._raft.leader
         return leader is not None and leader.node_id == node_id and leader.addr.rpartition(":")[0] == addr
+
+    def refused(self, node_id: str, addr: str, hostname: str) -> None:
+        """See `Conflicts.report`."""
+        self._require_active()
+        self.conflicts.report(node_id, addr, hostname)
 
     async def heartbeat(self, node_id: str, session_id: str, description: bytes) -> float:
         """Notes that the node is alive. Returns the seconds until its next heartbeat is expected."""

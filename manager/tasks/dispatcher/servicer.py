@@ -82,6 +82,12 @@ class DispatcherServicer(dispatcher_pb2_grpc.DispatcherServicer):
             await self._dispatcher.leave(peer_identity(context).node_id, updates)
             return pb.LeaveClusterReply()
 
+    async def Refused(self, request: pb.RefusedRequest, context: Any) -> Any:
+        """Notes that a second host with the node's identity waits to be reset."""
+        async with errors_to_caller(context):
+            self._dispatcher.refused(peer_identity(context).node_id, request.addr, request.hostname)
+            return pb.RefusedReply()
+
 
 def _counted(updates: Sequence[pb.TaskStatusUpdate]) -> Sequence[pb.TaskStatusUpdate]:
     """Refuses too many updates before they are decoded: one message has room for a million empty ones."""

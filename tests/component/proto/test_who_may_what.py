@@ -79,7 +79,7 @@ METHODS = sorted({*REQUESTS, *OF_ETCD})
 #: All others are for managers only.
 FOR_WORKERS = {
     *(f"/pyswarm.v1.Dispatcher/{name}" for name in ("Session", "Heartbeat", "Assignments", "UpdateTaskStatus")),
-    *(f"/pyswarm.v1.Dispatcher/{name}" for name in ("Applied", "Attach", "Leave")),
+    *(f"/pyswarm.v1.Dispatcher/{name}" for name in ("Applied", "Attach", "Leave", "Refused")),
     *("/pyswarm.v1.LogBroker/Listen", "/pyswarm.v1.LogBroker/Publish"),
     *("/pyswarm.v1.NodeQueries/Listen", "/pyswarm.v1.NodeQueries/Answer"),
     *("/pyswarm.v1.SynchronousVolumes/Report", "/pyswarm.v1.SynchronousVolumes/Fence"),
