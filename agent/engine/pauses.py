@@ -1,4 +1,4 @@
-"""Pauses the containers that write to a volume, so that a copy shows it as it was at one moment.
+"""Pauses the containers that write to volumes, so that copies show them as they were at one moment.
 
 Three things end a pause: the agent; a process that outlives the daemon (``pause_guard.py``); and, if that was
 killed too, the next daemon, which finds the pause's record.
@@ -7,7 +7,7 @@ killed too, the next daemon, which finds the pause's record.
 import asyncio
 import sys
 from asyncio.subprocess import DEVNULL, PIPE, Process
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Set
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import cast
@@ -17,7 +17,7 @@ from pyswarm.agent.engine.client import EngineClient
 from pyswarm.common.durations import go_duration
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
-from pyswarm.common.text import one_line
+from pyswarm.common.text import abridged, one_line
 
 _MAX_ERROR_CHARS = 200
 
@@ -35,43 +35,44 @@ class EnginePauses:
         self._records = records
         self._held = set() if held is None else held
         self._active: set[Path] = set()
-        # A container with two volumes is paused for one at a time, or the end of one pause would end both.
+        # The end of one pause would end another one of the same container.
         self._one_at_a_time = asyncio.Lock()
 
-    async def writers(self, volume: str) -> dict[str, bool]:
-        """The running containers that mount a volume writable, by ID, and whether each is paused."""
+    async def writers(self, volumes: Set[str]) -> dict[str, bool]:
+        """The running containers that mount any of the volumes writable, by ID, and whether each is paused."""
         async with self._client.call("container_list"):
             containers = await self._client.docker.containers.list()
         return {
             container.id: container["State"] == "paused"
             for container in containers
-            if any(mount.get("Name") == volume and mount.get("RW") for mount in container["Mounts"] or ())
+            if any(mount.get("Name") in volumes and mount.get("RW") for mount in container["Mounts"] or ())
         }
 
     @asynccontextmanager
-    async def paused(self, volume: str, max_s: float) -> AsyncIterator[None]:
-        """Keeps the volume's writers paused during the block, and cancels it after ``max_s``.
+    async def paused(self, volumes: Set[str], max_s: float) -> AsyncIterator[None]:
+        """Keeps the volumes' writers paused during the block, and cancels it after ``max_s``.
 
-        Raises FailedPrecondition if the volume may have been written to during the block.
+        Raises FailedPrecondition if a volume may have been written to during the block.
         """
         too_long = PauseTooShort(
             f"the copy needs a longer pause than {go_duration(int(max_s * 10**9))}; "
             "allow a longer one, or give the volume a size, which makes pauses unnecessary"
         )
+        names = abridged(sorted(volumes))
         async with self._one_at_a_time:
-            before = await self.writers(volume)
+            before = await self.writers(volumes)
             # A container that a user has paused stays paused.
             running = [container for container, is_paused in before.items() if not is_paused]
             if running and not max_s:
-                raise PauseTooShort(f"a container writes to volume {volume}, and no pause is allowed")
+                raise PauseTooShort(f"a container writes to volume {names}, and no pause is allowed")
             try:
                 async with self._guarded(running, max_s, too_long), asyncio.timeout(max_s if running else None):
                     yield
-                    after = await self.writers(volume)
+                    after = await self.writers(volumes)
             except TimeoutError as exc:
                 raise too_long from exc
             if after != dict.fromkeys(before, True):
-                raise FailedPrecondition(f"a container of volume {volume} started or ended during the copy")
+                raise FailedPrecondition(f"a container of volume {names} started or ended during the copy")
 
     @asynccontextmanager
     async def _guarded(self, containers: list[str], max_s: float, too_long: Exception) -> AsyncIterator[None]:

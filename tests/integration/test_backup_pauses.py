@@ -30,7 +30,7 @@ from pyswarm.agent.engine.client import EngineClient
 from pyswarm.agent.engine.pauses import EnginePauses
 
 async def main():
-    async with EnginePauses(EngineClient(sys.argv[1]), pathlib.Path(sys.argv[2])).paused("data", 600):
+    async with EnginePauses(EngineClient(sys.argv[1]), pathlib.Path(sys.argv[2])).paused({"data"}, 600):
         print("paused", flush=True)
         await asyncio.Event().wait()
 
@@ -59,33 +59,42 @@ def _paused(dockerd: Dockerd) -> set[str]:
 @pytest.mark.long
 async def test_writers_are_paused_only_as_long_as_allowed(pauses: EnginePauses, dockerd: Dockerd) -> None:
     _run(dockerd, "reader", "data:/data:ro")
-    async with pauses.paused("data", 600):
+    async with pauses.paused({"data"}, 600):
         assert _paused(dockerd) == {"writer"}
     assert _paused(dockerd) == set()
 
     with pytest.raises(FailedPrecondition, match="no pause is allowed"):
-        async with pauses.paused("data", 0):
+        async with pauses.paused({"data"}, 0):
             pytest.fail("the copy began")
     with pytest.raises(FailedPrecondition, match="needs a longer pause than 200ms"):
-        async with pauses.paused("data", 0.2):
+        async with pauses.paused({"data"}, 0.2):
             await asyncio.Event().wait()
     assert _paused(dockerd) == set()
 
     with pytest.raises(FailedPrecondition, match="started or ended during the copy"):
-        async with pauses.paused("data", 600):
+        async with pauses.paused({"data"}, 600):
             _run(dockerd, "late", "data:/data")
     dockerd.docker("pause", "late")
-    async with pauses.paused("data", 600):
+    async with pauses.paused({"data"}, 600):
         assert _paused(dockerd) == {"writer", "late"}
     assert _paused(dockerd) == {"late"}
 
 
 @pytest.mark.long
+async def test_the_writers_of_several_volumes_share_a_pause(pauses: EnginePauses, dockerd: Dockerd) -> None:
+    _run(dockerd, "logger", "log:/log")
+    async with pauses.paused({"data", "log"}, 600):
+        assert _paused(dockerd) == {"writer", "logger"}
+    assert _paused(dockerd) == set()
+    dockerd.clean()
+    dockerd.docker("volume", "rm", "log")
+
+
 async def test_a_pause_begins_between_two_health_checks(pauses: EnginePauses, dockerd: Dockerd) -> None:
     options = ("--network=none", "--volume=data:/data", "--health-cmd=sleep 2", "--health-interval=2s")
     dockerd.docker("run", "-d", "--name=checked", *options, "busybox:latest", "sleep", "600")
     wait_until(lambda: "sleep 2" in dockerd.docker("top", "checked"), 30, "a health check runs")
-    async with pauses.paused("data", 600):
+    async with pauses.paused({"data"}, 600):
         assert "checked" in _paused(dockerd)
         assert "sleep 2" not in dockerd.docker("top", "checked")
 
@@ -94,7 +103,7 @@ async def test_a_pause_begins_between_two_health_checks(pauses: EnginePauses, do
 async def test_only_a_users_pause_takes_a_task_out_of_its_service(dockerd: Dockerd, tmp_path: Path) -> None:
     engine = DockerEngine(dockerd.url)
     try:
-        async with engine.pauses(tmp_path / "pauses").paused("data", 600):
+        async with engine.pauses(tmp_path / "pauses").paused({"data"}, 600):
             assert (_paused(dockerd), (await engine.inspect("writer")).paused) == ({"writer"}, False)
         dockerd.docker("pause", "writer")
         assert (await engine.inspect("writer")).paused

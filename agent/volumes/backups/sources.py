@@ -101,7 +101,7 @@ class Sources:
         @asynccontextmanager
         async def pause() -> AsyncIterator[None]:
             nonlocal pause_s
-            async with self._pauses.paused(name, max_pause_s):
+            async with self._pauses.paused({name}, max_pause_s):
                 began_s = self._clock.monotonic()
                 yield
             pause_s = self._clock.monotonic() - began_s
