@@ -10,59 +10,36 @@ from pathlib import Path
 import grpc.aio
 from prometheus_client import CollectorRegistry
 
-from pyswarm.common.backup_file import encode_backup
 from pyswarm.common.errors import FailedPrecondition, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.tls import SERVER_OPTIONS, TLSIdentity
-from pyswarm.manager.ca.replacement import RootReplacement
 from pyswarm.manager.ca.service import CAServicer
 from pyswarm.manager.cluster.locking.disklock import DiskLock
 from pyswarm.manager.cluster.locking.hostidentity import HostIdentity
 from pyswarm.manager.cluster.membership import rescue
 from pyswarm.manager.cluster.membership.bootstrap import store_bootstrap
 from pyswarm.manager.cluster.membership.formats import Formats
-from pyswarm.manager.cluster.membership.group import ManagerGroup, RoleReconciler
+from pyswarm.manager.cluster.membership.group import ManagerGroup
 from pyswarm.manager.cluster.membership.joining import JoinServer
 from pyswarm.manager.cluster.membership.own import OwnMembership
 from pyswarm.manager.cluster.membership.peers import GENERATION_KEY, PeerNetwork, check_generation
 from pyswarm.manager.cluster.membership.servicer import RaftServicer
-from pyswarm.manager.cluster.overlaymap.etcd import EtcdManagement
 from pyswarm.manager.control.backup_stores import BackupStoreControl
 from pyswarm.manager.control.servicer import ControlServicer
-from pyswarm.manager.control.swarm_backups import BackupsServicer, make_backup
-from pyswarm.manager.monitoring.events import EventFeed, EventsServicer
+from pyswarm.manager.control.swarm_backups import BackupsServicer
+from pyswarm.manager.monitoring.events import EventsServicer
 from pyswarm.manager.monitoring.status.collector import StatusCollector
 from pyswarm.manager.monitoring.status.host_loss_facts import ipv4_addresses
 from pyswarm.manager.monitoring.status.host_loss_metrics import HostLossMetrics
-from pyswarm.manager.monitoring.usage.loop import UsageLoop
 from pyswarm.manager.monitoring.usage.metrics import UsageMetrics
 from pyswarm.manager.nodes.enginelinks import EngineLinks, EngineLinksServicer, EngineSockets
-from pyswarm.manager.nodes.logs import LogBroker, LogBrokerServicer, LogsServicer
-from pyswarm.manager.nodes.queries import NodeQueriesServicer, QueryBroker
-from pyswarm.manager.nodes.streams.hub import StreamHub
-from pyswarm.manager.resources.allocator import Allocator
-from pyswarm.manager.resources.domains.loop import CertificateLoop
-from pyswarm.manager.resources.domains.metrics import DomainMetrics
-from pyswarm.manager.resources.volumes.presence import PresenceWatcher
-from pyswarm.manager.resources.volumes.rejoin import RejoinWatcher
-from pyswarm.manager.storage.backups.catalog import BackupCatalog
-from pyswarm.manager.storage.backups.loop import BackupLoop
-from pyswarm.manager.storage.backups.metrics import BackupMetrics
-from pyswarm.manager.storage.backups.verify_loop import VerificationLoop
-from pyswarm.manager.storage.kinds import KINDS
-from pyswarm.manager.storage.operations.jobs import JobRunner
-from pyswarm.manager.storage.operations.loop import OperationLoop
-from pyswarm.manager.storage.recovery.images import StoredImages
-from pyswarm.manager.storage.recovery.sync import StoreSync
-from pyswarm.manager.storage.standby.loop import StandbyLoop
-from pyswarm.manager.storage.stores.buckets import Buckets
-from pyswarm.manager.storage.stores.relay import RepositoryRelay
-from pyswarm.manager.storage.synchronous.loop import SynchronousLoop
+from pyswarm.manager.nodes.logs import LogBrokerServicer, LogsServicer
+from pyswarm.manager.nodes.queries import NodeQueriesServicer
+from pyswarm.manager.parts import Parts
 from pyswarm.manager.storage.synchronous.servicer import SynchronousServicer
-from pyswarm.manager.store.leading.components import Component, LeaderComponents
-from pyswarm.manager.store.leading.redating import RedatingLoop
+from pyswarm.manager.store.leading.components import LeaderComponents
 from pyswarm.manager.store.raft import (
     Keyring,
     LogPace,
@@ -75,11 +52,8 @@ from pyswarm.manager.store.raft import (
 from pyswarm.manager.store.raft.disk import Disk
 from pyswarm.manager.store.state import Store
 from pyswarm.manager.store.state.metrics import StoreMetrics
-from pyswarm.manager.tasks.dispatcher import Dispatcher, DispatcherServicer
-from pyswarm.manager.tasks.dispatcher.withdrawals import Withdrawals
-from pyswarm.manager.tasks.images import ImageLoop, ImageNeeds, ImagesServicer, ImageSupply, LayerCache
-from pyswarm.manager.tasks.orchestrator import Orchestrator, TaskReaper, VersionFollower
-from pyswarm.manager.tasks.scheduler import Scheduler
+from pyswarm.manager.tasks.dispatcher import DispatcherServicer
+from pyswarm.manager.tasks.images import ImageNeeds, ImagesServicer, ImageSupply, LayerCache
 from pyswarm.overlay.etcd.relay import MapRelay
 from pyswarm.proto.callbudget import CallBudgetInterceptor
 from pyswarm.proto.control.client import ControlClient
@@ -118,27 +92,6 @@ class ManagerConfig:
     serves_service_metrics: bool = False
 
 
-@dataclass(frozen=True)
-class _Parts:
-    """What both the leader's loops and the services for others use."""
-
-    raft: RaftNode
-    group: ManagerGroup
-    etcd: EtcdManagement
-    dispatcher: Dispatcher
-    logs: LogBroker
-    queries: QueryBroker
-    events: EventFeed
-    jobs: JobRunner
-    operations: OperationLoop
-    store_sync: StoreSync
-    catalog: BackupCatalog
-    usage: UsageLoop
-    stored_images: StoredImages
-    synchronous: SynchronousLoop
-    image_loop: ImageLoop
-
-
 class Manager:
     """Everything a manager process runs."""
 
@@ -167,7 +120,6 @@ class Manager:
         self._raft_folder = config.data_dir / "raft"
         self._keys = Keyring(self._raft_folder, Disk(), unlock_keys)
         self._membership = OwnMembership(identity, config.advertise, config.data_dir, self._keys, clock)
-        self._restored = config.data_dir / "restored"
         self._server: grpc.aio.Server | None = None
         self._calls = OpenCalls(spared_prefix="/pyswarm.v1.EngineLinks/")
         self._draining = TaskGroupOwner("draining")
@@ -177,8 +129,6 @@ class Manager:
         self._control: ControlServicer | None = None
         self._links = EngineLinks(self._store, clock)
         self._engines = EngineSockets(self._links, config.run_dir / "engines")
-        self._streams = StreamHub(self._store, clock)
-        self._buckets = Buckets()
         self._layer_cache = LayerCache(config.data_dir / "images", clock)
         self._client = ControlClient(identity, config.advertise)
         self._supply = ImageSupply(self._layer_cache, self._client, identity.node_id, clock)
@@ -198,10 +148,24 @@ class Manager:
         await raft.start()
         self._follow_lock(raft)
         self._owner.spawn(formats.record_upgrades(lambda: self._keys.is_plain), "upgrades")
-        parts = self._make_parts(raft, group)
+        parts = Parts(
+            self._store,
+            raft,
+            group,
+            self._peers,
+            identity=self._identity,
+            clock=self._clock,
+            collectors=self._collectors,
+            advertise=self._config.advertise,
+            restored=self._config.data_dir / "restored",
+            supply=self._supply,
+            layer_cache=self._layer_cache,
+        )
+        if self._config.serves_service_metrics:
+            UsageMetrics(self._store, raft, parts.usage, self._collectors)
         raft.on_leader(parts.events.check_leader)
         self._owner.spawn(parts.events.run(), "events")
-        self._leader = LeaderComponents(self._leaders_loops(parts), prepare=self._prepare_leadership)
+        self._leader = LeaderComponents(parts.leaders_loops(), prepare=self._prepare_leadership)
         raft.on_leadership(self._leadership_changed)
         await self._listen(parts, formats)
         if members is not None:
@@ -283,100 +247,6 @@ class Manager:
         lock = DiskLock(self._store, raft, self._keys, self._identity, files, self._clock)
         self._owner.spawn(lock.run(), "disk-lock")
 
-    def _make_parts(self, raft: RaftNode, group: ManagerGroup) -> _Parts:
-        withdrawals = Withdrawals(self._clock)
-        etcd = EtcdManagement(
-            self._store,
-            self._identity,
-            raft,
-            self._clock,
-            self._collectors,
-            on_synced=withdrawals.synced,
-            reads=self._peers.reads,
-        )
-        queries = QueryBroker(self._store, raft, self._clock, is_reachable=group.is_reachable)
-        synchronous = SynchronousLoop(self._store, raft, self._clock, queries)
-        dispatcher = Dispatcher(
-            self._store,
-            raft,
-            clock=self._clock,
-            etcd_info=etcd.info_for,
-            collectors=self._collectors,
-            withdrawals=withdrawals,
-            takeover_grace_s=lambda: rescue.grace_left_s(self._restored, self._clock.now()),
-            lost_primaries=lambda: synchronous.reports.lost_primaries(self._store.view),
-            queries=queries,
-        )
-        events = EventFeed(
-            self._store,
-            raft,
-            caught_up=lambda: raft.leader is not None and raft.applied_index >= raft.commit_index,
-            clock=self._clock,
-            collectors=self._collectors,
-        )
-        logs = LogBroker(self._store, raft, clock=self._clock, collectors=self._collectors)
-        jobs = JobRunner(self._store, queries, self._clock, self._identity.node_id)
-        operations = OperationLoop(self._store, self._clock, jobs, KINDS, self._collectors)
-        BackupMetrics(self._store, self._clock, self._collectors)
-        DomainMetrics(self._store, self._clock, self._collectors)
-        usage = UsageLoop(self._store, self._clock, queries)
-        if self._config.serves_service_metrics:
-            UsageMetrics(self._store, raft, usage, self._collectors)
-        relay = RepositoryRelay(
-            self._store, queries, self._streams, self._buckets, self._clock, self._config.advertise
-        )
-        images = StoredImages(self._store, relay, self._buckets, self._supply, self._layer_cache, self._clock)
-        sync = self._make_store_sync(raft, images)
-        catalog = BackupCatalog(self._store, self._clock, relay.send)
-        of_nodes = (raft, group, etcd, dispatcher, logs, queries, events)
-        image_loop = ImageLoop(self._store, self._clock, queries)
-        return _Parts(*of_nodes, jobs, operations, sync, catalog, usage, images, synchronous, image_loop)
-
-    def _make_store_sync(self, raft: RaftNode, images: StoredImages) -> StoreSync:
-        async def read_backup() -> bytes:
-            return encode_backup(await make_backup(self._store, raft, self._clock))
-
-        self._supply.fallback = images.load
-        return StoreSync(self._store, self._clock, self._buckets, read_backup, images.save)
-
-    def _leaders_loops(self, parts: _Parts) -> Sequence[tuple[str, Component]]:
-        """What runs while this manager leads, in the order in which it is started."""
-        store, clock = self._store, self._clock
-        replacement = RootReplacement(
-            store,
-            self._identity.node_id,
-            clock,
-            is_reachable=parts.group.is_reachable,
-            etcd_healthy_at_s=parts.etcd.healthy_at_s,
-        )
-        return (
-            # Before the dispatcher, as an agent listens for orders and questions once it has a session.
-            ("logs", parts.logs),
-            ("queries", parts.queries),
-            ("dispatcher", parts.dispatcher),
-            ("usage", parts.usage),
-            ("redating", RedatingLoop(store, clock, parts.usage.clock_offsets_s)),
-            ("allocator", Allocator(store, clock)),
-            ("scheduler", Scheduler(store, clock)),
-            ("orchestrator", Orchestrator(store, clock)),
-            ("versions", VersionFollower(store, clock)),
-            ("reaper", TaskReaper(store, clock)),
-            ("volume-presence", PresenceWatcher(store, clock, parts.queries)),
-            ("rejoin", RejoinWatcher(store, clock, parts.queries)),
-            ("images", parts.image_loop),
-            ("operations", parts.operations),
-            ("standby", StandbyLoop(store, clock, parts.jobs, self._collectors)),
-            ("synchronous", parts.synchronous),
-            ("backup-catalog", parts.catalog),
-            ("backup-verification", VerificationLoop(store, clock, self._identity.node_id)),
-            ("backups", BackupLoop(store, clock, parts.jobs, self._identity.node_id)),
-            ("backupstores", parts.store_sync),
-            ("certificates", CertificateLoop(store, clock)),
-            ("etcd", parts.etcd),
-            ("roles", RoleReconciler(store, parts.group, clock)),
-            ("ca", replacement),
-        )
-
     def _leadership_changed(self, leads: bool, term: int) -> None:
         leader = self._leader
         if leader is None:
@@ -411,7 +281,7 @@ class Manager:
         if self._store.view.cluster is None:
             raise Unavailable("the store holds no cluster")
 
-    async def _listen(self, parts: _Parts, formats: Formats) -> None:
+    async def _listen(self, parts: Parts, formats: Formats) -> None:
         raft = parts.raft
         interceptor = RoleInterceptor(
             self._identity.cluster_id,
@@ -454,7 +324,7 @@ class Manager:
             usage=parts.usage,
             engines=self._engines,
             progress=parts.operations.progress,
-            backup_stores=BackupStoreControl(self._store, raft, self._buckets, parts.store_sync.statuses),
+            backup_stores=BackupStoreControl(self._store, raft, parts.buckets, parts.store_sync.statuses),
             stores_read=parts.catalog.wait_until_read,
             has_replayed=lambda: raft.has_replayed,
         )
@@ -465,7 +335,7 @@ class Manager:
         enginelink_pb2_grpc.add_EngineLinksServicer_to_server(EngineLinksServicer(self._links), server)
         needs = ImageNeeds(self._store, self._client.list_images, self._clock)
         images = ImagesServicer(
-            self._supply, self._layer_cache, needs, self._store, raft, self._identity.node_id, self._streams
+            self._supply, self._layer_cache, needs, self._store, raft, self._identity.node_id, parts.streams
         )
         images_pb2_grpc.add_ImagesServicer_to_server(images, server)
         events_pb2_grpc.add_EventsServicer_to_server(EventsServicer(parts.events), server)

@@ -1,0 +1,156 @@
+"""Builds the parts of a manager that depend on its log, and lists the loops that the leader runs."""
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from prometheus_client import CollectorRegistry
+
+from pyswarm.common.backup_file import encode_backup
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.manager.ca.replacement import RootReplacement
+from pyswarm.manager.cluster.membership import rescue
+from pyswarm.manager.cluster.membership.group import ManagerGroup, RoleReconciler
+from pyswarm.manager.cluster.membership.peers import PeerNetwork
+from pyswarm.manager.cluster.overlaymap.etcd import EtcdManagement
+from pyswarm.manager.control.swarm_backups import make_backup
+from pyswarm.manager.monitoring.events import EventFeed
+from pyswarm.manager.monitoring.usage.loop import UsageLoop
+from pyswarm.manager.nodes.logs import LogBroker
+from pyswarm.manager.nodes.queries import QueryBroker
+from pyswarm.manager.nodes.streams.hub import StreamHub
+from pyswarm.manager.resources.allocator import Allocator
+from pyswarm.manager.resources.domains.loop import CertificateLoop
+from pyswarm.manager.resources.domains.metrics import DomainMetrics
+from pyswarm.manager.resources.volumes.presence import PresenceWatcher
+from pyswarm.manager.resources.volumes.rejoin import RejoinWatcher
+from pyswarm.manager.storage.backups.catalog import BackupCatalog
+from pyswarm.manager.storage.backups.loop import BackupLoop
+from pyswarm.manager.storage.backups.metrics import BackupMetrics
+from pyswarm.manager.storage.backups.verify_loop import VerificationLoop
+from pyswarm.manager.storage.kinds import KINDS
+from pyswarm.manager.storage.operations.jobs import JobRunner
+from pyswarm.manager.storage.operations.loop import OperationLoop
+from pyswarm.manager.storage.recovery.images import StoredImages
+from pyswarm.manager.storage.recovery.sync import StoreSync
+from pyswarm.manager.storage.standby.loop import StandbyLoop
+from pyswarm.manager.storage.stores.buckets import Buckets
+from pyswarm.manager.storage.stores.relay import RepositoryRelay
+from pyswarm.manager.storage.synchronous.loop import SynchronousLoop
+from pyswarm.manager.store.leading.components import Component
+from pyswarm.manager.store.leading.redating import RedatingLoop
+from pyswarm.manager.store.raft import (
+    RaftNode,
+)
+from pyswarm.manager.store.state import Store
+from pyswarm.manager.tasks.dispatcher import Dispatcher
+from pyswarm.manager.tasks.dispatcher.withdrawals import Withdrawals
+from pyswarm.manager.tasks.images import ImageLoop, ImageSupply, LayerCache
+from pyswarm.manager.tasks.orchestrator import Orchestrator, TaskReaper, VersionFollower
+from pyswarm.manager.tasks.scheduler import Scheduler
+
+
+class Parts:
+    """What both the leader's loops and the services for other nodes use. ``restored`` is the file that marks a
+    restored swarm."""
+
+    def __init__(
+        self,
+        store: Store,
+        raft: RaftNode,
+        group: ManagerGroup,
+        peers: PeerNetwork,
+        *,
+        identity: TLSIdentity,
+        clock: Clock,
+        collectors: CollectorRegistry,
+        advertise: str,
+        restored: Path,
+        supply: ImageSupply,
+        layer_cache: LayerCache,
+    ) -> None:
+        self._store = store
+        self._identity = identity
+        self._clock = clock
+        self._collectors = collectors
+        self.raft = raft
+        self.group = group
+        withdrawals = Withdrawals(clock)
+        self.etcd = EtcdManagement(
+            store, identity, raft, clock, collectors, on_synced=withdrawals.synced, reads=peers.reads
+        )
+        self.queries = queries = QueryBroker(store, raft, clock, is_reachable=group.is_reachable)
+        self.synchronous = SynchronousLoop(store, raft, clock, queries)
+        self.dispatcher = Dispatcher(
+            store,
+            raft,
+            clock=clock,
+            etcd_info=self.etcd.info_for,
+            collectors=collectors,
+            withdrawals=withdrawals,
+            takeover_grace_s=lambda: rescue.grace_left_s(restored, clock.now()),
+            lost_primaries=lambda: self.synchronous.reports.lost_primaries(store.view),
+            queries=queries,
+        )
+        self.events = EventFeed(
+            store,
+            raft,
+            caught_up=lambda: raft.leader is not None and raft.applied_index >= raft.commit_index,
+            clock=clock,
+            collectors=collectors,
+        )
+        self.logs = LogBroker(store, raft, clock=clock, collectors=collectors)
+        self.jobs = JobRunner(store, queries, clock, identity.node_id)
+        self.operations = OperationLoop(store, clock, self.jobs, KINDS, collectors)
+        BackupMetrics(store, clock, collectors)
+        DomainMetrics(store, clock, collectors)
+        self.usage = UsageLoop(store, clock, queries)
+        self.streams = StreamHub(store, clock)
+        self.buckets = Buckets()
+        relay = RepositoryRelay(store, queries, self.streams, self.buckets, clock, advertise)
+        self.stored_images = StoredImages(store, relay, self.buckets, supply, layer_cache, clock)
+        supply.fallback = self.stored_images.load
+        self.store_sync = StoreSync(store, clock, self.buckets, self._read_backup, self.stored_images.save)
+        self.catalog = BackupCatalog(store, clock, relay.send)
+        self.image_loop = ImageLoop(store, clock, queries)
+
+    def leaders_loops(self) -> Sequence[tuple[str, Component]]:
+        """What runs while this manager leads, in the order in which it is started."""
+        store, clock = self._store, self._clock
+        replacement = RootReplacement(
+            store,
+            self._identity.node_id,
+            clock,
+            is_reachable=self.group.is_reachable,
+            etcd_healthy_at_s=self.etcd.healthy_at_s,
+        )
+        return (
+            # Before the dispatcher, as an agent listens for orders and questions once it has a session.
+            ("logs", self.logs),
+            ("queries", self.queries),
+            ("dispatcher", self.dispatcher),
+            ("usage", self.usage),
+            ("redating", RedatingLoop(store, clock, self.usage.clock_offsets_s)),
+            ("allocator", Allocator(store, clock)),
+            ("scheduler", Scheduler(store, clock)),
+            ("orchestrator", Orchestrator(store, clock)),
+            ("versions", VersionFollower(store, clock)),
+            ("reaper", TaskReaper(store, clock)),
+            ("volume-presence", PresenceWatcher(store, clock, self.queries)),
+            ("rejoin", RejoinWatcher(store, clock, self.queries)),
+            ("images", self.image_loop),
+            ("operations", self.operations),
+            ("standby", StandbyLoop(store, clock, self.jobs, self._collectors)),
+            ("synchronous", self.synchronous),
+            ("backup-catalog", self.catalog),
+            ("backup-verification", VerificationLoop(store, clock, self._identity.node_id)),
+            ("backups", BackupLoop(store, clock, self.jobs, self._identity.node_id)),
+            ("backupstores", self.store_sync),
+            ("certificates", CertificateLoop(store, clock)),
+            ("etcd", self.etcd),
+            ("roles", RoleReconciler(store, self.group, clock)),
+            ("ca", replacement),
+        )
+
+    async def _read_backup(self) -> bytes:
+        return encode_backup(await make_backup(self._store, self.raft, self._clock))
