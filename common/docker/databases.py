@@ -27,13 +27,16 @@ def database_at(path: str) -> str:
 
 def database_mounts(container: ContainerSpec) -> Iterator[tuple[Mount, str]]:
     """The writable volumes and bind mounts that hold a database's data directory, each with that database."""
-    pgdata = PurePosixPath(_pgdata(container))
-    above = [mount for mount in container.mounts if pgdata.is_relative_to(clean_path(mount.target))]
-    with_pgdata = max(above, key=lambda mount: len(clean_path(mount.target)), default=None)
+    named = [_mount_at(container, _variable(container, name)) for name in ("PGDATA", "POSTGRES_INITDB_WALDIR")]
     for mount in container.mounts:
-        database = _POSTGRESQL if mount is with_pgdata else database_at(mount.target)
+        database = _POSTGRESQL if mount in named else database_at(mount.target)
         if database and mount.type in ("volume", "bind") and not mount.read_only:
             yield mount, database
+
+
+def _mount_at(container: ContainerSpec, path: str) -> Mount | None:
+    above = [mount for mount in container.mounts if PurePosixPath(path).is_relative_to(clean_path(mount.target))]
+    return max(above, key=lambda mount: len(clean_path(mount.target)), default=None)
 
 
 def second_writers(spec: ServiceSpec, before: ServiceSpec | None) -> Iterator[str]:
@@ -51,7 +54,8 @@ def second_writers(spec: ServiceSpec, before: ServiceSpec | None) -> Iterator[st
 def _shared_by_replicas(spec: ServiceSpec) -> Iterator[tuple[Mount, str]]:
     template, mode = spec.task_template, spec.mode
     container = template.container_spec
-    if mode.is_job or (not mode.is_global and spec.replicas < 2) or _PER_REPLICA.search(_pgdata(container)):
+    has_own_data = _PER_REPLICA.search(_variable(container, "PGDATA"))
+    if mode.is_job or (not mode.is_global and spec.replicas < 2) or has_own_data:
         return
     is_one_per_host = mode.is_global or template.placement.max_replicas == 1
     for mount, database in database_mounts(container):
@@ -59,9 +63,9 @@ def _shared_by_replicas(spec: ServiceSpec) -> Iterator[tuple[Mount, str]]:
             yield mount, database
 
 
-def _pgdata(container: ContainerSpec) -> str:
+def _variable(container: ContainerSpec, name: str) -> str:
     variables = dict(variable.partition("=")[::2] for variable in container.env)
-    return variables.get("PGDATA", "")
+    return variables.get(name, "")
 
 
 def _is_remote(mount: Mount) -> bool:

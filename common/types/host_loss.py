@@ -28,7 +28,7 @@ class VolumePlan(Object, frozen=True, omit_defaults=False):
 
     volume_id: str = ""
     name: str = ""
-    #: ``standby`` or ``backup``; empty if no copy can be used.
+    #: ``standby``, ``backup``, or ``cache`` for one that starts without data; empty if no copy can be used.
     source: str = ""
     backup_id: str = ""
     #: The copy has all that was written before this time. None for one that lacks nothing.
@@ -44,6 +44,11 @@ class VolumePlan(Object, frozen=True, omit_defaults=False):
     #: The copy is a synchronous standby without that assurance. DRBD tells nobody when a standby's disk fails, so
     #: it may be older than ``copied_at``.
     is_in_doubt: bool = False
+
+    @property
+    def is_cache(self) -> bool:
+        """Whether its data is discarded."""
+        return self.source == "cache"
 
 
 class GroupPlan(Object, frozen=True, omit_defaults=False):

@@ -52,7 +52,7 @@ class NodeFailoverControl:
         node_id = find_node_id(self._store.view, request.ref)
         await self._wait_until_down_or_answering(node_id)
         await self._stores_read(node_id)
-        facts = self._losses.facts()
+        facts = await self._losses.recovery_facts()
 
         def build(tx: Transaction) -> Operation:
             return node_failover.begin(tx, LossPlanner(tx.view, tx.now, facts).plan(node_id), request.token)

@@ -6,10 +6,11 @@ from msgspec.structs import replace
 
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, LimitReached, NotFound
 from pyswarm.common.types import Volume
-from pyswarm.common.types.recovery import PlannedRestore
+from pyswarm.common.types.recovery import PlannedRestore, RecoveryPlan
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.nodes import NodeControl
 from pyswarm.manager.control.replies import object_reply
+from pyswarm.manager.monitoring.status.host_losses import HostLosses
 from pyswarm.manager.storage.backups import restore
 from pyswarm.manager.storage.backups.catalog import StoresRead
 from pyswarm.manager.storage.recovery.placement import plan_recovery
@@ -22,7 +23,10 @@ from pyswarm.proto.v1 import control_pb2 as pb
 class RecoveryControl:
     """Runs on the leader only."""
 
-    def __init__(self, store: Store, raft: RaftLeadership, nodes: NodeControl, stores_read: StoresRead) -> None:
+    def __init__(
+        self, store: Store, raft: RaftLeadership, nodes: NodeControl, losses: HostLosses, stores_read: StoresRead
+    ) -> None:
+        self._losses = losses
         self._stores_read = stores_read
         self._store = store
         self._raft = raft
@@ -31,16 +35,18 @@ class RecoveryControl:
     @handles(calls.PLAN_RECOVERY)
     async def plan(self, request: pb.RecoveryRequest, _context: Context) -> pb.ObjectReply:
         """What ``recover`` would do."""
+        return object_reply(await self._plan(request))
+
+    async def _plan(self, request: pb.RecoveryRequest) -> RecoveryPlan:
         await self._raft.read_barrier()
         await self._stores_read("")
-        return object_reply(plan_recovery(self._store.view, request.lost, request.node))
+        facts = await self._losses.recovery_facts()
+        return plan_recovery(self._store.view, request.lost, request.node, facts.stray_ids)
 
     @handles(calls.RECOVER_VOLUMES)
     async def recover(self, request: pb.RecoveryRequest, _context: Context) -> pb.ObjectReply:
         """Begins the restores. It can be repeated for those that had a problem."""
-        await self._raft.read_barrier()
-        await self._stores_read("")
-        plan = plan_recovery(self._store.view, request.lost, request.node)
+        plan = await self._plan(request)
         # Removing a node deletes the records of volumes that no slot waits for.
         lost = {volume.id: volume for volume in self._store.view.volumes.values()}
         # First, so that a host that returns cannot go on writing to its copy.

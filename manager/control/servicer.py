@@ -136,7 +136,7 @@ class ControlServicer:
             OperationControl(store, raft, clock, volumes, progress),
             Reads(store, raft, nodes, self._trail, users, registries),
             RebalanceControl(store, raft, clock),
-            RecoveryControl(store, raft, nodes, stores_read),
+            RecoveryControl(store, raft, nodes, status.losses, stores_read),
             ServiceControl(store, clock, queries, mounted, image_copies),
             ServiceLifecycle(store, queries),
             StackCheck(store, raft, clock, mounted),

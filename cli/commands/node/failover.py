@@ -28,8 +28,9 @@ _MAX_PLANS = 5
 def failover(client: Client, node: str, dry_run: bool, force: bool, detach: bool) -> None:
     """Continue the services of a lost node on others, from the newest copy of each volume.
 
-    Switch its host off first. What was written after those copies is lost. The node stays in the swarm: if it
-    returns, it keeps that data as VOLUME-unsent. The exit code is 1 if something cannot continue.
+    Switch its host off first. What was written after those copies is lost, and caches start empty. The node stays
+    in the swarm: if it returns, it keeps that data as VOLUME-unsent. The exit code is 1 if something cannot
+    continue.
     """
     if dry_run:
         plan = _plan(client, node)

@@ -42,4 +42,5 @@ def _unused_volumes(group: Any) -> str:
             f"Volume {names}, which no service mounts, cannot be moved: {problem['Cause']}; {problem['Remedy']}."
         )
     source = group["Volumes"][0]["Source"]
-    return f"Volume {names}, which no service mounts, moves to {group['Hostname']} from a {source}."
+    how = "without its data, as it is a cache" if source == "cache" else f"from a {source}"
+    return f"Volume {names}, which no service mounts, moves to {group['Hostname']} {how}."

@@ -173,6 +173,7 @@ class StatusCollector:
             missing_images=self._missing_images() if no_leader is None else frozenset(),
             refused_hosts=self._refused_hosts(),
             host_networks=observer.host_networks,
+            unsent=observer.unsent,
             clock_offsets_s=self._clock_offsets_s(),
         )
         # A user who is limited to stacks is not told about the load of others.

@@ -1,4 +1,4 @@
-"""Finds out what the plan for the loss of a host needs beside the store: DNS records, and the paths of hosts."""
+"""Finds out what the plan for the loss of a host needs beside the store: DNS records, paths and volumes."""
 
 import asyncio
 import socket
@@ -9,10 +9,14 @@ from pyswarm.common import features
 from pyswarm.common.docker.templates import has_template
 from pyswarm.common.public_addrs import known_addrs
 from pyswarm.common.types.hosts import PathState
+from pyswarm.common.types.volume import RestoreState, VolumeQuery
 from pyswarm.manager.nodes.queries import QueryBroker
+from pyswarm.manager.resources.volumes.mounts import volume_id
+from pyswarm.manager.resources.volumes.outdated import outdated_copies
+from pyswarm.manager.storage.operations.steps import unfinished
 from pyswarm.manager.storage.recovery.host_loss import Facts, bind_sources, devices
-from pyswarm.manager.store.state import Store
-from pyswarm.proto.queries import INSPECT_BINDS
+from pyswarm.manager.store.state import Store, View
+from pyswarm.proto.queries import INSPECT_BINDS, LIST_VOLUMES
 
 #: Returns the addresses of a name; none if it has no record.
 Resolve = Callable[[str], Awaitable[frozenset[str]]]
@@ -49,6 +53,7 @@ class FactFinder:
         self._resolve = resolve
         self._stored_images = stored_images
         self._missing_paths: dict[str, frozenset[str]] = {}
+        self._stray_ids: dict[str, set[str]] = {}
         #: By name, the one that was asked for longest ago first.
         self._addresses: dict[str, frozenset[str]] = {}
 
@@ -66,13 +71,35 @@ class FactFinder:
             unreachable=frozenset(node.id for node in view.nodes.managers() if not self._is_reachable(node.id)),
             needs_upgrade=not self._store.can_store(features.OUTDATED_COPIES),
             stored_images=self._stored_images(),
+            stray_ids=frozenset().union(*self._stray_ids.values()),
         )
 
     async def refresh(self) -> None:
         """Asks again."""
-        await self._ask_paths()
+        await asyncio.gather(self._ask_paths(), self.ask_volumes())
         if self._resolve is not None:
             await self._ask_names(self._resolve)
+
+    async def ask_volumes(self) -> None:
+        """Asks again which volumes the nodes have under the names of the swarm's."""
+        view = self._store.view
+        if not view.volumes:
+            self._stray_ids = {}
+            return
+        before = _accounted_for(view)
+        requests = {node.id: VolumeQuery() for node in view.nodes.values() if not node.status.is_away}
+        answers = await self._queries.ask_all(LIST_VOLUMES, requests, at_most_s=_TIMEOUT_S)
+        view = self._store.view
+        # An answer may be from any moment in between.
+        known, names = before | _accounted_for(view), {volume.spec.name for volume in view.volumes.values()}
+        standby_ids = {volume_id(v.replication.any_standby_id, v.spec.name) for v in view.volumes.values()}
+        self._stray_ids = {key: ids for key, ids in self._stray_ids.items() if key in requests}
+        for node_id, listed in answers.replies.items():
+            found = {volume_id(node_id, each.name): each for each in listed if each.name in names}
+            # A standby has a size, and is listed if it is synchronous or a failover has just promoted it.
+            self._stray_ids[node_id] = {
+                key for key in found.keys() - known if key not in standby_ids or found[key].usage is None
+            }
 
     async def _ask_paths(self) -> None:
         view = self._store.view
@@ -101,3 +128,10 @@ class FactFinder:
                     self._addresses[name] = self._addresses.pop(name, frozenset())
                     found = await resolve(name)
                     self._addresses[name] = found
+
+
+def _accounted_for(view: View) -> set[str]:
+    """The ids of the volumes that the store says enough about."""
+    stored = (volume.id for volume in view.volumes.values() if volume.restore is not RestoreState.FAILED)
+    outdated = (volume_id(copy.node_id, volume.spec.name) for volume, copy in outdated_copies(view))
+    return {*stored, *outdated, *(each for op in unfinished(view) for each in op.spec.volumes)}

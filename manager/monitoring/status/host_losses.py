@@ -63,6 +63,11 @@ class HostLosses:
         """What was last found out beside the store."""
         return self._finder.facts()
 
+    async def recovery_facts(self) -> Facts:
+        """The facts, after asking the nodes for their volumes again. May raise NotLeader."""
+        await self._finder.ask_volumes()
+        return self.facts()
+
     @property
     def latest(self) -> Sequence[HostLossPlan]:
         """The plans that were made last; none unless this manager leads."""

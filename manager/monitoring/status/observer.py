@@ -1,5 +1,5 @@
-"""Asks nodes for what the store does not have: which of their probes fail and why, what their firewalls block, and
-how full volumes are."""
+"""Asks nodes for what the store does not have: which of their probes fail and why, what their firewalls block,
+how full volumes are, and which data they have kept after a failover."""
 
 from collections.abc import Iterator, Mapping
 from datetime import datetime, timedelta
@@ -9,10 +9,11 @@ import msgspec
 
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.text import one_line
-from pyswarm.common.types import Node, NodeState, VolumeQuery, paths, timestamp
+from pyswarm.common.types import EPOCH, Node, NodeState, VolumeQuery, paths, timestamp
 from pyswarm.common.types.volume import VolumeUsage
 from pyswarm.manager.monitoring.status.host_networks import host_network_problems
 from pyswarm.manager.monitoring.status.tunnels import FailedPath
+from pyswarm.manager.monitoring.status.unsent import original_name
 from pyswarm.manager.monitoring.status.volumes import nearly_full
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
@@ -25,6 +26,9 @@ from pyswarm.proto.queries import LIST_VOLUMES, NETWORK_PATHS
 SAMPLE_NODES = 20
 #: Hosts probe every 30 s, so for a while their results are from before a node became ready, or was mended.
 _SETTLE_TIME = timedelta(seconds=45)
+#: A node sets outdated volumes aside soon after it is back, so it is asked in each round for this long, and from
+#: then on at this interval.
+_UNSENT_TIME = timedelta(minutes=2)
 _TIMEOUT_S = 3.0
 _MAX_ERROR_CHARS = 200
 _MAC_CHARS = 17
@@ -45,16 +49,21 @@ class NodeObserver:
         #: When a fault in ``host_networks`` last explained a node's failing probes.
         self._explained_at: dict[str, datetime] = {}
         self.usages: dict[str, VolumeUsage] = {}
+        #: The names of unsent volumes, and when each node last listed its volumes, by the ids of nodes.
+        self.unsent: dict[str, list[str]] = {}
+        self._listed_at: dict[str, datetime] = {}
 
     def forget(self) -> None:
         """Drops the results, which a manager that does not lead cannot keep current."""
         self.failed_paths, self.firewall_faults, self.usages = [], {}, {}
         self.host_networks, self._explained_at = {}, {}
+        self.unsent, self._listed_at = {}, {}
 
     async def observe(self) -> None:
         """Makes one round."""
         self.failed_paths = await self._ask_paths()
         self.usages = await self._ask_usages()
+        await self._ask_unsent()
 
     async def _ask_paths(self) -> list[FailedPath]:
         ready_before = timestamp(self._clock.now()) - _SETTLE_TIME
@@ -124,6 +133,24 @@ class NodeObserver:
         for node_id, listed in answers.replies.items():
             usages |= {volume_id(node_id, each.name): each.usage for each in listed if each.usage is not None}
         return usages
+
+    async def _ask_unsent(self) -> None:
+        view, now = self._store.view, timestamp(self._clock.now())
+        up = {node.id: node for node in view.nodes.values() if view.volumes and not node.status.is_away}
+        self._listed_at = {each: self._listed_at.get(each, EPOCH) for each in up}
+        due = [
+            each
+            for each, node in up.items()
+            if each in self.unsent
+            or abs(now - self._listed_at[each]) >= _UNSENT_TIME
+            or now - (node.status.since or node.created_at) < _UNSENT_TIME
+        ]
+        requests = dict.fromkeys(sorted(due, key=self._listed_at.__getitem__)[:SAMPLE_NODES], VolumeQuery())
+        self._listed_at |= dict.fromkeys(requests, now)
+        answers = await self._queries.ask_all(LIST_VOLUMES, requests, at_most_s=_TIMEOUT_S)
+        for node_id, listed in answers.replies.items():
+            self.unsent[node_id] = [each.name for each in listed if original_name(each.name)]
+        self.unsent = {each: names for each, names in self.unsent.items() if names and each in up}
 
 
 def _failed(node_id: str, probed: paths.ProbedPaths, by_mesh_index: Mapping[int, Node]) -> Iterator[FailedPath]:

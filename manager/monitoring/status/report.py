@@ -35,6 +35,7 @@ from pyswarm.manager.monitoring.status.slots import SlotTrouble, Symptom
 from pyswarm.manager.monitoring.status.synchronous import synchronous_problems
 from pyswarm.manager.monitoring.status.tunnels import FailedPath, tunnel_problems
 from pyswarm.manager.monitoring.status.unprotected import unprotected
+from pyswarm.manager.monitoring.status.unsent import unsent_problems
 from pyswarm.manager.monitoring.status.wording import command, node_name, sentence
 from pyswarm.manager.resources.domains.issuers import acme_server
 from pyswarm.manager.resources.domains.why import why_certificate
@@ -76,6 +77,8 @@ class Facts:
     refused_hosts: Mapping[str, Sequence[RefusedHost]] = field(default_factory=dict)
     #: The faults of each node's own network, by its id.
     host_networks: Mapping[str, HostNetwork] = field(default_factory=dict)
+    #: The names of the volumes that each node has set aside after a failover, by its id.
+    unsent: Mapping[str, Sequence[str]] = field(default_factory=dict)
     #: By how much the clock of each node is ahead of the leader's, by its id.
     clock_offsets_s: Mapping[str, float] = field(default_factory=dict)
 
@@ -102,6 +105,7 @@ def swarm_status(view: View, facts: Facts) -> SwarmStatus:
     if facts.no_leader is None or facts.no_leader.is_elected:
         found += volumes.copy_problems(view, facts.now)
         found += damage_problems(view)
+        found += unsent_problems(view, facts.unsent)
         found += stalled_promotions(view, facts.now)
         found += conflict_problems(view, facts.refused_hosts)
     problems = sorted((_completed(each, affected.get(each.id, ()), facts) for each in found), key=_rank)

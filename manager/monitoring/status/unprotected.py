@@ -30,7 +30,7 @@ def _volumes(view: View, problem_ids: Set[str]) -> Iterator[Unprotected]:
     backups = records.by_volume(records.existing(view, view.backups.values()))
     for volume in view.volumes.values():
         is_reported = not problem_ids.isdisjoint((f"backup/{volume.id}", f"volume/{volume.id}/standby"))
-        if not volume.has_data or is_reported or is_lost(view, volume):
+        if not volume.has_data or volume.settings.is_cache or is_reported or is_lost(view, volume):
             continue
         found = protection.protection_of(view, volume, backups.get(volume.uid, ()))
         if not found.copies:

@@ -150,7 +150,11 @@ def later_epoch_command(view: View, volume: Volume) -> str:
 def _without_copy(view: View, volume: Volume) -> Volume | None:
     """A volume that is used together with this one, was lost with its node, and has no standby or backup."""
     others = group_of(view, volume).beside_first if is_gone(view, volume.node_id) else ()
-    return next((each for each in others if not (copies_of(view, each) or each.replication.newer_node_id)), None)
+    return next((each for each in others if _needs_copy(each) and not copies_of(view, each)), None)
+
+
+def _needs_copy(lost: Volume) -> bool:
+    return not (lost.replication.newer_node_id or lost.settings.is_cache)
 
 
 def node_failover_command(view: View, volume: Volume) -> str:
@@ -160,7 +164,7 @@ def node_failover_command(view: View, volume: Volume) -> str:
     if any(read_by(node.description) < features.OUTDATED_COPIES for node in view.nodes.managers()):
         return ""
     volumes = group_of(view, volume).volumes
-    copies = [newest_copy(view, v) for v in volumes if is_lost(view, v) and not v.replication.newer_node_id]
+    copies = [newest_copy(view, v) for v in volumes if is_lost(view, v) and _needs_copy(v)]
     if list(left_behind(view, volume)) or not all(copies):
         return ""
     # It brings a group together on one node, and moves neither standbys nor volumes that are not lost.

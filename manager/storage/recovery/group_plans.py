@@ -1,12 +1,12 @@
 """Decides from which copies, and on which node, the volumes of a lost node continue. Pure."""
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence, Set
 from contextlib import contextmanager
 from datetime import datetime
 
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.types import Node, NodeAvailability, Volume
+from pyswarm.common.types import Node, NodeAvailability, Volume, VolumeSpec
 from pyswarm.common.types.host_loss import GroupPlan, Problem, VolumePlan
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.common.types.sync_status import Condition
@@ -15,12 +15,14 @@ from pyswarm.common.volume_settings import FILE_SYSTEM_PACKAGES
 from pyswarm.manager.resources.volumes.copies import CURRENT, Copy, copies_of, removal_command, volume_ref
 from pyswarm.manager.resources.volumes.groups import Group, Groups, why_left_behind
 from pyswarm.manager.resources.volumes.mounts import volume_id
+from pyswarm.manager.resources.volumes.outdated import given_up_on
 from pyswarm.manager.resources.volumes.stranded import hostname_of, is_gone
 from pyswarm.manager.storage.backups import records
 from pyswarm.manager.storage.operations import failover
 from pyswarm.manager.storage.operations.steps import require_upgraded, running_on
 from pyswarm.manager.storage.operations.switchover import status_of
 from pyswarm.manager.storage.operations.targets import Capacity, name_of_node, require_open
+from pyswarm.manager.storage.recovery.caches import may_be_cache
 from pyswarm.manager.storage.stores.choice import stores_of
 from pyswarm.manager.storage.synchronous.hosts import failover_obstacle
 from pyswarm.manager.store.state import View
@@ -30,9 +32,13 @@ Check = Callable[[Group, Node], Problem | None]
 
 
 class GroupPlanner:
-    """Places groups on ``targets``, and remembers what it has placed."""
+    """Places groups on ``targets``, and remembers what it has placed. ``stray_ids`` are those of the volumes that
+    nodes have without the swarm using them."""
 
-    def __init__(self, view: View, targets: Sequence[Node], check: Check | None = None) -> None:
+    def __init__(
+        self, view: View, targets: Sequence[Node], stray_ids: Set[str], check: Check | None = None
+    ) -> None:
+        self._stray_ids = stray_ids
         self.capacity = Capacity(view, targets)
         self.groups = Groups(view.services.values(), view.volumes.values())
         self._view = view
@@ -62,12 +68,14 @@ class GroupPlanner:
             self._present_ids, self._placed = present_ids, {}
 
     def groups_on(self, node_id: str) -> list[Group]:
-        """The groups of the node's volumes that a slot mounts, or that somebody has backed up."""
+        """The groups of the node's volumes that a slot mounts, that have a copy, or that need none."""
         found: list[Group] = []
         seen: set[str] = set()
         for volume in self._volumes.get(node_id, ()):
             if volume.id not in seen and (
-                (group := self.groups.of_volume(volume)).slots or self._has_copy(volume)
+                (group := self.groups.of_volume(volume)).slots
+                or self._has_copy(volume)
+                or volume.settings.is_cache
             ):
                 seen |= {each.id for each in group.volumes}
                 found.append(group)
@@ -106,7 +114,7 @@ class GroupPlanner:
         volumes = tuple(self._volume_plan(volume, only, seen_at) for volume in lost)
         service_ids = tuple(group.services)
         uncopied = [volume for volume, planned in zip(lost, volumes, strict=True) if not planned.source]
-        target = self._no_copy(uncopied[0], only) if uncopied else self.target(group, lost, only=only)
+        target = self._no_copy(uncopied[0], group, only) if uncopied else self.target(group, lost, only=only)
         if isinstance(target, Problem):
             return GroupPlan(volumes=volumes, service_ids=service_ids, problem=target)
         self.take(group, lost, target)
@@ -145,6 +153,8 @@ class GroupPlanner:
     def _volume_plan(self, volume: Volume, node_id: str, seen_at: datetime) -> VolumePlan:
         name, op = volume.spec.name, self._replacing(volume)
         operation_id = op.id if op is not None else ""
+        if volume.settings.is_cache and op is None:
+            return VolumePlan(volume_id=volume.id, name=name, source="cache")
         if node_id and volume.replication.newer_node_id == node_id:
             return VolumePlan(volume_id=volume.id, name=name, source="standby", operation_id=operation_id)
         copy = next((copy for copy in self.copies(volume) if copy.backup or copy.node_id == node_id), None)
@@ -170,7 +180,7 @@ class GroupPlanner:
                 return node.description.hostname
         return ""
 
-    def _no_copy(self, volume: Volume, target_id: str) -> Problem:
+    def _no_copy(self, volume: Volume, group: Group, target_id: str) -> Problem:
         view, name = self._view, volume.spec.name
         if copies := self.copies(volume):
             cause = (
@@ -180,16 +190,22 @@ class GroupPlanner:
         else:
             has_any = copies_of(view, volume, self._backups.get(volume.uid, ()))
             cause = f"volume {name} has no standby or backup{' outside the lost hosts' if has_any else ''}"
+        ref = volume_ref(view, volume)
+        discard = f"discard its data with 'pyswarm volume update --cache true {ref}' (the label pyswarm.cache)"
         if is_gone(view, volume.node_id):
-            return Problem(
-                cause=cause, remedy=f"bring the host back, or start empty with '{removal_command(view, volume)}'"
+            empty = (
+                discard if may_be_cache(volume, group) else f"start empty with '{removal_command(view, volume)}'"
             )
+            return Problem(cause=cause, remedy=f"bring the host back, or {empty}")
         if not self._present_ids:
             return Problem(
                 cause=cause,
                 remedy="add a host with 'pyswarm node add', or a store with 'pyswarm backup store add'",
             )
-        return Problem(cause=cause, remedy=f"make one with 'pyswarm volume backup {volume_ref(view, volume)}'")
+        remedy = f"make one with 'pyswarm volume backup {ref}'"
+        if may_be_cache(volume, group):
+            remedy += f", or let a failover {discard}"
+        return Problem(cause=cause, remedy=remedy)
 
     def target(
         self, group: Group, lost: Sequence[Volume], *, only: str = "", may_wait: bool = False
@@ -271,8 +287,8 @@ class GroupPlanner:
             if volume.is_on_drbd and volume.replication.any_standby_id == node.id != self._standby_node(volume):
                 cause = f"{hostname} has a standby of volume {volume.spec.name} that cannot be used"
                 return Problem(cause=cause, remedy="add a node")
-            if self._is_taken(node, volume):
-                return Problem(cause=f"{hostname} has a volume {volume.spec.name} already", remedy="add a node")
+            if self._is_taken(node, volume) or self._has_stray(node, volume):
+                return self._name_in_use(node, volume.spec.name)
             if self._standby_node(volume) and (cause := why_left_behind(self._view, volume)):
                 return Problem(cause=cause, remedy="remove its mount")
         return self._lack_of_space(node, waiting) or (self._check(group, node) if self._check else None)
@@ -284,6 +300,26 @@ class GroupPlanner:
         if other is None or other.restore is RestoreState.FAILED:
             return False
         return volume.replication.newer_node_id != node.id or any(c.service_id and c.slot for c in other.claims)
+
+    def _has_stray(self, node: Node, volume: Volume) -> bool:
+        """A later epoch is the volume itself, and a restore renames data that was given up."""
+        name = volume.spec.name
+        if volume_id(node.id, name) not in self._stray_ids or volume.replication.newer_node_id == node.id:
+            return False
+        is_restored = not volume.settings.is_cache and self._standby_node(volume) != node.id
+        return not (is_restored and given_up_on(self._view, node.id, name))
+
+    def _name_in_use(self, node: Node, name: str) -> Problem:
+        """No recovery overwrites or deletes a volume, whatever it has."""
+        hostname, other = node.description.hostname, self._view.volumes.get(volume_id(node.id, name))
+        is_placed = any(each.spec.name == name for each in self._placed.get(node.id, ()))
+        if is_placed or (other is not None and (other.claims or other.restore is RestoreState.RUNNING)):
+            return Problem(cause=f"{hostname} has a volume {name} already", remedy="add a node")
+        ref = volume_ref(self._view, Volume(id="", spec=VolumeSpec(name=name), node_id=node.id))
+        return Problem(
+            cause=f"{hostname} has an unused volume {name} already",
+            remedy=f"save that with 'pyswarm volume backup {ref}' and remove it with 'pyswarm volume rm {ref}'",
+        )
 
     def _lack_of_space(self, node: Node, lost: Sequence[Volume]) -> Problem | None:
         """Only volumes with a size are counted. A standby has its space already."""

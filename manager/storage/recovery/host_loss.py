@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from pyswarm.common.docker.host_paths import may_hold_data
 from pyswarm.common.docker.labels import HOST_LABEL, STACK_LABEL
 from pyswarm.common.engine_support import needs_of, refusal
+from pyswarm.common.stop_reasons import NOT_RESTARTED
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Node, Service, Task, TaskState
 from pyswarm.common.types.host_loss import GroupPlan, HostLossPlan, Outcome, Problem, ServicePlan
@@ -43,6 +44,8 @@ class Facts(NamedTuple):
     needs_upgrade: bool = False
     #: The keys of the images that an S3 store was seen to have.
     stored_images: frozenset[str] = frozenset()
+    #: The ids of the volumes that nodes have, but not for the swarm.
+    stray_ids: frozenset[str] = frozenset()
 
 
 def bind_sources(service: Service) -> list[str]:
@@ -74,7 +77,7 @@ class LossPlanner:
         self._now = now
         self._facts = facts
         self._nodes = {node.id: node for node in view.nodes.values()}
-        self._planner = GroupPlanner(view, list(self._nodes.values()), self._unfit_for_group)
+        self._planner = GroupPlanner(view, list(self._nodes.values()), facts.stray_ids, self._unfit_for_group)
         self._lost_id = ""
         self._holders = holders(self._nodes.values())
         self._has_store = bool(stores_of(view).stores)
@@ -199,9 +202,11 @@ class LossPlanner:
         targets = [self._target(service, placement) for placement in placements]
         node_ids = [each for each in targets if isinstance(each, str)]
         problem = next((each for each in targets if isinstance(each, Problem)), None)
-        hosts = node_ids or self._elsewhere(service.id)
+        hosts = node_ids or (
+            self._tried_on(service) if service.spec.mode.is_global else self._elsewhere(service.id)
+        )
         if not hosts and problem is None:
-            problem = self._no_host(service, "it runs on no other host")
+            problem = self._nowhere(service)
         return ServicePlan(
             service_id=service.id,
             name=service.spec.name,
@@ -209,6 +214,18 @@ class LossPlanner:
             hostnames=tuple(sorted({name_of_node(self._view, node_id) for node_id in hosts})),
             problem=problem,
         )
+
+    def _tried_on(self, service: Service) -> list[str]:
+        """The other hosts that have taken a task. It may fail there for as long as its database is down."""
+        tasks = (task for task in self._view.tasks.by_service(service.id) if task.is_wanted)
+        return [t.node_id for t in tasks if self._remains(t.node_id) and (t.is_placed or not t.status.err)]
+
+    def _nowhere(self, service: Service) -> Problem:
+        tasks = (task for task in self._view.tasks.by_service(service.id) if self._remains(task.node_id))
+        if any(task.stop_reason.startswith(NOT_RESTARTED) for task in tasks):
+            restart = shlex.join(("pyswarm", "service", "update", "--force", service.spec.name))
+            return Problem(cause="its tasks on other hosts have ended", remedy=f"start them with {restart!r}")
+        return self._no_host(service, "it runs on no other host")
 
     def _target(self, service: Service, placement: TaskPlacement) -> str | Problem:
         if not placement.node_id:

@@ -69,10 +69,13 @@ def _service_text(plan: HostLossPlan, service: ServicePlan) -> str:
         volumes = [
             each for group in plan.groups if service.service_id in group.service_ids for each in group.volumes
         ]
-        sources = " and ".join(f"a {each}" for each in sorted({volume.source for volume in volumes}))
-        losses = abridged([_loss(volume) for volume in volumes if not volume.is_current], _MAX_NAMED)
-        text = f"{'is stopped; its data moves to' if service.is_idle else 'continues on'} {hosts} from {sources}"
-        text += f", and loses up to {losses}" if losses else ", with every write"
+        text = f"{'is stopped; its data moves to' if service.is_idle else 'continues on'} {hosts}"
+        if copied := [volume for volume in volumes if not volume.is_cache]:
+            sources = " and ".join(f"a {each}" for each in sorted({volume.source for volume in copied}))
+            losses = abridged([_loss(volume) for volume in copied if not volume.is_current], _MAX_NAMED)
+            text += f" from {sources}, {f'and loses up to {losses}' if losses else 'with every write'}"
+        if caches := _caches(volumes):
+            text += f"{';' if copied else ', and'} starts with an empty {caches}"
     elif problem is None and service.volumes:
         what = "is stopped; its data moves to" if service.is_idle else "continues on"
         text = f"{what} {hosts} by itself, with every write"
@@ -83,6 +86,10 @@ def _service_text(plan: HostLossPlan, service: ServicePlan) -> str:
         text = f"{what}: {_explained(problem)}"
     groups = [group for group in plan.groups if service.service_id in group.service_ids]
     return "; ".join((text, *_newer_copies(groups), *service.notes))
+
+
+def _caches(volumes: Iterable[VolumePlan]) -> str:
+    return abridged([volume.name for volume in volumes if volume.is_cache], _MAX_NAMED)
 
 
 def _newer_copies(groups: Iterable[GroupPlan]) -> list[str]:
@@ -123,7 +130,8 @@ def _if_cut_off(volume: VolumePlan) -> str:
 def oldest_copy(groups: Iterable[GroupPlan]) -> VolumePlan | None:
     """The volume that loses most, among the groups that continue."""
     volumes = (volume for group in groups if group.problem is None for volume in group.volumes)
-    return max((each for each in volumes if not each.is_current), key=lambda each: each.loss_s, default=None)
+    older = (each for each in volumes if not (each.is_current or each.is_cache))
+    return max(older, key=lambda each: each.loss_s, default=None)
 
 
 def _with_data(plans: Sequence[HostLossPlan]) -> str:
@@ -191,10 +199,13 @@ def advice_for(view: View, plan: HostLossPlan) -> Advice | None:
     if movable := [group for group in plan.groups if group.problem is None and not group.is_automatic]:
         names = [each.name for each in plan.services if each.outcome is Outcome.FAILOVER]
         volumes = [volume for group in movable for volume in group.volumes]
-        sources = " and ".join(f"{each}s" for each in sorted({volume.source for volume in volumes}))
-        oldest = oldest_copy(movable)
-        lost = f"up to {_loss(oldest)}{_if_cut_off(oldest)}" if oldest is not None else "no write"
-        text = f"continue {abridged(names, _MAX_NAMED) or 'its volumes'} from {sources}, which loses {lost}"
+        text = f"continue {abridged(names, _MAX_NAMED) or 'its volumes'}"
+        if caches := _caches(volumes):
+            text += f" with an empty {caches}"
+        if sources := " and ".join(f"{each}s" for each in sorted({v.source for v in volumes if not v.is_cache})):
+            oldest = oldest_copy(movable)
+            lost = f"up to {_loss(oldest)}{_if_cut_off(oldest)}" if oldest is not None else "no write"
+            text += f"{' and otherwise' if caches else ''} from {sources}, which loses {lost}"
         commands = _before_upgrade(ref, movable) if plan.needs_upgrade else (_command("node", "failover", ref),)
         return Advice(text + aside, commands)
     if any(volume.source for group in plan.groups if not group.is_automatic for volume in group.volumes):

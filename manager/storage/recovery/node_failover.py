@@ -1,7 +1,8 @@
 """Carries out the confirmed plan for a lost node. Its parts are restores and failovers of volumes. Pure.
 
-Groups do not wait for each other. Within one, the backups are restored first, one after the other, and then the
-standbys are promoted together. A part that has completed stays so, and a repetition does the rest.
+Groups do not wait for each other. Within one, the backups are restored first, one after the other. Then the caches
+start empty, and the standbys are promoted together. A part that has completed stays so, and a repetition does
+the rest.
 """
 
 import hashlib
@@ -21,6 +22,7 @@ from pyswarm.manager.resources.volumes.stranded import is_gone
 from pyswarm.manager.storage.backups import records, restore
 from pyswarm.manager.storage.operations import failover, steps
 from pyswarm.manager.storage.operations.steps import Order, Run, Wait
+from pyswarm.manager.storage.recovery.caches import start_empty
 from pyswarm.manager.store.state import MAX_CHANGES, Transaction, View
 from pyswarm.manager.store.state.taskhistory import given_up
 
@@ -179,7 +181,9 @@ def _step_of(view: View, op: Operation, state: _State, group: _Group, *, may_res
         return _ends(without, f"{op.spec.name} is back, and keeps it")
     if part is not None and part.state is not OperationState.COMPLETED:
         return _ends(without, part.error or f"the {steps.title(part)} was cancelled")
-    volume = next((volume for volume in left if volume.backup_id), left[0])
+    volume = min(left, key=lambda volume: (not volume.backup_id, not volume.is_cache))
+    if volume.is_cache:
+        return Run((), lambda tx, _results: _start_empty(tx, op, group, volume), on_error=without)
     if volume.backup_id and not may_restore:
         return None
     return Run((), lambda tx, _results: _begin_part(tx, op, state, group, volume), on_error=without)
@@ -209,6 +213,15 @@ def _abandon(tx: Transaction, op: Operation, state: _State, group: _Group) -> Op
     spec = replace(part.spec, volumes=tuple(each for each in part.spec.volumes if each not in lost_ids))
     tx.update(replace(steps.aborted(part, f"{group.plan.hostname} is down"), spec=spec))
     return _without(op, state, group, error)
+
+
+def _start_empty(tx: Transaction, op: Operation, group: _Group, planned: VolumePlan) -> Operation:
+    """A part that needs no job, but interrupts what else uses the volume."""
+    name = f"{op.spec.name}/{planned.name}"
+    spec = OperationSpec(kind=failover.KIND, name=name, volumes=(planned.volume_id,), parent=op.id)
+    tx.update(steps.completed(steps.begin(tx, spec, planned, "starting empty", preempt=True)))
+    start_empty(tx, tx.view.volumes.find(planned.volume_id), group.plan.node_id)
+    return steps.advanced(op, _STEP)
 
 
 def _begin_part(tx: Transaction, op: Operation, state: _State, group: _Group, planned: VolumePlan) -> Operation:

@@ -1,6 +1,6 @@
 """Decides from which backup, and on which node, each volume of a lost node is restored. Pure."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Sequence, Set
 
 from msgspec.structs import replace
 
@@ -19,7 +19,9 @@ from pyswarm.manager.storage.recovery.group_plans import GroupPlanner
 from pyswarm.manager.store.state import View
 
 
-def plan_recovery(view: View, refs: Sequence[str] = (), target_ref: str = "") -> RecoveryPlan:
+def plan_recovery(
+    view: View, refs: Sequence[str] = (), target_ref: str = "", stray_ids: Set[str] = frozenset()
+) -> RecoveryPlan:
     """The plan for the lost nodes that ``refs`` name by ID or host name, or for all. A group's volumes go to one
     node: ``target_ref``, or among those with room for it the one with the lost host's name or the fewest volumes.
     A volume whose standby would lose less is left to a failover, and its group's others go to that node."""
@@ -29,7 +31,7 @@ def plan_recovery(view: View, refs: Sequence[str] = (), target_ref: str = "") ->
         if not any(ref in (node.id, node.hostname) for node in chosen):
             raise NotFound(f"{excerpt(ref)} is not a lost node: only one that is down can be recovered")
     ready = [node for node in view.nodes.values() if node.status.state is NodeState.READY]
-    planner = GroupPlanner(view, [_named(ready, target_ref)] if target_ref else ready)
+    planner = GroupPlanner(view, [_named(ready, target_ref)] if target_ref else ready, stray_ids)
     restores: dict[str, PlannedRestore] = {}
     for node in chosen:
         for group in planner.groups_on(node.id):

@@ -62,7 +62,7 @@ def _status(view: View, groups: Groups, volume: Volume, now: datetime, listed: s
         f"volume {name} cannot fail over, as volume {other.spec.name} is used together with it and has no standby "
         "or backup"
         for other in groups.of_volume(volume).beside_first
-        if not other.settings.standby and not copies_of(view, other)
+        if not (other.settings.standby or other.settings.is_cache or copies_of(view, other))
     )
     hostname = _hostname(view, state.standby_node_id)
     return StandbyStatus(is_wanted=True, hostname=hostname, age_s=age, epoch=state.epoch, warnings=tuple(warnings))

@@ -294,9 +294,10 @@ class Orchestrator(StoreLoop):
         if service is None or service.id in self._owners:
             return True
         if old is None or new is None or old.desired_state is not new.desired_state:
-            # No plan stops a task for these reasons.
+            # No plan stops a task for these reasons, or gives it up as a failover does.
             return not is_active(service) or (
-                new is not None and new.stop_reason in (VOLUME_ADOPTED, SIDECAR_UNFIT)
+                new is not None
+                and (new.stop_reason in (VOLUME_ADOPTED, SIDECAR_UNFIT) or new.status.state is TaskState.ORPHANED)
             )
         if (old.domain_port, old.domain_target) != (new.domain_port, new.domain_target):
             return True  # the plan that sets it does nothing else

@@ -30,13 +30,13 @@ def test_the_services_of_a_dead_host_continue_with_their_data(swarm: CreatedSwar
 
     swarm.write("after the loss")
     swarm.lab.up(3)
-    page.wait("pyswarm volume ls")
+    page.wait("pyswarm status")
     assert not any(each["State"]["Running"] for each in swarm.containers("h3").values())
-    unsent = page.run("pyswarm volume backup").split()[-1]
-    page.run("pyswarm volume rm")
-    read = f"pyswarm backup download {unsent} | tar -xO ./orders.csv"
-    assert swarm.lab.sh("h1", "sh", "-c", read).stdout == "copied\n"
     assert swarm.orders() == ["after the loss"] * 2
+    page.values["k2f8w1qz7c0d"] = page.run("pyswarm volume backup").split()[-1]
+    page.run("pyswarm volume restore")
+    assert swarm.orders() == ["after the loss", "copied"]
+    page.run("pyswarm volume rm")
     swarm.wait_for_standby()
     wait_until(lambda: "backup" in copies(swarm, "shop_uploads"), 120, "a backup is on another host")
 

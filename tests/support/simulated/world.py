@@ -172,6 +172,9 @@ class World:
         ):
             self._leader.spawn(loop.run(), loop.name)
         no_logs: Any = None
+        self.status = StatusCollector(
+            store, raft, clock, queries=queries, node_usage=dict, read_logs=no_logs, is_reachable=bool
+        )
         self._servicer = ControlServicer(
             store,
             raft,
@@ -184,9 +187,7 @@ class World:
             engines=EngineSockets(EngineLinks(store, clock), self._folder),
             backup_stores=BackupStoreControl(store, raft, Buckets(), list),
             stores_read=catalog.wait_until_read,
-            status=StatusCollector(
-                store, raft, clock, queries=queries, node_usage=dict, read_logs=no_logs, is_reachable=bool
-            ),
+            status=self.status,
             progress=operations.progress,
         )
         self._rig.node.control = _DirectClient(lambda: self._servicer, node_id)

@@ -1,6 +1,7 @@
 """On a simulated swarm: the exit code of ``node failover``, and the advice for a host that is down."""
 
 import asyncio
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -8,8 +9,11 @@ from unittest import mock
 
 import pytest
 from support.simulated import agents
-from support.simulated.host import Data, Host
+from support.simulated.host import Data, Directory, Host
 from support.simulated.world import World, simulated_swarm
+
+STANDBY = {"pyswarm.size": "1G", "pyswarm.standby": "1"}
+NO_BACKUPS, CACHE = {"pyswarm.backup-every": "0"}, {"pyswarm.cache": "true"}
 
 
 @pytest.fixture
@@ -61,7 +65,7 @@ def test_a_service_that_is_short_of_tasks_is_an_error(world: World) -> None:
 
 @pytest.mark.parametrize("first", ["node failover -f -d {}", "volume failover -f -d app_data"])
 def test_a_backup_is_used_after_the_standby_was_lost_during_a_failover(world: World, first: str) -> None:
-    host = backed_up(world, {"pyswarm.size": "1G", "pyswarm.standby": "1"})
+    host = backed_up(world, STANDBY)
     world.wait(70)
     standby = next(each for each in world.hosts if each.standbys)
     lose(world, host)
@@ -109,10 +113,159 @@ def test_a_failover_waits_for_a_store_that_answers(world: World, delay_s: int, r
 
 
 def test_a_failover_to_standbys_waits_for_no_store(world: World) -> None:
-    host = backed_up(world, {"pyswarm.size": "1G", "pyswarm.standby": "1"})
+    host = backed_up(world, STANDBY)
     world.wait(70)
     lose(world, host)
     restore_with_slow_stores(world, world.store.snapshot()(), 3600)
     began_s = world.loop.time()
     assert "from a standby" in world.pyswarm("node", "failover", "--dry-run", host.name).output
     assert world.loop.time() - began_s < 5
+
+
+def running_data(world: World) -> dict[str, Data]:
+    """By the volume's name."""
+    up = (host for host in world.hosts if host.is_up)
+    running = [(host, each) for host in up for each in host.containers.values() if each.is_running]
+    return {name: host.volumes[name].data for host, each in running for name in each.volumes.values()}
+
+
+@pytest.mark.parametrize("change", ["compose up -d", "service update -d --constraint-rm node.hostname==h2 app_db"])
+def test_a_service_continues_once_its_constraint_is_removed(world: World, change: str) -> None:
+    up(world, {"volumes": ["data:/data"], "deploy": {"placement": {"constraints": ["node.hostname==h2"]}}})
+    world.host("h2").volumes["app_data"].data = (1,)
+    run(world, "volume backup app_data")
+    lose(world, world.host("h2"))
+    assert "constraint" in run(world, "node failover -f h2", is_ok=False)
+    world.write_project({"db": {"image": "db", "pull_policy": "never", "volumes": ["data:/data"]}}, {"data": {}})
+    run(world, change)
+    assert "app_db: 1/1 running" in run(world, "node failover -f h2")
+    assert running_data(world) == {"app_data": (1,)}
+
+
+def suggested(output: str) -> list[str]:
+    return re.findall(r"'pyswarm ([^']*)'", output)
+
+
+def others(world: World, host: Host) -> list[Host]:
+    return [each for each in world.hosts if each not in (host, world.manager)]
+
+
+@pytest.mark.parametrize("command", ["node failover -f", "backup recover -f"])
+def test_a_host_with_an_unused_volume_of_that_name_is_passed_over(world: World, command: str) -> None:
+    host = backed_up(world)
+    first, second = others(world, host)
+    first.volumes["app_data"] = Directory((7,), is_foreign=True)
+    lose(world, host)
+    run(world, f"{command} {host.name}")
+    assert (running_data(world), first.volumes["app_data"].data) == ({"app_data": ()}, (7,))
+    assert second.containers
+
+
+@pytest.mark.parametrize("labels", [{}, STANDBY], ids=["backup", "standby"])
+def test_the_plan_says_how_to_free_the_name_and_keep_the_data(world: World, labels: Any) -> None:
+    host = backed_up(world, labels)
+    world.wait(70)
+    world.run(world.lose(host))
+    for other in others(world, host):
+        other.volumes["app_data"] = Directory((7,), is_foreign=True)
+    world.wait(15)
+    run(world, "node update --availability active m1")
+    world.manager.volumes["app_data"] = Directory((7,), is_foreign=True)
+    output = run(world, f"node failover --dry-run {host.name}", is_ok=False)
+    assert "has an unused volume app_data" in output
+    for command in suggested(output.splitlines()[1]):
+        run(world, command)
+    run(world, f"node failover -f {host.name}")
+    assert running_data(world) == {"app_data": ()}
+    assert (7,) in [data for each in world.hosts if each.is_up for data in each.backups().values()]
+
+
+def with_scratch(world: World, data: Any, scratch: Any, **service: Any) -> Host:
+    service = {"image": "db", "pull_policy": "never", "volumes": ["data:/data", "scratch:/scratch"], **service}
+    world.write_project({"db": service}, {"data": {"labels": data}, "scratch": {"labels": scratch}})
+    run(world, "compose up -d")
+    return next(host for host in world.hosts if "app_scratch" in host.volumes)
+
+
+@pytest.mark.parametrize("labels", [{}, STANDBY], ids=["backup", "standby"])
+@pytest.mark.parametrize("when", ["before", "by command", "by label"])
+def test_a_cache_starts_empty_beside_the_other_data(world: World, labels: Any, when: str) -> None:
+    run(world, "swarm update --volume-backup-every 60s")
+    host = with_scratch(world, labels, CACHE if when == "before" else NO_BACKUPS)
+    host.volumes["app_data"].data, host.volumes["app_scratch"].data = (1,), (2,)
+    world.wait(200)
+    assert {backup.spec.name for backup in world.store.view.backups.values()} == {"app_data"}
+    lose(world, host)
+    if when != "before":
+        output = run(world, f"node failover --dry-run {host.name}", is_ok=False)
+        assert "discard its data with" in output
+        run(world, suggested(output)[0]) if when == "by command" else with_scratch(world, labels, CACHE)
+    assert running_data(world) == {}
+    assert "starts with an empty app_scratch" in run(world, f"node failover -f {host.name}")
+    assert running_data(world) == {"app_data": (1,), "app_scratch": ()}
+    world.bring_back(host)
+    world.wait(30)
+    assert {name: each.data for name, each in host.volumes.items()} == {
+        "app_data-unsent": (1,),
+        "app_scratch-unsent": (2,),
+    }
+
+
+def test_a_cache_keeps_its_data_in_a_move(world: World) -> None:
+    host = with_scratch(world, CACHE, CACHE)
+    host.volumes["app_scratch"].data = (2,)
+    assert "To back it up" not in run(world, "status")
+    run(world, f"node update --availability drain --move-data {host.name}")
+    assert running_data(world) == {"app_data": (), "app_scratch": (2,)}
+
+
+@pytest.mark.parametrize(
+    ("labels", "service"),
+    [
+        ({}, {}),
+        (NO_BACKUPS, {"volumes": ["data:/data", "scratch:/var/lib/mysql"]}),
+        (NO_BACKUPS, {"environment": {"POSTGRES_INITDB_WALDIR": "/scratch/wal"}}),
+        (NO_BACKUPS | STANDBY, {}),
+    ],
+    ids=["backups on", "database", "write-ahead log", "standby"],
+)
+def test_no_plan_offers_to_make_a_cache_of_data_that_matters(world: World, labels: Any, service: Any) -> None:
+    host = with_scratch(world, CACHE, labels, **service)
+    for each in [each for each in world.hosts if each.standbys or each is host]:
+        lose(world, each)
+    output = run(world, f"node failover --dry-run {host.name}", is_ok=False)
+    assert "volume app_scratch has no standby or backup" in output
+    assert "cache" not in output
+
+
+def test_a_global_service_that_fails_without_its_database_continues(world: World) -> None:
+    db = {"image": "db", "pull_policy": "never", "volumes": ["data:/data"]}
+    web = {"image": "web", "pull_policy": "never", "deploy": {"mode": "global", "restart_policy": {"delay": "9s"}}}
+    world.write_project({"db": db, "web": web}, {"data": {}})
+    run(world, "compose up -d")
+    run(world, "volume backup app_data")
+    lose(world, host := next(host for host in world.hosts if "app_data" in host.volumes))
+    for other in others(world, host):
+        other.containers.clear()
+    world.wait(1)
+    assert "app_web: 2/2 running" in run(world, f"node failover -f {host.name}")
+
+
+def test_status_names_unsent_data_and_the_way_back_to_it(world: World) -> None:
+    host = backed_up(world)
+    host.volumes["app_data"].data = (1,)
+    lose(world, host)
+    run(world, f"node failover -f {host.name}")
+    world.later(0, world.status.run)
+    world.bring_back(host)
+    world.wait(30)
+    output = " ".join(run(world, "status").split())
+    assert f"Volume app_data-unsent on {host.name} has writes that app_data may lack" in output
+    assert f"pyswarm volume backup {host.name}/app_data-unsent" in output
+    run(world, f"volume backup {host.name}/app_data-unsent")
+    (backup_id,) = (each.id for each in world.store.view.backups.values() if each.spec.name == "app_data-unsent")
+    restore, removal = suggested(output)[:2]
+    run(world, restore.replace("BACKUP", backup_id))
+    assert running_data(world) == {"app_data": (1,)}
+    run(world, removal)
+    assert "unsent" not in run(world, "status")
