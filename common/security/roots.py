@@ -6,6 +6,7 @@ node's own certificate should come from the first.
 
 import hashlib
 from collections.abc import Iterable, Sequence
+from datetime import timedelta
 from functools import lru_cache
 from typing import TypeVar
 
@@ -16,6 +17,8 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 T = TypeVar("T", bound=x509.ExtensionType)
 
+#: A root that is made while the clock is ahead has to be valid after the correction, as nothing can replace it.
+ROOT_BACKDATE = timedelta(days=365)
 #: Enough of a SHA-256 that nobody finds a second key with the same id.
 _ID_CHARS = 40
 

@@ -25,20 +25,28 @@ log = get_logger("node")
 CHECK_S, RETRY_S = 15.0, 300.0
 
 
-def is_from_the_future(identity: TLSIdentity, now_s: float) -> bool:
+def _is_from_the_future(identity: TLSIdentity, now_s: float) -> bool:
     """Whether a certificate is not valid yet, although its root is. So a new one would be."""
     return roots_in(identity.ca_pem)[0].not_valid_before_utc.timestamp() <= now_s < begins_s(identity.cert_pem)
 
 
-async def replace_expired(folders: Folders, membership: Membership, unlock_keys: UnlockKeys, clock: Clock) -> None:
-    """Replaces a certificate that has expired, as when a whole swarm was off for long. Only an operator may decide
-    that."""
-    if expires_s(TLSIdentity.load(folders.certs).cert_pem) > clock.now():
+def is_safe_to_replace(identity: TLSIdentity, now_s: float) -> bool:
+    """Whether a certificate is from the future by no more than its lifetime, as one is that was renewed while the
+    clock was ahead. Beyond that the clock may be behind, and its correction would find a new one expired."""
+    begin_s, end_s = begins_s(identity.cert_pem), expires_s(identity.cert_pem)
+    return _is_from_the_future(identity, now_s) and begin_s - now_s <= end_s - begin_s
+
+
+async def replace_invalid(folders: Folders, membership: Membership, unlock_keys: UnlockKeys, clock: Clock) -> None:
+    """Replaces a certificate that has expired, as when a whole swarm was off for long, or is from the far future.
+    Only an operator may decide that."""
+    present, now_s = TLSIdentity.load(folders.certs), clock.now()
+    if expires_s(present.cert_pem) > now_s and not _is_from_the_future(present, now_s):
         return
     cluster = await _stored_cluster(folders, unlock_keys, clock)
     identity = await manager_identity(cluster, membership.node_id, membership.advertise_addr)
     identity.save(folders.certs)
-    log.warning("this manager's certificate had expired; it issued itself a new one")
+    log.warning("this manager's certificate was not valid; it issued itself a new one")
 
 
 class FutureCertificate:
@@ -74,7 +82,7 @@ class FutureCertificate:
         membership = self._membership()
         if membership is not None and membership.role == "manager":
             with suppress(FailedPrecondition):  # no descriptor may be free at the moment
-                if is_from_the_future(TLSIdentity.load(self._folders.certs), self._clock.now()):
+                if is_safe_to_replace(TLSIdentity.load(self._folders.certs), self._clock.now()):
                     return membership
         return None
 

@@ -12,7 +12,7 @@ from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.durable import remove_durably, write_durably
 from pyswarm.daemon.membership.new_cluster import rescued_membership
-from pyswarm.daemon.membership.own_certificate import replace_expired
+from pyswarm.daemon.membership.own_certificate import replace_invalid
 from pyswarm.daemon.membership.running import RunningMembership
 from pyswarm.daemon.state import Folders, Membership
 from pyswarm.manager.cluster.membership.rescue import RescueOrder, has_begun
@@ -45,7 +45,7 @@ async def force_new_cluster(
     log.warning("making this manager the only one of its swarm", node=membership.node_id)
     await current.halt()
     try:
-        await replace_expired(folders, rescued, unlock_keys, SystemClock())
+        await replace_invalid(folders, rescued, unlock_keys, SystemClock())
         current.adopt(rescued)
         await current.run()
         await _until_rescued(current, membership, rescued, timeout_s)

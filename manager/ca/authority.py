@@ -1,4 +1,4 @@
-"""Signs certificates. They are back-dated an hour, so that hosts with clocks a little apart accept them."""
+"""Signs certificates. They are back-dated, so that hosts with clocks a little apart accept them."""
 
 import ipaddress
 from datetime import UTC, datetime, timedelta
@@ -16,6 +16,7 @@ from cryptography.hazmat.primitives.serialization import (
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
+from pyswarm.common.security.roots import ROOT_BACKDATE
 from pyswarm.common.security.tls import MANAGER_OU, WORKER_OU, manager_name, node_name
 
 _BACKDATE = timedelta(hours=1)
@@ -56,7 +57,7 @@ def create_root(cluster_id: str, now: datetime | None = None, serial: str = "") 
         .issuer_name(name)
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now - _BACKDATE)
+        .not_valid_before(now - ROOT_BACKDATE)
         .not_valid_after(now + _ROOT_LIFE)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(SIGNS_CERTIFICATES, critical=True)

@@ -15,6 +15,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from pyswarm.common.security.roots import ROOT_BACKDATE
 from pyswarm.manager.ca.authority import SIGNS_CERTIFICATES, requested_key
 
 #: Hosts whose clocks are a little apart accept new certificates.
@@ -28,7 +29,7 @@ def create_authority(cluster_id: str, now: datetime) -> tuple[bytes, bytes]:
     key = ec.generate_private_key(ec.SECP256R1())
     name = _name(_ROOT_NAME, cluster_id)
     certificate = (
-        _builder(name, name, key.public_key(), key, now, _ROOT_LIFE)
+        _builder(name, name, key.public_key(), key, now - ROOT_BACKDATE, now + _ROOT_LIFE)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(SIGNS_CERTIFICATES, critical=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
@@ -58,7 +59,7 @@ def certify(
         raise TypeError("the authority's key is not one of an elliptic curve")
     usage = ExtendedKeyUsageOID.SERVER_AUTH if served_at else ExtendedKeyUsageOID.CLIENT_AUTH
     builder = (
-        _builder(_name(name, cluster_id), root.subject, public_key, root_key, now, life)
+        _builder(_name(name, cluster_id), root.subject, public_key, root_key, now - _BACKDATE, now + life)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(x509.ExtendedKeyUsage([usage]), critical=False)
     )
@@ -79,8 +80,8 @@ def _builder(
     issuer: x509.Name,
     public_key: ec.EllipticCurvePublicKey,
     signer: ec.EllipticCurvePrivateKey,
-    now: datetime,
-    life: timedelta,
+    begin: datetime,
+    end: datetime,
 ) -> x509.CertificateBuilder:
     return (
         x509.CertificateBuilder()
@@ -88,8 +89,8 @@ def _builder(
         .issuer_name(issuer)
         .public_key(public_key)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now - _BACKDATE)
-        .not_valid_after(now + life)
+        .not_valid_before(begin)
+        .not_valid_after(end)
         # Python 3.13 refuses certificates that do not name their signer's key.
         .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key()), critical=False)
     )

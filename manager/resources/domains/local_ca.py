@@ -7,6 +7,7 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from pyswarm.common.security.roots import ROOT_BACKDATE
 from pyswarm.common.types.domain_certificate import CertifiedKey, HttpsKeys
 from pyswarm.manager.ca.authority import SIGNS_CERTIFICATES
 from pyswarm.manager.resources.domains.pem import certified_key, key_pem, load_key, new_key
@@ -26,7 +27,7 @@ def create_root(cluster_id: str, now: datetime) -> tuple[bytes, bytes]:
     name = x509.Name([_ORGANIZATION, x509.NameAttribute(NameOID.COMMON_NAME, f"pyswarm CA {cluster_id[:12]}")])
     root = (
         x509.CertificateBuilder(name, name, key.public_key(), x509.random_serial_number())
-        .not_valid_before(now - _BACKDATE)
+        .not_valid_before(now - ROOT_BACKDATE)
         .not_valid_after(now + _ROOT_LIFETIME)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(SIGNS_CERTIFICATES, critical=True)

@@ -7,6 +7,7 @@ from functools import partial
 from pyswarm.common import features
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.roots import ROOT_BACKDATE
 from pyswarm.common.types import EPOCH, Task, timestamp
 from pyswarm.manager.store.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.store.state.clock_skew import MAX_SKEW_S, usual_offset_s
@@ -68,7 +69,7 @@ class RedatingLoop(StoreLoop):
         cluster = self.store.view.cluster
         return (
             self.clock.monotonic() >= self._began_s + TAKEOVER_S
-            and (cluster is None or cluster.created_at.timestamp() <= self.clock.now())
+            and (cluster is None or (cluster.created_at - ROOT_BACKDATE).timestamp() <= self.clock.now())
             and usual_offset_s(self._clock_offsets_s().values()) <= MAX_SKEW_S
         )
 

@@ -34,7 +34,7 @@ from pyswarm.daemon.certificates.renewal import CertificateRenewal
 from pyswarm.daemon.managerlock import ManagerLock
 from pyswarm.daemon.membership.join_client import join_cluster
 from pyswarm.daemon.membership.new_cluster import new_cluster
-from pyswarm.daemon.membership.own_certificate import FutureCertificate, replace_expired
+from pyswarm.daemon.membership.own_certificate import FutureCertificate, replace_invalid
 from pyswarm.daemon.state import Folders, Membership
 from pyswarm.manager.ca import sign_node_certificate
 from pyswarm.manager.cluster.membership.bootstrap import save_bootstrap
@@ -236,7 +236,7 @@ async def test_a_manager_alone_whose_certificate_has_expired_is_rescued_with_a_n
     await client.close()
     await host.stop()
     valid = host.identity
-    await replace_expired(host.folders, membership, UnlockKeys(), host.clock)
+    await replace_invalid(host.folders, membership, UnlockKeys(), host.clock)
     assert host.identity == valid, "as it is valid"
     key_pem, csr_pem = new_key_and_request()
     expired = sign_node_certificate(
@@ -249,7 +249,7 @@ async def test_a_manager_alone_whose_certificate_has_expired_is_rescued_with_a_n
         life_s=-60.0,
     )
     TLSIdentity(valid.ca_pem, expired, key_pem).save(host.folders.certs)
-    await replace_expired(host.folders, membership, UnlockKeys(), host.clock)
+    await replace_invalid(host.folders, membership, UnlockKeys(), host.clock)
     assert expires_s(host.identity.cert_pem) > host.clock.now()
     assert host.identity.peer == valid.peer
     await host.start_manager()
@@ -259,7 +259,8 @@ async def test_a_manager_alone_whose_certificate_has_expired_is_rescued_with_a_n
     await host.stop()
 
 
-async def test_a_manager_replaces_a_certificate_from_a_clock_that_was_ahead(tmp_path: Path) -> None:
+@pytest.mark.parametrize("ahead_days", [80, 200])
+async def test_a_manager_replaces_a_certificate_from_the_future(tmp_path: Path, ahead_days: int) -> None:
     host = Host(tmp_path, 1)
     cluster, membership = await bootstrapped(host)
     client = ControlClient(host.identity, host.endpoint)
@@ -278,10 +279,12 @@ async def test_a_manager_replaces_a_certificate_from_a_clock_that_was_ahead(tmp_
         role="manager",
         cluster_id=cluster.id,
         life_s=90 * 86_400,
-        now=timestamp(host.clock.now() + 80 * 86_400),
+        now=timestamp(host.clock.now() + ahead_days * 86_400),
     )
     TLSIdentity(valid.ca_pem, early, key_pem).save(host.folders.certs)
     await future.replace_before_start()
-    assert begins_s(host.identity.cert_pem) < host.clock.now()
     assert expires_s(host.identity.cert_pem) >= expires_s(early) - 1, "in case this clock is the wrong one"
+    assert (host.identity.cert_pem == early) is (ahead_days > 90), "which only an operator can rule out"
+    await replace_invalid(host.folders, membership, UnlockKeys(), host.clock)
+    assert begins_s(host.identity.cert_pem) < host.clock.now()
     assert host.identity.peer == valid.peer

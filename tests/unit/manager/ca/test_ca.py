@@ -1,6 +1,7 @@
 """The CA: the content of a node's certificate, and whose key it certifies."""
 
 import ipaddress
+from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -12,7 +13,9 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from pyswarm.common.errors import InvalidArgument, PermissionDenied
 from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.tls import TLSIdentity, identity_of
+from pyswarm.manager.access.users.authority import create_authority
 from pyswarm.manager.ca import create_root, sign_node_certificate
+from pyswarm.manager.resources.domains import local_ca
 
 NOW = datetime(2026, 5, 1, tzinfo=UTC)
 ROOT, ROOT_KEY = create_root("cluster1", NOW)
@@ -75,6 +78,14 @@ def test_only_the_key_is_taken_from_the_request() -> None:
 def test_an_invalid_certificate_request_is_refused(csr: bytes) -> None:
     with pytest.raises(InvalidArgument, match="cannot be read"):
         certificate("worker", csr)
+
+
+@pytest.mark.parametrize("create", [create_root, create_authority, local_ca.create_root])
+def test_a_root_is_valid_after_the_correction_of_a_clock_that_was_ahead(
+    create: Callable[[str, datetime], tuple[bytes, bytes]],
+) -> None:
+    root, _ = create("cluster1", NOW + timedelta(days=300))
+    assert x509.load_pem_x509_certificate(root).not_valid_before_utc < NOW
 
 
 def test_the_root_certificate_identifies_no_node() -> None:

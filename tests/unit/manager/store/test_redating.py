@@ -57,8 +57,8 @@ def test_most_clocks_are_right_and_else_the_leaders(offsets_s: list[float], usua
 
 @pytest.mark.parametrize(
     ("back_s", "others_ahead_s", "is_redated"),
-    [(DAY_S, 0, True), (DAY_S, DAY_S, False), (55, 0, False), (20 * DAY_S, 0, False)],
-    ids=["corrected", "others-disagree", "small", "before-the-swarm"],
+    [(DAY_S, 0, True), (DAY_S, DAY_S, False), (55, 0, False), (20 * DAY_S, 0, True), (400 * DAY_S, 0, False)],
+    ids=["corrected", "others-disagree", "small", "swarm-made-ahead", "before-the-root"],
 )
 def test_only_a_trusted_clock_corrects_times(back_s: int, others_ahead_s: int, is_redated: bool) -> None:
     async def story(clock: VirtualLoop) -> None:
