@@ -444,7 +444,7 @@ def test_without_a_quorum_the_last_state_is_shown_and_nothing_can_be_changed(swa
         swarm.lab.kill(host, "daemon", "TERM")
     wait_until(lambda: swarm.get("/pyswarm/status")["Stale"], 60, "h1 has no leader")
     with dashboard_of(swarm.lab, "h1") as url, chromium() as browser, opened(browser, url) as page:
-        expect(page.get_by_role("alert")).to_contain_text("The managers have no leader")
+        expect(page.get_by_role("alert")).to_contain_text("This manager reaches no leader")
         shows(page, "/", "cannot reach the other managers")
         shows(page, "/nodes", "unknown, was ready")
         for view in ("/nodes/h2", "/stacks/shop", "/volumes", "/domains", "/services/shop_db/update"):

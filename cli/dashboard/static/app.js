@@ -50,7 +50,7 @@ function Banner() {
   const { data, error, readAt } = status.use();
   if (!error) {
     return data?.Stale && html`
-      <p class="banner warning" role="alert"><strong>The managers have no leader.</strong> This is what one of them last knew, and nothing can be changed.</p>`;
+      <p class="banner warning" role="alert"><strong>This manager reaches no leader.</strong> This is what it last knew, and nothing can be changed through it.</p>`;
   }
   const [title, remedy] = LOST[error.code] ?? [data ? "Connection lost, trying again." : "Cannot read the swarm's state.", capitalized(error.message)];
   return html`
