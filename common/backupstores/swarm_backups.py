@@ -5,6 +5,7 @@ The functions that take a store block.
 
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
@@ -45,11 +46,25 @@ def outdated(times: Sequence[datetime]) -> list[datetime]:
 def save(store: ObjectStore, recovery_key: str, content: bytes, now: datetime) -> None:
     """Adds a backup, and then removes those that are outdated."""
     times = saved_times(store, recovery_key)
-    # The newest has to be the last by name, even if the previous leader's clock was ahead.
-    time = max([now.replace(microsecond=0), *(last + timedelta(seconds=1) for last in times[-1:])])
+    time = _time_after(store, recovery_key, times[-1], now) if times else now.replace(microsecond=0)
     store.put(_key(recovery_key, time), encrypt_backup(content, recovery_key, "recovery key", now.timestamp()))
     for old in outdated([*times, time]):
         store.delete(_key(recovery_key, old))
+
+
+def _time_after(store: ObjectStore, recovery_key: str, last: datetime, now: datetime) -> datetime:
+    """The newest has to be the last by name, even if a clock was ahead. Its day must then change when the real one
+    does, or only one backup would be kept of all those until ``last``."""
+    if last.date() > now.date():
+        with suppress(InvalidArgument):
+            if _made_at(store.get(_key(recovery_key, last))).date() < now.date():
+                return last.replace(hour=0, minute=0, second=0) + timedelta(days=1)
+    return max(now.replace(microsecond=0), last + timedelta(seconds=1))
+
+
+def kept_since(store: ObjectStore, recovery_key: str, now: datetime) -> datetime:
+    """The time from which on backups are kept. A jump of the clock does not move it past any of them."""
+    return min([now - timedelta(days=KEEP_DAYS), *saved_times(store, recovery_key)])
 
 
 def load_newest(store: ObjectStore, recovery_key: str) -> SwarmBackup:
@@ -63,19 +78,20 @@ def load_newest(store: ObjectStore, recovery_key: str) -> SwarmBackup:
     for time in reversed(times):
         key = _key(recovery_key, time)
         try:
-            return SwarmBackup(_opened(store.get(key), recovery_key, key), time, warnings)
+            stored = store.get(key)
+            made_at, content = _made_at(stored), decrypt_backup(stored, recovery_key, key)
+            decode_backup(content, key)
+            return SwarmBackup(content, made_at, warnings)
         except InvalidArgument:
             warnings.append(f"{key} is damaged, and was skipped")
     raise FailedPrecondition(f"all {len(times)} backups of the swarm in the store are damaged")
 
 
-def _opened(stored: bytes, recovery_key: str, name: str) -> bytes:
+def _made_at(stored: bytes) -> datetime:
     # Otherwise, whoever can write to the store could make new hosts run a swarm of their own.
-    if lock_of(stored, name) is None:
-        raise InvalidArgument(f"{name} is not encrypted")
-    content = decrypt_backup(stored, recovery_key, name)
-    decode_backup(content, name)
-    return content
+    if (lock := lock_of(stored)) is None:
+        raise InvalidArgument("the backup is not encrypted")
+    return datetime.fromtimestamp(int(lock.made_at_s), UTC)
 
 
 def _key(recovery_key: str, time: datetime) -> str:

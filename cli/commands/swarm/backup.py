@@ -37,8 +37,8 @@ def name_at(moment: datetime) -> str:
 
 def outdated(names: Iterable[str], made: str, keep: int) -> list[str]:
     """Returns all backups in a folder but ``made`` and the newest others, so that ``keep`` stay. Other files are
-    never included. The name of ``made`` may be an early one, if the clock was ahead once."""
-    others = sorted(name for name in names if _NAME.fullmatch(name) and name != made)
+    never included, nor those with later names: a clock that was ahead must not take the places of new backups."""
+    others = sorted(name for name in names if _NAME.fullmatch(name) and name < made)
     return others[: max(0, len(others) - keep + 1)]
 
 

@@ -6,7 +6,7 @@ has the files that ``docker load`` reads.
 
 import json
 from collections.abc import Awaitable, Callable, Collection, Mapping
-from datetime import datetime, timedelta
+from datetime import datetime
 from functools import partial
 from pathlib import Path
 
@@ -15,7 +15,7 @@ import msgspec
 from pyswarm.common.backupstores.keys import repository_path, swarm_id
 from pyswarm.common.backupstores.rest import ServedRepository
 from pyswarm.common.backupstores.restic import Restic
-from pyswarm.common.backupstores.swarm_backups import KEEP_DAYS
+from pyswarm.common.backupstores.swarm_backups import kept_since
 from pyswarm.common.docker.image import with_tag
 from pyswarm.common.docker.image_content import content_configured
 from pyswarm.common.errors import FailedPrecondition, NotFound, PyswarmError
@@ -88,7 +88,8 @@ class StoredImages:
         self, store: BackupStore, repository: ServedRepository, wanted: Mapping[str, str], needed: Collection[str]
     ) -> None:
         snapshots = await _snapshots(repository)
-        oldest = timestamp(self._clock.now()) - timedelta(days=KEEP_DAYS)
+        recovery_key, now = recovery_key_of(self._store.view), timestamp(self._clock.now())
+        oldest = await self._buckets.run(store, lambda bucket: kept_since(bucket, recovery_key, now))
         outdated = [found.id for key, found in snapshots.items() if key not in needed and found.time < oldest]
         if outdated or wanted.keys() - snapshots.keys():
             # Only the leader writes here, so a lock is that of a former one.

@@ -68,6 +68,6 @@ def test_only_old_backups_are_removed_from_a_folder() -> None:
     others = ["notes.txt", "swarm.backup", f"{names[0]}.new"]
     assert outdated([*others, *reversed(names)], names[-1], 2) == names[:2]
     assert outdated([*others, *names], names[-1], 7) == []
-    # The clock was ahead when the others were made.
-    assert outdated(names, names[0], 2) == names[1:3]
-    assert outdated(names, names[0], 1) == names[1:]
+    # The clock was ahead when the last two were made.
+    assert outdated(names, names[1], 2) == []
+    assert outdated(names, names[1], 1) == names[:1]

@@ -12,9 +12,10 @@ from pyswarm.common.backupstores.keys import new_recovery_key, parse_recovery_ke
 from pyswarm.common.backupstores.requests import FileType, Request, authorize, execute
 from pyswarm.common.backupstores.rest import parse_request
 from pyswarm.common.backupstores.s3_settings import S3Location, parse_credentials, parse_s3_url
-from pyswarm.common.backupstores.swarm_backups import outdated
+from pyswarm.common.backupstores.swarm_backups import kept_since, outdated, save, saved_times
 from pyswarm.common.errors import InvalidArgument, PermissionDenied
 from pyswarm.common.formats import format_of
+from pyswarm.common.security import encrypted_backup
 from pyswarm.common.types import Cluster
 from pyswarm.common.types.backup_store import BackupStore, BackupStores, RepositoryAccess, S3Credentials
 from pyswarm.manager.control.replies import encoded
@@ -158,6 +159,20 @@ def test_nothing_is_overwritten_with_other_content(tmp_path: Path) -> None:
         with pytest.raises(PermissionDenied):
             put(kind, b"evil")
     assert {key: store.get(key) for key in store.sizes("volumes")} == before
+
+
+def test_each_day_keeps_a_backup_of_the_swarm_after_a_clock_was_ahead(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(encrypted_backup, "_SCRYPT_COST", 2)
+    store, key = DiskStore(tmp_path, "h1", lambda: 10**9), new_recovery_key()
+    began = datetime(2030, 1, 1, tzinfo=UTC)
+    save(store, key, b"", began)
+    save(store, key, b"", began + timedelta(days=80))
+    assert kept_since(store, key, began + timedelta(days=80)) == began
+    for hours in range(0, 10 * 24, 6):
+        save(store, key, b"", began + timedelta(hours=hours))
+    assert len({time.date() for time in saved_times(store, key)}) == 1 + 10
 
 
 def test_the_newest_backups_of_the_swarm_are_kept_and_one_a_day() -> None:
