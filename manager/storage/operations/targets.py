@@ -83,7 +83,7 @@ class Capacity:
 def require_open(group: Group, node: Node) -> None:
     """Refuses a node on which the group's slots could not start: their tasks would stop for nothing."""
     for service in group.services.values():
-        if (fitness := Fitness(service, {node.id: node})).is_open(node):
+        if (fitness := Fitness(service, {})).is_open(node):
             continue
         hostname, name = node.description.hostname, service.spec.name
         if mismatch := fitness.mismatch(node):

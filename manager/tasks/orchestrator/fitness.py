@@ -31,6 +31,13 @@ class Fitness:
         self._keeping: dict[str, bool] = {}
         self.late_refusal = _why_not_start_first(service)
         self._is_choosy = _may_fit_one_node_only(service)
+        if self._platforms and service.spec.mode.is_global and nodes and not any(map(self._takes, nodes.values())):
+            # Otherwise an update to such an image would end all tasks at once, and complete. This way the
+            # scheduler refuses its first task, and the others go on.
+            self._platforms = ()
+
+    def _takes(self, node: Node) -> bool:
+        return node.spec.availability is NodeAvailability.ACTIVE and self.matches(node)
 
     def matches(self, node: Node) -> bool:
         """Whether the node meets the service's constraints, and can run its image."""
