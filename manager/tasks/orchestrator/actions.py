@@ -55,7 +55,6 @@ class CreateTask(msgspec.Struct, frozen=True):
     held_for: str = ""
     waiting_for: str = ""
     restarts: int = 0
-    image_key: str = ""
     replaces: str = ""
 
 

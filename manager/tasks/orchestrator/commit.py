@@ -4,6 +4,7 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
+from pyswarm.common import features
 from pyswarm.common.ids import new_id
 from pyswarm.common.types import (
     JobStatus,
@@ -190,8 +191,8 @@ def _new_task(tx: Transaction, service: Service, action: CreateTask) -> Task:
         job_iteration=_iteration(service),
         waiting_for=action.waiting_for,
         restarts=action.restarts,
-        image_key=action.image_key,
-        build_architecture=extras.build_architecture if action.image_key == extras.image_key else "",
+        image_key=extras.image_key if tx.can_store(features.REBUILDS) else "",
+        build_architecture=extras.build_architecture,
         replaces=action.replaces,
         history=(made,),
     )

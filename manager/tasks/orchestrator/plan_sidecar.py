@@ -68,5 +68,4 @@ def _successor(service: Service, slot: int, last: Task, detail: str) -> act.Crea
         detail=detail,
         held_for=f"task {last.id}, which stops",
         restarts=last.restarts if last.spec_version == service.spec_version else 0,
-        image_key=service.spec.pyswarm.image_key,
     )

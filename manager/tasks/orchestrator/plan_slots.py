@@ -225,9 +225,8 @@ class Slot:
             held_for = f"the restart delay of {go_duration(int(delay_s * SECOND_NS))}"
         desired = TaskState.READY if held_for else self._planning.goal
         restarts = self._restarts() + (reason == act.RESTART)
-        image_key = self._planning.service.spec.pyswarm.image_key if self._planning.is_upgraded else ""
         self.created = act.CreateTask(
-            self.number, desired, reason, self.node_id, detail, held_for, waits_for, restarts, image_key, replaces
+            self.number, desired, reason, self.node_id, detail, held_for, waits_for, restarts, replaces
         )
         self.actions.append(self.created)
         self.settled = False

@@ -32,7 +32,5 @@ def replace_outdated(tx: Transaction, outdated: Sequence[Task]) -> None:
     is_empty = all(task in outdated or not task.is_wanted or task.status.state.ended for task in tasks)
     stops = [ChangeTask(task, TaskState.SHUTDOWN, VOLUME_ADOPTED) for task in outdated]
     node_id, held_for = "" if last.slot else last.node_id, f"task {last.id}, which stops"
-    start = CreateTask(
-        last.slot, TaskState.READY, last.reason, node_id, held_for=held_for, image_key=last.image_key
-    )
+    start = CreateTask(last.slot, TaskState.READY, last.reason, node_id, held_for=held_for)
     carry_out(tx, Step(tx.view.services.find(last.service_id), (*stops, start) if is_empty else tuple(stops)))

@@ -57,7 +57,7 @@ def start_move(tx: Transaction, service: Service, slot: int, node_id: str) -> Ta
     if wanted[0].node_id == node.id:
         raise FailedPrecondition(f"task {name} is on that node already")
     old = wanted[0]
-    new = CreateTask(slot, TaskState.RUNNING, MADE_BY_REBALANCE, node.id, image_key=old.image_key, replaces=old.id)
+    new = CreateTask(slot, TaskState.RUNNING, MADE_BY_REBALANCE, node.id, replaces=old.id)
     carry_out(tx, Step(service, (new,)))
     return next(task for task in _wanted(tx.view.tasks.by_slot(service.id, slot)) if task.id != old.id)
 

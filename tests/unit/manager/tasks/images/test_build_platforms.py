@@ -5,14 +5,16 @@ from support.loss_world import node, running, service, volume
 from support.plans import mode_of, nodes_of, summary
 from support.status_world import NOW, view_of
 
-from pyswarm.common.types import ImageCopy, Node, Placement, Platform, Service
+from pyswarm.common.types import ImageCopy, Node, NodeAvailability, Placement, Platform, Service
 from pyswarm.common.types.node import NodeImage
 from pyswarm.manager.storage.recovery.host_loss import LossPlanner
 from pyswarm.manager.storage.standby.decisions import choose_target
 from pyswarm.manager.storage.synchronous.hosts import why_unfit
+from pyswarm.manager.store.state import Transaction
 from pyswarm.manager.tasks.images.builds import build_architecture, unmarked_builds
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 from pyswarm.manager.tasks.orchestrator.plan import plan_service
+from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
 
 
 def host(name: str, machine: str, *, is_manager: bool = False) -> Node:
@@ -70,3 +72,20 @@ def test_a_global_service_leaves_other_platforms_and_a_replicated_one_waits_for_
     task = running(WEB, "h2")[1]
     assert Fitness(everywhere, nodes).lost_because(task)
     assert not Fitness(WEB, nodes).lost_because(task)
+
+
+def test_an_update_of_a_global_service_to_an_image_that_no_host_can_run_ends_no_task() -> None:
+    everywhere = replace(WEB, spec=replace(WEB.spec, mode=mode_of("global")))
+    task, foreign = running(WEB, "h1")[1], built(everywhere, "arm64")
+    drained = replace(ARM, spec=replace(ARM.spec, availability=NodeAvailability.DRAIN))
+    for nodes in (nodes_of(H1, H3), nodes_of(H1, drained)):
+        fitness = Fitness(foreign, nodes)
+        assert not fitness.lost_because(task)
+        assert fitness.is_open(H1), "or the update would complete with the old image"
+
+
+def test_the_task_that_follows_a_volume_to_another_host_has_the_build() -> None:
+    tx = Transaction(view_of(H1, H3, *running(DB, "h1")), NOW)
+    replace_tasks(tx, DB.id, 1, "h1", "move of its volume")
+    (new,) = (task for task in tx.view.tasks.by_service(DB.id) if task.is_wanted)
+    assert (new.image_key, new.build_architecture) == ("k", "amd64")
