@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from pyswarm.agent.engine import ImageStore
 from pyswarm.agent.engine.localimages import ancestors_of
-from pyswarm.agent.images.owned import OwnedImages
+from pyswarm.agent.images.owned import OwnedImages, superseded
 from pyswarm.common.docker.image import built_name, with_tag
 from pyswarm.common.docker.image_needs import Need, spared
 from pyswarm.common.errors import NodeRemoved, PyswarmError, Unavailable
@@ -43,8 +43,8 @@ class ImageRemoval:
         self._tasks: Callable[[], Iterable[Task]] = tuple
 
     def protect_tasks(self, tasks: Callable[[], Iterable[Task]]) -> None:
-        """``tasks`` returns this node's. While no manager answers, only their images are kept, so that a host that
-        is cut off can still free its disk."""
+        """``tasks`` returns this node's. While no manager answers, a user may remove all other images, so that a
+        host that is cut off can still free its disk."""
         self._tasks = tasks
 
     async def prune(self, wanted: ImageFilter) -> ImagesPruned:
@@ -59,7 +59,11 @@ class ImageRemoval:
         try:
             needed = await self._needed(images)
         except Unavailable:
-            needed = spared(images, _needs_of(self._tasks()))
+            # The host with the other copy of an image may be among the managers that are lost.
+            owned = self._owned.names
+            newest = owned.keys() - {image.id for image in superseded(images, owned)}
+            needed = {image.id: owned[image.id] for image in images if image.id in newest}
+            needed |= spared(images, _needs_of(self._tasks()))
         return await self._store.prune(wanted, needed) if needed else None
 
     async def check(self, ref: str) -> RemovalCheck:

@@ -109,8 +109,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "cut-off-node-prunes-everything",
         "a node that reaches no manager keeps the images of its tasks",
         "ImageRemoval.prune_if_any_is_needed",
-        "needed = spared(images, _needs_of(self._tasks()))",
-        "needed = {}",
+        "needed |= spared(images, _needs_of(self._tasks()))",
+        "needed |= {}",
         "component/manager/tasks/images/test_image_removal.py::test_while_no_manager_answers_only_the_images_of_the_nodes_own_tasks_are_spared",
     ),
     safeguard(

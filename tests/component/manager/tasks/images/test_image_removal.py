@@ -90,3 +90,13 @@ async def test_while_no_manager_answers_only_the_images_of_the_nodes_own_tasks_a
             await removal.prune(ALL)
         await removal.prune_if_any_is_needed(ALL)
         assert await keys(hosts, "w1") == {needed}
+
+
+async def test_a_second_copy_outlasts_a_prune_after_the_managers_are_lost(tmp_path: Path) -> None:
+    async with running(tmp_path, workers=1) as hosts:
+        host, key = hosts["w1"], hosts["m1"].store.add(APP, BASE)
+        await host.bring((await hosts.service())[0])
+        host.store.add("unused:1", OTHER)
+        host.managers = ["127.0.0.1:1"]
+        await host.images.removal.prune_if_any_is_needed(ALL)
+        assert await keys(hosts, "w1") == {key}
