@@ -13,13 +13,15 @@ from pyswarm.common.docker.image import is_image_reference, with_tag
 #: The flags that the classic builder knows.
 _CLASSIC_FLAGS = {"ADD": ("--chown",), "COPY": ("--chown", "--from"), "RUN": ()}
 _HEREDOC = "with a here-document"
-#: The first major release of Docker Engine whose own frontend knows the syntax. Engine 23 has Dockerfile 1.4, 25
-#: has 1.6 and 29 has 1.20; the syntax of each is in Docker's Dockerfile release notes.
+#: The first release of Docker Engine whose own frontend knows the syntax. Engine 23 has Dockerfile 1.4, 25 has
+#: 1.6, 28.3 has 1.17, 28.5 has 1.19 and 29 has 1.20; the syntax of each is in Docker's Dockerfile release notes.
 _FIRST_ENGINE = {
-    **dict.fromkeys((f"{name} {_HEREDOC}" for name in ("ADD", "COPY", "RUN")), 23),
-    **dict.fromkeys(("ADD --link", "COPY --link", "RUN --network"), 23),
-    **dict.fromkeys(("ADD --checksum", "ADD --keep-git-dir", "HEALTHCHECK --start-interval"), 25),
-    **dict.fromkeys(("ADD --exclude", "ADD --unpack", "COPY --exclude", "COPY --parents", "RUN --security"), 29),
+    **dict.fromkeys((f"{name} {_HEREDOC}" for name in ("ADD", "COPY", "RUN")), (23, 0)),
+    **dict.fromkeys(("ADD --link", "COPY --link", "RUN --network"), (23, 0)),
+    **dict.fromkeys(("ADD --checksum", "ADD --keep-git-dir", "HEALTHCHECK --start-interval"), (25, 0)),
+    "ADD --unpack": (28, 3),
+    **dict.fromkeys(("ADD --exclude", "COPY --exclude"), (28, 5)),
+    **dict.fromkeys(("COPY --parents", "RUN --security"), (29, 0)),
 }
 #: BuildKit sets these arguments. With the classic builder they would be empty.
 _PLATFORM_ARG = re.compile(r"\b(?:BUILD|TARGET)(?:PLATFORM|OS|ARCH|VARIANT)\b")
@@ -61,9 +63,10 @@ class Dockerfile(NamedTuple):
 
     def too_recent_for(self, engine_version: str) -> Feature | None:
         """The first syntax that an engine of this version may not know."""
-        major = engine_version.partition(".")[0]
-        unknown = (each for each in self.recent if major.isdecimal() and int(major) < _FIRST_ENGINE[each.name])
-        return next(unknown, None)
+        if (numbers := re.match(r"(\d+)\.(\d+)", engine_version)) is None:
+            return None
+        release = int(numbers[1]), int(numbers[2])
+        return next((each for each in self.recent if release < _FIRST_ENGINE[each.name]), None)
 
 
 def analyze(content: bytes, args: Mapping[str, str], target: str) -> Dockerfile:

@@ -175,6 +175,8 @@ def test_buildkits_syntax_is_refused_by_name_without_buildx(tmp_path: Path, dock
         ),
         ("FROM a\nRUN <<EOF\ntrue\nEOF", "26.1.5", True, ""),
         ("FROM a\nCOPY --link --parents a b", "26.1.5", True, "26.1.5 is too old for COPY --parents"),
+        ("FROM a\nCOPY --exclude=b a c", "28.4.0", True, "28.4.0 is too old for COPY --exclude"),
+        ("FROM a\nCOPY --exclude=b a c", "28.5.2+dfsg4", True, ""),
         ("FROM a\nRUN --mount=type=cache,target=/c true", "20.10.24", True, ""),
         ("# escape=`\n# syntax=docker/dockerfile:1\nFROM a\nCOPY --link a b", "20.10.24", True, ""),
         (
