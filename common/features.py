@@ -79,3 +79,5 @@ CACHE_VOLUMES: Final = 5
 CLOSED_PATHS: Final = 5
 #: The leader corrects times that a wrong clock has put into the future.
 REDATED_BACKUPS: Final = 5
+#: The volumes of a group are backed up at one moment, and their backups remember that.
+BACKUP_SETS: Final = 5

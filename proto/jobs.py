@@ -7,7 +7,16 @@ encoded as those of queries are (``proto.queries``).
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
-from pyswarm.common.types.backup import BackupOrder, CheckOrder, PruneOrder, ReadOrder, RestoreOrder, Survey
+from pyswarm.common.types.backup import (
+    BackupOrder,
+    BackupSetOrder,
+    BackupSetResult,
+    CheckOrder,
+    PruneOrder,
+    ReadOrder,
+    RestoreOrder,
+    Survey,
+)
 from pyswarm.common.types.baseline import SyncOrder
 from pyswarm.common.types.conversion import VolumeConversion
 from pyswarm.common.types.move import ByteCount, MovedVolume, MoveRound
@@ -35,6 +44,7 @@ NOTHING = Action("", _EMPTY, _EMPTY)
 
 #: The result is an encoded ``BackupResult`` if the order has ``reports_pause``, and else a ``Snapshot``.
 CREATE_BACKUP = Action("backup.create", BackupOrder, bytes)
+CREATE_BACKUP_SET = Action("backup.create-set", BackupSetOrder, BackupSetResult)
 SURVEY_VOLUMES = Action("backup.survey", list[str], dict[str, Survey])
 VERIFY_BACKUP = Action("backup.verify", ReadOrder, _EMPTY)
 #: The result describes the damage, if there is any.

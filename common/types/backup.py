@@ -77,7 +77,7 @@ class Backup(Object, frozen=True):
 
     #: Made by the swarm's default schedule.
     is_default: Annotated[bool, Since(4)] = False
-    #: That of the volume's ``Survey`` before a default backup.
+    #: That of the volume's ``Survey`` before a default backup, or one of a set.
     fingerprint: Annotated[str, Since(4)] = ""
     #: When the volume was last found to have that fingerprint still.
     unchanged_at: Annotated[datetime | None, Since(4)] = None
@@ -86,6 +86,9 @@ class Backup(Object, frozen=True):
     #: Takes the place of a ``started_at`` that was found to be in the future. That stays as it is, since the clock
     #: that found it so may have been the wrong one.
     redated_at: Annotated[datetime | None, Since(5)] = None
+    #: The backups that show the same moment, this one among them: the ``started_at`` of each, by its volume's
+    #: ``uid``. That of an unchanged volume is an earlier one, and so in several sets. Empty if it was made alone.
+    backup_set: Annotated[dict[str, datetime], Since(5)] = {}
 
     @property
     def made_at(self) -> datetime:
@@ -125,6 +128,23 @@ class BackupOrder(Object, frozen=True):
     max_pause_s: float = 0.0
     #: The node answers with a ``BackupResult`` in place of a ``Snapshot``.
     reports_pause: bool = False
+
+
+class BackupSetOrder(Object, frozen=True):
+    """Has a node back up volumes at one moment. The keys are their names."""
+
+    grants: dict[str, RepositoryGrant]
+    max_pause_s: float = 0.0
+    #: A volume that still has this fingerprint needs no new backup.
+    fingerprints: dict[str, str] = {}
+
+
+class BackupSetResult(Object, frozen=True):
+    """What became of each volume, by name. If the pause was too short for one, no other is ``made``."""
+
+    made: dict[str, BackupResult] = {}
+    unchanged: tuple[str, ...] = ()
+    errors: dict[str, str] = {}
 
 
 class ReadOrder(Object, frozen=True):

@@ -17,8 +17,9 @@ from support.volume_files import described, fill, has_holes
 from pyswarm.agent.engine.client import EngineClient
 from pyswarm.agent.engine.docker import DockerEngine
 from pyswarm.agent.engine.pauses import EnginePauses
-from pyswarm.agent.volumes.backups.copies import copy_in_two_passes
+from pyswarm.agent.volumes.backups.copies import RsyncCopy
 from pyswarm.agent.volumes.backups.survey import is_unchanged, survey
+from pyswarm.agent.volumes.backups.together import Pause, copy_together
 from pyswarm.agent.volumes.local.directories import flush
 from pyswarm.common.errors import FailedPrecondition
 
@@ -132,6 +133,10 @@ async def test_a_pause_ends_when_the_daemon_dies(
     assert _paused(dockerd) == set()
 
 
+async def _copy(rsync: str, source: Path, target: Path, pause: Pause) -> None:
+    assert await copy_together({"data": RsyncCopy(rsync, source, target, lambda work: work())}, pause, {})
+
+
 def _rsync_then(tmp_path: Path, script: str) -> str:
     """An rsync after whose first run a writer does this."""
     require_root()
@@ -155,7 +160,7 @@ async def test_the_second_pass_finds_every_change(tmp_path: Path, name: str) -> 
     with open(source / name, "r+b") as file, mmap.mmap(file.fileno(), 0) as mapped:  # noqa: ASYNC230
 
         @asynccontextmanager
-        async def pause() -> AsyncIterator[None]:
+        async def pause(_volumes: object) -> AsyncIterator[None]:
             # As a write to a page that is dirty already, this leaves the file's time as it is.
             status = os.fstat(file.fileno())
             mapped[:3] = b"new"
@@ -165,7 +170,7 @@ async def test_the_second_pass_finds_every_change(tmp_path: Path, name: str) -> 
 
         # Stands for a write during the first pass, before the file was read.
         os.utime(file.fileno(), (2**32, 2**32))
-        await copy_in_two_passes(_rsync_then(tmp_path, script), source, tmp_path / "copy", pause)
+        await _copy(_rsync_then(tmp_path, script), source, tmp_path / "copy", pause)
     assert described(tmp_path / "copy") == described(source)
     assert (tmp_path / "copy" / name).read_bytes().startswith(b"new")
     assert has_holes(tmp_path / "copy")
@@ -174,7 +179,7 @@ async def test_the_second_pass_finds_every_change(tmp_path: Path, name: str) -> 
 async def test_nothing_is_paused_if_nothing_changes(tmp_path: Path) -> None:
     source = fill(tmp_path / "source")
     rsync = _rsync_then(tmp_path, "cat source/hard > /dev/null")
-    await copy_in_two_passes(rsync, source, tmp_path / "copy", lambda: pytest.fail("a pause began"))
+    await _copy(rsync, source, tmp_path / "copy", lambda _: pytest.fail("a pause began"))
     assert described(tmp_path / "copy") == described(source)
 
 

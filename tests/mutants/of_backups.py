@@ -19,7 +19,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "copy-trusts-times",
         "the second pass copies a file that changed without a new time",
-        "copy_in_two_passes",
+        "RsyncCopy.before_pause",
         'f"@{began_s}", "-delete"])',
         'f"@{began_s}"])',
         "integration/test_backup_pauses.py::test_the_second_pass_finds_every_change",

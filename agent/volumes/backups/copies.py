@@ -1,20 +1,25 @@
-"""Copies a volume that has no snapshots as it was at one moment, with its writers paused briefly."""
+"""The ways to copy a volume on its host as it is at one moment, and what such a copy must not have."""
 
 import asyncio
 import os
 import time
-from collections.abc import Callable
-from contextlib import AbstractAsyncContextManager, suppress
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
+from typing import Any
 
 from pyswarm.agent.volumes.backups.blocks import update_copy
 from pyswarm.agent.volumes.backups.survey import CLOCK_MARGIN_S, is_unchanged, survey
 from pyswarm.agent.volumes.local.directories import flush
+from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.system.programs import ProgramFailed, output_of, started
 from pyswarm.common.text import excerpt
+from pyswarm.common.types.backup import Survey
 
-Pause = Callable[[], AbstractAsyncContextManager[None]]
+#: Runs work that takes disk space, and ends it if the disk fills up.
+Guard = Callable[[Callable[[], Coroutine[Any, Any, None]]], Awaitable[None]]
 
 _RSYNC_OPTIONS = ("-aHAXS", "--no-devices", "--numeric-ids", "--delete", "--modify-window=-1", "--quiet")
 #: rsync's exit codes for files that changed or vanished while it ran.
@@ -26,46 +31,108 @@ _MAX_DEVICES = 1000
 _NESTED_SUBVOLUME_INODE = "2"
 
 
-async def copy_in_two_passes(rsync: str, source: Path, target: Path, pause: Pause) -> None:
+class RsyncCopy:
     """Copies everything while the writers run. Whatever they have changed is copied while they are paused."""
-    argv = [rsync, *_RSYNC_OPTIONS, f"{source}/", f"{target}/"]
-    before = await survey(source)
-    began_s = int(time.time()) - CLOCK_MARGIN_S
-    # A write through a memory mapping changes the file's time only if its page is clean.
-    await flush(source)
-    try:
-        await output_of(argv)
-        if await is_unchanged(source, before):
-            return
-    except ProgramFailed as exc:
-        if exc.exit_code not in _SOURCE_CHANGED:
-            raise
-    # A file that was written during the first pass may have changed again without a new time.
-    await output_of(["find", target, "-type", "f", "!", *_LARGE, "-newermt", f"@{began_s}", "-delete"])
-    # Read whole, as ``output_of`` keeps only the end. The disk limits their number.
-    async with started(["find", target, "-type", "f", *_LARGE, "-printf", r"%P\0"]) as find:
-        large = [os.fsdecode(name) for name in (await find.stdout.read()).split(b"\0") if name]
-    resolved = await asyncio.to_thread(source.resolve)
-    async with pause():
+
+    def __init__(self, rsync: str, source: Path, target: Path, guard: Guard) -> None:
+        self.target = target
+        self._source = source
+        self._guard = guard
+        self._argv = [rsync, *_RSYNC_OPTIONS, f"{source}/", f"{target}/"]
+        self._before = Survey()
+        self._began_s = 0
+        self._large: list[str] = []
+
+    async def first_pass(self) -> None:
+        """Copies what it finds."""
+        self._before = await survey(self._source)
+        self._began_s = int(time.time()) - CLOCK_MARGIN_S
+        # A write through a memory mapping changes the file's time only if its page is clean.
+        await flush(self._source)
+        try:
+            await self._guard(partial(self._update, []))
+        except ProgramFailed as exc:
+            if exc.exit_code not in _SOURCE_CHANGED:
+                raise
+            self._before = Survey()
+
+    async def is_current(self) -> bool:
+        """Whether nothing has changed since the first pass began."""
+        return await is_unchanged(self._source, self._before)
+
+    async def before_pause(self) -> None:
+        """A file that was written during the first pass may have changed again without a new time."""
+        target, began_s = self.target, self._began_s
+        await output_of(["find", target, "-type", "f", "!", *_LARGE, "-newermt", f"@{began_s}", "-delete"])
+        # Read whole, as ``output_of`` keeps only the end. The disk limits their number.
+        async with started(["find", target, "-type", "f", *_LARGE, "-printf", r"%P\0"]) as find:
+            self._large = [os.fsdecode(name) for name in (await find.stdout.read()).split(b"\0") if name]
+
+    async def last_pass(self) -> None:
+        """Copies the changes."""
+        await self._guard(partial(self._update, self._large))
+
+    async def _update(self, large: list[str]) -> None:
+        resolved = await asyncio.to_thread(self._source.resolve)
         for name in large:
-            await update_copy(resolved / name, target / name, began_s)
-        await output_of(argv)
+            await update_copy(resolved / name, self.target / name, self._began_s)
+        await output_of(self._argv)
 
 
-async def copy_by_reflinks(source: Path, target: Path, pause: Pause) -> None:
-    """Copies within a file system that can share blocks between files, which takes no time for their data. If
-    anything changes meanwhile, copies again while the writers are paused."""
-    argv: list[str | Path] = ["cp", "--archive", "--preserve=xattr", "--reflink=always", "-T", source, target]
-    before = await survey(source)
-    await flush(source)
-    with suppress(ProgramFailed):
-        await output_of(argv)
-        if await is_unchanged(source, before):
-            return
-    await remove_tree(target)
-    await flush(source)  # or the pause would wait for it
-    async with pause():
-        await output_of(argv)
+class ReflinkCopy:
+    """Copies within a file system that can share blocks between files, which takes no time for their data."""
+
+    def __init__(self, source: Path, target: Path) -> None:
+        self.target = target
+        self._source = source
+        self._before = Survey()
+
+    async def first_pass(self) -> None:
+        """Copies what it finds."""
+        before = await survey(self._source)
+        await flush(self._source)
+        with suppress(ProgramFailed):
+            await self.last_pass()
+            self._before = before
+
+    async def is_current(self) -> bool:
+        """Whether nothing has changed since the first pass began."""
+        return await is_unchanged(self._source, self._before)
+
+    async def before_pause(self) -> None:
+        """Removes the first copy."""
+        await remove_tree(self.target)
+        await flush(self._source)  # or the pause would wait for it
+
+    async def last_pass(self) -> None:
+        """Copies everything."""
+        options = ("--archive", "--preserve=xattr", "--reflink=always", "-T")
+        await output_of(["cp", *options, self._source, self.target])
+
+
+class SnapshotCopy:
+    """A btrfs snapshot, which is of one moment by itself."""
+
+    def __init__(self, volumes: HostVolumes, volume: str, source: Path, snapshot: str) -> None:
+        self.target = volumes.snapshots.path(volume, snapshot)
+        self._volumes = volumes
+        self._volume = volume
+        self._source = source
+        self._snapshot = snapshot
+
+    async def before_pause(self) -> None:
+        """Does the slow parts of taking a snapshot."""
+        async with self._volumes.store.lock(self._volume):
+            await self._volumes.snapshots.delete(self._volume, self._snapshot)
+        await flush(self._source)
+
+    async def last_pass(self) -> None:
+        """Takes the snapshot."""
+        async with self._volumes.store.lock(self._volume):
+            await self._volumes.snapshots.take(self._volume, self._snapshot)
+
+
+Copy = RsyncCopy | ReflinkCopy | SnapshotCopy
 
 
 async def remove_tree(directory: Path) -> None:

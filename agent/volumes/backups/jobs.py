@@ -15,16 +15,26 @@ from pyswarm.agent.engine.pauses import PauseTooShort
 from pyswarm.agent.volumes.backups import copies
 from pyswarm.agent.volumes.backups.repository import VolumeRepository
 from pyswarm.agent.volumes.backups.sources import Sources
+from pyswarm.agent.volumes.backups.together import Errors, noting
 from pyswarm.agent.volumes.jobs import Job, Jobs
 from pyswarm.agent.volumes.local.directories import flush
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.stores import Repositories
-from pyswarm.common.errors import FailedPrecondition, InvalidArgument, Unavailable
+from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PyswarmError, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.system.programs import PIECE_BYTES, require_program, started
 from pyswarm.common.text import excerpt
-from pyswarm.common.types.backup import BackupOrder, BackupResult, PruneOrder, ReadOrder, RestoreOrder, Survey
+from pyswarm.common.types.backup import (
+    BackupOrder,
+    BackupResult,
+    BackupSetOrder,
+    BackupSetResult,
+    PruneOrder,
+    ReadOrder,
+    RestoreOrder,
+    Survey,
+)
 from pyswarm.common.types.backup_store import RepositoryGrant
 from pyswarm.common.types.operation import StreamEnd
 from pyswarm.common.volume_archive import ArchivedVolume, Checksum, header
@@ -59,6 +69,7 @@ class BackupJobs:
     def register(self, jobs: Jobs) -> None:
         """Makes the node take orders for them."""
         jobs.register(actions.CREATE_BACKUP, self._create)
+        jobs.register(actions.CREATE_BACKUP_SET, self._create_set)
         jobs.register(actions.SURVEY_VOLUMES, self._survey)
         jobs.register(actions.VERIFY_BACKUP, self._verify)
         jobs.register(actions.DOWNLOAD_BACKUP, self._download)
@@ -79,24 +90,53 @@ class BackupJobs:
 
     async def _create(self, job: Job[BackupOrder]) -> bytes:
         order = job.request
+        errors: Errors = {}
+        alone = BackupSetOrder(grants={order.volume: order.grant}, max_pause_s=order.max_pause_s)
+        made, _ = await self._back_up(job, alone, errors)
+        for error in errors.values():
+            if not (order.reports_pause and isinstance(error, PauseTooShort)):
+                raise error
+            made[order.volume] = BackupResult(error=str(error))
+        result = made[order.volume]
+        return msgspec.msgpack.encode(result if order.reports_pause else result.snapshot)
 
-        async def back_up(restic: VolumeRepository) -> BackupResult:
-            # First, so that no task is paused for a store that is away.
-            await restic.ensure_created()
-            async with self._sources.frozen(order.volume, order.max_pause_s) as (source, pause_s):
-                devices = await copies.devices_in(source)
-                snapshot = await restic.backup(source, order.volume, devices, job.progress)
-                count, altered = await restic.altered_in(source)
+    async def _create_set(self, job: Job[BackupSetOrder]) -> BackupSetResult:
+        errors: Errors = {}
+        made, unchanged = await self._back_up(job, job.request, errors)
+        failed = {}
+        for name, error in errors.items():
+            if isinstance(error, PauseTooShort):
+                made[name] = BackupResult(error=str(error))
+            elif isinstance(error, PyswarmError) and error.retryable and len(errors) == len(job.request.grants):
+                raise error
+            else:
+                failed[name] = str(error)
+        return BackupSetResult(made=made, unchanged=tuple(unchanged), errors=failed)
+
+    async def _back_up(
+        self, job: Job[Any], order: BackupSetOrder, errors: Errors
+    ) -> tuple[dict[str, BackupResult], set[str]]:
+        """Returns the new backups, and the volumes that need none."""
+
+        async def store(name: str, source: Path, pause_s: float, restic: VolumeRepository) -> BackupResult:
+            devices = await copies.devices_in(source)
+            snapshot = await restic.backup(source, name, devices, job.progress)
+            count, altered = await restic.altered_in(source)
             snapshot = replace(snapshot, skipped_devices=len(devices))
             return BackupResult(snapshot=snapshot, pause_s=pause_s, altered=altered, altered_count=count)
 
-        try:
-            result = await self._with_restic(order.grant, back_up)
-        except PauseTooShort as exc:
-            if not order.reports_pause:
-                raise
-            result = BackupResult(error=str(exc))
-        return msgspec.msgpack.encode(result if order.reports_pause else result.snapshot)
+        # First, so that no task is paused for a store that is away.
+        for name, grant in order.grants.items():
+            with noting(errors, name):
+                await self._with_restic(grant, VolumeRepository.ensure_created)
+        names, made = order.grants.keys() - errors.keys(), {}
+        async with self._sources.frozen(names, order.max_pause_s, order.fingerprints) as frozen:
+            errors |= frozen.errors
+            for name, source in sorted(frozen.directories.items()):
+                with noting(errors, name):
+                    work = partial(store, name, source, frozen.pause_s)
+                    made[name] = await self._with_restic(order.grants[name], work)
+        return made, frozen.unchanged
 
     async def _survey(self, job: Job[list[str]]) -> dict[str, Survey]:
         return await self._sources.surveys(job.request)

@@ -1,14 +1,16 @@
-"""Gives restic a directory that shows a volume at one moment, and backups their temporary directories."""
+"""Gives restic directories that show volumes at one moment, and backups their temporary directories."""
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable, Iterator
-from contextlib import asynccontextmanager, contextmanager, suppress
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Set
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 from pyswarm.agent.engine.pauses import EnginePauses
 from pyswarm.agent.volumes.backups import copies
 from pyswarm.agent.volumes.backups.survey import survey
+from pyswarm.agent.volumes.backups.together import Errors, copy_together, noting
 from pyswarm.agent.volumes.local.directories import used_bytes
 from pyswarm.agent.volumes.local.floor import Floor
 from pyswarm.agent.volumes.local.host import HostVolumes
@@ -29,9 +31,12 @@ SOURCE_NAME = "backup"
 
 
 class Frozen(NamedTuple):
-    """A volume at one moment, and for how long its writers were paused for that."""
+    """Volumes at one moment, by name, and for how long their writers were paused for that."""
 
-    directory: Path
+    directories: dict[str, Path]
+    #: Those that are as in their last backup, and so were not copied.
+    unchanged: set[str]
+    errors: Errors
     pause_s: float
 
 
@@ -94,47 +99,65 @@ class Sources:
         return found
 
     @asynccontextmanager
-    async def frozen(self, name: str, max_pause_s: float) -> AsyncIterator[Frozen]:
-        """The volume as it is now, which stays so during the block. Raises PauseTooShort."""
-        live, pause_s = await self._volumes.directory(name), 0.0
+    async def frozen(
+        self, names: Set[str], max_pause_s: float, fingerprints: Mapping[str, str]
+    ) -> AsyncIterator[Frozen]:
+        """The volumes as they are now, which stay so during the block. One that has its fingerprint before and
+        after the others are copied needs no copy."""
+        unchanged = await self._unchanged(names & fingerprints.keys(), fingerprints)
+        async with self._copied(names - unchanged, max_pause_s) as frozen:
+            if not frozen.directories or await self._unchanged(unchanged, fingerprints) == unchanged:
+                yield frozen._replace(unchanged=unchanged)
+                return
+        async with self._copied(names, max_pause_s) as frozen:
+            yield frozen
+
+    async def _unchanged(self, names: Iterable[str], fingerprints: Mapping[str, str]) -> set[str]:
+        found = await self.surveys(names)
+        return {name for name, each in found.items() if each.fingerprint == fingerprints[name] != ""}
+
+    @asynccontextmanager
+    async def _copied(self, names: Set[str], max_pause_s: float) -> AsyncIterator[Frozen]:
+        pause_s = 0.0
 
         @asynccontextmanager
-        async def pause() -> AsyncIterator[None]:
+        async def pause(volumes: Set[str]) -> AsyncIterator[None]:
             nonlocal pause_s
-            async with self._pauses.paused({name}, max_pause_s):
+            async with self._pauses.paused(volumes, max_pause_s):
                 began_s = self._clock.monotonic()
                 yield
             pause_s = self._clock.monotonic() - began_s
-            log.info("the writers of a volume were paused", volume=name, seconds=round(pause_s, 2))
+            log.info(
+                "the writers of a volume were paused", volume=",".join(sorted(volumes)), seconds=round(pause_s, 2)
+            )
 
+        errors: Errors = {}
+        async with AsyncExitStack() as cleanup:
+            begun = {}
+            for name in sorted(names):
+                with noting(errors, name):
+                    begun[name] = await self._copy_of(name, cleanup)
+            made = await copy_together(begun, pause, errors)
+            for name in made:
+                if isinstance(begun[name], copies.SnapshotCopy):
+                    with noting(errors, name):
+                        await copies.require_no_subvolumes(begun[name].target)
+            yield Frozen({name: begun[name].target for name in made - errors.keys()}, set(), errors, pause_s)
+
+    async def _copy_of(self, name: str, cleanup: AsyncExitStack) -> copies.Copy:
+        live = await self._volumes.directory(name)
         if not self._store.has(name):
-            rsync = require_program("rsync")
-            purpose = f"a temporary copy of volume {name}"
+            rsync, purpose = require_program("rsync"), f"a temporary copy of volume {name}"
             self.floor.require(self._scratch, purpose, await used_bytes(live))
-            async with self.scratch() as scratch:
-                copy = scratch / SOURCE_NAME
-                await self.floor.guard(
-                    scratch, purpose, lambda: copies.copy_in_two_passes(rsync, live, copy, pause)
-                )
-                yield Frozen(copy, pause_s)
-        elif self._store.get(name).file_system == BTRFS:
-            snapshots = self._volumes.snapshots
-            try:
-                async with snapshots.held(name):
-                    async with self._store.lock(name):
-                        snapshot = await snapshots.take(name, SOURCE_NAME)
-                    await copies.require_no_subvolumes(snapshot)
-                    yield Frozen(snapshot, pause_s)
-            finally:
-                await self._remove_source(name)
-        else:
-            copy = live.with_name(SOURCE_NAME)
-            await self._remove_source(name)
-            try:
-                await copies.copy_by_reflinks(live, copy, pause)
-                yield Frozen(copy, pause_s)
-            finally:
-                await self._remove_source(name)
+            scratch = await cleanup.enter_async_context(self.scratch())
+            guard = partial(self.floor.guard, scratch, purpose)
+            return copies.RsyncCopy(rsync, live, scratch / SOURCE_NAME, guard)
+        cleanup.push_async_callback(self._remove_source, name)
+        if self._store.get(name).file_system == BTRFS:
+            await cleanup.enter_async_context(self._volumes.snapshots.held(name))
+            return copies.SnapshotCopy(self._volumes, name, live, SOURCE_NAME)
+        await self._remove_source(name)
+        return copies.ReflinkCopy(live, live.with_name(SOURCE_NAME))
 
 
 @contextmanager

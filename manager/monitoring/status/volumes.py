@@ -96,10 +96,8 @@ def _scheduled_since(view: View, volume: Volume, backups: Sequence[Backup]) -> d
 
 
 def _has_failed(attempt: Operation, backups: Sequence[Backup]) -> bool:
-    """A failure is over once the volume is found to be the same as in a backup."""
-    is_over = any(
-        backup.unchanged_at is not None and backup.unchanged_at > attempt.updated_at for backup in backups
-    )
+    """A failure is over once a backup has the volume's data, as one of a set that has failed for another."""
+    is_over = any(backup.fresh_at > max(attempt.created_at, attempt.updated_at) for backup in backups)
     return attempt.state is OperationState.FAILED and not is_over
 
 

@@ -89,7 +89,7 @@ def due_check(view: View, now: datetime, doubted_ids: Container[str] = ()) -> Ch
     if not is_supported(view) or any(not op.state.ended for op in latest.values()):
         return None
     # A check would slow down the backup or restore for which a task may be waiting.
-    used = set(map(records.uid_of, unfinished(view)))
+    used = records.uids_of(unfinished(view))
     idle = [
         backups
         for repository, backups in records.by_repository(records.listed(view)).items()

@@ -17,10 +17,10 @@ from pyswarm.common.types.volume import Obstacle
 from pyswarm.common.volume_settings import has_snapshots
 from pyswarm.manager.resources.volumes.copies import is_lost
 from pyswarm.manager.resources.volumes.stranded import is_gone
-from pyswarm.manager.storage.backups import defaults, records
+from pyswarm.manager.storage.backups import defaults, records, sets
 from pyswarm.manager.storage.backups.schedule import latest_operations
 from pyswarm.manager.storage.operations.steps import unfinished
-from pyswarm.manager.storage.stores.choice import has_other_host, stores_of
+from pyswarm.manager.storage.stores.choice import free_bytes, has_other_host, stores_of
 from pyswarm.manager.store.state import View
 
 #: A new volume's tasks get this long to fill it, once they are healthy.
@@ -44,6 +44,13 @@ class Start(NamedTuple):
     survey: Survey | None = None
 
 
+class SetStart(NamedTuple):
+    """A set to begin."""
+
+    members: list[sets.Member]
+    max_pause_s: float
+
+
 @dataclass
 class Plan:
     """What to do now. ``next_at`` is when the next volume will be due."""
@@ -52,7 +59,7 @@ class Plan:
     surveys: dict[str, list[Volume]] = field(default_factory=dict)
     updates: list[Volume | Backup] = field(default_factory=list)
     #: By node, as each makes one backup at a time.
-    starts: dict[str, Start] = field(default_factory=dict)
+    starts: dict[str, Start | SetStart] = field(default_factory=dict)
     next_at: datetime | None = None
 
 
@@ -65,45 +72,105 @@ class _Scheduled(NamedTuple):
     latest: Backup | None
     #: The backup to which the next one will only add the changes.
     previous: Backup | None
+    can_join: bool
+    attempt: Operation | None
 
 
-def plan_backups(view: View, now: datetime, surveyed: Mapping[str, Surveyed]) -> Plan:
-    """The longest overdue volume of a node goes first. ``surveyed`` is by the volumes' IDs."""
+def plan_backups(view: View, now: datetime, surveyed: Mapping[str, Surveyed], *, makes_sets: bool = True) -> Plan:
+    """The longest overdue volume or set of a node goes first. ``surveyed`` is by the volumes' IDs."""
     plan, running = Plan(), unfinished(view)
     backing_up = {each for op in running if op.spec.kind == records.BACKUP for each in op.spec.volumes}
     busy = {volume.node_id for volume in map(view.volumes.get, backing_up) if volume is not None}
     locked = {each for op in running for each in op.spec.volumes}
-    for each in sorted(_scheduled(view, now, locked), key=lambda each: each.due_at):
-        volume, is_due = each.volume, each.due_at <= now
-        if not is_due:
-            plan.next_at = plan.next_at or each.due_at
-        survey = _changed(view, each, surveyed.get(volume.id), now, plan) if each.is_default else None
-        if is_due and (survey is not None or not each.is_default) and volume.node_id not in busy:
-            plan.starts.setdefault(volume.node_id, Start(volume, survey))
+    turns = (
+        _turn(view, together, now)
+        for together in _divided(view, list(_scheduled(view, now)), makes_sets=makes_sets)
+        if locked.isdisjoint(each.volume.id for each in together)
+    )
+    for turn in sorted(turns, key=lambda turn: turn[0].due_at):
+        first = turn[0]
+        if first.due_at > now:
+            plan.next_at = plan.next_at or first.due_at
+        start: Start | SetStart | None = Start(first.volume)
+        if first.is_default or len(turn) > 1:
+            members = _changed(view, turn, surveyed, now, plan)
+            start = _start(view, turn, members) if members else None
+        if start is not None and first.due_at <= now and first.volume.node_id not in busy:
+            plan.starts.setdefault(first.volume.node_id, start)
     return plan
 
 
-def _changed(view: View, each: _Scheduled, found: Surveyed | None, now: datetime, plan: Plan) -> Survey | None:
-    """The survey of a volume that needs a default backup and can have one. All else is added to the plan."""
-    volume, latest = each.volume, each.latest
-    if found is None or not _is_recent(found, each, now):
+def _divided(view: View, scheduled: Sequence[_Scheduled], *, makes_sets: bool) -> Iterator[list[_Scheduled]]:
+    joining = {each.volume.id: each for each in scheduled if each.can_join and makes_sets}
+    yield from ([each] for each in scheduled if each.volume.id not in joining)
+    for volumes in sets.divided(view, [each.volume for each in joining.values()]):
+        yield [joining[volume.id] for volume in volumes]
+
+
+def _turn(view: View, together: Sequence[_Scheduled], now: datetime) -> list[_Scheduled]:
+    """The volumes that are backed up next, the longest overdue first. Each goes along with any other that is due,
+    and so follows the most frequent schedule, unless it needs a long pause."""
+    # Trying again costs nothing only if no task is paused for long, and no other volume gets a backup by it.
+    is_cheap = all(has_snapshots(each.volume.settings) and _has_failed(each.attempt) for each in together)
+    by_time = sorted(
+        (each._replace(due_at=max(each.due_at, _retry_at(view, each, is_cheap=is_cheap))) for each in together),
+        key=lambda each: each.due_at,
+    )
+    is_slow_due = any(sets.is_slow(each.volume) and each.due_at <= max(now, by_time[0].due_at) for each in by_time)
+    return [each for each in by_time if is_slow_due or not sets.is_slow(each.volume)]
+
+
+def _changed(
+    view: View, turn: Sequence[_Scheduled], surveyed: Mapping[str, Surveyed], now: datetime, plan: Plan
+) -> list[sets.Member]:
+    """The volumes with their surveys, if any needs a backup and all can have one. All else goes into the plan."""
+    first, volumes = turn[0], [each.volume for each in turn]
+    found = [surveyed[each.volume.id] for each in turn if _is_recent(surveyed.get(each.volume.id), each, now)]
+    if len(found) < len(turn):
         # Those that are due soon come along, so that a node's idle volumes end up in one job.
-        comes_along = volume.node_id in plan.surveys and latest is not None and each.due_at <= now + each.every / 2
-        if each.due_at <= now or comes_along:
-            plan.surveys.setdefault(volume.node_id, []).append(volume)
-        return None
-    if latest is not None and _is_unchanged(view, latest, found.survey):
-        plan.updates.append(replace(latest, unchanged_at=found.at))
-        updated, is_needed = defaults.protected(volume), False
-    else:
-        updated = defaults.after_survey(view, volume, found.survey.size_bytes, each.previous)
-        is_needed = updated.unprotected in (Obstacle.NONE, Obstacle.BUSY)
-    if updated != volume:
-        plan.updates.append(updated)
-    return found.survey if is_needed and updated == volume else None
+        is_soon = first.latest is not None and first.due_at <= now + first.every / 2
+        if first.due_at <= now or (first.volume.node_id in plan.surveys and is_soon):
+            plan.surveys.setdefault(first.volume.node_id, []).extend(volumes)
+        return []
+    members, updates = [], []
+    for each, (_, survey) in zip(turn, found, strict=True):
+        unchanged = each.latest if each.latest is not None and _is_unchanged(view, each.latest, survey) else None
+        members.append(sets.Member(each.volume, survey, each.is_default, unchanged))
+        if each.is_default and unchanged is None:
+            updates.append(defaults.after_survey(view, each.volume, survey.size_bytes, each.previous))
+        else:
+            updates.append(defaults.protected(each.volume) if each.is_default else each.volume)
+    plan.updates += [updated for updated, volume in zip(updates, volumes, strict=True) if updated != volume]
+    kept = [member.unchanged for member in members if member.unchanged is not None]
+    if len(kept) == len(members):
+        if len(kept) == 1 or sets.is_one_set(kept):
+            plan.updates += [replace(backup, unchanged_at=at) for backup, (at, _) in zip(kept, found, strict=True)]
+            return []
+        # Only a new backup records that they show one moment.
+        smallest = min(members, key=lambda member: member.survey.size_bytes)
+        members = [member._replace(unchanged=None) if member is smallest else member for member in members]
+    is_possible = all(m.volume.unprotected in (Obstacle.NONE, Obstacle.BUSY) for m in members if m.is_default)
+    return members if is_possible and updates == volumes else []
 
 
-def _is_recent(found: Surveyed, each: _Scheduled, now: datetime) -> bool:
+def _start(view: View, turn: Sequence[_Scheduled], members: list[sets.Member]) -> Start | SetStart:
+    first = members[0]
+    copied = [each for each in members if each.unchanged is None and not each.volume.settings.size_bytes]
+    has_room = sum(each.survey.size_bytes for each in copied) < free_bytes(view, first.volume.node_id)
+    if len(members) == 1 or not has_room:
+        # Backups of different moments are better than none.
+        return Start(first.volume, first.survey if first.is_default else None)
+    # The writers are paused no longer than one of the schedules that are due would pause them.
+    limits_s = {each.volume.id: sets.pause_limit_s(each.volume, is_default=each.is_default) for each in turn}
+    shortest = min(each.every for each in turn)
+    leading = (limits_s[each.volume.id] for each in turn if each.every == shortest or sets.is_slow(each.volume))
+    max_pause_s = max(leading) or min(filter(None, limits_s.values()), default=defaults.SHORT_PAUSE_S)
+    return SetStart(sorted(members, key=lambda each: each.volume.spec.name), max_pause_s)
+
+
+def _is_recent(found: Surveyed | None, each: _Scheduled, now: datetime) -> bool:
+    if found is None:
+        return False
     return found.at <= now < found.at + each.every and (each.latest is None or found.at > each.latest.fresh_at)
 
 
@@ -112,7 +179,7 @@ def _is_unchanged(view: View, backup: Backup, survey: Survey) -> bool:
     return is_up and bool(survey.fingerprint) and survey.fingerprint == backup.fingerprint
 
 
-def _scheduled(view: View, now: datetime, locked: set[str]) -> Iterator[_Scheduled]:
+def _scheduled(view: View, now: datetime) -> Iterator[_Scheduled]:
     backups = records.by_volume(records.existing(view, view.backups.values()))
     attempts = latest_operations(view, records.BACKUP)
     # With the lost and the damaged ones, whose replacement is no first backup.
@@ -120,11 +187,12 @@ def _scheduled(view: View, now: datetime, locked: set[str]) -> Iterator[_Schedul
     # A volume does not exist until its first task has its image and is created.
     existing = (v for v in view.volumes.values() if v.has_data and v.removed_node is None)
     for volume in existing:
-        if volume.id in locked or volume.restore.is_incomplete or is_lost(view, volume):
+        if volume.restore.is_incomplete or is_lost(view, volume):
             continue
         own, attempt = backups.get(volume.uid, ()), own_attempt(volume, attempts)
         is_default = defaults.applies(view, volume, own)
-        if is_default and read_by(view.nodes.find(volume.node_id).description) < features.DEFAULT_BACKUPS:
+        reads = read_by(view.nodes.find(volume.node_id).description)
+        if is_default and reads < features.DEFAULT_BACKUPS:
             continue
         if every := timedelta(seconds=defaults.interval_s(view, volume, own)):
             latest = _latest_in_place(view, volume, [backup for backup in own if backup.is_scheduled], now)
@@ -139,11 +207,10 @@ def _scheduled(view: View, now: datetime, locked: set[str]) -> Iterator[_Schedul
             latest, due_at, every = None, volume.created_at, timedelta(seconds=defaults.DAY_S)
         else:
             continue
-        due_at = max(due_at, _retry_at(view, volume, attempt, every))
         # After a failure the store may be full, and no task is paused to find that out again.
-        has_failed = attempt is not None and attempt.state is OperationState.FAILED
-        previous = None if has_failed else max(own, key=lambda backup: backup.made_at, default=None)
-        yield _Scheduled(due_at, volume, every, is_default, latest, previous)
+        previous = None if _has_failed(attempt) else max(own, key=lambda backup: backup.made_at, default=None)
+        can_join = reads >= features.BACKUP_SETS and sets.can_join(view, volume, own)
+        yield _Scheduled(due_at, volume, every, is_default, latest, previous, can_join, attempt)
 
 
 def _latest_in_place(view: View, volume: Volume, backups: Sequence[Backup], now: datetime) -> Backup | None:
@@ -180,14 +247,19 @@ def own_attempt(volume: Volume, attempts: Mapping[str, Operation]) -> Operation 
     return attempt if attempt is not None and attempt.created_at >= volume.created_at else None
 
 
-def _retry_at(view: View, volume: Volume, attempt: Operation | None, every: timedelta) -> datetime:
+def _has_failed(attempt: Operation | None) -> bool:
+    return attempt is not None and attempt.state is OperationState.FAILED
+
+
+def _retry_at(view: View, each: _Scheduled, *, is_cheap: bool) -> datetime:
+    volume, attempt, every = each.volume, each.attempt, each.every
     if attempt is None or attempt.state is OperationState.COMPLETED:
         return volume.created_at
     # An earlier retry would pause the task more often than its owner has agreed to. But a node that has gone or
     # returned since may have been the backup's store, so that the volume has no copy within reach.
     changes = (node.status.since for node in view.nodes.values())
     may_lack_copy = any(since is not None and since >= attempt.created_at for since in changes)
-    is_retried = attempt.state is OperationState.FAILED and (has_snapshots(volume.settings) or may_lack_copy)
+    is_retried = _has_failed(attempt) and (is_cheap or may_lack_copy)
     return attempt.created_at + (min(every, RETRY_BACKUP_AFTER) if is_retried else every)
 
 

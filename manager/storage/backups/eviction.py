@@ -9,6 +9,7 @@ from pyswarm.manager.resources.volumes.stranded import is_gone
 from pyswarm.manager.storage.backups import records
 from pyswarm.manager.storage.backups.prune import lock_of
 from pyswarm.manager.storage.backups.schedule import latest_operations
+from pyswarm.manager.storage.backups.sets import SetIndex
 from pyswarm.manager.storage.stores.choice import free_bytes, is_elsewhere
 from pyswarm.manager.store.state import View
 
@@ -19,12 +20,16 @@ REPORT_WITHIN = timedelta(minutes=1)
 
 
 def evicted_backups(view: View, now: datetime) -> list[Backup]:
-    """On each full node, the older half of the default backups that their volumes can do without. Backups share
-    their data, so only pruning shows how much that frees."""
+    """On each full node, the older half of the default backups that their volumes can do without, and the rest of
+    their sets. Backups share their data, so only pruning shows how much that frees."""
     full = [each.id for each in view.nodes.values() if free_bytes(view, each.id) <= FULL_BYTES]
     if not full:
         return []
-    needed, prunings = set(_needed(view)), latest_operations(view, records.PRUNE)
+    index, prunings = (
+        SetIndex(records.existing(view, view.backups.values())),
+        latest_operations(view, records.PRUNE),
+    )
+    needed = {*_needed(view), *(backup.id for backup in index.newest())}
     evicted = []
     for node_id in (each for each in full if not is_gone(view, each)):
         here = [b for b in view.backups.values() if b.repository.node_id == node_id and not b.repository.store]
@@ -33,7 +38,7 @@ def evicted_backups(view: View, now: datetime) -> list[Backup]:
             continue
         spare = sorted((b for b in here if b.is_default and b.id not in needed), key=lambda b: b.made_at)
         evicted += spare[: (len(spare) + 1) // 2]
-    return evicted
+    return evicted + [b for b in index.left_over(evicted) if b.is_default and b.id not in needed]
 
 
 def _needed(view: View) -> Iterator[str]:

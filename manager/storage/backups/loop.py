@@ -7,6 +7,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from pyswarm.common import features
 from pyswarm.common.errors import FailedPrecondition, LimitReached
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
@@ -16,7 +17,7 @@ from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.volume import RestoreState
 from pyswarm.manager.resources.volumes.successors import backed_up_successors, continue_as
 from pyswarm.manager.storage.backups import create, defaults, prune, records, retention, schedule
-from pyswarm.manager.storage.backups.due import plan_backups
+from pyswarm.manager.storage.backups.due import Plan, SetStart, plan_backups
 from pyswarm.manager.storage.backups.eviction import evicted_backups
 from pyswarm.manager.storage.backups.surveys import Surveys
 from pyswarm.manager.storage.operations.jobs import JobRunner
@@ -100,14 +101,15 @@ class BackupLoop(StoreLoop):
         for _ in schedule.due_prunings(store.view, now):
             await store.update(partial(_begin_pruning, self._node_id), reason="backup pruning")
         self._surveys.forget_removed(store.view)
-        plan = plan_backups(store.view, now, self._surveys.found)
+        plan = self._plan(store.view, now)
         for node_id, volumes in plan.surveys.items():
             self._surveys.order(node_id, volumes)
         if plan.updates:
             await store.update(self._store_surveys, reason="volumes surveyed")
         for _ in plan.starts:
             await ensure_recovery_key(store)
-            self._surveys.found.pop(await store.update(self._begin_backup, reason="scheduled backup"), None)
+            for volume_id in await store.update(self._begin_backup, reason="scheduled backup"):
+                self._surveys.found.pop(volume_id, None)
         if plan.next_at is not None:
             due_s = self.clock.monotonic() + plan.next_at.timestamp() - self.clock.now()
             self._check_at_s = min(self._check_at_s, due_s)
@@ -136,17 +138,22 @@ class BackupLoop(StoreLoop):
         self._removed_uids.clear()
         self._offset_s = offset_s
 
+    def _plan(self, view: View, now: datetime) -> Plan:
+        return plan_backups(view, now, self._surveys.found, makes_sets=self.store.can_store(features.BACKUP_SETS))
+
     def _store_surveys(self, tx: Transaction) -> None:
-        for updated in plan_backups(tx.view, tx.now, self._surveys.found).updates[:MAX_CHANGES]:
+        for updated in self._plan(tx.view, tx.now).updates[:MAX_CHANGES]:
             tx.update(updated)
 
-    def _begin_backup(self, tx: Transaction) -> str:
-        """Returns the volume's ID, or nothing if none is due any more."""
-        for volume, survey in plan_backups(tx.view, tx.now, self._surveys.found).starts.values():
+    def _begin_backup(self, tx: Transaction) -> tuple[str, ...]:
+        """Returns the volumes' IDs, or none if nothing is due any more."""
+        for start in self._plan(tx.view, tx.now).starts.values():
+            if isinstance(start, SetStart):
+                return create.begin_set(tx, start.members, start.max_pause_s).spec.volumes
+            volume, survey = start
             max_pause_s = volume.settings.backup_max_pause_s if survey is None else defaults.max_pause_s(volume)
-            create.begin(tx, volume, max_pause_s=max_pause_s, is_scheduled=True, survey=survey)
-            return volume.id
-        return ""
+            return create.begin(tx, volume, max_pause_s=max_pause_s, is_scheduled=True, survey=survey).spec.volumes
+        return ()
 
 
 def _matters(event: Event) -> bool:

@@ -25,6 +25,8 @@ class RepositoryUser(msgspec.Struct, frozen=True, kw_only=True):
     """What the data of all these kinds begins with."""
 
     repository: Repository = Repository()
+    #: The further volumes of a backup set.
+    others: tuple["RepositoryUser", ...] = ()
 
 
 class Place(NamedTuple):
@@ -111,11 +113,16 @@ def uid_of(op: Operation) -> str:
     return data_of(op, RepositoryUser).repository.volume_id if op.spec.kind in KINDS else ""
 
 
+def uids_of(operations: Iterable[Operation]) -> set[str]:
+    """As ``uid_of``, with all volumes of a backup set."""
+    users = (data_of(op, RepositoryUser) for op in operations if op.spec.kind in KINDS)
+    return {each.repository.volume_id for user in users for each in (user, *user.others)}
+
+
 def wait_for_pruning(view: View, op: Operation) -> Wait | None:
     """Pruning moves data within a repository, so nothing else runs there meanwhile. It starts only when nothing
     does (``schedule.due_prunings``)."""
-    uid = uid_of(op)
-    is_pruned = any(other.spec.kind == PRUNE and uid_of(other) == uid for other in unfinished(view))
+    is_pruned = uids_of([op]) & uids_of(other for other in unfinished(view) if other.spec.kind == PRUNE)
     return Wait("the deletion of old backups") if is_pruned else None
 
 

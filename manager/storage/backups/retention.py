@@ -9,6 +9,7 @@ from pyswarm.common.backup_retention import kept_times
 from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.manager.storage.backups import defaults, records
+from pyswarm.manager.storage.backups.sets import SetIndex
 from pyswarm.manager.storage.stores.choice import is_elsewhere
 from pyswarm.manager.store.state import View
 
@@ -37,10 +38,10 @@ def overdue_uids(view: View, now: datetime) -> Iterator[str]:
 
 def expired_backups(view: View, held_uids: Container[str] = ()) -> list[Backup]:
     """The scheduled backups that retention drops. Those of a volume that is gone, or has no schedule, stay."""
-    expired = []
+    expired, index = [], SetIndex(records.existing(view, view.backups.values()))
     for volume, own, _ in _under_retention(view):
         if volume.uid not in held_uids or len(own) >= _MAX_HELD:
-            kept = _kept(view, volume, own)
+            kept = _kept(view, volume, own) | _kept_in_sets(volume, index)
             expired += [backup for backup in own if backup.id not in kept]
     return expired
 
@@ -59,6 +60,17 @@ def _kept(view: View, volume: Volume, backups: Sequence[Backup]) -> set[str]:
         if len(good) - len(earlier) <= 1:
             kept |= {volume.replacement.backup_id, *_kept_by_rules(earlier, keep)}
     return kept.union(elsewhere[-1:])
+
+
+def _kept_in_sets(volume: Volume, index: SetIndex) -> set[str]:
+    """The rules also apply to the sets that the volume shares with each other one. So members with the same rules
+    keep the same sets, however often each has changed or was backed up without the other."""
+    shared: dict[str, dict[datetime, list[Backup]]] = {}
+    for at, members in index.of_volume(volume.uid):
+        for uid in members.keys() - {volume.uid}:
+            shared.setdefault(uid, {})[at] = members[volume.uid]
+    keep, alike = volume.settings.backup_keep, {tuple(times): times for times in shared.values()}
+    return {b.id for times in alike.values() for at in kept_times(list(times), keep) for b in times[at]}
 
 
 def _kept_by_rules(backups: Sequence[Backup], keep: str) -> set[str]:

@@ -28,7 +28,7 @@ def due_prunings(view: View, now: datetime) -> list[list[Backup]]:
     for backup in view.backups.values():
         if backup.is_removed:
             removed.setdefault(backup.repository, []).append(backup)
-    used, attempts = set(map(records.uid_of, unfinished(view))), latest_operations(view, records.PRUNE)
+    used, attempts = records.uids_of(unfinished(view)), latest_operations(view, records.PRUNE)
     due = []
     for repository, backups in removed.items():
         attempt = attempts.get(lock_of(backups[0]))

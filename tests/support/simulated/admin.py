@@ -98,7 +98,7 @@ class Admin:
 
     def _usable_backups(self, key: str) -> list[Data]:
         """A snapshot that no manager has heard of is no backup, as any worker could have made it."""
-        unusable = self._superseded.union(*(host.unreported.values() for host in self._world.hosts))
+        unusable = self._superseded.union(*(ids for host in self._world.hosts for ids in host.unreported.values()))
         found = (data for each, data in self._snapshots(only_up=True).items() if each not in unusable)
         return [data for data in found if self._model.key_of(data) in (key, "")]
 

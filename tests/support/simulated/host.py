@@ -82,7 +82,7 @@ class Host:
     #: The managers' records of those backups, by file name.
     records: dict[str, bytes] = field(default_factory=dict)
     #: The IDs of the snapshots that it has made without the leader hearing of them, by the keys of their jobs.
-    unreported: dict[str, str] = field(default_factory=dict)
+    unreported: dict[str, set[str]] = field(default_factory=dict)
     #: By the task's ID.
     containers: dict[str, Container] = field(default_factory=dict)
     #: Of the nodes that it was before.

@@ -8,12 +8,21 @@ from typing import Any, get_type_hints
 import msgspec
 
 from pyswarm.agent.volumes.backups.jobs import RESTORE_LABEL
-from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, Unavailable, VolumeInUse
+from pyswarm.common.errors import (
+    AlreadyExists,
+    FailedPrecondition,
+    NotFound,
+    PyswarmError,
+    Unavailable,
+    VolumeInUse,
+)
 from pyswarm.common.ids import new_id
 from pyswarm.common.types import VolumeQuery
 from pyswarm.common.types.backup import (
     BackupOrder,
     BackupResult,
+    BackupSetOrder,
+    BackupSetResult,
     CheckOrder,
     PruneOrder,
     RestoreOrder,
@@ -226,8 +235,19 @@ class Job:
     def backup_create(self, order: BackupOrder) -> BackupResult:
         snapshot_id = hashlib.sha256(new_id().encode()).hexdigest()
         self._snapshots(order)[snapshot_id] = self._host.directory(order.volume).data
-        self._host.unreported[self._order.key] = snapshot_id
+        self._host.unreported.setdefault(self._order.key, set()).add(snapshot_id)
         return BackupResult(snapshot=Snapshot(id=snapshot_id))
+
+    def backup_create_set(self, order: BackupSetOrder) -> BackupSetResult:
+        surveys = self.backup_survey(list(order.fingerprints))
+        unchanged = tuple(name for name, each in surveys.items() if each.fingerprint == order.fingerprints[name])
+        made, errors = {}, {}
+        for name in sorted(order.grants.keys() - unchanged):
+            try:
+                made[name] = self.backup_create(BackupOrder(volume=name, grant=order.grants[name]))
+            except PyswarmError as exc:
+                errors[name] = str(exc)
+        return BackupSetResult(made=made, unchanged=unchanged, errors=errors)
 
     def backup_check(self, order: CheckOrder) -> None:
         self._snapshots(order)
