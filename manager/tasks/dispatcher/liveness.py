@@ -237,8 +237,8 @@ class Liveness:
         return min(PROBE_LIMIT_S, (GRACE - 1) * peer.period_s)
 
     def _doubted_s(self, peer: _Peer) -> float:
-        """When a probe has to begin so that its result is there once the node is overdue."""
-        return self._overdue_s(peer) - self._probe_limit_s(peer)
+        """When a probe has to begin so that its result is there before the node is overdue."""
+        return self._overdue_s(peer) - self._probe_limit_s(peer) - self._jitter_s / 2
 
     def _probe_at_s(self, peer: _Peer, *, is_manager: bool) -> float:
         doubted_s = self._doubted_s(peer)
