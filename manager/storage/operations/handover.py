@@ -9,6 +9,7 @@ from pyswarm.manager.resources.volumes.relocation import move_record, relocated
 from pyswarm.manager.resources.volumes.stopped import tasks_using
 from pyswarm.manager.store.state import Transaction
 from pyswarm.manager.store.state.taskhistory import given_up
+from pyswarm.manager.tasks.orchestrator.plan_rollback import with_new_deadline
 from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
 
 _REASON = "failover of its volume"
@@ -16,7 +17,10 @@ _REASON = "failover of its volume"
 
 def hand_over(tx: Transaction, volume: Volume, node_id: str, replication: Replication) -> Volume:
     """Stores that the volume is on that node now, with its identity and its slots, and returns it."""
-    slots = group_of(tx.view, volume).slots
+    slots, services, _ = group_of(tx.view, volume)
+    for service in services.values():
+        if (resumed := with_new_deadline(service, tx.now)) is not service:
+            tx.update(resumed)
     for service_id, slot in slots:
         replace_tasks(tx, service_id, slot, volume.node_id, _REASON)
     # The node may have died a moment ago, so nothing waits for its tasks. It disconnects them once it hears.

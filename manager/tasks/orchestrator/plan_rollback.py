@@ -56,6 +56,16 @@ def started(at: datetime, waits_for: str = "") -> UpdateStatus:
     return UpdateStatus(state=UPDATING, started_at=at, message=message)
 
 
+def with_new_deadline(service: Service, at: datetime) -> Service:
+    """The service once its tasks have their data back. An update that has waited for that has its whole time
+    again, also if it was paused for missing its deadline."""
+    status = service.update_status
+    if status is None or not (status.state == UPDATING or (is_halted(service) and NO_PROGRESS in status.message)):
+        return service
+    is_back = status.state == ROLLBACK_PAUSED
+    return replace(service, update_status=rolling_back(at, "rollback resumed") if is_back else started(at))
+
+
 def waited_for(service: Service) -> str:
     """What the update waits for, according to its status; empty if for nothing."""
     status = service.update_status

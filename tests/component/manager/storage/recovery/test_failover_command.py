@@ -142,6 +142,15 @@ def test_a_service_continues_once_its_constraint_is_removed(world: World, change
     assert running_data(world) == {"app_data": (1,)}
 
 
+def test_an_update_that_has_waited_too_long_for_the_host_goes_on(world: World) -> None:
+    lose(world, host := backed_up(world))
+    up(world, {"volumes": ["data:/data"], "environment": {"CHANGED": "1"}})
+    world.wait(700)
+    assert "update paused" in run(world, "service inspect app_db")
+    run(world, f"node failover -f {host.name}")
+    assert "update completed" in run(world, "service inspect app_db")
+
+
 def suggested(output: str) -> list[str]:
     return re.findall(r"'pyswarm ([^']*)'", output)
 
