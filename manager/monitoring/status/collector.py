@@ -79,6 +79,7 @@ class StatusCollector:
         self._clock = clock
         self._node_usage = node_usage
         self._missing_images = missing_images
+        self._stored_images = stored_images
         self._clock_offsets_s = clock_offsets_s
         self._is_reachable = is_reachable
         self._refused_hosts = refused_hosts
@@ -170,7 +171,8 @@ class StatusCollector:
             self._node_usage(),
             observer.firewall_faults,
             [visible_part(plan, view) for plan in await self.losses.recent()] if no_leader is None else (),
-            missing_images=self._missing_images() if no_leader is None else frozenset(),
+            # Tasks get an image from a backup store too.
+            missing_images=self._missing_images() - self._stored_images() if no_leader is None else frozenset(),
             refused_hosts=self._refused_hosts(),
             host_networks=observer.host_networks,
             unsent=observer.unsent,

@@ -1,6 +1,7 @@
 """The images of Compose projects, through real managers and agents over loopback."""
 
 from pathlib import Path
+from unittest import mock
 
 import msgspec
 import pytest
@@ -12,9 +13,11 @@ from pyswarm.common import features
 from pyswarm.common.docker.image import name_in_store
 from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.formats import format_of
+from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import ImageFilter, Platform, Service, ServiceSpec, Task
 from pyswarm.common.types.node import NodeImage
 from pyswarm.common.types.service import ServiceExtras
+from pyswarm.manager.monitoring.status.collector import StatusCollector
 from pyswarm.manager.store.state import Transaction, entry
 from pyswarm.manager.tasks.images import ImageUpkeep, LayerCacheLimits
 
@@ -87,6 +90,26 @@ async def test_a_managers_copy_outlasts_a_prune_and_is_passed_on_by_whoever_got_
         assert [copy.hostname for copy in await hosts.cluster.client().find_image(PINNED, "")] == ["m2"]
         await hosts["w1"].bring(service)
         assert hosts["w1"].store.key(name_in_store(PINNED)) == key
+
+
+@pytest.mark.parametrize("is_stored", [False, True])
+async def test_an_image_that_a_backup_store_has_is_not_lost(tmp_path: Path, is_stored: bool) -> None:
+    async with running(tmp_path, workers=0) as hosts:
+        keys, manager = frozenset({hosts["m1"].store.add(APP, BASE)}), hosts.cluster.managers[0]
+        service, _ = await hosts.service(labels=PROJECT)
+        collector = StatusCollector(
+            hosts.cluster.store,
+            mock.Mock(),
+            SystemClock(),
+            queries=manager.queries,
+            node_usage=dict,
+            read_logs=mock.Mock(),
+            is_reachable=lambda _node_id: True,
+            stored_images=lambda: keys if is_stored else frozenset(),
+            missing_images=lambda: keys,
+        )
+        problems = {problem.id for problem in (await collector.current(None)).problems}
+        assert (f"service/{service.id}/image" in problems) is not is_stored
 
 
 def test_the_architecture_of_a_build_is_stored_in_format_5() -> None:
