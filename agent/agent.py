@@ -162,7 +162,8 @@ class Agent:
         )
         self._links = ManagerLinks(engine, lambda: self._identity)
         self._jobs = Jobs(clock, lambda: self._identity)
-        Replicator(engine, self._volumes).register(self._jobs)
+        replicator = Replicator(engine, self._volumes)
+        replicator.register(self._jobs)
         self._backup_disk = DiskStore(volumes.backups_dir, os.uname().nodename, volumes.free_bytes)
         self._repositories = Repositories(
             self._backup_disk, lambda: self._identity, lambda name: self._session.managers_for(name), clock
@@ -183,7 +184,9 @@ class Agent:
         self._queries = QueryFeed(self._query_handlers(proofs, run_dir), clock)
         self._backup_sources: Sources | None = None
         if isinstance(engine, DockerEngine):
-            self._backup_sources = Sources(self._volumes, engine.pauses(Path(run_dir) / PAUSES), clock)
+            pauses = engine.pauses(Path(run_dir) / PAUSES)
+            replicator.register_sets(self._jobs, pauses)
+            self._backup_sources = Sources(self._volumes, pauses, clock)
             backups = BackupJobs(self._volumes, self._backup_sources, self._repositories, lambda: self._identity)
             backups.register(self._jobs)
             CheckJobs(self._backup_sources, self._repositories).register(self._jobs)

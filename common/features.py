@@ -67,6 +67,8 @@ SYNCHRONOUS_STANDBYS: Final = 4
 
 #: Agents lower a CPU limit to what their host has. Earlier ones pass it on, and their engine refuses it.
 LOWERED_CPU_LIMITS: Final = 5
+#: Nodes copy the volumes that one task writes to their standbys at one moment.
+STANDBY_SETS: Final = 5
 #: Nodes report why their manager cannot join the others.
 JOIN_ERRORS: Final = 5
 #: A daemon stands down when another host is the same node.

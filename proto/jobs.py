@@ -82,6 +82,8 @@ DISCARD_EDITS = Action("sync.discard", SyncOrder, _EMPTY)
 
 LIST_REPLICAS = Action("replica.list", _EMPTY, list[Replica])
 PREPARE_REPLICA = Action("replica.prepare", ReplicaOrder, _EMPTY)
+#: Takes the snapshots of one moment, which the orders with the same ``set_id`` then send.
+SNAPSHOT_REPLICAS = Action("replica.snapshot", list[ReplicaOrder], _EMPTY)
 SEND_REPLICA = Action("replica.send", ReplicaOrder, ByteCount)
 RECEIVE_REPLICA = Action("replica.receive", ReplicaOrder, _EMPTY)
 PROMOTE_REPLICA = Action("replica.promote", ReplicaOrder, Epoch)

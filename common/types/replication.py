@@ -55,6 +55,9 @@ class ReplicaOrder(Object, frozen=True):
     target_id: str = ""
     #: When the round of a standby began, by the leader's clock.
     began_at_s: int = 0
+    #: For volumes that are copied at one moment: the id of their round, and the uids of all of them.
+    set_id: str = ""
+    set_uids: tuple[str, ...] = ()
 
 
 class Replica(Object, frozen=True):

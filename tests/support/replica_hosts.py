@@ -1,8 +1,9 @@
 """Hosts with real btrfs volumes that a real manager has replicate. Only their engines are fakes."""
 
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, nullcontext
 from pathlib import Path
+from unittest import mock
 
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.replication.jobs import Replicator
@@ -23,6 +24,8 @@ class ReplicaCluster:
 
     def __init__(self, jobs: JobCluster, volumes: list[HostVolumes]) -> None:
         self.jobs, self.volumes, self.store = jobs, volumes, jobs.store
+        #: Stands in for the pauses of all engines.
+        self.pauses = mock.Mock(paused=mock.Mock(return_value=nullcontext()))
         self.ids = [host.node_id for host in jobs.hosts]
 
     async def create(self, name: str = "data", settings: VolumeSettings | None = None) -> Volume:
@@ -50,6 +53,9 @@ async def replica_cluster(directory: Path, hosts: int) -> AsyncIterator[ReplicaC
         stores = [await stack.enter_async_context(volume_store(directory / f"h{n + 1}")) for n in range(hosts)]
         jobs = await stack.enter_async_context(running(hosts, KINDS))
         volumes = [HostVolumes(host.engine, store) for host, store in zip(jobs.hosts, stores, strict=True)]
+        cluster = ReplicaCluster(jobs, volumes)
         for host, own in zip(jobs.hosts, volumes, strict=True):
-            Replicator(host.engine, own).register(host.jobs)
-        yield ReplicaCluster(jobs, volumes)
+            replicator = Replicator(host.engine, own)
+            replicator.register(host.jobs)
+            replicator.register_sets(host.jobs, cluster.pauses)
+        yield cluster

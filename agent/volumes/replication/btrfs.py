@@ -1,8 +1,11 @@
 """``btrfs send`` and a confined ``btrfs receive``."""
 
 import asyncio
+import fcntl
+import os
 import shutil
 import stat
+import struct
 from asyncio.subprocess import PIPE
 from collections.abc import AsyncIterable, Awaitable, Callable
 from pathlib import Path
@@ -21,6 +24,8 @@ from pyswarm.common.text import excerpt
 #: The last command of every stream: no payload, type 21, and its checksum.
 END_COMMAND = bytes.fromhex("00000000 1500 506cc99d")
 _SUBVOLUME_INODE = 256
+#: ``BTRFS_IOC_GET_SUBVOL_INFO`` of linux/btrfs.h, and the ``ctransid`` in its result. No command prints that.
+_GET_SUBVOL_INFO, _SUBVOL_INFO = 0x81F8943C, struct.Struct("=344xQ152x")
 #: For owners, modes and xattrs, the chroot, and the search for the parent snapshot.
 _CAPABILITIES = "-all,+chown,+dac_override,+fowner,+fsetid,+setfcap,+sys_chroot,+sys_admin"
 _RECEIVER = Confinement(is_isolated=True, drops_mknod=True, capabilities=_CAPABILITIES)
@@ -75,6 +80,15 @@ def is_subvolume(path: Path) -> bool:
     except FileNotFoundError:
         return False
     return stat.S_ISDIR(status.st_mode) and status.st_ino == _SUBVOLUME_INODE
+
+
+def last_change(subvolume: Path) -> int:
+    """The transaction that last changed a file of the subvolume. A snapshot has that of its origin."""
+    descriptor = os.open(subvolume, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        return int(_SUBVOL_INFO.unpack(fcntl.ioctl(descriptor, _GET_SUBVOL_INFO, bytes(_SUBVOL_INFO.size)))[0])
+    finally:
+        os.close(descriptor)
 
 
 async def delete(path: Path) -> None:

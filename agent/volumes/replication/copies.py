@@ -2,8 +2,12 @@
 
 Whenever a daemon is killed, the record names a snapshot that is whole and on the disk. A stream without a parent
 goes into a new file system, as the volume's size may have no room for two copies.
+
+The snapshots of a set stay pending until all of them are here, so that a promotion finds copies of one moment
+wherever the sender has stopped. That follows from the records alone, and so outlasts a crash of this host.
 """
 
+import asyncio
 import os
 from collections.abc import AsyncIterable
 from pathlib import Path
@@ -26,6 +30,10 @@ class Copies:
         self._volumes = volumes
         self._store = volumes.store
         self._records = records
+        #: Held while it is decided or used which snapshot of a copy counts, as that concerns several volumes.
+        self._settling = asyncio.Lock()
+        #: The uids of the volumes whose streams are arriving.
+        self._receiving: set[str] = set()
 
     async def prepare(self, order: ReplicaOrder) -> None:
         """Makes sure that this host can take a copy, and reserves its space."""
@@ -36,35 +44,93 @@ class Copies:
     async def parent(self, order: ReplicaOrder) -> str:
         """The snapshot that a stream may build on; empty if there is none."""
         await self._require_acceptable(order)
-        copy = self._newest(order.uid)
-        if copy is None or (received := copy.record.received) is None or not received.is_parent:
+        async with self._settling:
+            await self._settle(order.uid)
+        copy = self._latest(order.uid)
+        if copy is None or not (latest := copy.record.snapshots[0]).is_parent:
             return ""
         try:
-            return (await self._snapshot(copy)).name
+            return (await self._snapshot(copy, latest)).name
         except FailedPrecondition:
             return ""
 
     async def receive(
         self, order: ReplicaOrder, stream: AsyncIterable[bytes], snapshot: str, *, is_incremental: bool
     ) -> None:
-        """Receives a snapshot, and deletes the former one once the new one is on the disk."""
-        newest = self._newest(order.uid)
-        copy = newest if is_incremental and newest is not None else await self._empty(order)
+        """Receives a snapshot, and deletes the former one once the new one and its set are on the disk."""
+        async with self._settling:
+            self._receiving.add(order.uid)
+        try:
+            await self._receive(order, stream, snapshot, is_incremental=is_incremental)
+        finally:
+            self._receiving.discard(order.uid)
+        async with self._settling:
+            await self._settle(order.uid)
+
+    async def _receive(
+        self, order: ReplicaOrder, stream: AsyncIterable[bytes], snapshot: str, *, is_incremental: bool
+    ) -> None:
+        copy = self._latest(order.uid) if is_incremental else None
+        if copy is None:
+            await self._discard_pending(order.uid)
+            copy = await self._empty(order)
         await self._volumes.grow(copy.key, order.size_bytes)
-        directory = await self._trim(copy)
+        directory, record = await self._trim(copy), copy.record
         try:
             await btrfs.receive(stream, directory, snapshot)
         except btrfs.ParentMissing:
-            if (unusable := copy.record.received) is not None:
-                record = replace(copy.record, received=replace(unusable, is_parent=False))
-                await self._records.write(copy.key, record)
+            if (unusable := record.received) is not None:
+                record = replace(record, received=replace(unusable, is_parent=False))
+            await self._records.write(copy.key, replace(record, pending=None))
             raise
         await run_program("sync", "--file-system", directory)
+        newest = self._newest(order.uid)
         former = newest.record.received if newest is not None else None
-        number = former.number + 1 if former is not None else 1
-        received = Received(snapshot=snapshot, epoch=order.epoch, number=number, copied_at_s=order.began_at_s)
-        await self._trim(await self._records.write(copy.key, replace(copy.record, received=received)))
-        await self.drop(order.uid, keep=copy.key)
+        received = Received(
+            snapshot=snapshot,
+            epoch=order.epoch,
+            number=former.number + 1 if former is not None else 1,
+            copied_at_s=order.began_at_s,
+            set_id=order.set_id,
+            set_uids=order.set_uids,
+        )
+        if order.set_id:
+            await self._trim(await self._records.write(copy.key, replace(record, pending=received)))
+        else:
+            await self._accept(copy, received)
+
+    async def _accept(self, copy: Held, received: Received) -> None:
+        """Makes the snapshot the one that counts, and deletes all others of the volume."""
+        record = replace(copy.record, received=received, pending=None)
+        await self._trim(await self._records.write(copy.key, record))
+        await self.drop(record.uid, keep=copy.key)
+
+    async def _settle(self, uid: str) -> None:
+        """Accepts the pending snapshots of the set that the volume was last sent with, if none is missing."""
+        if (own := self._latest(uid)) is None:
+            return
+        last = own.record.snapshots[0]
+        members = [
+            copy
+            for copy in map(self._latest, last.set_uids)
+            if copy is not None and copy.record.snapshots[0].set_id == last.set_id
+        ]
+        if len(members) == len(last.set_uids) and self._receiving.isdisjoint(last.set_uids):
+            for copy in members:
+                if copy.record.pending is not None:
+                    await self._accept(copy, copy.record.pending)
+
+    async def _discard_pending(self, uid: str) -> None:
+        for copy in self._records.copies(uid):
+            if copy.record.pending is not None:
+                await self._records.write(copy.key, replace(copy.record, pending=None))
+
+    async def _final(self, uid: str) -> Held | None:
+        """The newest copy. No snapshot that arrives later completes a set that it would have belonged to."""
+        async with self._settling:
+            await self._settle(uid)
+            await self._discard_pending(uid)
+        return self._newest(uid)
 
     async def promote(self, order: ReplicaOrder) -> int:
         """Makes the newest copy the volume that tasks mount, and returns its epoch, which is above the order's.
@@ -72,7 +138,7 @@ class Copies:
         live = self._records.live(order.uid, order.name)
         if live is None or live.epoch <= order.epoch:
             await self._require_free(order)
-            copy = self._newest(order.uid)
+            copy = await self._final(order.uid)
             if copy is None:
                 raise NotFound(f"there is no complete copy of volume {order.name}")
             await self._make_writable(copy)
@@ -96,7 +162,7 @@ class Copies:
     async def release(self, uid: str) -> str:
         """Makes the newest copy an ordinary volume, which users see, and returns its name; empty without one."""
         name = ""
-        if (copy := self._newest(uid)) is not None:
+        if (copy := await self._final(uid)) is not None:
             name = await self._volumes.free_name(copy.record.name, "standby")
             await self._make_writable(copy)
             await self._store.mark(copy.key, is_salvaged=True)
@@ -117,6 +183,11 @@ class Copies:
 
     def _newest(self, uid: str) -> Held | None:
         return next((copy for copy in self._records.copies(uid) if copy.record.received is not None), None)
+
+    def _latest(self, uid: str) -> Held | None:
+        """The copy with the last snapshot that arrived, be it pending."""
+        pending = (copy for copy in self._records.copies(uid) if copy.record.pending is not None)
+        return next(pending, None) or self._newest(uid)
 
     async def _require_acceptable(self, order: ReplicaOrder) -> None:
         own = (self._records.live(order.uid, order.name), self._newest(order.uid))
@@ -159,24 +230,23 @@ class Copies:
         directory.mkdir(exist_ok=True)
         return directory
 
-    async def _snapshot(self, copy: Held) -> Path:
-        """The copy's snapshot. Raises FailedPrecondition if it is missing or cannot be mounted."""
-        received = copy.record.received
+    async def _snapshot(self, copy: Held, received: Received | None) -> Path:
+        """A snapshot of the copy. Raises FailedPrecondition if it is missing or cannot be mounted."""
         path = await self._directory(copy.key) / (received.snapshot if received is not None else "")
         if not btrfs.is_subvolume(path):
             raise FailedPrecondition(f"the copy of volume {copy.record.name} is damaged: {path} is missing")
         return path
 
     async def _trim(self, copy: Held) -> Path:
-        """Deletes all that was received except the recorded snapshot, and returns the directory."""
+        """Deletes all that was received except the recorded snapshots, and returns the directory."""
         directory = await self._directory(copy.key)
         for path in list(directory.iterdir()):
-            if copy.record.received is None or path.name != copy.record.received.snapshot:
+            if all(path.name != each.snapshot for each in copy.record.snapshots):
                 await btrfs.delete(path)
         return directory
 
     async def _make_writable(self, copy: Held) -> None:
-        snapshot, live = await self._snapshot(copy), self._store.paths(copy.key).live
+        snapshot, live = await self._snapshot(copy, copy.record.received), self._store.paths(copy.key).live
         await btrfs.delete(live)
         await run_program("btrfs", "subvolume", "snapshot", snapshot, live)
 

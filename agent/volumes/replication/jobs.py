@@ -8,10 +8,11 @@ snapshot is on its disk.
 import asyncio
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from typing import TypeVar
 
 from pyswarm.agent.engine import Engine
+from pyswarm.agent.engine.pauses import EnginePauses
 from pyswarm.agent.volumes.jobs import Handler, Job, Jobs
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.replication import btrfs
@@ -57,6 +58,17 @@ class Replicator:
         jobs.register(actions.FORGET_REPLICA, self._handler(self._source.forget))
         jobs.register(actions.SET_ASIDE, self._handler(self._outdated.set_aside))
         jobs.register(actions.SET_ASIDE_BY_NAME, self._handler(self._outdated.set_aside_by_name))
+
+    def register_sets(self, jobs: Jobs, pauses: EnginePauses) -> None:
+        """Adds the job that needs an engine which can pause containers."""
+
+        async def snapshot(job: Job[list[ReplicaOrder]]) -> None:
+            async with AsyncExitStack() as stack:
+                for order in job.request:
+                    await stack.enter_async_context(self._alone(order))
+                await self._source.snapshot_set(job.request, pauses)
+
+        jobs.register(actions.SNAPSHOT_REPLICAS, snapshot)
 
     def _handler(self, work: Callable[[ReplicaOrder], Awaitable[T]]) -> Handler[ReplicaOrder, T]:
         async def handle(job: Job[ReplicaOrder]) -> T:

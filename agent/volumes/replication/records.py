@@ -15,7 +15,7 @@ from pyswarm.common.system.durable import write_durably
 
 
 class Received(msgspec.Struct, frozen=True, kw_only=True):
-    """The last snapshot that arrived whole."""
+    """A snapshot that arrived whole."""
 
     snapshot: str
     epoch: int
@@ -24,6 +24,9 @@ class Received(msgspec.Struct, frozen=True, kw_only=True):
     copied_at_s: int = 0
     #: False once btrfs has failed to find it as the parent of a stream.
     is_parent: bool = True
+    #: As in the order of its round.
+    set_id: str = ""
+    set_uids: tuple[str, ...] = ()
 
 
 class Record(msgspec.Struct, frozen=True, kw_only=True):
@@ -33,7 +36,15 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     #: Only that of a complete volume counts.
     epoch: int = 0
+    #: What a promotion uses.
     received: Received | None = None
+    #: A later snapshot, which takes its place once the other volumes of its set have arrived too.
+    pending: Received | None = None
+
+    @property
+    def snapshots(self) -> list[Received]:
+        """Both, the later one first."""
+        return [each for each in (self.pending, self.received) if each is not None]
 
 
 class Held(NamedTuple):

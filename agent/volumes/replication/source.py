@@ -1,17 +1,23 @@
 """The sending side: snapshots of a volume that tasks write to."""
 
-from collections.abc import AsyncIterator
+import asyncio
+from collections.abc import AsyncIterator, Container, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from pyswarm.agent.engine.pauses import EnginePauses, PauseTooShort
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.replication import btrfs
 from pyswarm.agent.volumes.replication.records import Record, Records
-from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.errors import FailedPrecondition, Unavailable
 from pyswarm.common.ids import new_id
+from pyswarm.common.system.programs import run_program
 from pyswarm.common.types.replication import ReplicaOrder
 
 _PREFIX = "send-"
+#: Marks the snapshot of a set until it is sent.
+_UNSENT = "-unsent-"
+MAX_PAUSE_S = 1.0
 
 
 class Source:
@@ -29,13 +35,64 @@ class Source:
         name = order.name
         await self._require_current(order)
         await btrfs.require_no_subvolumes(await self._volumes.mount(name))
-        await self._delete(order, keep=parent)
+        await self._delete(order, keep=(parent, _of_set(order)))
         async with self._snapshots.held(name):
             common = self._snapshots.path(name, parent) if parent in self._names(order) else None
-            async with self._volumes.store.lock(name):
-                path = await self._snapshots.take(name, f"{_PREFIX}{order.target_id}-{new_id()}")
+            path = self._snapshots.path(name, f"{_PREFIX}{order.target_id}-{new_id()}")
+            if not order.set_id:
+                await self._take(order, path.name)
+            elif _of_set(order) in self._names(order):
+                self._snapshots.path(name, _of_set(order)).rename(path)
+            else:
+                raise Unavailable(f"the snapshot of volume {name} was deleted before it was sent")
             yield path, common
-        await self._delete(order, keep=path.name)
+        await self._delete(order, keep=(path.name,))
+
+    async def snapshot_set(self, orders: Sequence[ReplicaOrder], pauses: EnginePauses) -> None:
+        """Takes snapshots of one moment, for ``snapshot`` to hand out. Tasks are paused only if they have written
+        to several of the volumes."""
+        for order in orders:
+            await self._require_current(order)
+            await self._delete_unsent(order)
+        quiet = await self._unchanged(orders)
+        if len(orders) - len(quiet) <= 1:
+            for order in sorted(orders, key=lambda each: each not in quiet):
+                await self._take(order, _of_set(order))
+            # Then they were still the same at the moment of the last snapshot.
+            if await self._unchanged(quiet) == quiet:
+                return
+            for order in orders:
+                await self._delete_unsent(order)
+        try:
+            async with pauses.paused({order.name for order in orders}, MAX_PAUSE_S):
+                takes = (self._take(order, _of_set(order)) for order in orders)
+                for error in filter(None, await asyncio.gather(*takes, return_exceptions=True)):
+                    raise error
+        except PauseTooShort as exc:
+            names = " and ".join(order.name for order in orders)
+            raise FailedPrecondition(
+                f"the snapshots of {names} need a longer pause than {MAX_PAUSE_S:g}s: write less, use a faster "
+                "disk, or keep the data in one volume"
+            ) from exc
+
+    async def _unchanged(self, orders: Sequence[ReplicaOrder]) -> list[ReplicaOrder]:
+        """Those whose volume is as in one of its snapshots. The flush also shortens a pause that follows."""
+        lives = [await self._volumes.mount(order.name) for order in orders]
+        await asyncio.gather(*(run_program("sync", "--file-system", live) for live in lives))
+        return [
+            order
+            for order, live in zip(orders, lives, strict=True)
+            if btrfs.last_change(live)
+            in (btrfs.last_change(self._snapshots.path(order.name, each)) for each in self._names(order))
+        ]
+
+    async def _take(self, order: ReplicaOrder, snapshot: str) -> None:
+        async with self._volumes.store.lock(order.name):
+            await self._snapshots.take(order.name, snapshot)
+
+    async def _delete_unsent(self, order: ReplicaOrder) -> None:
+        await self._volumes.mount(order.name)
+        await self._delete(order, keep=[each for each in self._names(order) if _UNSENT not in each])
 
     def target_ids(self, name: str) -> tuple[str, ...]:
         """The nodes for which a volume has snapshots."""
@@ -68,7 +125,11 @@ class Source:
         prefix = f"{_PREFIX}{order.target_id}-"
         return [each for each in self._snapshots.names(order.name) if each.startswith(prefix)]
 
-    async def _delete(self, order: ReplicaOrder, keep: str = "") -> None:
+    async def _delete(self, order: ReplicaOrder, keep: Container[str] = ()) -> None:
         for snapshot in self._names(order):
-            if snapshot != keep:
+            if snapshot not in keep:
                 await self._snapshots.delete(order.name, snapshot)
+
+
+def _of_set(order: ReplicaOrder) -> str:
+    return f"{_PREFIX}{order.target_id}{_UNSENT}{order.set_id}"

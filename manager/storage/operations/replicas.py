@@ -1,6 +1,7 @@
 """The orders for nodes that copy a volume (``agent.volumes.replication``), for standbys and moves. Pure."""
 
 import math
+from collections.abc import Sequence
 from datetime import datetime
 
 import msgspec
@@ -26,10 +27,25 @@ def replica_order(volume: Volume, target_id: str, began_at_s: int = 0) -> Replic
 
 def round_orders(volume: Volume, target_id: str, began_at_s: int = 0) -> tuple[Order, Order]:
     """Bring the target's copy up to date. The result of the first is the number of bytes sent."""
-    body = replica_order(volume, target_id, began_at_s)
+    return _transfer(volume.node_id, replica_order(volume, target_id, began_at_s))
+
+
+def set_orders(volumes: Sequence[Volume], target_id: str, began_at_s: int, set_id: str) -> list[tuple[Order, ...]]:
+    """The steps of a round for volumes of one node: their snapshots of one moment, and then the orders of
+    ``round_orders`` for each. The target's copies change only with the last step."""
+    uids, node_id = tuple(volume.uid for volume in volumes), volumes[0].node_id
+    bodies = [
+        msgspec.structs.replace(replica_order(volume, target_id, began_at_s), set_id=set_id, set_uids=uids)
+        for volume in volumes
+    ]
+    snapshots = Order.of(node_id, actions.SNAPSHOT_REPLICAS, bodies)
+    return [(snapshots,), *(_transfer(node_id, body) for body in bodies)]
+
+
+def _transfer(node_id: str, body: ReplicaOrder) -> tuple[Order, Order]:
     return (
-        Order.of(volume.node_id, actions.SEND_REPLICA, body, peer=target_id),
-        Order.of(target_id, actions.RECEIVE_REPLICA, body, peer=volume.node_id),
+        Order.of(node_id, actions.SEND_REPLICA, body, peer=body.target_id),
+        Order.of(body.target_id, actions.RECEIVE_REPLICA, body, peer=node_id),
     )
 
 

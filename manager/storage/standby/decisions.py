@@ -1,7 +1,7 @@
 """Decides where a volume's standby goes, and what becomes of the copies that a node reports. Pure."""
 
 from collections import Counter
-from collections.abc import Container, Mapping
+from collections.abc import Container, Iterable, Mapping
 from datetime import datetime, timedelta
 from enum import StrEnum
 from typing import NamedTuple
@@ -13,6 +13,7 @@ from pyswarm.common.types.replication import Replica
 from pyswarm.manager.resources.volumes import volume_id
 from pyswarm.manager.resources.volumes.groups import group_of
 from pyswarm.manager.resources.volumes.stranded import is_gone
+from pyswarm.manager.resources.volumes.writers import joined, writers_of
 from pyswarm.manager.storage.operations.steps import running_on
 from pyswarm.manager.storage.operations.targets import Capacity
 from pyswarm.manager.store.state import View
@@ -28,6 +29,15 @@ def is_late(volume: Volume, now: datetime) -> bool:
     """Whether the volume's standby is older than it should be."""
     copied_at = volume.replication.copied_at
     return copied_at is not None and now - copied_at > LATE_AFTER
+
+
+def copied_together(view: View, volumes: Iterable[Volume]) -> list[list[Volume]]:
+    """Divides volumes into the sets that share their rounds: those that one task writes. One that is missing stays
+    in its set, so that the others' standbys stay at the moment of its own."""
+    up = (node for node in view.nodes.values() if node.status.state is NodeState.READY)
+    if any(read_by(node.description) < features.STANDBY_SETS for node in up):
+        return [[volume] for volume in volumes]
+    return joined(volumes, lambda v: ((v.node_id, writer) for writer in writers_of(view, v) if v.has_data))
 
 
 def choose_target(

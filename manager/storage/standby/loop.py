@@ -32,12 +32,12 @@ log = get_logger("standby")
 #: How often ages are looked at, and a node with a later epoch is asked whether it still has it.
 CHECK_INTERVAL_S = 5.0
 RETRY_FIRST_S, RETRY_MAX_S = 2.0, 60.0
-#: A volume's id, uid and epoch. Its rounds start again when any of them changes.
-_Key = tuple[str, str, int]
+#: The id, uid and epoch of each volume of a set. Its rounds start again when any of them changes.
+_Key = tuple[tuple[str, str, int], ...]
 
 
 class StandbyLoop(StoreLoop):
-    """Runs one task for each volume with a standby, and one for each node that has to be checked."""
+    """Runs one task for each set of volumes with standbys, and one for each node that has to be checked."""
 
     name = "standby"
 
@@ -111,13 +111,14 @@ class StandbyLoop(StoreLoop):
             self.wake_in(CHECK_INTERVAL_S)
 
     async def _run_rounds(self, volumes: list[Volume]) -> None:
-        wanted = {(volume.id, volume.uid, volume.replication.epoch): volume for volume in volumes}
+        sets = decisions.copied_together(self.store.view, volumes)
+        wanted = {tuple((v.id, v.uid, v.replication.epoch) for v in each): each for each in sets}
         ended = [key for key, task in self._replicating.items() if key not in wanted or task.done()]
         for task in [self._replicating.pop(key) for key in ended]:
             task.cancel()
             await asyncio.wait([task])
         for key in wanted.keys() - self._replicating.keys():
-            self._replicating[key] = self._tasks.spawn(self._rounds.run(*key[:2]), "rounds")
+            self._replicating[key] = self._tasks.spawn(self._rounds.run({v.id: v.uid for v in wanted[key]}), "rounds")
 
     async def _keep_state(self, volume: Volume) -> None:
         await update_state(self.store, volume, self._present_state)

@@ -1,6 +1,6 @@
 """Gives the orders of standbys to nodes. Unlike those of operations, they are not stored."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from msgspec.structs import replace
 
@@ -36,17 +36,23 @@ def volume_of(view: View, uid: str) -> Volume | None:
 
 async def update_state(store: Store, volume: Volume, change: Callable[[Volume], Replication]) -> None:
     """Stores a change of the volume's replication, unless the volume has changed its node or epoch since."""
+    await update_states(store, [volume], change)
 
-    def changed(view: View) -> Volume | None:
-        stored = view.volumes.get(volume.id)
-        if stored is None or (stored.uid, stored.replication.epoch) != (volume.uid, volume.replication.epoch):
-            return None
-        state = change(stored)
-        return None if state == stored.replication else replace(stored, replication=state)
+
+async def update_states(store: Store, volumes: Sequence[Volume], change: Callable[[Volume], Replication]) -> None:
+    """As ``update_state``, in one transaction."""
+
+    def changed(view: View) -> Iterator[Volume]:
+        for volume in volumes:
+            stored = view.volumes.get(volume.id)
+            if stored is None or (stored.uid, stored.replication.epoch) != (volume.uid, volume.replication.epoch):
+                continue
+            if (state := change(stored)) != stored.replication:
+                yield replace(stored, replication=state)
 
     def build(tx: Transaction) -> None:
-        if (new := changed(tx.view)) is not None:
+        for new in list(changed(tx.view)):
             tx.update(new)
 
-    if changed(store.view) is not None:
+    if list(changed(store.view)):
         await store.update(build, reason="standby")

@@ -9,6 +9,7 @@ from pyswarm.common.docker.image_volumes import added_volumes
 from pyswarm.common.docker.labels import VOLUME_LABEL
 from pyswarm.common.errors import NotFound, VolumeInUse
 from pyswarm.common.types import Task, VolumeInfo, VolumeQuery
+from pyswarm.common.types.replication import ReplicaOrder
 from pyswarm.common.types.volume import VolumeUsage
 
 #: The writes that a volume has had, by their numbers. Older data is a prefix of newer data.
@@ -28,6 +29,8 @@ class Directory:
     is_unused: bool = False
     #: Made by somebody else on its engine.
     is_foreign: bool = False
+    #: Its data at the moment of the last set.
+    snapshot: Data = ()
     inode: int = field(default_factory=lambda: next(_inodes))
 
 
@@ -41,6 +44,8 @@ class Standby:
     data: Data | None = None
     epoch: int = 0
     copied_at_s: int = 0
+    #: The last round that has arrived, which counts once the rest of its set has.
+    pending: tuple[ReplicaOrder, Data] = field(default_factory=lambda: (ReplicaOrder(), ()))
 
 
 @dataclass

@@ -168,10 +168,19 @@ class Job:
         source = self._peer()
         source.replica_send(order)
         self.replica_prepare(order)
-        standby = self._host.standbys[order.uid]
-        former, standby.data = standby.data, source._volumes[order.name].data
-        standby.epoch, standby.copied_at_s = order.epoch, order.began_at_s
-        self._host.on_deleted(self._host, former or (), False)
+        directory, standbys = source._volumes[order.name], self._host.standbys
+        standbys[order.uid].pending = (order, directory.snapshot if order.set_id else directory.data)
+        members = [standbys.get(uid) for uid in order.set_uids or (order.uid,)]
+        if all(each is not None and each.pending[0].set_id == order.set_id for each in members):
+            for standby in filter(None, members):
+                former, standby.data = standby.data, standby.pending[1]
+                standby.epoch, standby.copied_at_s = standby.pending[0].epoch, order.began_at_s
+                self._host.on_deleted(self._host, former or (), False)
+
+    def replica_snapshot(self, order: list[ReplicaOrder]) -> None:
+        for each in order:
+            self.replica_send(each)
+            self._volumes[each.name].snapshot = self._volumes[each.name].data
 
     def replica_promote(self, order: ReplicaOrder) -> int:
         for replica in self._restored():

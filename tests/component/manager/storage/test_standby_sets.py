@@ -1,0 +1,68 @@
+"""On a simulated swarm: the volumes that one task writes share the rounds of their standbys."""
+
+from collections.abc import Iterator
+from pathlib import Path
+from unittest import mock
+
+import pytest
+from msgspec.structs import replace
+from support.simulated.host import Host
+from support.simulated.jobs import Job
+from support.simulated.world import World, simulated_swarm
+
+from pyswarm.common.errors import Unavailable
+from pyswarm.common.node_formats import with_format
+from pyswarm.common.types import NodeDescription
+from pyswarm.common.types.replication import ReplicaOrder
+
+NAMES = ("app_data", "app_wal")
+LABELS = {"pyswarm.size": "1G", "pyswarm.standby": "1", "pyswarm.backup-every": "0"}
+
+
+@pytest.fixture
+def world(tmp_path: Path) -> Iterator[World]:
+    with simulated_swarm(tmp_path, 1, mock.Mock()) as made:
+        yield made
+
+
+def deployed(world: World, wal: str = "wal:/wal") -> Host:
+    service = {"image": "db", "pull_policy": "never", "volumes": ["data:/data", wal]}
+    world.write_project({"db": service}, {name: {"labels": dict(LABELS)} for name in ("data", "wal")})
+    assert world.pyswarm("compose", "up", "-d").is_ok
+    world.wait(60)
+    return next(host for host in world.hosts if NAMES[0] in host.volumes)
+
+
+def write(world: World, host: Host, number: int) -> None:
+    for name in NAMES:
+        host.volumes[name].data = (number,)
+    world.wait(40)
+
+
+def test_a_host_that_dies_between_two_transfers_fails_over_to_one_moment(world: World) -> None:
+    host, receive = deployed(world), Job.replica_receive
+    write(world, host, 1)
+
+    def without_wal(job: Job, order: ReplicaOrder) -> None:
+        if order.name == "app_wal":
+            raise Unavailable("the stream has ended")
+        receive(job, order)
+
+    with mock.patch.object(Job, "replica_receive", without_wal):
+        write(world, host, 2)
+        world.run(world.lose(host, for_good=True))
+    (moment,) = {volume.replication.copied_at for volume in world.store.view.volumes.values()}
+    assert moment is not None
+    world.wait(30)
+    assert world.pyswarm("node", "failover", "-f", host.name).is_ok
+    assert [each.volumes[name].data for each in world.hosts for name in NAMES if each.volumes] == [(1,), (1,)]
+
+
+@pytest.mark.parametrize(("wal", "newest"), [("wal:/wal:ro", 5), ("wal:/wal", 4)], ids=["read-only", "0.4"])
+def test_other_volumes_are_copied_on_their_own(world: World, wal: str, newest: int) -> None:
+    node = world.store.view.nodes.find(world.hosts[-1].node_id)
+    described = with_format(NodeDescription(hostname=node.description.hostname), newest)
+    world.run(world.store.update(lambda tx: tx.update(replace(node, description=described))))
+    with mock.patch.object(Job, "replica_snapshot", side_effect=AssertionError):
+        write(world, deployed(world, wal), 1)
+    assert [each.data for host in world.hosts for each in host.standbys.values()] == [(1,), (1,)]
