@@ -69,6 +69,8 @@ SYNCHRONOUS_STANDBYS: Final = 4
 LOWERED_CPU_LIMITS: Final = 5
 #: Nodes copy the volumes that one task writes to their standbys at one moment.
 STANDBY_SETS: Final = 5
+#: The volume of an image follows a ``VOLUME`` that has moved, and a service that was renamed.
+MOVED_VOLUMES: Final = 5
 #: Nodes report why their manager cannot join the others.
 JOIN_ERRORS: Final = 5
 #: A daemon stands down when another host is the same node.

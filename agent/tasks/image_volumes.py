@@ -12,12 +12,9 @@ from pyswarm.agent.volumes.local.writes import was_written
 from pyswarm.common.docker.image_content import declared_volumes
 from pyswarm.common.docker.image_volumes import (
     added_volumes,
-    clean_path,
     is_made_for,
     keeps_image_volumes,
-    mounted_paths,
-    new_name,
-    with_volumes,
+    with_declared,
 )
 from pyswarm.common.errors import NotFound, VolumeInUse
 from pyswarm.common.runtime.clock import Clock
@@ -45,14 +42,11 @@ class ImageVolumes:
         self._interval_s = LOOK_INTERVAL_S
 
     async def mounted(self, task: Task, image: LocalImage | None) -> Task:
-        """The task with a mount for each volume of its image. One that the image no longer declares would hide
-        the image's files, so it is left out, as Docker Compose does."""
+        """The task with the mounts of its image's volumes."""
         container = task.spec.container_spec
         if not self._is_kept or (image := image or await self._engine.image_store.find(container.image)) is None:
             return task
-        paths = set(map(clean_path, declared_volumes(image.content))) - mounted_paths(container)
-        kept = added_volumes(task.spec)
-        return with_volumes(task, {path: kept.get(path) or new_name(task, path) for path in paths})
+        return with_declared(task, declared_volumes(image.content))
 
     async def look(self, container: ContainerInfo | None) -> None:
         """Brings ``written`` up to date. None stands for a container that is gone, whose volumes may be left."""

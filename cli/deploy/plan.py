@@ -20,8 +20,10 @@ from pyswarm.cli.deploy.snapshot import Snapshot, take_snapshot
 from pyswarm.cli.deploy.spec_diff import Difference, differences
 from pyswarm.cli.deploy.stack.deployment import Deployment, StackFile, Steps, allowed_by_policy
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest, image_of, service_request, with_pulled_image
+from pyswarm.cli.deploy.storage.data_guard import DataChoice, DataGuard, Rename, move_notices
 from pyswarm.cli.deploy.storage.edits import Editor, Edits, mounted_volumes
-from pyswarm.cli.deploy.storage.image_data import check_image_data
+from pyswarm.cli.deploy.storage.image_data import check_image_data, recorded
+from pyswarm.cli.deploy.storage.moved_volumes import earlier_moves, with_moves
 from pyswarm.cli.deploy.storage.placement import Seed, place_data
 from pyswarm.cli.deploy.storage.seeding import seed_volumes
 from pyswarm.cli.deploy.storage.settings import VolumeChange, before_conversions, update_volumes, volume_changes
@@ -54,6 +56,7 @@ class Choices(NamedTuple):
     with_registry_auth: bool = False
     #: Whether the command line has left out services of the active profiles.
     is_partial: bool = False
+    data: DataChoice = DataChoice()
 
 
 class ServiceChange(NamedTuple):
@@ -64,6 +67,7 @@ class ServiceChange(NamedTuple):
     request: ServiceRequest
     differences: list[Difference]
     reasons: list[str]
+    has_new_image: bool = True
 
 
 class Plan(NamedTuple):
@@ -109,8 +113,18 @@ class Planner:
             client, translation.stack, translation.storage, present, skipped
         )
         specs = {spec["Name"]: spec for spec in self._stack.services}
-        self._notices += check_image_data(client, [specs[name] for name in specs if name not in skipped], present)
+        self._volumes, notices = check_image_data(client, [specs[n] for n in specs if n not in skipped], present)
+        self._notices += notices
         self._requests = dict(self._service_requests(specs, translation.resolve_image))
+        mounts = [mount for _, mount in recorded(self._volumes)]
+        #: By service, what has become of the data at paths that its image no longer uses.
+        self.moves = {
+            name: earlier_moves(each.spec, present.get(name), [m.target for m in mounts if m.service_name == name])
+            for name, each in self._requests.items()
+        }
+        self._defined = {
+            service_name(project.name, key) for key in (*project.model["services"], *project.disabled)
+        }
         mounted = {one for name in specs.keys() - choices.left_out for one in mounted_volumes(specs[name])}
         mounted -= {seed.directory.volume for seed in self._seeds}
         self._directories = [one for name, one in translation.storage.directories.items() if name in mounted]
@@ -132,8 +146,7 @@ class Planner:
             for name in self._requests
             if (change := self._change(name, before, network_names, contents, reruns.get(name, "")))
         }
-        defined = {service_name(stack, key) for key in (*self._project.model["services"], *self._project.disabled)}
-        left = orphans(before.services, defined)
+        left = orphans(before.services, self._defined)
         gone = [before.services[name] for name, change in services.items() if change.action == "replace"]
         self._require_free_names(
             [name for name, change in services.items() if change.action == "create"], networks
@@ -146,15 +159,26 @@ class Planner:
             if any(f"'{service['Spec']['Name']}'" in str(exc) for service in left):
                 raise CliError(f"{exc}; the files no longer define it, and --remove-orphans removes it") from exc
             raise
+        notices = self._notices + [line for name in self.moves for line in move_notices(name, self.moves[name])]
         warnings = [
-            *self._notices,
+            *notices,
             *(warning for one in edits for warning in one.warnings),
             *unchangeable,
             *self._unresolved(services),
             *self._warnings(networks, left, contents.is_certain),
             *left_unprotected(self._client, self._project, before.services, steps),
         ]
-        return Plan(before, steps, services, warnings, self._seeds, edits, volumes, warnings != self._notices)
+        return Plan(before, steps, services, warnings, self._seeds, edits, volumes, warnings != notices)
+
+    def guard_data(self, plan: Plan) -> list[Rename]:
+        """Brings ``moves`` up to date for the plan's images, which must have been built. Returns the services that
+        have to get the volumes of others first."""
+        before, stack = plan.before, self._project.name
+        guard = DataGuard(self._client, stack, before, self._volumes, self._defined, self._choices.data)
+        for name, change in plan.services.items():
+            if change.has_new_image:
+                self.moves[name] = guard.moves(self._requests[name], self.moves[name])
+        return guard.renames
 
     def apply(self, plan: Plan) -> None:
         """Carries out the plan."""
@@ -233,6 +257,7 @@ class Planner:
         rerun: str,
     ) -> ServiceChange | None:
         request, service = self._requests[name], before.services.get(name)
+        request = request._replace(spec=with_moves(request.spec, self.moves[name]))
         if service is None:
             return ServiceChange("create", request, [], [])
         found = differences(service["Spec"], request.spec, network_names)
@@ -251,7 +276,8 @@ class Planner:
             template = request.spec["TaskTemplate"]
             forced = {**template, "ForceUpdate": template.get("ForceUpdate", 0) + 1}
             request = request._replace(spec={**request.spec, "TaskTemplate": forced})
-        return ServiceChange("update", request, found, reasons) if found or reasons else None
+        is_new = name in contents.rebuilt or image_of(request.spec) != image_of(dict(service["Spec"]))
+        return ServiceChange("update", request, found, reasons, is_new) if found or reasons else None
 
     def _require_free_names(self, names: list[str], networks: list[Network]) -> None:
         """The leader's check would take a service outside the stack for one that is to be updated, and has no

@@ -14,6 +14,7 @@ from pyswarm.cli.deploy.generated_secrets import deploying_secrets, generate_sec
 from pyswarm.cli.deploy.plan import Choices, Plan, Planner
 from pyswarm.cli.deploy.snapshot import Snapshot
 from pyswarm.cli.deploy.stopping import start_services
+from pyswarm.cli.deploy.storage.data_guard import carry_out
 from pyswarm.cli.deploy.unapplied import nothing_to_do
 from pyswarm.cli.shared.output import emit, table, warn
 from pyswarm.cli.specs.domains import warn_if_not_served, warn_if_unavailable
@@ -38,6 +39,14 @@ def deploy_project(
     if build != "never" and build_images(client, project, force=build == "always", quiet=quiet_build):
         # Another clone may have deployed its password during the builds.
         generate_secrets(client, project)
+        plan = planner.plan()
+    moves = dict(planner.moves)
+    renames = planner.guard_data(plan)
+    if renames or planner.moves != moves:
+        for rename in renames:
+            carry_out(client, rename, plan.before)
+        moves, planner = planner.moves, Planner(client, project, translation, choices)
+        planner.moves = moves
         plan = planner.plan()
     warn(None, [escaped(warning) for warning in plan.warnings])
     stopped = to_start(plan, translation, choices)

@@ -7,18 +7,60 @@ and add their mounts to the slot's tasks. A service's own spec never has such a 
 import hashlib
 import posixpath
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
 
+import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.docker.escaped_braces import escaped, unescaped
 from pyswarm.common.docker.file_limits import SECRETS_FOLDER
-from pyswarm.common.docker.labels import IMAGE_VOLUME_LABEL, IMAGE_VOLUMES_LABEL, PROJECT_LABEL, STACK_LABEL
+from pyswarm.common.docker.labels import (
+    IMAGE_VOLUME_LABEL,
+    IMAGE_VOLUMES_LABEL,
+    MOVED_VOLUMES_LABEL,
+    PROJECT_LABEL,
+    STACK_LABEL,
+)
 from pyswarm.common.types import ContainerSpec, Task, TaskSpec
 from pyswarm.common.types.container import Mount, VolumeOptions
 from pyswarm.common.types.volume import ImageMount, is_anonymous
 
 _MAX_PATH_CHARS_IN_NAME = 60
+
+
+class MovedVolume(NamedTuple):
+    """The data at a ``path`` that the image no longer declares is mounted at ``target``, or without one left out.
+    ``source`` is that of the file's mount; empty for a volume of the image."""
+
+    path: str
+    source: str
+    target: str
+
+
+def moved_volumes(container_labels: Mapping[str, str]) -> list[MovedVolume]:
+    """What ``moves_label`` has written."""
+    try:
+        return msgspec.json.decode(container_labels.get(MOVED_VOLUMES_LABEL, "[]"), type=list[MovedVolume])
+    except msgspec.DecodeError:
+        return []
+
+
+def moves_label(moves: Iterable[MovedVolume]) -> str:
+    """The value of the label that has them."""
+    return msgspec.json.encode(sorted(moves)).decode()
+
+
+def with_declared(task: Task, declared: Iterable[str]) -> Task:
+    """The task with a mount for each volume that its image declares. A recorded one that it no longer declares
+    would hide the image's files, so it is left out, as Docker Compose does, unless the user has taken it along."""
+    container, kept = task.spec.container_spec, added_volumes(task.spec)
+    paths, taken = set(map(clean_path, declared)), mounted_paths(container)
+    names = {path: kept.get(path) or new_name(task, path) for path in paths}
+    for path, source, target in moved_volumes(container.labels):
+        if target and not source and path in kept and path not in paths:
+            names[target] = kept[path]
+    return with_volumes(task, {path: name for path, name in names.items() if path not in taken})
 
 
 def keeps_image_volumes(service_labels: Mapping[str, str], container: ContainerSpec) -> bool:

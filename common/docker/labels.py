@@ -10,6 +10,8 @@ HOST_LABEL = "pyswarm.compose.host"
 IMAGE_VOLUMES_LABEL = "pyswarm.image-volumes"
 #: On a volume that was made for a ``VOLUME`` of an image, and on its mount in a task: its path.
 IMAGE_VOLUME_LABEL = "pyswarm.compose.image-volume"
+#: On a container of a Compose project: what has become of the data at paths that its image no longer uses.
+MOVED_VOLUMES_LABEL = "pyswarm.compose.moved-volumes"
 #: On each volume that pyswarm has created on an engine.
 VOLUME_LABEL = "com.pyswarm.volume"
 #: On each service that ``compose up`` has made, with the project's name.

@@ -1,8 +1,10 @@
 """``pyswarm compose up``."""
 
+import shlex
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.selection import plan_options, selected
@@ -29,7 +31,9 @@ _without_effect = together(
 )
 @click.option("--build", is_flag=True, help="Build images even if their sources have not changed")
 @click.option("-d", "--detach", is_flag=True, help="Do not wait for the services")
+@click.option("--keep-data", is_flag=True, help="Take data along if an image's VOLUME or a service's name changes")
 @click.option("--quiet-build", is_flag=True, help="Suppress the output of builds")
+@click.option("--start-empty", is_flag=True, help="Start empty where --keep-data would take data along")
 @click.option("--wait", is_flag=True, help="Wait for the services, even with --detach")
 @click.option("--wait-timeout", type=click.IntRange(min=0), metavar="SECONDS", help="Fail after waiting this long")
 @plan_options
@@ -39,7 +43,9 @@ def up(
     client: Client,
     build: bool,
     detach: bool,
+    keep_data: bool,
     quiet_build: bool,
+    start_empty: bool,
     wait: bool,
     wait_timeout: int | None,
     **options: Any,
@@ -48,6 +54,7 @@ def up(
     from pyswarm.cli.deploy.image_copies import wait_for_copies
     from pyswarm.cli.deploy.lost_hosts import lost_host_warnings
     from pyswarm.cli.deploy.rollout import deploy_project, print_addresses
+    from pyswarm.cli.deploy.storage.data_guard import DataChoice
     from pyswarm.cli.deploy.storage.image_volumes import kept_with_data
     from pyswarm.cli.deploy.storage.summary import print_protection
     from pyswarm.cli.deploy.waiting.watch import wait_until_up
@@ -55,7 +62,11 @@ def up(
 
     if build and options["no_build"]:
         raise UsageError("--build and --no-build are incompatible")
+    if keep_data and start_empty:
+        raise UsageError("--keep-data and --start-empty are incompatible")
     project, translation, choices = selected(options)
+    answer = DataChoice("keep" if keep_data else "empty" if start_empty else "", _typed_command())
+    choices = choices._replace(data=answer)
     plan = deploy_project(
         client,
         project,
@@ -79,3 +90,27 @@ def up(
     deployed = [spec for spec in translation.stack.services if spec["Name"] not in choices.left_out]
     print_protection(client, deployed)
     warn_if_untrusted(client, deployed)
+
+
+def _typed_command() -> str:
+    """This command with the options that it was given, so that a suggestion acts on the same swarm and project."""
+    words: list[str] = []
+    context: click.Context | None = click.get_current_context()
+    while context is not None:
+        own = [context.info_name or "" if context.parent else "pyswarm"]
+        for param in context.command.params:
+            name = param.name or ""
+            if name in context.params and context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
+                own += _words(param, context.params[name]) if name not in ("keep_data", "start_empty") else []
+        words, context = own + words, context.parent
+    return shlex.join(words)
+
+
+def _words(param: click.Parameter, value: Any) -> list[str]:
+    if not isinstance(param, click.Option):
+        return list(value)
+    if param.is_flag:
+        return param.opts[:1] if value else param.secondary_opts[:1]
+    values = value if param.multiple else [value]
+    texts = ("=".join(map(str, each)) if isinstance(each, tuple) else str(each) for each in values)
+    return [word for text in texts for word in (param.opts[0], text)]

@@ -235,7 +235,7 @@ def adopt(client: Client, ref: str, slot: str) -> None:
     The slot's task restarts on that node. No data is copied or deleted.
 
     Without a service, the volume takes the place of the missing one of its name. One that was made for an image's
-    VOLUME returns to its service.
+    VOLUME returns to its service, or goes to the SERVICE that is about to replace it.
     """
     node, name = _node_and_name(ref)
     if not name:

@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.deploy.storage.moved_volumes import mounts_of, written_mounts
 from pyswarm.cli.shared.errors import CliError, DaemonError
-from pyswarm.common.docker.image_volumes import clean_path, named_mount
+from pyswarm.common.docker.image_volumes import named_mount
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, STACK_LABEL
 from pyswarm.common.docker.templates import has_template
 from pyswarm.common.types.volume import ImageMount
@@ -25,24 +26,40 @@ _REMOVAL_TIMEOUT_S = 30.0
 _POLL_S = 1.0
 
 
-def check_image_data(client: Client, specs: Sequence[Json], deployed: Mapping[str, Service]) -> list[str]:
-    """``specs`` are the services that will be created or updated. Raises CliError, and returns notices."""
+def check_image_data(
+    client: Client, specs: Sequence[Json], deployed: Mapping[str, Service]
+) -> tuple[list[Volume], list[str]]:
+    """``specs`` are the services that will be created or updated. Raises CliError, and returns the swarm's volumes
+    and notices."""
     wanted = {spec["Name"]: spec for spec in specs}
-    new = {name: spec for name, spec in wanted.items() if name not in deployed and not _is_cache(spec)}
+    new = {name: spec for name, spec in wanted.items() if name not in deployed and not is_cache(spec)}
     volumes = _settled_volumes(client, new) if wanted else []
     for volume, mount in _unrecorded(volumes, new):
+        ref = volume_ref(volume)
         raise CliError(
             f"{mount.service_name} would start without its data in {mount.target}, as the swarm has no record of "
-            f"volume {_ref(volume)}: keep it with 'pyswarm volume adopt {_ref(volume)}', or delete it with "
-            f"'pyswarm volume rm {_ref(volume)}'"
+            f"volume {ref}: keep it with 'pyswarm volume adopt {ref}', or delete it with "
+            f"'pyswarm volume rm {ref}'"
         )
     names = {volume["Name"] for volume in volumes}
     notices: list[str] = []
-    for volume, mount in _recorded(volumes):
+    for volume, mount in recorded(volumes):
         if (spec := wanted.get(mount.service_name)) is not None and _is_of_stack(volume, spec):
             service = deployed.get(mount.service_name)
             notices += _compare(volume, mount.target, spec, service["Spec"] if service else None, names)
-    return notices
+    for name in wanted.keys() & deployed.keys():
+        notices += _replaced(wanted[name], deployed[name]["Spec"], names)
+    return volumes, notices
+
+
+def _replaced(spec: Json, present: Json, names: set[str]) -> Iterator[str]:
+    """People start again by giving a volume another name, so that only gets a notice."""
+    sources = {mount.get("Source") for mount in mounts_of(spec).values()}
+    for path, source in written_mounts(present).items():
+        if source in names - sources:
+            successor = mounts_of(spec).get(path, {}).get("Source")
+            instead = f", and gets {successor} instead" if successor else ""
+            yield f"{spec['Name']} no longer uses volume {source} at {path}{instead}; the data stays in {source}"
 
 
 def _settled_volumes(client: Client, new: Mapping[str, Json]) -> list[Volume]:
@@ -61,7 +78,8 @@ def _settled_volumes(client: Client, new: Mapping[str, Json]) -> list[Volume]:
         time.sleep(_POLL_S)
 
 
-def _recorded(volumes: Sequence[Volume]) -> Iterator[tuple[Volume, ImageMount]]:
+def recorded(volumes: Sequence[Volume]) -> Iterator[tuple[Volume, ImageMount]]:
+    """The volumes of images that have data, each with what it is for."""
     for volume in volumes:
         if "ImageMount" in volume["Pyswarm"]:
             yield volume, msgspec.convert(volume["Pyswarm"]["ImageMount"], ImageMount)
@@ -73,26 +91,27 @@ def _unrecorded(volumes: Sequence[Volume], new: Mapping[str, Json]) -> Iterator[
     def place(volume: Volume, mount: ImageMount) -> tuple[ImageMount, str]:
         return mount, "" if mount.slot else volume["Pyswarm"]["NodeID"]
 
-    taken = {place(*each) for each in _recorded(volumes)}
+    taken = {place(*each) for each in recorded(volumes)}
     for volume in volumes:
         mount = named_mount(volume["Name"], volume["Labels"] or {})
-        if mount is None or place(volume, mount) in taken or (spec := new.get(mount.service_name)) is None:
+        if mount is None or "ImageMount" in volume["Pyswarm"] or place(volume, mount) in taken:
             continue
-        if _is_of_stack(volume, spec) and _mount_at(spec, mount.target) is None:
+        spec = new.get(mount.service_name)
+        if spec is not None and _is_of_stack(volume, spec) and mounts_of(spec).get(mount.target) is None:
             yield volume, mount
 
 
 def _compare(volume: Volume, path: str, spec: Json, present: Json | None, names: set[str]) -> Iterator[str]:
     """For a recorded volume. ``present`` is its service's spec in the swarm, and ``names`` has all volumes'."""
-    name, ref = spec["Name"], _ref(volume)
+    name, ref = spec["Name"], volume_ref(volume)
     down = f"'pyswarm compose down {name.removeprefix(spec['Labels'][STACK_LABEL] + '_')}'"
     removal = f"'pyswarm volume rm {ref}'"
     if present is None:
         was_unused, first = "Shadowed" in volume["Pyswarm"], ""
     else:
-        was_unused, first = _is_cache(present) or _mount_at(present, path) is not None, f"{down} and "
-    mount = _mount_at(spec, path)
-    if mount is None and not _is_cache(spec):
+        was_unused, first = is_cache(present) or mounts_of(present).get(path) is not None, f"{down} and "
+    mount = mounts_of(spec).get(path)
+    if mount is None and not is_cache(spec):
         if was_unused:
             raise CliError(
                 f"{name} would go back to the older data that it had in {path}, in volume {ref}: "
@@ -100,7 +119,7 @@ def _compare(volume: Volume, path: str, spec: Json, present: Json | None, names:
             )
         return
     source = mount.get("Source", "") if mount is not None and mount.get("Type") == "volume" else ""
-    if source and source not in names and not has_template(source) and not was_unused and not _is_cache(spec):
+    if source and source not in names and not has_template(source) and not was_unused and not is_cache(spec):
         raise CliError(
             f"{name} keeps the data of {path} in volume {ref}, and would start without it on the new volume "
             f"{source}: to take it along, run {down}, 'pyswarm volume backup {ref}' and "
@@ -111,12 +130,8 @@ def _compare(volume: Volume, path: str, spec: Json, present: Json | None, names:
     yield f"{name} no longer uses volume {ref}, which has its earlier data of {path}; to delete it, run {steps}"
 
 
-def _mount_at(spec: Json, path: str) -> Json | None:
-    mounts: Sequence[Json] = spec["TaskTemplate"]["ContainerSpec"].get("Mounts") or ()
-    return next((mount for mount in mounts if clean_path(mount["Target"]) == path), None)
-
-
-def _is_cache(spec: Json) -> bool:
+def is_cache(spec: Json) -> bool:
+    """Whether the data in the volumes of the service's image may be lost."""
     labels = (spec.get("Labels"), spec["TaskTemplate"]["ContainerSpec"].get("Labels"))
     return any((each or {}).get(IMAGE_VOLUMES_LABEL) == "cache" for each in labels)
 
@@ -125,5 +140,6 @@ def _is_of_stack(volume: Volume, spec: Json) -> bool:
     return bool((volume["Labels"] or {}).get(STACK_LABEL) == spec["Labels"][STACK_LABEL])
 
 
-def _ref(volume: Volume) -> str:
+def volume_ref(volume: Volume) -> str:
+    """``HOST/NAME``."""
     return f"{volume['Pyswarm']['Hostname']}/{volume['Name']}"

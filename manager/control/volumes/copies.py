@@ -11,7 +11,7 @@ from pyswarm.common.types import Node, Service, Volume, VolumeClaim, VolumeInfo,
 from pyswarm.common.types.why import VolumeCopy
 from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
 from pyswarm.manager.control.handler_table import Context, handles
-from pyswarm.manager.control.volumes.found import adopt_found
+from pyswarm.manager.control.volumes.found import adopt_found, adopt_renamed
 from pyswarm.manager.nodes.queries import Answers, QueryBroker
 from pyswarm.manager.resources.volumes import volume_id
 from pyswarm.manager.resources.volumes.copies import newest_copy, node_failover_command, recovery_command
@@ -177,6 +177,11 @@ def _replacement(view: View, volume: Volume) -> str:
 def _adopt(tx: Transaction, slot_ref: str, name: str, target: str, names: Collection[str]) -> list[str]:
     view = tx.view
     node = view.nodes.find(target)
+    stored = view.volumes.get(volume_id(target, name))
+    mount = stored.spec.image_mount if stored is not None else None
+    if stored is not None and mount is not None and not _is_slot(view, slot_ref):
+        adopt_renamed(tx, stored, mount, slot_ref)
+        return []
     group = group_of(view, _volume_of_slot(view, slot_ref, name))
     volumes = [volume for volume in group.volumes if volume.node_id != target]
     for volume in volumes:
@@ -201,6 +206,14 @@ def _adopt(tx: Transaction, slot_ref: str, name: str, target: str, names: Collec
             replace_tasks(tx, service_id, slot, volume.node_id, VOLUME_ADOPTED)
         move_claims(tx, volume, target, is_same_data=False)
     return notes
+
+
+def _is_slot(view: View, slot_ref: str) -> bool:
+    try:
+        view.services.find(slot_ref.partition(".")[0])
+    except NotFound:
+        return False
+    return True
 
 
 def _volume_of_slot(view: View, slot_ref: str, name: str) -> Volume:

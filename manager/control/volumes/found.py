@@ -1,12 +1,14 @@
-"""``volume adopt`` without a slot: a user says that a node's volume is data that the swarm has lost track of."""
+"""``volume adopt`` without a slot that uses the volume: for data that the swarm has lost track of, and for a
+service that was renamed."""
 
+import re
 from collections.abc import Mapping
 
 from msgspec.structs import replace
 
 from pyswarm.common.docker.image_volumes import named_mount
 from pyswarm.common.docker.labels import IMAGE_VOLUME_LABEL, STACK_LABEL
-from pyswarm.common.errors import FailedPrecondition, InvalidArgument
+from pyswarm.common.errors import FailedPrecondition, InvalidArgument, VolumeInUse
 from pyswarm.common.ids import new_id
 from pyswarm.common.types import Volume, VolumeClaim, VolumeSpec
 from pyswarm.common.types.volume import ImageMount
@@ -14,6 +16,7 @@ from pyswarm.manager.resources.volumes.claims import volumes_named
 from pyswarm.manager.resources.volumes.copies import removal_command
 from pyswarm.manager.resources.volumes.mounts import volume_id
 from pyswarm.manager.resources.volumes.relocation import move_claims, with_other_data
+from pyswarm.manager.resources.volumes.stopped import tasks_using
 from pyswarm.manager.storage.operations.steps import require_idle
 from pyswarm.manager.store.state import Transaction
 
@@ -39,6 +42,21 @@ def adopt_found(tx: Transaction, node_id: str, name: str, labels: Mapping[str, s
         _give_to_slot(tx, here or new, mount)
     else:
         raise InvalidArgument(f"name the service that is to use it, as in 'pyswarm volume adopt NODE/{name} db.1'")
+
+
+def adopt_renamed(tx: Transaction, volume: Volume, mount: ImageMount, service_name: str) -> None:
+    """The volume of a removed service's image goes to the service that is about to replace it."""
+    stack = volume.spec.labels.get(STACK_LABEL, "")
+    if not re.fullmatch(rf"{re.escape(stack)}_[\w.-]{{1,63}}", service_name, re.ASCII):
+        raise InvalidArgument(f"volume {volume.spec.name} can go only to a service of the project {stack}")
+    require_idle(tx.view, volume.id)
+    if tx.view.services.named(mount.service_name):
+        raise VolumeInUse(
+            f"{mount.service_name} keeps data in it: remove that with 'pyswarm service rm {mount.service_name}'"
+        )
+    if tasks_using(tx.view, volume):
+        raise VolumeInUse(f"a task of {mount.service_name} is still stopping: try again")
+    _give_to_slot(tx, volume, replace(mount, service_name=service_name))
 
 
 def _give_to_slot(tx: Transaction, volume: Volume, mount: ImageMount) -> None:

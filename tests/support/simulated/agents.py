@@ -9,7 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.backupstores.requests import Request
-from pyswarm.common.docker.image_volumes import added_volumes, keeps_image_volumes, new_name, with_volumes
+from pyswarm.common.docker.image_volumes import added_volumes, keeps_image_volumes, new_name, with_declared
 from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError, Unavailable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import ContainerStatus, NodeState, Task, TaskState, timestamp
@@ -29,6 +29,8 @@ from support.swarm import SoleLeader
 
 #: Images whose name begins with this have a ``VOLUME`` at ``IMAGE_PATH``.
 IMAGE_WITH_VOLUME, IMAGE_PATH = "cache", "/var/cache"
+#: Further images, each with its ``VOLUME``.
+IMAGE_PATHS = {"pg:17": "/var/lib/postgresql/data", "pg:18": "/var/lib/postgresql", "app:1": "/a", "app:2": "/b"}
 #: How long a host is silent before its node counts as down.
 DOWN_AFTER_S = 5.0
 
@@ -205,8 +207,9 @@ class Agents(StoreLoop):
 
 def _remove(host: Host, task_id: str) -> None:
     """A volume of its image that was never written to goes with a container."""
-    if (container := host.containers.pop(task_id, None)) is not None and not container.written:
-        host.volumes.pop(new_name(container.task, IMAGE_PATH), None)
+    if (container := host.containers.pop(task_id, None)) is not None:
+        for path in added_volumes(container.task.spec).keys() - container.written.keys():
+            host.volumes.pop(new_name(container.task, path), None)
 
 
 def _refusal(host: Host, task: Task) -> str:
@@ -217,8 +220,9 @@ def _refusal(host: Host, task: Task) -> str:
 
 def _create(host: Host, task: Task) -> Container:
     spec, kept = task.spec.container_spec, added_volumes(task.spec)
-    if spec.image.startswith(IMAGE_WITH_VOLUME) and keeps_image_volumes(task.service_labels, spec):
-        task = with_volumes(task, {IMAGE_PATH: kept.get(IMAGE_PATH) or new_name(task, IMAGE_PATH)})
+    path = IMAGE_PATH if spec.image.startswith(IMAGE_WITH_VOLUME) else IMAGE_PATHS.get(spec.image)
+    if path and keeps_image_volumes(task.service_labels, spec):
+        task = with_declared(task, [path])
     known = {volume.name: volume for volume in task.volumes}
     for mount in task.spec.container_spec.mounts:
         labels = mount.volume_options.labels if mount.volume_options is not None else {}

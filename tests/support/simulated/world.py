@@ -217,6 +217,10 @@ class World:
         content = {"name": PROJECT, "services": services, "volumes": volumes}
         (self._folder / "compose.yaml").write_text(yaml.safe_dump(content))
 
+    def describe_image(self, image: str, config: dict[str, Any]) -> None:
+        """Has the manager's engine know an image."""
+        self._rig.engine.answers[f"/images/{image}/json"] = {"Config": config}
+
     def pyswarm(self, *argv: str) -> Outcome:
         """Runs a command in the project's directory."""
         until_s = self.loop.time() + COMMAND_TIMEOUT_S

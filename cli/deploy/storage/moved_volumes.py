@@ -1,0 +1,92 @@
+"""Finds the data that a service would start without, as the ``VOLUME`` of its image has moved. Pure.
+
+What the user decides is kept in a label of the service's containers, so that a rollback undoes it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from copy import deepcopy
+from typing import TYPE_CHECKING, Any
+
+from pyswarm.cli.composefile.cluster.mounts.paths import is_below, is_within
+from pyswarm.cli.deploy.storage.image_paths import ImagePaths, pgdata_in
+from pyswarm.common.docker.image_volumes import MovedVolume, clean_path, moved_volumes, moves_label
+from pyswarm.common.docker.labels import MOVED_VOLUMES_LABEL
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import Service
+
+Json = Mapping[str, Any]
+
+#: Where the official image had its data up to PostgreSQL 17. Later ones look elsewhere, unless told.
+FORMER_PGDATA = "/var/lib/postgresql/data"
+
+
+def container_of(spec: Json) -> Any:
+    """The container's part of a service's spec."""
+    return spec["TaskTemplate"]["ContainerSpec"]
+
+
+def mounts_of(spec: Json) -> dict[str, Any]:
+    """By path."""
+    return {clean_path(mount["Target"]): mount for mount in container_of(spec).get("Mounts") or ()}
+
+
+def written_mounts(spec: Json) -> dict[str, str]:
+    """By path, the sources of the volumes and bind mounts that can be written."""
+    return {
+        path: mount["Source"]
+        for path, mount in mounts_of(spec).items()
+        if mount.get("Type") in ("volume", "bind") and mount.get("Source") and not mount.get("ReadOnly")
+    }
+
+
+def earlier_moves(spec: Json, service: Service | None, recorded: Collection[str]) -> list[MovedVolume]:
+    """The decisions that still apply. ``recorded`` are the paths of the service's volumes of its image."""
+    labels = container_of(service["Spec"]).get("Labels") if service is not None else None
+    sources = dict.fromkeys(set(recorded) - mounts_of(spec).keys(), "") | written_mounts(spec)
+    return [move for move in moved_volumes(labels or {}) if sources.get(move.path) == move.source]
+
+
+def with_moves(spec: dict[str, Any], moves: Sequence[MovedVolume]) -> dict[str, Any]:
+    """The spec that carries the decisions out. Nodes do that for the volumes of images."""
+    if not moves:
+        return spec
+    container = container_of(spec := deepcopy(spec))
+    container["Labels"] = {**(container.get("Labels") or {}), MOVED_VOLUMES_LABEL: moves_label(moves)}
+    for move in moves:
+        if move.source and move.target:
+            mounts_of(spec)[move.path]["Target"] = move.target
+        elif move.source:
+            container["Mounts"].remove(mounts_of(spec)[move.path])
+        if move.path == move.target == FORMER_PGDATA and not pgdata_in(container.get("Env")):
+            container["Env"] = [*(container.get("Env") or ()), f"PGDATA={FORMER_PGDATA}"]
+    return spec
+
+
+def still_needed(moves: Iterable[MovedVolume], image: ImagePaths) -> list[MovedVolume]:
+    """Without those that an image has undone, or has outdated by moving on."""
+    return [m for m in moves if m.path not in image.volumes and m.target in ("", m.path, *image.volumes)]
+
+
+def left_mounts(spec: Json, image: ImagePaths, former: ImagePaths | None, new: Collection[str]) -> Iterator[str]:
+    """The paths of the file's mounts that the image no longer uses. ``new`` are the paths at which it would get an
+    empty volume. Without the ``former`` image, a mount counts if such a volume is above it."""
+    for path in written_mounts(spec).keys() - image.volumes if new else ():
+        if path == FORMER_PGDATA and image.pgdata:
+            pgdata = pgdata_in(container_of(spec).get("Env")) or image.pgdata
+            is_left = not any(is_within(pgdata, each) for each in mounts_of(spec))
+        elif former is not None:
+            is_left = path in former.volumes
+        else:
+            is_left = any(is_below(path, each) for each in new)
+        if is_left:
+            yield path
+
+
+def kept_at(path: str, left: Collection[str], new: Collection[str]) -> str:
+    """Where the data of one of the ``left`` paths belongs: at the path that has replaced it, or else, as within a
+    volume that has moved up, where it is."""
+    (only,) = new if len(new) == len(left) == 1 else (path,)
+    return path if is_below(path, only) else only
