@@ -98,8 +98,8 @@ class DataGuard:
         taken = {*mounts_of(spec), *(path for _, path in own), *(move.target for move in moves)}
         new = image.volumes - taken - self._unwritten(name)
         left = {path: volume_ref(v) for v, path in own if path not in {*image.volumes, *mounts_of(spec)}}
-        if new and sources:
-            found = left_mounts(spec, image, self._former_image(service, request), new)
+        if sources:
+            found = left_mounts(spec, image, self._former_image(service, request) if new else None, new)
             left |= {path: sources[path] for path in found if path in sources}
         undecided = sorted(left.keys() - {move.path for move in moves})
         for path in undecided:

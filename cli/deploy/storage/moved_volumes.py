@@ -73,12 +73,12 @@ def still_needed(moves: Iterable[MovedVolume], image: ImagePaths) -> list[MovedV
 def left_mounts(spec: Json, image: ImagePaths, former: ImagePaths | None, new: Collection[str]) -> Iterator[str]:
     """The paths of the file's mounts that the image no longer uses. ``new`` are the paths at which it would get an
     empty volume. Without the ``former`` image, a mount counts if such a volume is above it."""
-    for path in written_mounts(spec).keys() - image.volumes if new else ():
+    for path in written_mounts(spec).keys() - image.volumes:
         if path == FORMER_PGDATA and image.pgdata:
             pgdata = pgdata_in(container_of(spec).get("Env")) or image.pgdata
             is_left = not any(is_within(pgdata, each) for each in mounts_of(spec))
         elif former is not None:
-            is_left = path in former.volumes
+            is_left = bool(new) and path in former.volumes
         else:
             is_left = any(is_below(path, each) for each in new)
         if is_left:

@@ -12,6 +12,8 @@ from support.simulated.agents import IMAGE_PATHS
 from support.simulated.host import Container, Data, Host
 from support.simulated.world import World, simulated_swarm
 
+from pyswarm.common.docker.image_volumes import added_volumes
+
 OLD, NEW = IMAGE_PATHS["pg:17"], IMAGE_PATHS["pg:18"]
 PGDATA = {"pg:17": OLD, "pg:18": f"{NEW}/18/docker"}
 UP = "compose -f compose.yaml -p shop up -d"
@@ -79,8 +81,12 @@ def test_postgresql_18_gets_the_data_of_17_on_request_and_again_after_down(user:
         user.run(keep)
         assert (user.data(), user.env()) == ({OLD: (1,), NEW: ()}, (f"PGDATA={OLD}",))
         assert "up to date" in user.run(UP)
+        # As psql does with its history, since that is the home directory.
+        ((_, container),) = user.running()
+        container.written[NEW] = added_volumes(container.task.spec)[NEW]
+        user.world.wait(2)
         user.run("compose -p shop down")
-    user.up("pg:17", volumes=volumes)
+    user.run(user.refused("pg:17", volumes=volumes)[1])
     assert (user.data(), user.env()) == ({OLD: (1,)}, ())
 
 
