@@ -118,7 +118,9 @@ class StandbyLoop(StoreLoop):
             task.cancel()
             await asyncio.wait([task])
         for key in wanted.keys() - self._replicating.keys():
-            self._replicating[key] = self._tasks.spawn(self._rounds.run({v.id: v.uid for v in wanted[key]}), "rounds")
+            self._replicating[key] = self._tasks.spawn(
+                self._rounds.run({v.id: v.uid for v in wanted[key]}), "rounds"
+            )
 
     async def _keep_state(self, volume: Volume) -> None:
         await update_state(self.store, volume, self._present_state)
