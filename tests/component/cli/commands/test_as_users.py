@@ -27,7 +27,8 @@ secret create app_new file; secret inspect app_key; secret inspect --pretty app_
 secret update -d app_key file; secret rm app_new
 context create own --docker host={host}; context inspect; context ls; context show; context use default
 context rm -f own
-domain ca; domain ls; domain renew app.test; image ls; image prune -f; image push busybox
+domain ca; domain ls; domain release app.test/admin; domain renew app.test
+image ls; image prune -f; image push busybox
 network create -d overlay app_new; network check; network connect app_default c; network disconnect app_default c
 network inspect app_default; network inspect -v app_default; network ls; network rm app_new; network prune -f
 node add {closed}; node demote h1; node promote h1; node failover --dry-run h1; node inspect self h1
