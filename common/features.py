@@ -85,3 +85,5 @@ CLOSED_PATHS: Final = 5
 REDATED_BACKUPS: Final = 5
 #: The volumes of a group are backed up at one moment, and their backups remember that.
 BACKUP_SETS: Final = 5
+#: Backups on the disks of nodes have a copy on a second host. An earlier manager would take it for another backup.
+BACKUP_COPIES: Final = 5

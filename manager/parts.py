@@ -25,6 +25,7 @@ from pyswarm.manager.resources.domains.metrics import DomainMetrics
 from pyswarm.manager.resources.volumes.presence import PresenceWatcher
 from pyswarm.manager.resources.volumes.rejoin import RejoinWatcher
 from pyswarm.manager.storage.backups.catalog import BackupCatalog
+from pyswarm.manager.storage.backups.copy_loop import CopyLoop
 from pyswarm.manager.storage.backups.loop import BackupLoop
 from pyswarm.manager.storage.backups.metrics import BackupMetrics
 from pyswarm.manager.storage.backups.verify_loop import VerificationLoop
@@ -144,6 +145,7 @@ class Parts:
             ("synchronous", self.synchronous),
             ("backup-catalog", self.catalog),
             ("backup-verification", VerificationLoop(store, clock, self._identity.node_id)),
+            ("backup-copies", CopyLoop(store, clock, self.catalog.wait_until_read)),
             ("backups", BackupLoop(store, clock, self.jobs, self._identity.node_id)),
             ("backupstores", self.store_sync),
             ("certificates", CertificateLoop(store, clock)),

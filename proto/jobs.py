@@ -12,6 +12,8 @@ from pyswarm.common.types.backup import (
     BackupSetOrder,
     BackupSetResult,
     CheckOrder,
+    CopyOrder,
+    CopyResult,
     PruneOrder,
     ReadOrder,
     RestoreOrder,
@@ -52,6 +54,7 @@ CHECK_BACKUPS = Action("backup.check", CheckOrder, bytes)
 DOWNLOAD_BACKUP = Action("backup.download", ReadOrder, _EMPTY)
 RESTORE_BACKUP = Action("backup.restore", RestoreOrder, _EMPTY)
 DISCARD_RESTORE = Action("backup.discard", str, _EMPTY)
+COPY_BACKUPS = Action("backup.copy", CopyOrder, CopyResult)
 PRUNE_BACKUPS = Action("backup.prune", PruneOrder, _EMPTY)
 #: Deletes snapshots without pruning, for a repository that is damaged.
 DROP_BACKUPS = Action("backup.drop", PruneOrder, _EMPTY)

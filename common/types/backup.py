@@ -89,6 +89,20 @@ class Backup(Object, frozen=True):
     #: The backups that show the same moment, this one among them: the ``started_at`` of each, by its volume's
     #: ``uid``. That of an unchanged volume is an earlier one, and so in several sets. Empty if it was made alone.
     backup_set: Annotated[dict[str, datetime], Since(5)] = {}
+    #: Set on a copy that a further host has of a backup: that backup's ID, whose own record may be gone.
+    copy_of: Annotated[str, Since(5)] = ""
+    #: Only this copy ``is_removed``, or another one stands for the backup's removal.
+    is_dropped: Annotated[bool, Since(5)] = False
+
+    @property
+    def original_id(self) -> str:
+        """The ID that users know, which all copies share."""
+        return self.copy_of or self.id
+
+    @property
+    def may_be_intact(self) -> bool:
+        """Whether it is good, or only waits to be verified."""
+        return not self.is_removed and self.state in (BackupState.GOOD, BackupState.SUSPECT)
 
     @property
     def made_at(self) -> datetime:
@@ -175,6 +189,21 @@ class RestoreOrder(Object, frozen=True):
     labels: dict[str, str] = {}
     backup: ReadOrder | None = None
     archive: StreamEnd | None = None
+
+
+class CopyOrder(Object, frozen=True):
+    """Has a manager's node copy snapshots to a repository, which it creates if need be."""
+
+    source: RepositoryGrant
+    target: RepositoryGrant
+    snapshot_ids: tuple[str, ...] = ()
+
+
+class CopyResult(Object, frozen=True):
+    """The ID in the target of each snapshot that is there now, by its ID in the source, and why others are not."""
+
+    snapshot_ids: dict[str, str] = {}
+    error: str = ""
 
 
 class PruneOrder(Object, frozen=True):

@@ -1,6 +1,7 @@
 """``/pyswarm/backups``: backups of volumes, and the archives that are downloaded or restored."""
 
 from contextlib import AbstractAsyncContextManager
+from itertools import groupby
 from typing import Any
 
 import msgspec
@@ -24,13 +25,17 @@ async def listing(request: web.Request) -> web.Response:
     """The backups that the caller may see."""
     control = await request.app[BACKEND].reader(request)
     hostnames = {node.id: node.description.hostname for node in await control.list_nodes()}
-    return json_response([_shown(backup, hostnames) for backup in await control.list_backups()])
+    backups = groupby(await control.list_backups(), key=lambda backup: backup.original_id)
+    return json_response([_shown(list(copies), hostnames) for _, copies in backups])
 
 
-def _shown(backup: Backup, hostnames: dict[str, str]) -> dict[str, Any]:
-    repository = backup.repository
+def _shown(copies: list[Backup], hostnames: dict[str, str]) -> dict[str, Any]:
+    """The first copy is the one that a restore would read."""
+    backup, repository = copies[0], copies[0].repository
+    others = (each for each in copies[1:] if each.may_be_intact and each.repository.node_id in hostnames)
+    hosts = [hostnames.get(each.repository.node_id, "(removed)") for each in (backup, *others)]
     return {
-        "ID": backup.id,
+        "ID": backup.original_id,
         "Volume": backup.spec.name,
         "Hostname": backup.spec.hostname,
         "Labels": backup.spec.labels,
@@ -40,7 +45,8 @@ def _shown(backup: Backup, hostnames: dict[str, str]) -> dict[str, Any]:
         "Scheduled": backup.is_scheduled,
         "SizeBytes": backup.snapshot.size_bytes,
         "AddedBytes": backup.snapshot.added_bytes,
-        "Store": repository.store or f"node {hostnames.get(repository.node_id, '(removed)')}",
+        "Store": repository.store or f"node {hosts[0]}",
+        "Hosts": [] if repository.store else hosts,
         "Repository": repository.directory,
         "Snapshot": backup.snapshot.id,
     }

@@ -10,6 +10,7 @@ from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.ids import ID_LENGTH
 from pyswarm.common.types import Config, Network, Node, Secret, Service, Task, TaskState, Volume
 from pyswarm.manager.resources.fileversions.present import listed
+from pyswarm.manager.storage.backups import records
 from pyswarm.manager.store.state import Stored, View
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
 
@@ -41,8 +42,12 @@ def select(view: View, kind: str, filters: Filters) -> list[Stored]:
     if kind == "config":
         return _files(view, "config", filters)
     if kind == "backup" and not filters:
+        # Each backup is followed by its other copies.
+        copies = records.by_original(backups := records.listed(view))
         return [
-            *sorted((b for b in view.backups.values() if not b.is_removed), key=lambda b: (b.created_at, b.id))
+            each
+            for best in records.distinct(view, backups)
+            for each in (best, *(copy for copy in copies[best.original_id] if copy is not best))
         ]
     if kind == "volume":
         # Only volumes in which services keep data; claims of removed services do not count.

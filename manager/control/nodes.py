@@ -30,6 +30,7 @@ from pyswarm.manager.control.validate import specs
 from pyswarm.manager.resources.volumes import forget_node
 from pyswarm.manager.resources.volumes.losses import last_copies_on, remedies_of_node, slots_of_node
 from pyswarm.manager.resources.volumes.stranded import down_since
+from pyswarm.manager.storage.backups import records, redundancy
 from pyswarm.manager.storage.recovery.host_loss import Facts, LossPlanner
 from pyswarm.manager.storage.recovery.loss_wording import advice_for
 from pyswarm.manager.store.leading.leadership import RaftLeadership
@@ -172,8 +173,8 @@ class NodeControl:
         """Removes a node. Its certificate is refused from then on. Returns warnings for the user.
 
         The leader's loops give up the node's tasks and replace them, as they may be too many for one change. A
-        node that is not down, or that has the data of services, is removed only with ``force``. The slots that
-        have data there keep waiting for it.
+        node that is not down, or that has the data of services or the only copy of a backup, is removed only with
+        ``force``. The slots that have data there keep waiting for it.
         """
         now = timestamp(self._clock.now())
         counted_out = await self._count_out_lost_manager(ref, force=force)
@@ -182,8 +183,15 @@ class NodeControl:
             node = tx.view.nodes.find(ref)
             if _is_manager(node) and node.id != counted_out:
                 raise FailedPrecondition(_still_a_manager(node) + self._failover_advice(tx.view, node))
+            backups = redundancy.only_on(tx.view, node.id)
+            has_backups = f"node {node.id} has the only copy of {records.summary(backups)}"
             if node.status.state is not NodeState.DOWN and not force:
-                raise FailedPrecondition(f"node {node.id} is not down and can't be removed")
+                drain = f"'pyswarm node update --availability drain --move-data --wait {node.id}'"
+                can_copy = backups and tx.can_store(features.BACKUP_COPIES)
+                advice = (
+                    f". It has the only copy of {records.summary(backups)}: run {drain} first" if can_copy else ""
+                )
+                raise FailedPrecondition(f"node {node.id} is not down and can't be removed{advice}")
             slots, keeps_data = slots_of_node(tx.view, node.id), tx.can_store(features.KEPT_VOLUMES)
             needed, spare = (last_copies_on(tx.view, node.id, of_lost=is_lost) for is_lost in (True, False))
             if slots and not force and (advice := self._failover_advice(tx.view, node)):
@@ -206,11 +214,17 @@ class NodeControl:
                 raise FailedPrecondition(
                     f"{has_copies} the lost volume {needed}: bring its host back, or remove it with --force"
                 )
+            if backups and not force:
+                raise FailedPrecondition(
+                    f"{has_backups}: start its host or let it join again, so that another host gets a copy, "
+                    f"or give that up with 'pyswarm node rm --force {node.id}'"
+                )
             notes = [f"{has_data}: {_outlook(keeps_data)}"] if slots else []
             if remedies and not slots:
                 notes.append(f"node {node.id} has the data of removed services, which a Compose project waits for")
             notes += remedies
             notes += [f"{has_copies} the lost volume {needed}"] if needed else []
+            notes += [f"{has_backups}, which cannot be read until its host joins again"] if backups else []
             return notes + ([f"{has_copies} {spare}"] if spare else [])
 
         return await self._store.update(build, reason="node remove")

@@ -14,7 +14,8 @@ from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.reads import wait_until_readable
 from pyswarm.manager.control.replies import list_reply, object_reply
 from pyswarm.manager.control.volumes.listing_removal import VolumeControl
-from pyswarm.manager.storage.operations import drain, failover, move, standby_change, steps
+from pyswarm.manager.storage import drain
+from pyswarm.manager.storage.operations import failover, move, standby_change, steps
 from pyswarm.manager.store.leading.leadership import RaftLeadership
 from pyswarm.manager.store.state import Store, Transaction, View
 from pyswarm.proto.control import calls
@@ -90,7 +91,7 @@ class OperationControl:
 
     @handles(calls.DRAIN_NODE)
     async def drain(self, request: pb.OperationRequest, _context: Context) -> pb.ObjectReply:
-        """Begins to move the volumes of a node's slots away, and then to drain it."""
+        """Begins to move the volumes of a node's slots and its backups away, and then to drain it."""
         return object_reply(
             await self._store.update(lambda tx: drain.begin(tx, tx.view.nodes.find(request.ref)), reason="drain")
         )

@@ -35,6 +35,7 @@ def test_volumes_are_backed_up_skipped_and_kept_off_their_host(cluster: Cluster)
         lambda: details(cluster, "kept")["LastBackupAt"] > first["LastBackupAt"], 120, "the backup counts as fresh"
     )
     assert (stores("kept"), stores("cache")) == ([store], [])
+    wait_until(lambda: len(cluster.get("/pyswarm/backups")[0]["Hosts"]) == 2, 120, "a second host has the backup")
     assert [each["Name"] for each in cluster.get("/pyswarm/status")["Unprotected"]] == ["cache"]
 
     pyswarm(cluster, "swarm", "update", "--volume-backup-every", "1h")

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 from support import conda_forge
 from support.env import require_binary, require_root, wait_until
 from support.etcd_lab import free_port
@@ -74,6 +75,27 @@ async def test_a_restore_has_everything_but_devices(
     assert has_holes(tmp_path / "target") or program == "/usr/bin/restic"
     assert len(snapshot.id) == 64
     assert 300_000 < snapshot.added_bytes < snapshot.size_bytes
+
+
+@pytest.mark.long
+async def test_a_copy_is_found_by_its_origin_and_shares_data_with_later_backups(
+    restic: VolumeRepository, program: str, env: dict[str, str], tmp_path: Path
+) -> None:
+    source = fill(tmp_path / "data")
+    (source / "large").write_bytes(os.urandom(8 * MIB))
+    snapshot = await restic.backup(source, "data", (), _no_progress)
+    origins = await restic.origins([snapshot.id, "0" * 64])
+    second_env = {"RESTIC_REPOSITORY": env["RESTIC_REPOSITORY"] + "second/", "RESTIC_PASSWORD": "other"}
+    second_env |= {name.replace("_", "_FROM_"): value for name, value in env.items()}
+    second = VolumeRepository(program, second_env, tmp_path / "scratch")
+    for _ in range(2):
+        await second.copy_in([snapshot.id])
+    ((copy_id, origin),) = (await second.origins()).items()
+    assert origins == {snapshot.id: origin}
+    await second.restore(replace(snapshot, id=copy_id), tmp_path / "target", _no_progress)
+    assert described(tmp_path / "target") == described(source)
+    os.utime(source / "large")
+    assert (await second.backup(source, "data", (), _no_progress)).added_bytes < MIB / 8
 
 
 @pytest.mark.long

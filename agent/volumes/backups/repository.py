@@ -49,6 +49,14 @@ class _Message(msgspec.Struct):
     data_added: int = 0
 
 
+class _Listed(msgspec.Struct):
+    """An item of ``restic snapshots --json``."""
+
+    id: str
+    tree: str
+    original: str = ""
+
+
 class VolumeRepository:
     """One repository. ``env`` has its location and password, and ``scratch`` is a directory for temporary files.
 
@@ -192,6 +200,26 @@ class VolumeRepository:
                 # Release 0.14 prints no progress for a restore.
                 progress(done_bytes := max(restic.written_bytes, done_bytes), 0)
         return done_bytes
+
+    async def copy_in(self, snapshot_ids: Sequence[str]) -> None:
+        """Adds snapshots of the repository that the variables ``RESTIC_FROM_*`` name. If this one has to be
+        created, it splits files as that one does, so that later backups share data with the copies."""
+        if not await self._exists():
+            await self._restic.run("init", "--copy-chunker-params")
+        if snapshot_ids:
+            # The source needs no lock, for which a full disk would have no room.
+            await self._despite_locks(lambda: self._restic.run("copy", "--no-lock", "--quiet", *snapshot_ids))
+
+    async def origins(self, snapshot_ids: Sequence[str] = ()) -> dict[str, tuple[str, str]]:
+        """What each of these snapshots, or of all, has in common with its copies, which have other IDs: the ID of
+        the first, and the hash of the files."""
+        output = await self._restic.run("snapshots", "--no-lock", "--json", *snapshot_ids)
+        try:
+            listed = msgspec.json.decode(output, type=list[_Listed] | None) or ()
+        except msgspec.DecodeError as exc:
+            raise FailedPrecondition(f"restic's list of snapshots cannot be read: {exc}") from exc
+        found = {each.id: (each.original or each.id, each.tree) for each in listed}
+        return {each: found[each] for each in snapshot_ids or found if each in found}
 
     async def forget(self, snapshot_ids: Collection[str]) -> None:
         """Removes snapshots, and the data that no other one needs. Those that are gone already are skipped."""

@@ -26,9 +26,9 @@ from pyswarm.common.volume_settings import BTRFS
 _COLUMNS = {
     "ID": "ID", "Volume": "VOLUME", "Created": "CREATED", "CreatedAt": "CREATED AT", "Size": "SIZE",
     "Added": "ADDED", "Store": "STORE", "Trigger": "TRIGGER", "Verified": "VERIFIED", "Repository": "REPOSITORY",
-    "Snapshot": "SNAPSHOT", "State": "STATE",
+    "Snapshot": "SNAPSHOT", "State": "STATE", "Stores": "STORE",
 }  # fmt: skip
-_DEFAULT = ("ID", "Volume", "Created", "Size", "Added", "Store", "Trigger")
+_DEFAULT = ("ID", "Volume", "Created", "Size", "Added", "Stores", "Trigger")
 _ID = re.compile(r"[0-9a-z]{1,25}")
 _DETACH = click.option("-d", "--detach", is_flag=True, help="Print the operation's ID and do not wait")
 _READER = click.option("--node", default="", help="Node that reads the backup [the volume's, or this manager]")
@@ -140,6 +140,7 @@ def ls(client: Client, ref: str, form: str | None, quiet: bool) -> None:
 def _row(backup: Any, now: datetime) -> Row:
     return {
         **{key: backup[key] for key in ("ID", "CreatedAt", "Store", "Repository", "Snapshot")},
+        "Stores": ", ".join([backup["Store"], *backup.get("Hosts", ())[1:]]),
         "Volume": _volume_of(backup),
         "Created": ago(backup["CreatedAt"], now),
         "Size": human_bytes(backup["SizeBytes"]),
@@ -156,7 +157,7 @@ def _row(backup: Any, now: datetime) -> Row:
 @_DETACH
 @pass_client
 def verify(client: Client, ref: str, node: str, detach: bool) -> None:
-    """Read all data of a backup, and compare its checksums."""
+    """Read all data of a backup on each of its hosts, and compare its checksums."""
     _finish(client, client.post(f"{_backup_path(ref)}/verify", node=node), detach=detach)
 
 

@@ -120,7 +120,7 @@ def readmit(client: Client, nodes: tuple[str, ...]) -> None:
 )
 @click.option("--label-add", multiple=True, type=LABEL, metavar="KEY=VALUE", help="Add or update a node label")
 @click.option("--label-rm", multiple=True, metavar="KEY", help="Remove a node label if exists")
-@click.option("--move-data", is_flag=True, help="Move the volumes of its tasks to other nodes before draining it")
+@click.option("--move-data", is_flag=True, help="Take its tasks' volumes and its backups to other nodes first")
 @click.option("-q", "--quiet", is_flag=True, help="Suppress progress output")
 @click.option("--role", type=click.Choice(["worker", "manager"]), help="Role of the node")
 @click.option("--wait", is_flag=True, help="Wait until a drained node is empty and its tasks run elsewhere")

@@ -3,8 +3,6 @@
 from collections import Counter
 from collections.abc import Sequence
 
-from msgspec.structs import replace
-
 from pyswarm.common import features
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound
@@ -107,7 +105,8 @@ class VolumeBackups:
         """Removes a backup. Its data is deleted when no operation uses the volume's backups."""
 
         def build(tx: Transaction) -> None:
-            tx.update(replace(records.find_backup(callers_view(tx.view), request.ref), is_removed=True))
+            for copy in records.removed(tx.view, [records.find_backup(callers_view(tx.view), request.ref)]):
+                tx.update(copy)
 
         await self._store.update(build, reason="backup remove")
         return pb.Empty()

@@ -40,6 +40,7 @@ from pyswarm.manager.resources.volumes.losses import removal_notes
 from pyswarm.manager.resources.volumes.presence import is_substitute
 from pyswarm.manager.resources.volumes.stranded import hostname_of, stranded_volumes
 from pyswarm.manager.resources.volumes.successors import successor_uid
+from pyswarm.manager.storage.backups import records
 from pyswarm.manager.storage.backups.protection import with_protection
 from pyswarm.manager.storage.operations.preemption import preempt
 from pyswarm.manager.storage.operations.steps import require_idle, unfinished
@@ -278,7 +279,8 @@ def _keep_last_backup(tx: Transaction, lost: VolumeInfo) -> None:
     volume = tx.view.volumes.get(volume_id(lost.node_id, lost.name))
     backups = (copy.backup for copy in copies_of(tx.view, volume)) if volume is not None else ()
     if (newest := next(filter(None, backups), None)) is not None and newest.is_default:
-        tx.update(replace(newest, is_default=False, expires_at=None))
+        for each in records.all_copies(tx.view, newest):
+            tx.update(replace(each, is_default=False, expires_at=None))
 
 
 def _meant(found: list[VolumeInfo]) -> list[VolumeInfo]:

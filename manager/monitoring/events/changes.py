@@ -59,11 +59,14 @@ def _version_changed(old: Stored | None, file: Secret | Config) -> ClusterEvent 
 
 
 def _backup_changed(old: Stored | None, backup: Backup) -> ClusterEvent | None:
-    """To users a backup is removed before its record is."""
+    """To users a backup is removed before its record is, and its copies do not come and go."""
+    if backup.is_dropped or (old is None and backup.copy_of):
+        return None
     if isinstance(old, Backup) and (old.is_removed or not backup.is_removed):
         return None
     attributes = {"name": f"{backup.spec.hostname}/{backup.spec.name}"}
-    return _event(backup, "create" if old is None else "remove", attributes, _ns(backup.updated_at))
+    shown = replace(backup, id=backup.original_id)
+    return _event(shown, "create" if old is None else "remove", attributes, _ns(backup.updated_at))
 
 
 def _operation_changed(old: Stored | None, op: Operation) -> ClusterEvent | None:

@@ -1,12 +1,15 @@
-"""The problems of backups that are damaged or missing, or cannot be verified. Pure."""
+"""The problems of backups that are damaged, missing or evicted, or cannot be verified or copied. Pure."""
 
 from collections.abc import Iterator, Sequence
+from datetime import datetime
 
 from pyswarm.common.types.backup import Backup, BackupState
 from pyswarm.common.types.operation import OperationState
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.monitoring.status.wording import command, node_name, node_ref, sentence
-from pyswarm.manager.storage.backups import damage, records
+from pyswarm.manager.storage.backups import damage, records, redundancy
+from pyswarm.manager.storage.backups.schedule import latest_operations
+from pyswarm.manager.storage.operations.steps import EVICTION, title
 from pyswarm.manager.store.state import View
 
 _WORDS = {
@@ -38,7 +41,44 @@ def damage_problems(view: View) -> Iterator[Problem]:
                 since=attempt.updated_at,
                 cause=sentence(attempt.error),
                 remedy="Check the backup store, then verify the newest backup.",
-                commands=(command("backup", "verify", newest.id[:12]),),
+                commands=(command("backup", "verify", newest.original_id[:12]),),
+            )
+
+
+def history_problems(view: View, now: datetime) -> Iterator[Problem]:
+    """One for each node that has lately deleted backups for lack of space, and one for each volume whose backups
+    could not be copied to a second host."""
+    evictions = [op for op in view.operations.values() if op.spec.kind == EVICTION]
+    for node in view.nodes.values() if evictions else ():
+        if own := sorted((op for op in evictions if node.id in op.spec.volumes), key=lambda op: op.created_at):
+            earlier = f" That has happened {len(own)} times within a day." if len(own) > 1 else ""
+            yield Problem(
+                id=f"backup/evicted/{node.id}",
+                severity=Severity.WARNING,
+                kind="backup",
+                name=node_name(node),
+                title=f"Backups on {node_name(node)} were deleted for lack of space",
+                since=own[0].created_at,
+                cause=sentence(own[-1].warnings[0]) + earlier,
+                remedy="Free some disk space there, add a node, or add a store with 'pyswarm backup store add'.",
+                commands=(command("backup", "ls"),),
+            )
+    failed = {
+        k: op for k, op in latest_operations(view, records.COPY).items() if op.state is OperationState.FAILED
+    }
+    for uid, backups in records.by_volume(redundancy.on_one_host(view, now) if failed else ()).items():
+        if (attempt := failed.get(redundancy.lock_of(uid))) is not None:
+            spec = backups[-1].spec
+            yield Problem(
+                id=f"backup/{uid}/copy",
+                severity=Severity.WARNING,
+                kind="backup",
+                name=f"{spec.hostname}/{spec.name}",
+                title=f"Backups of volume {spec.name} are on one host only",
+                since=attempt.updated_at,
+                cause=f"The {title(attempt)} has failed: {attempt.error.rstrip('.')}.",
+                remedy="Check both hosts and their free space. The copy is tried again every ten minutes.",
+                commands=(command("backup", "ls", spec.name),),
             )
 
 
@@ -47,21 +87,29 @@ def _damage_problem(view: View, uid: str, bad: Sequence[Backup], good: Sequence[
     name, hostname, remedies, commands = newest.spec.name, newest.spec.hostname, [], []
     volume = next((each for each in view.volumes.values() if each.uid == uid), None)
     node = view.nodes.get(volume.node_id) if volume is not None else None
+    # 'backup rm' would remove their good copies too.
+    intact = {backup.original_id for backup in good}
+    if any(backup.original_id in intact for backup in bad):
+        remedies.append(
+            "Check the store's disk. Backups that another host has are copied again where there is room."
+        )
     if volume is not None and node is not None:
         name, hostname = volume.spec.name, node_name(node)
-        if not node.status.is_away and not (good and good[-1].made_at > newest.made_at):
+        if not node.status.is_away and not (good and good[-1].made_at >= newest.made_at):
             remedies.append("Make a new backup, which shares no data with them.")
             commands.append(command("volume", "backup", f"{node_ref(view, node)}/{name}"))
-    if lost := [backup.id[:12] for backup in bad if backup.state is not BackupState.SUSPECT]:
+    intact |= {backup.original_id for backup in bad if backup.may_be_intact}
+    if lost := list(dict.fromkeys(each.original_id[:12] for each in bad if each.original_id not in intact)):
         remedies.append("Check the store's disk, and remove the backups that are damaged or missing.")
         commands.append(command("backup", "rm", *lost))
     counts = ((sum(backup.state is state for backup in bad), word) for state, word in _WORDS.items())
     found = ", ".join(f"{count} {word}" for count, word in counts if count)
     holder = view.nodes.get(newest.repository.node_id)
     where = f"on {node_name(holder)}" if holder is not None else f"in {newest.repository.store or 'a lost store'}"
-    left = f"The newest good one is {good[-1].id[:12]}." if good else "No good one is left."
+    left = f"The newest good one is {good[-1].original_id[:12]}." if good else "No good one is left."
     is_missing = all(backup.state is BackupState.MISSING for backup in bad)
-    what = "are missing" if is_missing else "are damaged" if lost else "may be damaged"
+    is_certain = not all(backup.may_be_intact for backup in bad)
+    what = "are missing" if is_missing else "are damaged" if is_certain else "may be damaged"
     return Problem(
         id=f"backup/{uid}/damage",
         severity=Severity.WARNING,

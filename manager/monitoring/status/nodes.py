@@ -16,6 +16,7 @@ from pyswarm.manager.monitoring.status.wording import MAX_NAMED, command, node_n
 from pyswarm.manager.resources.volumes.copies import newest_copy, removal_command
 from pyswarm.manager.resources.volumes.index import why_closed
 from pyswarm.manager.resources.volumes.stranded import down_since, is_needed, rejoined_as
+from pyswarm.manager.storage.backups import records, redundancy
 from pyswarm.manager.storage.recovery.loss_wording import Advice, advice_for
 from pyswarm.manager.store.state import View
 from pyswarm.manager.store.state.clock_skew import MAX_SKEW_S, usual_offset_s
@@ -150,7 +151,9 @@ def _if_gone(
         return advice
     demote = (command("node", "demote", ref),) if is_manager else ()
     text = "remove it; its data has no backup elsewhere" if stranded else "remove it"
-    removal = command("node", "rm", *(["--force"] if stranded else []), ref)
+    if backups := redundancy.only_on(view, view.nodes.find(ref).id):
+        text += f"; only it has {records.summary(backups)}"
+    removal = command("node", "rm", *(["--force"] if stranded or backups else []), ref)
     # Services wait for their volumes also after the node is removed.
     needed = [removal_command(view, each) for each in stranded if is_needed(view, each)][:MAX_NAMED]
     if needed:

@@ -25,7 +25,7 @@ from pyswarm.common.types.volume import VolumeUsage
 from pyswarm.manager.access.users.isolation import find_dependency
 from pyswarm.manager.monitoring.status import nodes, volumes
 from pyswarm.manager.monitoring.status.conflicts import conflict_problems
-from pyswarm.manager.monitoring.status.damage import damage_problems
+from pyswarm.manager.monitoring.status.damage import damage_problems, history_problems
 from pyswarm.manager.monitoring.status.host_networks import host_network_problems
 from pyswarm.manager.monitoring.status.missing_images import missing_images
 from pyswarm.manager.monitoring.status.missing_volumes import missing_volumes
@@ -105,6 +105,7 @@ def swarm_status(view: View, facts: Facts) -> SwarmStatus:
     if facts.no_leader is None or facts.no_leader.is_elected:
         found += volumes.copy_problems(view, facts.now)
         found += damage_problems(view)
+        found += history_problems(view, facts.now)
         found += unsent_problems(view, facts.unsent)
         found += stalled_promotions(view, facts.now)
         found += conflict_problems(view, facts.refused_hosts)

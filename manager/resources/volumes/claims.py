@@ -229,7 +229,7 @@ def with_history(tx: Transaction, restored: Volume, backup: Backup | None) -> Vo
     uid = backup.repository.volume_id
     if any(volume.uid == uid for volume in tx.view.volumes.values()):
         return restored
-    return replace(restored, uid=uid, replacement=Replacement(at=tx.now, backup_id=backup.id))
+    return replace(restored, uid=uid, replacement=Replacement(at=tx.now, backup_id=backup.original_id))
 
 
 def give_up_volume(tx: Transaction, node_id: str, name: str) -> None:

@@ -52,7 +52,7 @@ def copies_of(view: View, volume: Volume, backups: Iterable[Backup] | None = Non
         for backup in (view.backups.values() if backups is None else backups)
         if backup.repository.volume_id == volume.uid
         and backup.is_good
-        and not volume.is_superseded(backup.fresh_at, backup.id)
+        and not volume.is_superseded(backup.fresh_at, backup.original_id)
     ]
     state = volume.replication
     if state.standby_node_id and state.copied_at is not None and not volume.is_superseded(state.copied_at):
@@ -93,7 +93,7 @@ def recovery_command(view: View, volume: Volume, copy: Copy) -> str:
         return f"pyswarm volume failover {volume_ref(view, volume)}"
     if is_gone(view, volume.node_id):
         return f"pyswarm backup recover {volume.node_id}"
-    return f"pyswarm volume restore --replace {copy.backup.id} {volume_ref(view, volume)}"
+    return f"pyswarm volume restore --replace {copy.backup.original_id} {volume_ref(view, volume)}"
 
 
 def removal_command(view: View, volume: Volume) -> str:

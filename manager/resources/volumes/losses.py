@@ -59,6 +59,7 @@ def removal_notes(view: View, volume: Volume, *, keeps_standby: bool) -> Iterato
         fates.append(f"its standby on {node.description.hostname} {fate}")
     if backup := next((copy.backup for copy in copies if copy.backup is not None), None):
         stays = "stays for seven days" if backup.is_default else "stays"
-        fates.append(f"its newest backup {stays}: 'pyswarm volume restore {backup.id} {name}' brings it back")
+        restore = f"pyswarm volume restore {backup.original_id} {name}"
+        fates.append(f"its newest backup {stays}: '{restore}' brings it back")
     held = f" had the data of {abridged(users, MAX_SHOWN)}" if users else " is removed"
     yield f"volume {ref}{held}; {'; '.join(fates) or 'it has no standby or backup'}"

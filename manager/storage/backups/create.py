@@ -171,7 +171,12 @@ def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
 
 
 def _prepared(view: View, op: Operation, data: _Data) -> Operation:
-    backups, members, errors, warnings = records.by_volume(records.listed(view)), [], {}, list[str]()
+    backups, members, errors, warnings = (
+        records.by_volume(records.distinct(view, records.listed(view))),
+        [],
+        {},
+        list[str](),
+    )
     for member in data.members:
         try:
             repository, notes = _repository_for(view, member, backups.get(member.repository.volume_id, []))

@@ -226,7 +226,7 @@ def _latest_in_place(view: View, volume: Volume, backups: Sequence[Backup], now:
         return not status.is_away or (status.since is not None and now < status.since + REPLACE_AFTER)
 
     newest_first = sorted(backups, key=lambda backup: backup.made_at, reverse=True)
-    current = (backup for backup in newest_first if not volume.is_superseded(backup.fresh_at, backup.id))
+    current = (backup for backup in newest_first if not volume.is_superseded(backup.fresh_at, backup.original_id))
     return next((backup for backup in current if is_in_place(backup.repository)), None)
 
 
@@ -235,7 +235,7 @@ def _needs_another_backup(view: View, volume: Volume, backups: Sequence[Backup])
     own host, as after a move."""
     if not backups or defaults.has_own_interval(volume):
         return False
-    if all(volume.is_superseded(backup.fresh_at, backup.id) for backup in backups):
+    if all(volume.is_superseded(backup.fresh_at, backup.original_id) for backup in backups):
         return True
     is_alone = all(backup.repository.node_id == volume.node_id for backup in backups)
     return is_alone and (bool(stores_of(view).stores) or has_other_host(view, volume.node_id))

@@ -18,7 +18,7 @@ from pyswarm.common.types.volume import RestoreState
 from pyswarm.manager.resources.volumes.successors import backed_up_successors, continue_as
 from pyswarm.manager.storage.backups import create, defaults, prune, records, retention, schedule
 from pyswarm.manager.storage.backups.due import Plan, SetStart, plan_backups
-from pyswarm.manager.storage.backups.eviction import evicted_backups
+from pyswarm.manager.storage.backups.eviction import evict, evicted_backups
 from pyswarm.manager.storage.backups.surveys import Surveys
 from pyswarm.manager.storage.operations.jobs import JobRunner
 from pyswarm.manager.storage.stores import ensure_recovery_key
@@ -94,8 +94,8 @@ class BackupLoop(StoreLoop):
         if (has_changed or is_released) and retention.expired_backups(store.view, self._held_until_s):
             await store.update(partial(_expire, self._held_until_s), reason="backup retention")
         if evicted := evicted_backups(store.view, now):
-            log.warning("old default backups are deleted, as their hosts' disks are full", count=len(evicted))
-            await store.update(_evict, reason="backup eviction")
+            log.warning("old backups are deleted, as their hosts' disks are full", count=len(evicted))
+            await store.update(evict, reason="backup eviction")
         await self._follow_removals()
         # Before backups, or a volume that is backed up without a break would never be pruned.
         for _ in schedule.due_prunings(store.view, now):
@@ -174,13 +174,8 @@ def _end_failed_restores(tx: Transaction) -> None:
 
 
 def _expire(held_uids: Container[str], tx: Transaction) -> None:
-    for backup in retention.expired_backups(tx.view, held_uids)[:MAX_CHANGES]:
-        tx.update(replace(backup, is_removed=True))
-
-
-def _evict(tx: Transaction) -> None:
-    for backup in evicted_backups(tx.view, tx.now)[:MAX_CHANGES]:
-        tx.update(replace(backup, is_removed=True))
+    for backup in records.removed(tx.view, retention.expired_backups(tx.view, held_uids))[:MAX_CHANGES]:
+        tx.update(backup)
 
 
 def _begin_pruning(leader_id: str, tx: Transaction) -> None:

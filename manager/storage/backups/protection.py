@@ -69,4 +69,4 @@ def _has_standby(view: View, volume: Volume) -> bool:
 
 
 def _of_present_data(volume: Volume, backups: Sequence[Backup]) -> list[Backup]:
-    return [backup for backup in backups if not volume.is_superseded(backup.fresh_at, backup.id)]
+    return [backup for backup in backups if not volume.is_superseded(backup.fresh_at, backup.original_id)]

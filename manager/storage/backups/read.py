@@ -32,7 +32,9 @@ def begin(tx: Transaction, backup: Backup, node_id: str, receiver: StreamEnd, pa
     if path:
         _require_path(path)
         steps.require_upgraded(tx.view.nodes.find(node_id), features.REPLACED_VOLUMES)
-    spec = OperationSpec(kind=records.DOWNLOAD, name=f"backup {backup.id[:12]}", labels=backup.spec.labels)
+    spec = OperationSpec(
+        kind=records.DOWNLOAD, name=f"backup {backup.original_id[:12]}", labels=backup.spec.labels
+    )
     data = _Data(repository=backup.repository, backup=backup, node_id=node_id, receiver=receiver, path=path)
     return steps.begin(tx, spec, data, "reading")
 
@@ -55,7 +57,7 @@ def next_step(view: View, op: Operation) -> Run | Wait:
     def then(tx: Transaction, _results: Sequence[bytes]) -> Operation:
         if (backup := tx.view.backups.get(data.backup.id)) is not None and not data.path:
             tx.update(replace(backup, verified_at=tx.now))
-        return steps.completed(op, data.backup.id)
+        return steps.completed(op, data.backup.original_id)
 
     job = Order.of(data.node_id, actions.DOWNLOAD_BACKUP, order)
     return records.wait_for_pruning(view, op) or Run([job], then)

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import InvalidArgument, NotFound
-from pyswarm.common.text import excerpt
+from pyswarm.common.text import abridged, excerpt
 from pyswarm.common.types import NodeRole
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.backup_store import Repository
@@ -17,8 +17,11 @@ from pyswarm.manager.storage.operations.steps import Wait, completed, data_of, u
 from pyswarm.manager.store.state import Transaction, View
 
 #: The kinds of operations.
-KINDS = ("backup", "restore", "replacement", "verification", "download", "pruning")
-BACKUP, RESTORE, REPLACE, VERIFY, DOWNLOAD, PRUNE = KINDS
+KINDS = ("backup", "restore", "replacement", "verification", "download", "pruning", "copy")
+BACKUP, RESTORE, REPLACE, VERIFY, DOWNLOAD, PRUNE, COPY = KINDS
+#: The first step of a copy to a host that has none of the volume's backups.
+CREATING = "creating a repository"
+_MAX_NAMES = 5
 
 
 class RepositoryUser(msgspec.Struct, frozen=True, kw_only=True):
@@ -42,7 +45,7 @@ def place_of(repository: Repository) -> Place:
 
 
 def listed(view: View) -> list[Backup]:
-    """The backups that were not removed, oldest first."""
+    """The backups that were not removed, oldest first, with each of their copies."""
     return sorted((b for b in view.backups.values() if not b.is_removed), key=lambda b: (b.made_at, b.id))
 
 
@@ -59,6 +62,51 @@ def by_volume(backups: Iterable[Backup]) -> dict[str, list[Backup]]:
     return found
 
 
+def by_original(backups: Iterable[Backup]) -> dict[str, list[Backup]]:
+    """The copies of each backup by the ID that users know, in their order."""
+    found: dict[str, list[Backup]] = {}
+    for backup in backups:
+        found.setdefault(backup.original_id, []).append(backup)
+    return found
+
+
+def all_copies(view: View, backup: Backup) -> list[Backup]:
+    """The copies of a backup that were not removed, itself among them."""
+    return [b for b in view.backups.values() if b.original_id == backup.original_id and not b.is_removed]
+
+
+def distinct(view: View, backups: Iterable[Backup]) -> list[Backup]:
+    """One copy of each backup, in their order: the best to read, and then one that would outlast its volume."""
+    homes = {volume.uid: volume.node_id for volume in view.volumes.values()}
+
+    def rank(copy: Backup) -> tuple[bool, ...]:
+        where = copy.repository
+        return (
+            copy.may_be_intact and is_reachable(view, where),
+            copy.may_be_intact and where.node_id in view.nodes,
+            copy.is_good,
+            where.node_id != homes.get(where.volume_id),
+            not copy.copy_of,
+        )
+
+    return [max(copies, key=rank) for copies in by_original(backups).values()]
+
+
+def removed(view: View, backups: Iterable[Backup]) -> list[Backup]:
+    """All copies of these backups as they are after their removal."""
+    copies = by_original(listed(view))
+    return [
+        replace(copy, is_removed=True) if copy.id == backup.id else dropped(copy)
+        for backup in backups
+        for copy in copies[backup.original_id]
+    ]
+
+
+def dropped(copy: Backup) -> Backup:
+    """A copy after its removal, which is not that of its backup."""
+    return replace(copy, is_removed=True, is_dropped=True)
+
+
 def by_repository(backups: Iterable[Backup]) -> dict[Repository, list[Backup]]:
     """The backups by their repository, in their order."""
     found: dict[Repository, list[Backup]] = {}
@@ -72,10 +120,11 @@ def in_repository(view: View, repository: Repository) -> list[Backup]:
     return sorted((b for b in view.backups.values() if b.repository == repository), key=lambda b: b.made_at)
 
 
-def writable(view: View, repository: Repository) -> Repository:
-    """The volume's repository in that store which takes the next backup: the latest, unless that is damaged."""
+def writable(view: View, repository: Repository, backups: Sequence[Backup] = ()) -> Repository:
+    """The volume's repository in that store which takes the next backup: the latest, unless that is damaged.
+    ``backups`` are all of the volume, if they are at hand."""
     first = replace(repository, generation=0)
-    own = (b for b in view.backups.values() if replace(b.repository, generation=0) == first)
+    own = (b for b in backups or view.backups.values() if replace(b.repository, generation=0) == first)
     generations = (backup.repository.generation + backup.is_repository_damaged for backup in own)
     return replace(repository, generation=max(generations, default=0))
 
@@ -94,8 +143,10 @@ def nearest_manager(view: View, repository: Repository, leader_id: str) -> str:
 
 
 def find_backup(view: View, ref: str) -> Backup:
-    """The backup whose ID begins with ``ref``. Raises NotFound and InvalidArgument."""
-    found = [backup for backup in listed(view) if ref and backup.id.startswith(ref)]
+    """The best copy of the backup whose ID begins with ``ref``. Raises NotFound and InvalidArgument."""
+    known = view.backups.get(ref)
+    prefix = known.original_id if known is not None else ref
+    found = distinct(view, (backup for backup in listed(view) if ref and backup.original_id.startswith(prefix)))
     if not found:
         raise NotFound(f"backup {excerpt(ref)} not found: 'pyswarm backup ls' lists the backups")
     if len(found) > 1:
@@ -108,6 +159,12 @@ def stack_label(labels: dict[str, str]) -> dict[str, str]:
     return {STACK_LABEL: labels[STACK_LABEL]} if STACK_LABEL in labels else {}
 
 
+def summary(backups: Sequence[Backup]) -> str:
+    """``3 backups of app_data, app_logs``, for messages."""
+    names = abridged(sorted({backup.spec.name for backup in backups}), _MAX_NAMES)
+    return f"{len(backups)} backup{'s' if len(backups) > 1 else ''} of {names}"
+
+
 def uid_of(op: Operation) -> str:
     """The ``uid`` of the volume whose backups an unfinished operation uses; empty if it uses none."""
     return data_of(op, RepositoryUser).repository.volume_id if op.spec.kind in KINDS else ""
@@ -115,15 +172,24 @@ def uid_of(op: Operation) -> str:
 
 def uids_of(operations: Iterable[Operation]) -> set[str]:
     """As ``uid_of``, with all volumes of a backup set."""
+    return {each.volume_id for each in repositories_of(operations)}
+
+
+def repositories_of(operations: Iterable[Operation]) -> list[Repository]:
+    """The repositories that unfinished operations use."""
     users = (data_of(op, RepositoryUser) for op in operations if op.spec.kind in KINDS)
-    return {each.repository.volume_id for user in users for each in (user, *user.others)}
+    return [each.repository for user in users for each in (user, *user.others)]
 
 
 def wait_for_pruning(view: View, op: Operation) -> Wait | None:
     """Pruning moves data within a repository, so nothing else runs there meanwhile. It starts only when nothing
-    does (``schedule.due_prunings``)."""
-    is_pruned = uids_of([op]) & uids_of(other for other in unfinished(view) if other.spec.kind == PRUNE)
-    return Wait("the deletion of old backups") if is_pruned else None
+    does (``schedule.due_prunings``). A backup also waits while a copy creates a repository, which two restics
+    would give two keys."""
+    uids, running = uids_of([op]), unfinished(view)
+    if uids & uids_of(other for other in running if other.spec.kind == PRUNE):
+        return Wait("the deletion of old backups")
+    is_created = op.spec.kind == BACKUP and uids & uids_of(other for other in running if other.step == CREATING)
+    return Wait("a copy of earlier backups") if is_created else None
 
 
 def awaiting_records(view: View) -> dict[Place, list[str]]:

@@ -267,7 +267,7 @@ def _swapped(tx: Transaction, op: Operation, data: _Data, former: FormerData) ->
         has_data=True,
         is_missing=False,
         replication=_without_standby(before, data, former),
-        replacement=Replacement(at=tx.now, backup_id=data.backup.id if data.backup is not None else ""),
+        replacement=Replacement(at=tx.now, backup_id=data.backup.original_id if data.backup is not None else ""),
     )
     if (other := tx.view.volumes.get(volume_id(data.node_id, data.swap.incoming))) is not None:
         size_bytes = max(before.settings.size_bytes, other.settings.size_bytes)

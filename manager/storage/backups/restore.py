@@ -153,7 +153,7 @@ def _restored(tx: Transaction, op: Operation, data: _Data) -> Operation:
         outdated = with_passed_over_copies(tx, lost)
         volume = hand_over(tx, lost, volume.node_id, Replication(epoch=successor_epoch(lost)))
         if data.backup is not None and _passes_over_copy(tx, lost, data.backup):
-            volume = replace(volume, replacement=Replacement(at=tx.now, backup_id=data.backup.id))
+            volume = replace(volume, replacement=Replacement(at=tx.now, backup_id=data.backup.original_id))
         # It belongs to the lost volume's slots, so further replicas are not pinned to it.
         tx.update(replace(volume, uid=lost.uid or new_id(), restore=RestoreState.NONE, outdated=outdated))
     return steps.completed(op, op.spec.name)

@@ -22,7 +22,7 @@ _MAX_HELD = 500
 
 def _under_retention(view: View) -> Iterator[tuple[Volume, list[Backup], int]]:
     """The volumes with a schedule, each with its scheduled backups and its interval in seconds."""
-    backups = records.by_volume(backup for backup in records.listed(view) if backup.is_scheduled)
+    backups = records.by_volume(records.distinct(view, (b for b in records.listed(view) if b.is_scheduled)))
     for volume in view.volumes.values():
         if (own := backups.pop(volume.uid, None)) and (every_s := defaults.interval_s(view, volume, own)):
             yield volume, own, every_s
@@ -42,7 +42,7 @@ def expired_backups(view: View, held_uids: Container[str] = ()) -> list[Backup]:
     for volume, own, _ in _under_retention(view):
         if volume.uid not in held_uids or len(own) >= _MAX_HELD:
             kept = _kept(view, volume, own) | _kept_in_sets(volume, index)
-            expired += [backup for backup in own if backup.id not in kept]
+            expired += [backup for backup in own if backup.original_id not in kept]
     return expired
 
 
@@ -53,7 +53,7 @@ def _kept(view: View, volume: Volume, backups: Sequence[Backup]) -> set[str]:
     kept = _kept_by_rules(backups, keep)
     if len(good) < len(backups):
         kept |= _kept_by_rules(good, keep)
-    elsewhere = [b.id for b in good if is_elsewhere(view, b.repository, volume.node_id)]
+    elsewhere = [b.original_id for b in good if is_elsewhere(view, b.repository, volume.node_id)]
     if volume.replacement is not None:
         earlier = [backup for backup in good if volume.is_superseded(backup.fresh_at)]
         # The backup that follows a restore at once is an extra one, and the user may still want another of these.
@@ -70,7 +70,7 @@ def _kept_in_sets(volume: Volume, index: SetIndex) -> set[str]:
         for uid in members.keys() - {volume.uid}:
             shared.setdefault(uid, {})[at] = members[volume.uid]
     keep, alike = volume.settings.backup_keep, {tuple(times): times for times in shared.values()}
-    return {b.id for times in alike.values() for at in kept_times(list(times), keep) for b in times[at]}
+    return {b.original_id for times in alike.values() for at in kept_times(list(times), keep) for b in times[at]}
 
 
 def _kept_by_rules(backups: Sequence[Backup], keep: str) -> set[str]:
@@ -78,7 +78,7 @@ def _kept_by_rules(backups: Sequence[Backup], keep: str) -> set[str]:
     made = kept_times([backup.made_at for backup in backups], keep)
     is_redated = any(backup.redated_at is not None for backup in backups)
     started = kept_times([backup.started_at for backup in backups], keep) if is_redated else made
-    return {backup.id for backup in backups if backup.made_at in made or backup.started_at in started}
+    return {b.original_id for b in backups if b.made_at in made or b.started_at in started}
 
 
 def after_removals(

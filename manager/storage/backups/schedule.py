@@ -23,10 +23,12 @@ def latest_operations(view: View, kind: str) -> dict[str, Operation]:
 
 
 def due_prunings(view: View, now: datetime) -> list[list[Backup]]:
-    """The removed backups to delete now, by repository: none of a volume whose backups an operation uses."""
+    """The removed backups to delete now, by repository: none of a volume whose backups an operation uses, and
+    none on a node that is down, for which restores from other hosts would wait."""
     removed: dict[Repository, list[Backup]] = {}
     for backup in view.backups.values():
-        if backup.is_removed:
+        holder = view.nodes.get(backup.repository.node_id)
+        if backup.is_removed and (holder is None or not holder.status.is_away):
             removed.setdefault(backup.repository, []).append(backup)
     used, attempts = records.uids_of(unfinished(view)), latest_operations(view, records.PRUNE)
     due = []

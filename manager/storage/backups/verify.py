@@ -27,12 +27,19 @@ class _Data(records.RepositoryUser, frozen=True, kw_only=True):
     parts: int = 0
     #: How many parts of the repository were read before.
     checked_parts: int = 0
+    #: The other copies of the backup, which are read next.
+    later: tuple[Backup, ...] = ()
+    #: The damage in those that were read before.
+    findings: tuple[str, ...] = ()
 
 
 def begin(tx: Transaction, backup: Backup, node_id: str) -> Operation:
-    """Has a node read all of a backup. The operation fails if that is damaged."""
-    spec = OperationSpec(kind=records.VERIFY, name=f"backup {backup.id[:12]}", labels=backup.spec.labels)
-    return steps.begin(tx, spec, _Data(repository=backup.repository, backup=backup, node_id=node_id), "reading")
+    """Has a node read all of a backup, on each host that is up. The operation fails if a copy is damaged."""
+    spec = OperationSpec(kind=records.VERIFY, name=f"backup {backup.original_id[:12]}", labels=backup.spec.labels)
+    others = (each for each in records.all_copies(tx.view, backup) if each.id != backup.id)
+    later = tuple(each for each in others if records.is_reachable(tx.view, each.repository))
+    data = _Data(repository=backup.repository, backup=backup, node_id=node_id, later=later)
+    return steps.begin(tx, spec, data, "reading")
 
 
 def begin_in_background(tx: Transaction, check: damage.Check, leader_id: str) -> Operation:
@@ -72,12 +79,20 @@ def next_step(view: View, op: Operation) -> Run | Wait:
     def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
         finding = one_line(results[0].decode(errors="replace"), _MAX_FINDING_CHARS)
         (_note_part if data.parts else _note_backup)(tx, data, finding)
-        if not finding:
-            return steps.completed(op, data.backup.id)
-        damage.mark_suspects(tx)
+        findings = (*data.findings, finding) if finding else data.findings
+        if finding:
+            damage.mark_suspects(tx)
+        if data.later:
+            backup, later = data.later[0], data.later[1:]
+            following = replace(data, repository=backup.repository, backup=backup, later=later, findings=findings)
+            return steps.advanced(op, op.step, following)
+        if not findings:
+            return steps.completed(op, data.backup.original_id)
         if op.spec.volumes:
             return steps.completed(replace(op, warnings=(f"damage was found: {finding}",)))
-        return steps.aborted(op, f"the backup is damaged, and 'pyswarm status' says what to do: {finding}")
+        has_good = records.existing(tx.view, records.all_copies(tx.view, data.backup))
+        what = "one copy of the backup" if has_good else "the backup"
+        return steps.aborted(op, f"{what} is damaged, and 'pyswarm status' says what to do: {findings[0]}")
 
     return records.wait_for_pruning(view, op) or Run([job], then)
 

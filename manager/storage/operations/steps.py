@@ -23,6 +23,9 @@ T = TypeVar("T")
 MAX_RUNNING = 200
 #: Operations that have ended are listed for a day, but only the latest of them.
 KEEP_FOR, MAX_KEPT = timedelta(days=1), 200
+DRAIN = "drain"
+#: The kind that only reports the deletion of backups for lack of space, which later operations must not hide.
+EVICTION = "eviction"
 
 
 class Order(NamedTuple):
@@ -190,4 +193,8 @@ def cancelled(op: Operation) -> Operation:
 def expired(operations: Iterable[Operation], now: datetime) -> list[Operation]:
     """The ended operations that are no longer kept."""
     ended = sorted((op for op in operations if op.state.ended), key=lambda op: op.updated_at, reverse=True)
-    return [op for rank, op in enumerate(ended) if rank >= MAX_KEPT or now - op.updated_at > KEEP_FOR]
+    return [
+        op
+        for rank, op in enumerate(ended)
+        if (rank >= MAX_KEPT and op.spec.kind != EVICTION) or now - op.updated_at > KEEP_FOR
+    ]

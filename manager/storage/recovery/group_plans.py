@@ -164,7 +164,7 @@ class GroupPlanner:
             volume_id=volume.id,
             name=name,
             source="backup" if copy.backup else "standby",
-            backup_id=copy.backup.id if copy.backup else "",
+            backup_id=copy.backup.original_id if copy.backup else "",
             copied_at=None if copy.at == CURRENT else copy.at,
             is_current=copy.at == CURRENT,
             is_in_doubt=volume.settings.is_synchronous and copy.backup is None and copy.at != CURRENT,

@@ -98,5 +98,9 @@ def _restores(view: View, planner: GroupPlanner, group: Group) -> Iterator[Plann
         else:
             backup, hostname = backups[volume.id], target.description.hostname
             yield replace(
-                planned, backup_id=backup.id, backup_at=backup.fresh_at, node_id=target.id, hostname=hostname
+                planned,
+                backup_id=backup.original_id,
+                backup_at=backup.fresh_at,
+                node_id=target.id,
+                hostname=hostname,
             )

@@ -48,12 +48,15 @@ def choose_repository(
     """Where the next backup of a volume of that size goes. Raises NotFound for an unknown ``store_name``.
 
     Without a name it is the first S3 store, or else the disk of another manager, of another node, or of the
-    volume's own host. The node of the ``previous`` backup is kept, so that the backup is incremental.
+    volume's own host. A node that has the ``previous`` backup is kept, so that the backup is incremental.
     """
     stores = (require_store(view, store_name),) if store_name else stores_of(view).stores
     if stores:
         return Choice(Repository(store=stores[0].name, volume_id=volume_id))
-    stored_bytes = {previous.repository.node_id: previous.snapshot.size_bytes} if previous is not None else {}
+    stored_bytes = {}
+    if previous is not None:
+        copies = (b for b in view.backups.values() if b.original_id == previous.original_id and b.is_good)
+        stored_bytes = {each.repository.node_id: each.snapshot.size_bytes for each in (previous, *copies)}
 
     def has_room(node_id: str) -> bool:
         return free_bytes(view, node_id) > max(size_bytes - stored_bytes.get(node_id, 0), 0)
@@ -96,10 +99,11 @@ def is_elsewhere(view: View, repository: Repository, volume_node_id: str) -> boo
 
 
 def _other_hosts(view: View, volume_node_id: str) -> Iterator[Node]:
-    return (node for node in view.nodes.values() if node.id != volume_node_id and _keeps_backups(node))
+    return (node for node in view.nodes.values() if node.id != volume_node_id and keeps_backups(node))
 
 
-def _keeps_backups(node: Node) -> bool:
+def keeps_backups(node: Node) -> bool:
+    """Whether the node can take backups now."""
     # After an election nodes are disconnected for a moment, which is no reason to begin a full copy elsewhere.
     return (
         node.status.state in (NodeState.READY, NodeState.DISCONNECTED)

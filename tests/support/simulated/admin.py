@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from pyswarm.common.types import Task, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.manager.storage.backups import records
-from support.simulated.host import Data
+from support.simulated.host import Data, origin_of
 from support.simulated.model import Model, includes
 from support.simulated.world import World
 
@@ -21,7 +21,7 @@ class Admin:
 
     def __init__(self, world: World, model: Model, log: list[str]) -> None:
         self._world, self._model, self._log = world, model, log
-        #: The snapshots of data that a restore has replaced since.
+        #: The origins of the snapshots of data that a restore has replaced since.
         self._superseded: set[str] = set()
         self._swarm_backup = b""
         #: What tasks could find when the swarm was backed up.
@@ -38,7 +38,8 @@ class Admin:
         return sorted(found, key=lambda volume: (volume.spec.name, volume.created_at))
 
     def backups(self) -> list[Backup]:
-        return [b for b in records.listed(self._world.store.view) if b.spec.name in self._model.keys]
+        view = self._world.store.view
+        return [b for b in records.distinct(view, records.listed(view)) if b.spec.name in self._model.keys]
 
     def ref(self, volume: Volume) -> str:
         host = next((host for host in self._world.hosts if host.node_id == volume.node_id), None)
@@ -55,17 +56,17 @@ class Admin:
 
     def restore(self, backup: Backup) -> bool:
         self._ask_for(backup)
-        return self.run("volume", "restore", backup.id, backup.spec.name)
+        return self.run("volume", "restore", backup.original_id, backup.spec.name)
 
     def replace(self, backup: Backup, volume: Volume) -> bool:
         """Once this has succeeded, the replaced data is wrong."""
         name, data = volume.spec.name, self._ask_for(backup)
         expected = self._model.expected_in(name)
         before, is_alone = expected.current, sum(each.spec.name == name for each in self.volumes()) == 1
-        earlier = {each.snapshot.id for each in self.backups() if each.spec.name == name}
-        is_ok = self.run("volume", "restore", "--replace", backup.id, self.ref(volume))
+        earlier = {origin_of(each.snapshot.id) for each in self.backups() if each.spec.name == name}
+        is_ok = self.run("volume", "restore", "--replace", backup.original_id, self.ref(volume))
         if is_ok and is_alone:
-            self._superseded = (self._superseded | earlier) - {backup.snapshot.id}
+            self._superseded = (self._superseded | earlier) - {origin_of(backup.snapshot.id)}
             if includes(expected.current, before) and before != data:
                 expected.current, expected.is_given_up = data, False
         return is_ok
@@ -98,8 +99,9 @@ class Admin:
 
     def _usable_backups(self, key: str) -> list[Data]:
         """A snapshot that no manager has heard of is no backup, as any worker could have made it."""
-        unusable = self._superseded.union(*(ids for host in self._world.hosts for ids in host.unreported.values()))
-        found = (data for each, data in self._snapshots(only_up=True).items() if each not in unusable)
+        unreported = (ids for host in self._world.hosts for ids in host.unreported.values())
+        unusable = self._superseded.union(origin_of(each) for ids in unreported for each in ids)
+        found = (data for each, data in self._snapshots(only_up=True).items() if origin_of(each) not in unusable)
         return [data for data in found if self._model.key_of(data) in (key, "")]
 
     def remove(self, volume: Volume, *options: str) -> bool:
@@ -157,7 +159,7 @@ class Admin:
             case ["volume", "failover", ref]:
                 self.fail_over(self._named(ref))
             case ["volume", "restore", "--replace", backup_id, ref]:
-                self.replace(self._world.store.view.backups.find(backup_id), self._named(ref))
+                self.replace(records.find_backup(self._world.store.view, backup_id), self._named(ref))
             case ["volume", "adopt", ref]:
                 self.adopt(ref)
             case ["volume", "move", ref, target]:

@@ -17,6 +17,11 @@ Data = tuple[int, ...]
 _inodes = itertools.count(1)
 
 
+def origin_of(snapshot_id: str) -> str:
+    """What a simulated snapshot has in common with its copies."""
+    return snapshot_id[:32]
+
+
 @dataclass
 class Directory:
     """A volume that tasks can mount. ``uid`` and ``epoch`` are its record of replication."""

@@ -24,6 +24,8 @@ from pyswarm.common.types.backup import (
     BackupSetOrder,
     BackupSetResult,
     CheckOrder,
+    CopyOrder,
+    CopyResult,
     PruneOrder,
     RestoreOrder,
     Snapshot,
@@ -35,7 +37,7 @@ from pyswarm.common.types.operation import JobOrder
 from pyswarm.common.types.replacement import FormerData, Swap
 from pyswarm.common.types.replication import Replica, ReplicaOrder
 from pyswarm.common.volume_epochs import restored_replica
-from support.simulated.host import Data, Directory, Host, Standby
+from support.simulated.host import Data, Directory, Host, Standby, origin_of
 
 
 class Job:
@@ -257,6 +259,18 @@ class Job:
             except PyswarmError as exc:
                 errors[name] = str(exc)
         return BackupSetResult(made=made, unchanged=unchanged, errors=errors)
+
+    def backup_copy(self, order: CopyOrder) -> CopyResult:
+        source, target = (
+            self._reach(each.node_id).repositories.setdefault(each.directory, {})
+            for each in (order.source.repository, order.target.repository)
+        )
+        suffix = hashlib.sha256(repr(order.target.repository).encode()).hexdigest()[:32]
+        present = {origin_of(each): each for each in target}
+        origins = {each: origin_of(each) for each in order.snapshot_ids if each in source}
+        copies = {each: present.get(origin, origin + suffix) for each, origin in origins.items()}
+        target |= {copy: source[each] for each, copy in copies.items()}
+        return CopyResult(copies)
 
     def backup_check(self, order: CheckOrder) -> None:
         self._snapshots(order)

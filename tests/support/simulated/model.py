@@ -43,6 +43,8 @@ class Model:
         self.keys: dict[str, str] = {}
         #: What commands have removed by name.
         self._removed: set[Data] = set()
+        #: Backups that expired for a newer one before that was known to be destroyed.
+        self.expired: set[Data] = set()
         self.starts_with_data = 0
         self._is_promoting = False
         self._is_removing = False
@@ -125,5 +127,5 @@ class Model:
         )
         if not data or any(includes(other, data) for other in itertools.chain(copies, self._removed)):
             return
-        if not is_backup or any(each.needs(data) for each in self.expected.values()):
+        if not is_backup or (data not in self.expired and any(e.needs(data) for e in self.expected.values())):
             self.violations.append(f"{host.name} has deleted the last copy of {data}")

@@ -3,6 +3,7 @@
 import random
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -13,8 +14,8 @@ from pyswarm.manager.storage.standby import rounds
 from pyswarm.manager.store.leading import redating
 from support.simulated.admin import Admin
 from support.simulated.agents import DOWN_AFTER_S, IMAGE_WITH_VOLUME
-from support.simulated.host import Host
-from support.simulated.model import Model
+from support.simulated.host import Data, Host
+from support.simulated.model import Model, includes
 from support.simulated.world import PROJECT, World, simulated_swarm
 
 T = TypeVar("T")
@@ -309,7 +310,14 @@ class Walk:
 
     async def _lose(self, host: Host, *, for_good: bool) -> None:
         self.log.append(f"{host.name} is {'destroyed' if for_good else 'cut off'}")
+        if for_good:
+            self.world.later(DOWN_AFTER_S, partial(self._note_expired, list(host.backups().values())))
         await self.world.lose(host, for_good=for_good)
+
+    async def _note_expired(self, destroyed: list[Data]) -> None:
+        removed = {each.snapshot.id for each in self.world.store.view.backups.values() if each.is_removed}
+        found = (data for host in self.world.hosts for each, data in host.backups().items() if each in removed)
+        self.model.expired.update(data for data in found if any(includes(each, data) for each in destroyed))
 
     def bring_back(self) -> None:
         self._bring_back(self._choose(self._workers(is_up=False)))

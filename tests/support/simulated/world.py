@@ -49,6 +49,7 @@ from pyswarm.manager.resources.allocator import Allocator
 from pyswarm.manager.resources.volumes.presence import PresenceWatcher
 from pyswarm.manager.resources.volumes.rejoin import RejoinWatcher
 from pyswarm.manager.storage.backups.catalog import BackupCatalog
+from pyswarm.manager.storage.backups.copy_loop import CopyLoop
 from pyswarm.manager.storage.backups.loop import BackupLoop
 from pyswarm.manager.storage.backups.verify_loop import VerificationLoop
 from pyswarm.manager.storage.kinds import KINDS
@@ -168,6 +169,7 @@ class World:
             self.drbd.leader,
             catalog,
             VerificationLoop(store, clock, node_id),
+            CopyLoop(store, clock, catalog.wait_until_read),
             BackupLoop(store, clock, jobs, node_id),
         ):
             self._leader.spawn(loop.run(), loop.name)

@@ -119,7 +119,7 @@ const BACKUP_COLUMNS = [
   { title: "Created", sort: (backup) => Date.parse(backup.CreatedAt), cell: (backup) => html`<${Ago} time=${backup.CreatedAt} />` },
   { title: "Size", numeric: true, sort: (backup) => backup.SizeBytes, cell: (backup) => bytes(backup.SizeBytes) },
   { title: "Added", numeric: true, wide: true, sort: (backup) => backup.AddedBytes, cell: (backup) => bytes(backup.AddedBytes) },
-  { title: "Store", sort: (backup) => backup.Store, cell: (backup) => backup.Store },
+  { title: "Store", sort: (backup) => backup.Store, cell: (backup) => [backup.Store, ...(backup.Hosts ?? []).slice(1)].join(", ") },
   { title: "Trigger", wide: true, cell: (backup) => (backup.Scheduled ? "schedule" : "manual") },
   { title: "Verified", wide: true, cell: (backup) => (backup.VerifiedAt ? html`<${Ago} time=${backup.VerifiedAt} />` : NONE) },
   { title: "ID", wide: true, cell: (backup) => html`<code>${backup.ID.slice(0, 12)}</code>` },

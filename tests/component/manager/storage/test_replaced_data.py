@@ -35,7 +35,7 @@ def deployed(world: World, labels: dict[str, str]) -> Host:
 
 
 def backup_ids(world: World) -> list[str]:
-    return [backup.id for backup in sorted(records.listed(world.store.view), key=lambda each: each.made_at)]
+    return list(records.by_original(records.listed(world.store.view)))
 
 
 def running_data(world: World) -> list[Data]:

@@ -39,7 +39,7 @@ class Shop:
         return host.volumes["app_data"].data
 
     def backup_ids(self) -> list[str]:
-        return [backup.id for backup in records.listed(self.world.store.view)]
+        return list(records.by_original(records.listed(self.world.store.view)))
 
     def data_after_failover(self) -> tuple[int, ...]:
         (host,) = (host for host in self.world.hosts if host.containers)

@@ -1,0 +1,53 @@
+"""The job that copies backups from one repository to another."""
+
+from pyswarm.agent.volumes.backups.repository import VolumeRepository
+from pyswarm.agent.volumes.backups.sources import Sources
+from pyswarm.agent.volumes.jobs import Job, Jobs
+from pyswarm.agent.volumes.stores import Repositories
+from pyswarm.common.errors import PyswarmError
+from pyswarm.common.system.programs import require_program
+from pyswarm.common.types.backup import CopyOrder, CopyResult
+from pyswarm.proto import jobs as actions
+
+
+class CopyJob:
+    """``sources`` gives it room for restic's cache."""
+
+    def __init__(self, sources: Sources, repositories: Repositories) -> None:
+        self._sources = sources
+        self._repositories = repositories
+
+    def register(self, jobs: Jobs) -> None:
+        """Makes the node take orders for it."""
+        jobs.register(actions.COPY_BACKUPS, self._copy)
+
+    async def _copy(self, job: Job[CopyOrder]) -> CopyResult:
+        order, program = job.request, require_program("restic")
+        originals, copies, error = {}, {}, ""
+        async with self._sources.scratch() as scratch:
+
+            def restic(env: dict[str, str]) -> VolumeRepository:
+                # One thread, as it runs beside a manager.
+                return VolumeRepository(program, {**env, "GOMAXPROCS": "1"}, scratch)
+
+            try:
+                async with (
+                    self._repositories.open(order.source) as source,
+                    self._repositories.open(order.target) as target,
+                ):
+                    if order.snapshot_ids:
+                        originals = await source.guard(restic(source.env).origins(order.snapshot_ids))
+                    env = {**target.env, "RESTIC_FROM_REPOSITORY": source.url}
+                    env["RESTIC_FROM_PASSWORD"] = source.password
+                    await target.guard(source.guard(restic(env).copy_in(list(originals))))
+            except PyswarmError as exc:
+                error = str(exc)
+            # Also after an error, so that no snapshot stays without a record.
+            if originals:
+                try:
+                    async with self._repositories.open(order.target) as target:
+                        found = await target.guard(restic(target.env).origins())
+                    copies = {origin: snapshot_id for snapshot_id, origin in found.items()}
+                except PyswarmError as exc:
+                    error = error or str(exc)
+        return CopyResult({each: copies[origin] for each, origin in originals.items() if origin in copies}, error)

@@ -1,0 +1,16 @@
+"""A backup's copy on a second host is stored in format 5."""
+
+from pathlib import Path
+
+import msgspec
+
+from pyswarm.common.formats import format_of
+from pyswarm.common.types.backup import Backup, Snapshot
+
+GOLDEN = Path(__file__).parents[4] / "golden" / "state" / "backup_copy_v5.hex"
+
+
+def test_a_copy_has_format_5_and_the_id_of_its_backup() -> None:
+    copy = Backup("c", Snapshot(id="a" * 64), is_removed=True, copy_of="b", is_dropped=True)
+    assert msgspec.msgpack.decode(bytes.fromhex(GOLDEN.read_text()), type=Backup) == copy
+    assert (format_of(copy), copy.original_id) == (5, "b")
