@@ -12,13 +12,9 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.roots import roots_in
 from pyswarm.common.security.tls import TLSIdentity, begins_s, expires_s
-from pyswarm.common.types import Cluster
-from pyswarm.daemon.certificates.first import manager_identity
 from pyswarm.daemon.children import Child
-from pyswarm.daemon.membership.restore import state_of
 from pyswarm.daemon.state import Folders, Membership
-from pyswarm.manager.control.swarm_backups import backup_of_folder
-from pyswarm.manager.store.raft import UnlockKeys
+from pyswarm.manager.store.raft.unlocking import UnlockKeys
 
 log = get_logger("node")
 
@@ -43,8 +39,7 @@ async def replace_invalid(folders: Folders, membership: Membership, unlock_keys:
     present, now_s = TLSIdentity.load(folders.certs), clock.now()
     if expires_s(present.cert_pem) > now_s and not _is_from_the_future(present, now_s):
         return
-    cluster = await _stored_cluster(folders, unlock_keys, clock)
-    identity = await manager_identity(cluster, membership.node_id, membership.advertise_addr)
+    identity = await _issue(folders, membership, unlock_keys, clock)
     identity.save(folders.certs)
     log.warning("this manager's certificate was not valid; it issued itself a new one")
 
@@ -89,15 +84,9 @@ class FutureCertificate:
     async def _replacement(self, membership: Membership) -> TLSIdentity | None:
         try:
             present = TLSIdentity.load(self._folders.certs)
-            cluster = await _stored_cluster(self._folders, self._unlock_keys, self._clock)
-            # If the clock is behind instead, its correction must not end the new certificate before the present
-            # one. Removed nodes are remembered for two lifetimes.
-            life_ns = cluster.spec.node_cert_expiry_ns
-            left_ns = round((expires_s(present.cert_pem) - self._clock.now()) * 1e9)
-            spec = replace(cluster.spec, node_cert_expiry_ns=min(max(life_ns, left_ns), 2 * life_ns))
-            new = await manager_identity(
-                replace(cluster, spec=spec), membership.node_id, membership.advertise_addr
-            )
+            # If the clock is behind instead, its correction must not end the new certificate before this one.
+            left_s = expires_s(present.cert_pem) - self._clock.now()
+            new = await _issue(self._folders, membership, self._unlock_keys, self._clock, left_s)
         except (OSError, PyswarmError) as exc:
             log.error("this manager's certificate is not valid yet, and cannot be replaced", reason=str(exc))
             return None
@@ -105,6 +94,17 @@ class FutureCertificate:
         return new
 
 
-async def _stored_cluster(folders: Folders, unlock_keys: UnlockKeys, clock: Clock) -> Cluster:
+async def _issue(
+    folders: Folders, membership: Membership, unlock_keys: UnlockKeys, clock: Clock, at_least_s: float = 0.0
+) -> TLSIdentity:
+    # These import most of the manager, for which the daemon would pay with memory on every host.
+    from pyswarm.daemon.certificates.first import manager_identity
+    from pyswarm.daemon.membership.restore import state_of
+    from pyswarm.manager.control.swarm_backups import backup_of_folder
+
     backup = await asyncio.to_thread(backup_of_folder, folders.raft, clock, unlock_keys)
-    return (await asyncio.to_thread(state_of, backup, clock))[1]
+    _, cluster = await asyncio.to_thread(state_of, backup, clock)
+    life_ns = cluster.spec.node_cert_expiry_ns
+    # Removed nodes are remembered for two lifetimes.
+    spec = replace(cluster.spec, node_cert_expiry_ns=min(max(life_ns, round(at_least_s * 1e9)), 2 * life_ns))
+    return await manager_identity(replace(cluster, spec=spec), membership.node_id, membership.advertise_addr)
