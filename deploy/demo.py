@@ -165,7 +165,7 @@ def reach_it() -> None:
     say("Routing mesh: every host serves the published port")
     for host in HOSTS:
         outside(f"curl -fsS http://{value('ip', host)}:8080/")
-    run("h1", "wget -qO- http://127.0.0.1:8080/")
+    run("h1", "curl -fsS http://127.0.0.1:8080/")
     task = next(t for t in tasks_of("web") if t["node"] == "h1")
     say("Service discovery: web resolves to a virtual IP, tasks.web to all its tasks")
     for command in ("nslookup web", "ping -c 1 web", "wget -qO- http://web/", "nslookup tasks.web"):

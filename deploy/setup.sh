@@ -16,8 +16,8 @@ for_tests=("${for_demo[@]}" etcd-client:etcdctl iperf3 procps:ps e2fsprogs:mkfs.
   openssl openssh-client:ssh openssh-server:sshd btrfs-progs:mkfs.btrfs xfsprogs:mkfs.xfs restic rsync wireguard-go
   wireguard-tools:wg qemu-system-x86:qemu-system-x86_64 pebble prometheus prometheus-alertmanager chromium)
 # The service of each package that tests run as a program. It would start at the next boot.
-declare -A services=([docker-registry]=docker-registry [etcd-server]=etcd [haproxy]=haproxy [nginx]=nginx
-  [openssh-server]=ssh [prometheus]=prometheus [prometheus-alertmanager]=prometheus-alertmanager)
+declare -A services=([docker.io]=docker [docker-registry]=docker-registry [etcd-server]=etcd [haproxy]=haproxy
+  [nginx]=nginx [openssh-server]=ssh [prometheus]=prometheus [prometheus-alertmanager]=prometheus-alertmanager)
 
 fail() {
   printf '%s\n' "$@" >&2
@@ -85,7 +85,7 @@ install_programs() {
     chmod +x "$policy"
   fi
   apt_get install -y --no-remove --no-install-recommends "${packages[@]}"
-  for each in "${packages[@]}"; do
+  for each in "${missing[@]}"; do
     [[ ! -v services[$each] ]] || update-rc.d "${services[$each]}" disable
   done
 }

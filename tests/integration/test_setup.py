@@ -58,6 +58,11 @@ def test_the_demo_gets_only_what_it_needs_and_keeps_the_engine(machine: InstallH
     assert machine.changed() == before, "services may be started again"
 
 
+def test_an_engine_that_was_installed_for_the_lab_does_not_start_at_boot(machine: InstallHost) -> None:
+    remove(machine, "dockerd")
+    assert set_up(machine, "demo")[1:3] == [f"{INSTALL} docker.io", "update-rc.d docker disable"]
+
+
 def test_checks_need_no_apt_and_follow_the_constraints(machine: InstallHost) -> None:
     remove(machine, "dockerd", "haproxy")
     pip = ["pip --constraint deploy/constraints.txt -e .[dev]"]
