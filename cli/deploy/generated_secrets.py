@@ -29,6 +29,8 @@ _PLACEHOLDER = "{password}"
 _PASSWORD_BYTES = 16
 #: In 2001, which every file system can store.
 _UNUSED_MTIME_S = 1_000_000_000
+#: Unused as well, but a deployment has succeeded without it, so the project's data does not need another one.
+_LEFT_OUT_MTIME_S = _UNUSED_MTIME_S + 60
 
 
 def generate_secrets(client: Client, project: Project) -> None:
@@ -38,19 +40,20 @@ def generate_secrets(client: Client, project: Project) -> None:
     missing = {key: each for key, each in _generated(project).items() if not os.path.lexists(each.get("file", ""))}
     if not missing and not unused:
         return
-    deployed = {secret["Spec"]["Name"] for secret in client.listed("secrets")}
+    deployed = _deployed_names(client)
     templates = {key: project.position("secrets", key, _KEY).data for key in missing}
     for key, secret in missing.items():
         if "file" not in secret or not isinstance(templates[key], str) or _PLACEHOLDER not in templates[key]:
             message = f'it must be a text with "{_PLACEHOLDER}", in a secret that has a file'
             raise project.error("secrets", key, _KEY, message=message)
-    problems = dict.fromkeys(missing, "is missing") | dict.fromkeys(unused, "is from a deployment that failed")
+    problems = dict.fromkeys(missing, "is missing") | dict.fromkeys(unused, "was never deployed")
     for key, secret in (missing | unused).items():
         if secret["name"] in deployed:
             message = f"{secret['file']} {problems[key]}, and the swarm has this secret: get a copy of the file"
             raise project.error("secrets", key, "file", message=message)
-    if volume := _volume_left(client, project.name):
-        key, secret = next(iter((missing | unused).items()))
+    unproven = missing | {key: each for key, each in unused.items() if _mtime_s(each) != _LEFT_OUT_MTIME_S}
+    if volume := unproven and _volume_left(client, project.name):
+        key, secret = next(iter(unproven.items()))
         message = (
             f"{secret['file']} {problems[key]}, and the data in the volume {volume} may need "
             f"{'another' if key in unused else 'its'} password: get a copy of the file, write a new one, or "
@@ -68,8 +71,8 @@ def generate_secrets(client: Client, project: Project) -> None:
 
 @contextmanager
 def deploying_secrets(client: Client, project: Project) -> Iterator[None]:
-    """Around a deployment, after which the generated passwords count as used: all of them, or if it fails, those
-    that the swarm has got."""
+    """Around a deployment, after which the generated passwords count as used that the swarm has got. One that
+    selects services, or fails, may leave some out."""
     try:
         yield
     except BaseException:
@@ -77,8 +80,14 @@ def deploying_secrets(client: Client, project: Project) -> Iterator[None]:
         with suppress(CliError):
             _still_unused(client, project)
         raise
-    for secret in _unused(project).values():
-        _mark_used(secret["file"])
+    if unused := _unused(project):
+        deployed = _deployed_names(client)
+        for secret in unused.values():
+            _mark(secret["file"], None if secret["name"] in deployed else _LEFT_OUT_MTIME_S)
+
+
+def _deployed_names(client: Client) -> set[str]:
+    return {secret["Spec"]["Name"] for secret in client.listed("secrets")}
 
 
 def _generated(project: Project) -> dict[str, Config]:
@@ -87,12 +96,15 @@ def _generated(project: Project) -> dict[str, Config]:
 
 
 def _unused(project: Project) -> dict[str, Config]:
-    found = {}
-    for key, secret in _generated(project).items():
-        with suppress(OSError, ValueError):
-            if os.stat(secret.get("file", "")).st_mtime == _UNUSED_MTIME_S:
-                found[key] = secret
-    return found
+    marks = (_UNUSED_MTIME_S, _LEFT_OUT_MTIME_S)
+    return {key: secret for key, secret in _generated(project).items() if _mtime_s(secret) in marks}
+
+
+def _mtime_s(secret: Config) -> float | None:
+    try:
+        return os.stat(secret.get("file", "")).st_mtime
+    except (OSError, ValueError):
+        return None
 
 
 def _still_unused(client: Client, project: Project) -> dict[str, Config]:
@@ -106,14 +118,15 @@ def _still_unused(client: Client, project: Project) -> dict[str, Config]:
     versions = compare_contents(client, project.name, list(files.values()), ()).versions if files else {}
     for key, file in files.items():
         if versions[file.key] is not None:
-            _mark_used(unused.pop(key)["file"])
+            _mark(unused.pop(key)["file"], None)
     return unused
 
 
-def _mark_used(path: str) -> None:
+def _mark(path: str, mtime_s: int | None) -> None:
+    """None, the present time, marks the file as used."""
     # A file that is read-only by now is compared with the swarm's secret each time.
     with suppress(OSError):
-        os.utime(path)
+        os.utime(path, None if mtime_s is None else (mtime_s, mtime_s))
 
 
 def _volume_left(client: Client, project: str) -> str:

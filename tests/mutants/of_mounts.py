@@ -66,7 +66,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "kept-data-gets-new-password",
         "no password is generated for the volumes that down has kept",
         "generate_secrets",
-        "    if volume := _volume_left(client, project.name):\n",
+        "    if volume := unproven and _volume_left(client, project.name):\n",
         '    if volume := "":\n',
         "unit/cli/deploy/test_generated_secrets.py::test_the_data_of_a_project_that_is_down_keeps_its_password",
     ),

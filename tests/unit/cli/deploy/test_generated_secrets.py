@@ -28,6 +28,7 @@ def generate(
     has_volume: bool = False,
     is_same: bool = False,
     succeeds: bool = True,
+    creates: tuple[str, ...] = ("shop_root", "shop_login"),
 ) -> dict[str, str]:
     """``is_same`` tells whether the ``deployed`` secrets have the content of the files."""
 
@@ -48,6 +49,7 @@ def generate(
     with suppress(CliError), deploying_secrets(daemon, project):
         if not succeeds:
             raise CliError("the deployment fails")
+        deployed += creates
     return {path.name: path.read_text() for path in directory.rglob("*.txt")}
 
 
@@ -77,12 +79,19 @@ def test_the_data_of_a_project_that_is_down_keeps_its_password(tmp_path: Path) -
 
 def test_the_password_of_a_failed_deployment_replaces_none_that_is_in_use(tmp_path: Path) -> None:
     generate(tmp_path, succeeds=False)
-    with pytest.raises(CliError, match=r"root\.txt is from a deployment that failed, and the swarm has this"):
+    with pytest.raises(CliError, match=r"root\.txt was never deployed, and the swarm has this"):
         generate(tmp_path, "shop_root")
     with pytest.raises(CliError, match="the data in the volume shop_data may need another password"):
         generate(tmp_path, has_volume=True)
     (tmp_path / "root.txt").write_text("copied")
     assert generate(tmp_path, "shop_root")["root.txt"] == "copied"
+
+
+def test_a_password_that_a_deployment_left_out_replaces_none_that_is_in_use(tmp_path: Path) -> None:
+    files = generate(tmp_path, creates=("shop_login",))
+    assert generate(tmp_path, has_volume=True, creates=()) == files, "no data was made with another one"
+    with pytest.raises(CliError, match=r"root\.txt was never deployed, and the swarm has this secret"):
+        generate(tmp_path, "shop_login", "shop_root")
 
 
 def test_a_failed_deployment_is_repeated_with_its_passwords(tmp_path: Path) -> None:
