@@ -20,6 +20,7 @@ from pyswarm.common.docker.labels import (
     PROTECTION_LABELS,
     PUBLIC_ADDR_LABEL,
     SCHEDULE_LABELS,
+    SSH_LABEL,
 )
 from pyswarm.common.domains import PROXY_LABEL
 from pyswarm.common.errors import InvalidArgument
@@ -33,7 +34,7 @@ KNOWN_LABELS: Final[dict[str, tuple[str, ...]]] = {
     "service": (*_OF_CONTAINERS, *SCHEDULE_LABELS, PREFER_LOCAL_LABEL),
     "container": _OF_CONTAINERS,
     "volume": tuple(setting.label for setting in SETTINGS),
-    "node": (PROXY_LABEL, PUBLIC_ADDR_LABEL),
+    "node": (PROXY_LABEL, PUBLIC_ADDR_LABEL, SSH_LABEL),
     "network": (),
     "secret": (),
     "config": (),

@@ -10,8 +10,6 @@ DEFAULT_HOST = f"unix://{DEFAULT_SOCKET}"
 DAEMON_DATA_DIRECTORY = "/var/lib/pyswarm"
 #: Stands for no stored context, as in Docker.
 DEFAULT_CONTEXT = "default"
-#: The label of a node that has the destination with which it was added or last upgraded.
-SSH_LABEL = "pyswarm.ssh"
 
 
 class TlsFiles(NamedTuple):

@@ -6,8 +6,8 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from pyswarm.cli.api.endpoint import SSH_LABEL
 from pyswarm.cli.provision.facts import CONFIG_FILE, Facts
+from pyswarm.common.docker.labels import SSH_LABEL
 from pyswarm.common.text import abridged, is_hostname
 from pyswarm.common.version import VERSION
 

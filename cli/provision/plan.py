@@ -6,12 +6,11 @@ import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from pyswarm.cli.api.endpoint import SSH_LABEL
 from pyswarm.cli.provision.checks import CREATED_LABEL, Json, hostnames, is_encrypted, why_unhealthy
 from pyswarm.cli.provision.facts import Facts
 from pyswarm.cli.specs.backups import CREATED_WITH_S, apply_backup_interval, interval_text, swarm_interval_s
 from pyswarm.cli.specs.https import apply_https, https_of
-from pyswarm.common.docker.labels import PUBLIC_ADDR_LABEL
+from pyswarm.common.docker.labels import PUBLIC_ADDR_LABEL, SSH_LABEL
 from pyswarm.common.host_addresses import is_private, is_public
 
 if TYPE_CHECKING:

@@ -6,9 +6,10 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from pyswarm.cli.api.endpoint import SSH_LABEL, Manager
+from pyswarm.cli.api.endpoint import Manager
 from pyswarm.cli.api.remote.address import Address, parse_address
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.docker.labels import SSH_LABEL
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node

@@ -3,13 +3,15 @@
 A service's labels are copied into each of its tasks and into its log lines.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Final
 
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.known_labels import label_warnings
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import ServiceSpec
+from pyswarm.common.types.container import VolumeOptions
+from pyswarm.common.volume_settings import SETTINGS
 
 MAX_KEY_CHARS: Final = 256
 MAX_VALUE_CHARS: Final = 8_192
@@ -47,10 +49,22 @@ def check_switch_label(labels: Mapping[str, str], key: str) -> None:
 def service_label_warnings(spec: ServiceSpec) -> list[str]:
     """About the labels of the service, its containers and its volumes."""
     container = spec.task_template.container_spec
-    volumes = (mount.volume_options for mount in container.mounts if mount.volume_options is not None)
+    volumes = [mount.volume_options for mount in container.mounts if mount.volume_options is not None]
     found = [
         *label_warnings(spec.labels, "service"),
         *label_warnings((key for key in container.labels if key not in spec.labels), "container"),
         *label_warnings(dict.fromkeys(key for volume in volumes for key in volume.labels), "volume"),
+        *(warning for volume in volumes for warning in _labels_without_option(volume)),
     ]
     return list(dict.fromkeys(found))
+
+
+def _labels_without_option(volume: VolumeOptions) -> Iterator[str]:
+    """Our client makes options of the labels in a file. ``docker stack deploy`` and ``--mount`` do not."""
+    options = volume.driver_config.options if volume.driver_config else {}
+    for setting in SETTINGS:
+        if setting.label in volume.labels and setting.name not in options:
+            yield (
+                f"the label {setting.label} has no effect here: give the volume the option {setting.name}, in "
+                "driver_opts or as a volume-opt"
+            )

@@ -7,7 +7,7 @@ import pytest
 
 from pyswarm.cli.shared.labels import warn_of_labels
 from pyswarm.common.known_labels import KNOWN_LABELS, label_warnings, refuse_misspelt_protection
-from pyswarm.common.types import ContainerSpec, Mount, ServiceSpec, TaskSpec
+from pyswarm.common.types import ContainerSpec, Driver, Mount, ServiceSpec, TaskSpec
 from pyswarm.common.types.container import VolumeOptions
 from pyswarm.manager.control.validate.labels import service_label_warnings
 
@@ -25,7 +25,7 @@ ROOT = Path(__file__).parents[3]
         ("container", "pyswarm.mesh.prefer-local", "belongs on a service (deploy.labels, or --label)"),
         ("volume", "pyswarm.stanby", "did you mean pyswarm.standby?"),
         ("node", "PySwarm.Proxy", "did you mean pyswarm.proxy?"),
-        ("node", "pyswarm.zone", "pyswarm reads pyswarm.proxy, pyswarm.public-addr of a node"),
+        ("node", "pyswarm.zone", "pyswarm reads pyswarm.proxy, pyswarm.public-addr, pyswarm.ssh of a node"),
         ("network", "pyswarm.encrypted", "pyswarm reads no label of a network"),
     ],
 )
@@ -53,9 +53,18 @@ def test_a_service_is_checked_with_its_containers_and_volumes() -> None:
     assert [text.split()[2] for text in service_label_warnings(spec)] == ["pyswarm.a", "pyswarm.b", "pyswarm.c"]
 
 
+@pytest.mark.parametrize("driver", [None, Driver(name="", options={"size": "1G"})])
+def test_a_volumes_label_needs_the_option_that_our_client_makes_of_it(driver: Driver | None) -> None:
+    options = VolumeOptions(labels={"pyswarm.size": "1G"}, driver_config=driver)
+    container = ContainerSpec(mounts=(Mount(type="volume", target="/d", volume_options=options),))
+    warning = "the label pyswarm.size has no effect here: give the volume the option size, in driver_opts or as a"
+    found = service_label_warnings(ServiceSpec(task_template=TaskSpec(container_spec=container)))
+    assert found == ([] if driver else [f"{warning} volume-opt"])
+
+
 def test_the_list_has_every_label_of_the_source() -> None:
     files = (path for package in ("agent", "cli", "common", "manager") for path in (ROOT / package).rglob("*.py"))
     constant = re.compile(r'_LABEL(?:: Final)? = "(pyswarm\.(?!compose\.).+)"')
     defined = {label for path in files for label in constant.findall(path.read_text())}
-    of_contexts_and_swarms = {"pyswarm.ssh", "pyswarm.created-over-ssh"}
-    assert defined - {label for labels in KNOWN_LABELS.values() for label in labels} == of_contexts_and_swarms
+    of_swarms = {"pyswarm.created-over-ssh"}
+    assert defined - {label for labels in KNOWN_LABELS.values() for label in labels} == of_swarms

@@ -4,9 +4,10 @@ from typing import Any
 
 import pytest
 
-from pyswarm.cli.api.endpoint import SSH_LABEL, Manager
+from pyswarm.cli.api.endpoint import Manager
 from pyswarm.cli.api.remote.address import parse_address
 from pyswarm.cli.api.remote.managers import managers_of
+from pyswarm.common.docker.labels import SSH_LABEL
 
 
 def node(number: int, label: str = "", public: str = "") -> Any:
