@@ -18,7 +18,7 @@ from support.cluster import Cluster  # noqa: E402
 from volumebench.backups import bench_backup  # noqa: E402
 from volumebench.changes import bench_bytes  # noqa: E402
 from volumebench.database import bench_downtime, bench_pgbench  # noqa: E402
-from volumebench.default_backups import bench_idle, bench_pause  # noqa: E402
+from volumebench.default_backups import bench_idle, bench_pause, bench_sets  # noqa: E402
 from volumebench.failover import bench_failover  # noqa: E402
 from volumebench.figure import Figure, table  # noqa: E402
 from volumebench.memory import bench_memory  # noqa: E402
@@ -29,6 +29,7 @@ PARTS: dict[str, Callable[[Rig], list[Figure]]] = {
     "downtime": bench_downtime,
     "backup": bench_backup,
     "pause": bench_pause,
+    "sets": bench_sets,
     "bytes": bench_bytes,
     "memory": bench_memory,
     "idle": bench_idle,

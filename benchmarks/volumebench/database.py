@@ -33,6 +33,7 @@ _INITIALISE = f"""
 """
 _SERVE = f"""
 [ -d /data/pg ] || cp -a /template/pg /data/
+if [ -d /wal ] && [ ! -L /data/pg/pg_wal ]; then mv /data/pg/pg_wal /wal/; ln -s /wal/pg_wal /data/pg/; fi
 exec {_AS_POSTGRES} {_BIN}/postgres -k /tmp -D /data/pg
 """
 
@@ -87,13 +88,16 @@ def _template(rig: Rig) -> Path:
     return directory
 
 
-def start(rig: Rig, kind: str) -> RunningTask:
-    """Starts the service that is named like the kind of its volume."""
+def start(rig: Rig, kind: str, *flags: str, name: str = "") -> RunningTask:
+    """Starts a service, by default named like the kind of its volume. A volume at /wal gets the log."""
+    name = name or kind
     template = f"--mount=type=bind,source={_template(rig)},target=/template"
     options = (template, "--stop-signal=SIGINT", f"--stop-grace-period={TIMEOUT_S:.0f}s", "--no-resolve-image")
-    task = rig.start(kind, kind, 2 * rig.size_bytes + _WAL_BYTES, *options, debian_image.NAME, "sh", "-ec", _SERVE)
+    task = rig.start(
+        name, kind, 2 * rig.size_bytes + _WAL_BYTES, *flags, *options, debian_image.NAME, "sh", "-ec", _SERVE
+    )
     wait_ready(rig, task)
-    for directory in (rig.directory(kind), rig.cluster.lab.datadir):
+    for directory in (rig.directory(name), rig.cluster.lab.datadir):
         flush(directory)
     return task
 

@@ -38,6 +38,31 @@ def bench_pause(rig: Rig) -> list[Figure]:
     return [Figure("pause of a default backup, s", paused, "no backup", before, "<= 2 s at 1 GB")]
 
 
+def bench_sets(rig: Rig) -> list[Figure]:
+    """The longest time without a transaction while the default schedule backs up a database whose data and log
+    are in two plain volumes, beside that of the same database in one."""
+    paused = {}
+    for name, flags in (("one", ()), ("two", ("--mount=source=two-wal,target=/wal",))):
+        task = database.start(rig, PLAIN, *flags, name=name)
+        paused[name] = [_scheduled_pause_s(rig, task, name) for _ in range(rig.repeat)]
+        log(f"{name}: longest gaps {', '.join(f'{each:.2f} s' for each in paused[name])}")
+        rig.clear()
+    return [Figure("pause for two volumes, s", paused["two"], "one volume", paused["one"], "<= 1.3")]
+
+
+def _scheduled_pause_s(rig: Rig, task: RunningTask, volume: str) -> float:
+    def count() -> int:
+        return sum(each["Volume"] == volume for each in rig.cluster.get("/pyswarm/backups"))
+
+    before = count()
+    with _gaps(rig, task) as found:
+        time.sleep(database.WARM_UP_S)
+        rig.pyswarm("swarm", "update", "--volume-backup-every", f"{INTERVAL_S}s")
+        wait_until(lambda: count() > before, TIMEOUT_S, f"{volume} is backed up", interval_s=1.0)
+        rig.pyswarm("swarm", "update", "--volume-backup-every", "0")
+    return found[0]
+
+
 @contextmanager
 def _gaps(rig: Rig, task: RunningTask) -> Iterator[list[float]]:
     """Runs pgbench during the block. Afterwards the list has the longest time between two transactions."""

@@ -44,6 +44,10 @@ class VolumePlan(Object, frozen=True, omit_defaults=False):
     #: The copy is a synchronous standby without that assurance. DRBD tells nobody when a standby's disk fails, so
     #: it may be older than ``copied_at``.
     is_in_doubt: bool = False
+    #: A task writes it together with a volume whose copy is of another moment.
+    is_mixed: bool = False
+    #: The ``loss_s`` with ``--consistent``, if that chooses other copies.
+    consistent_loss_s: int | None = None
 
     @property
     def is_cache(self) -> bool:

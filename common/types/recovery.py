@@ -25,6 +25,10 @@ class PlannedRestore(Object, frozen=True):
     hostname: str = ""
     problem: str = ""
     operation_id: str = ""
+    #: A task writes it together with a volume whose copy is of another moment.
+    is_mixed: bool = False
+    #: The time of its copy with ``--consistent``, if that chooses other copies.
+    consistent_at: datetime | None = None
 
 
 class RecoveryPlan(Object, frozen=True):

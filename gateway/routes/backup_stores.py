@@ -35,6 +35,7 @@ class _Source(msgspec.Struct, rename="pascal"):
 class _Recovery(msgspec.Struct, rename="pascal"):
     lost: list[str] = []
     node: str = ""
+    consistent: bool = False
 
 
 async def listing(request: web.Request) -> web.Response:
@@ -102,7 +103,11 @@ def _load(source: _Source) -> SwarmBackup:
 async def recovery_plan(request: web.Request) -> web.Response:
     """Says which nodes are lost, and how their volumes would be restored."""
     control = await request.app[BACKEND].control()
-    asked = pb.RecoveryRequest(lost=request.query.getall("lost", []), node=request.query.get("node", ""))
+    asked = pb.RecoveryRequest(
+        lost=request.query.getall("lost", []),
+        node=request.query.get("node", ""),
+        consistent=flag(request, "consistent"),
+    )
     return _plan_response(await control.call(calls.PLAN_RECOVERY, asked))
 
 
@@ -110,7 +115,7 @@ async def recover(request: web.Request) -> web.Response:
     """Removes lost nodes, and begins to restore their volumes."""
     given = convert(decode_json(await request.read()), _Recovery, "recovery")
     control = await request.app[BACKEND].control()
-    asked = pb.RecoveryRequest(lost=given.lost, node=given.node)
+    asked = pb.RecoveryRequest(lost=given.lost, node=given.node, consistent=given.consistent)
     return _plan_response(await control.call(calls.RECOVER_VOLUMES, asked))
 
 
@@ -126,6 +131,8 @@ def _plan_response(reply: pb.ObjectReply) -> web.Response:
             "Hostname": volume.hostname,
             "Problem": volume.problem,
             "OperationID": volume.operation_id,
+            "IsMixed": volume.is_mixed,
+            "ConsistentAt": volume.consistent_at,
         }
         for volume in plan.volumes
     ]

@@ -10,7 +10,7 @@ from pyswarm.common.host_report import collect_report
 from pyswarm.common.types.host_loss import HostLossPlan
 from pyswarm.common.types.status import SwarmStatus
 from pyswarm.common.types.usage import Usage, UsageHistory
-from pyswarm.gateway.backend import BACKEND, Route, json_response
+from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
 from pyswarm.gateway.docker_json import filters
 from pyswarm.gateway.docker_json.query_times import moment_of, nanoseconds
 from pyswarm.gateway.streams.events import shown
@@ -30,7 +30,8 @@ async def swarm_status(request: web.Request) -> web.Response:
 async def host_loss(request: web.Request) -> web.Response:
     """Returns the plans for the loss of each host, or only that for ``node``."""
     control = await request.app[BACKEND].control()
-    reply = await control.call(calls.PLAN_HOST_LOSS, pb.HostLossRequest(node=request.query.get("node")))
+    asked = pb.HostLossRequest(node=request.query.get("node"), consistent=flag(request, "consistent"))
+    reply = await control.call(calls.PLAN_HOST_LOSS, asked)
     return json_response([msgspec.msgpack.decode(each, type=HostLossPlan) for each in reply.objects])
 
 

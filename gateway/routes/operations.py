@@ -83,7 +83,9 @@ async def fail_over_node(request: web.Request) -> web.Response:
     """Begins to continue a lost node's services on others. With a plan's ``token``, it is refused if that plan has
     changed."""
     control = await request.app[BACKEND].control()
-    wanted = pb.FailoverRequest(ref=request.match_info["ref"], token=request.query.get("token", ""))
+    wanted = pb.FailoverRequest(
+        ref=request.match_info["ref"], token=request.query.get("token", ""), consistent=flag(request, "consistent")
+    )
     return operation_response(await control.call(calls.FAILOVER_NODE, wanted))
 
 

@@ -30,7 +30,7 @@ class HostLossControl:
         if request.node:
             node_id = find_node_id(view, request.node)
             await self._stores_read(node_id)
-            plans = [await self._losses.current(node_id)]
+            plans = [await self._losses.current(node_id, is_consistent=request.consistent)]
         else:
             plans = list(await self._losses.recent())
         return list_reply([described(view, visible_part(plan, view)) for plan in plans])

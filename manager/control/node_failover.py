@@ -55,7 +55,8 @@ class NodeFailoverControl:
         facts = await self._losses.recovery_facts()
 
         def build(tx: Transaction) -> Operation:
-            return node_failover.begin(tx, LossPlanner(tx.view, tx.now, facts).plan(node_id), request.token)
+            planner = LossPlanner(tx.view, tx.now, facts, is_consistent=request.consistent)
+            return node_failover.begin(tx, planner.plan(node_id), request.token)
 
         return object_reply(await self._store.update(build, reason="node failover"))
 

@@ -41,7 +41,9 @@ class RecoveryControl:
         await self._raft.read_barrier()
         await self._stores_read("")
         facts = await self._losses.recovery_facts()
-        return plan_recovery(self._store.view, request.lost, request.node, facts.stray_ids)
+        return plan_recovery(
+            self._store.view, request.lost, request.node, facts.stray_ids, is_consistent=request.consistent
+        )
 
     @handles(calls.RECOVER_VOLUMES)
     async def recover(self, request: pb.RecoveryRequest, _context: Context) -> pb.ObjectReply:

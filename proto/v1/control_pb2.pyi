@@ -153,18 +153,22 @@ class AddBackupStoreRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., url: _Optional[str] = ..., secret: _Optional[str] = ...) -> None: ...
 
 class HostLossRequest(_message.Message):
-    __slots__ = ("node",)
+    __slots__ = ("node", "consistent")
     NODE_FIELD_NUMBER: _ClassVar[int]
+    CONSISTENT_FIELD_NUMBER: _ClassVar[int]
     node: str
-    def __init__(self, node: _Optional[str] = ...) -> None: ...
+    consistent: bool
+    def __init__(self, node: _Optional[str] = ..., consistent: _Optional[bool] = ...) -> None: ...
 
 class RecoveryRequest(_message.Message):
-    __slots__ = ("lost", "node")
+    __slots__ = ("lost", "node", "consistent")
     LOST_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
+    CONSISTENT_FIELD_NUMBER: _ClassVar[int]
     lost: _containers.RepeatedScalarFieldContainer[str]
     node: str
-    def __init__(self, lost: _Optional[_Iterable[str]] = ..., node: _Optional[str] = ...) -> None: ...
+    consistent: bool
+    def __init__(self, lost: _Optional[_Iterable[str]] = ..., node: _Optional[str] = ..., consistent: _Optional[bool] = ...) -> None: ...
 
 class RecoveryKey(_message.Message):
     __slots__ = ("key",)
@@ -383,12 +387,14 @@ class BackupOperation(_message.Message):
     def __init__(self, operation: _Optional[bytes] = ..., node_id: _Optional[str] = ...) -> None: ...
 
 class FailoverRequest(_message.Message):
-    __slots__ = ("ref", "token")
+    __slots__ = ("ref", "token", "consistent")
     REF_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
+    CONSISTENT_FIELD_NUMBER: _ClassVar[int]
     ref: str
     token: str
-    def __init__(self, ref: _Optional[str] = ..., token: _Optional[str] = ...) -> None: ...
+    consistent: bool
+    def __init__(self, ref: _Optional[str] = ..., token: _Optional[str] = ..., consistent: _Optional[bool] = ...) -> None: ...
 
 class AdoptVolumeRequest(_message.Message):
     __slots__ = ("name", "node", "slot")

@@ -11,21 +11,24 @@ from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import emit, fail_with, table
 from pyswarm.cli.shared.units import ago
 from pyswarm.cli.tasks.progress.operation import follow
+from pyswarm.common.text import abridged
 
 
 @command("recover", "pyswarm backup recover\npyswarm backup recover h2 --node h5")
 @click.argument("lost", metavar="[LOST-NODE...]", nargs=-1)
 @click.option("--node", metavar="NODE", default="", help="Restore the volumes on this node")
+@click.option("--consistent", is_flag=True, help="Use copies of one moment, even if a standby is newer")
 @click.option("--force", "-f", is_flag=True, help="Do not prompt for confirmation")
 @click.option("--detach", "-d", is_flag=True, help="Exit once the restores have begun")
 @pass_client
-def recover(client: Client, lost: tuple[str, ...], node: str, force: bool, detach: bool) -> None:
+def recover(client: Client, lost: tuple[str, ...], node: str, consistent: bool, force: bool, detach: bool) -> None:
     """Remove lost nodes, and restore their volumes from the newest backups.
 
     Without LOST-NODE, all nodes that are down count as lost. Their services start on the restored volumes.
-    What was written after a volume's backup is lost.
+    What was written after a volume's backup is lost. Volumes that one task writes are restored from their newest
+    common backup set.
     """
-    query = [("node", node), *(("lost", ref) for ref in lost)]
+    query = [("node", node), *(("lost", ref) for ref in lost), *([("consistent", "1")] if consistent else [])]
     plan = client.request("GET", "/pyswarm/swarm/recovery", query)
     if not plan["Nodes"]:
         emit("No node is lost.")
@@ -34,7 +37,8 @@ def recover(client: Client, lost: tuple[str, ...], node: str, force: bool, detac
     if not force and not is_confirmed(client):
         raise CliError("nothing was recovered")
     # Only the nodes that were shown, whatever has happened to others meanwhile.
-    begun = client.post("/pyswarm/swarm/recover", {"Lost": [found["ID"] for found in plan["Nodes"]], "Node": node})
+    confirmed = {"Lost": [found["ID"] for found in plan["Nodes"]], "Node": node, "Consistent": consistent}
+    begun = client.post("/pyswarm/swarm/recover", confirmed)
     errors = []
     for volume in begun["Volumes"]:
         try:
@@ -61,3 +65,7 @@ def _show(plan: dict[str, Any]) -> None:
     ]
     emit(table([("VOLUME", "BACKUP", "NEW HOST"), *rows]))
     emit("What was written after these backups is lost.")
+    if mixed := [volume["Name"] for volume in plan["Volumes"] if volume.get("IsMixed")]:
+        emit(f"The copies of {abridged(mixed)} are of different moments, from which a database may not start.")
+    if times := [volume["ConsistentAt"] for volume in plan["Volumes"] if volume.get("ConsistentAt")]:
+        emit(f"With --consistent, they continue from one moment instead: {ago(min(times), now)}.")

@@ -22,45 +22,50 @@ _MAX_PLANS = 5
 @command("failover", "pyswarm node failover --dry-run h1\npyswarm node failover h1")
 @click.argument("node", metavar="NODE")
 @click.option("--dry-run", is_flag=True, help="Only show the plan, also for a node that works")
+@click.option("--consistent", is_flag=True, help="Use copies of one moment, even if a standby is newer")
 @click.option("-f", "--force", is_flag=True, help="Do not prompt for confirmation")
 @click.option("-d", "--detach", is_flag=True, help="Print the operation's ID and do not wait")
 @pass_client
-def failover(client: Client, node: str, dry_run: bool, force: bool, detach: bool) -> None:
+def failover(client: Client, node: str, dry_run: bool, consistent: bool, force: bool, detach: bool) -> None:
     """Continue the services of a lost node on others, from the newest copy of each volume.
+
+    Volumes that one task writes continue from their newest common backup set, unless that discards a newer
+    standby.
 
     Switch its host off first. What was written after those copies is lost, and caches start empty. The node stays
     in the swarm: if it returns, it keeps that data as VOLUME-unsent. The exit code is 1 if something cannot
     continue.
     """
+    query = {"consistent": "1"} if consistent else {}
     if dry_run:
-        plan = _plan(client, node)
+        plan = _plan(client, node, **query)
         emit_lines([*plan_lines(plan), "", escaped(plan["Summary"])])
         if not is_complete(plan):
             raise ReportedError
         return
-    plan, operation = _begin(client, node, force=force)
+    plan, operation = _begin(client, node, query, force=force)
     if detach:
         emit(operation["ID"])
     else:
         _wait(client, plan, operation)
 
 
-def _plan(client: Client, ref: str) -> Any:
+def _plan(client: Client, ref: str, **query: str) -> Any:
     """The lost node may have been the leader."""
-    return asked_again(lambda: fetch_plan(client, ref), lambda text: note(f"manager: {text}"))
+    return asked_again(lambda: fetch_plan(client, ref, **query), lambda text: note(f"manager: {text}"))
 
 
-def _begin(client: Client, ref: str, *, force: bool) -> tuple[Any, Any]:
+def _begin(client: Client, ref: str, query: dict[str, str], *, force: bool) -> tuple[Any, Any]:
     """Returns the plan that was confirmed, and its operation. The managers refuse a node that is up, or wait
     until one that no longer answers is down."""
     for _ in range(_MAX_PLANS):
-        plan = _plan(client, ref)
+        plan = _plan(client, ref, **query)
         if plan["IsDown"]:
             emit_lines(plan_lines(plan))
             if not plan["NeedsUpgrade"] and _loses_data(plan):
                 _confirm(client, escaped(plan["Hostname"]), force=force)
         try:
-            return plan, client.post(f"/pyswarm/nodes/{plan['NodeID']}/failover", token=plan["Token"])
+            return plan, client.post(f"/pyswarm/nodes/{plan['NodeID']}/failover", token=plan["Token"], **query)
         except DaemonError as exc:
             if exc.code != UpdateOutOfSequence.code:
                 raise

@@ -8,9 +8,9 @@ from pyswarm.cli.shared.output import table
 from pyswarm.common.text import abridged, escaped
 
 
-def fetch_plan(client: Client, ref: str) -> Any:
+def fetch_plan(client: Client, ref: str, **query: str) -> Any:
     """The plan for the node that ``ref`` names; ``self`` is this one."""
-    return client.get("/pyswarm/host-loss", node=own_id(client) if ref == "self" else ref)[0]
+    return client.get("/pyswarm/host-loss", node=own_id(client) if ref == "self" else ref, **query)[0]
 
 
 def is_complete(plan: Any) -> bool:
@@ -43,4 +43,6 @@ def _unused_volumes(group: Any) -> str:
         )
     source = group["Volumes"][0]["Source"]
     how = "without its data, as it is a cache" if source == "cache" else f"from a {source}"
+    if any(volume.get("IsMixed") for volume in group["Volumes"]):
+        how += " of another moment than the volumes that it was used with"
     return f"Volume {names}, which no service mounts, moves to {group['Hostname']} {how}."

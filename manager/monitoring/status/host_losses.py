@@ -80,10 +80,12 @@ class HostLosses:
             await self._plan_all()
         return self.latest
 
-    async def current(self, node_id: str) -> HostLossPlan:
+    async def current(self, node_id: str, *, is_consistent: bool = False) -> HostLossPlan:
         """The plan for one node, after asking the nodes and DNS again. May raise NotLeader."""
         await self._finder.refresh()
-        (plan,) = await plan_losses(self._store.view, [node_id], self.facts(), self._clock)
+        (plan,) = await plan_losses(
+            self._store.view, [node_id], self.facts(), self._clock, is_consistent=is_consistent
+        )
         return plan
 
     def _has_other_nodes(self) -> bool:
@@ -103,10 +105,12 @@ class HostLosses:
             self._last = _Round(plans, index, end_s, end_s - start_s)
 
 
-async def plan_losses(view: View, node_ids: Sequence[str], facts: Facts, clock: Clock) -> list[HostLossPlan]:
+async def plan_losses(
+    view: View, node_ids: Sequence[str], facts: Facts, clock: Clock, *, is_consistent: bool = False
+) -> list[HostLossPlan]:
     """Plans for each node, and lets the leader's other work go on meanwhile."""
     slices = Slices(clock)
-    planner = LossPlanner(await _copy_of(view, slices), timestamp(clock.now()), facts)
+    planner = LossPlanner(await _copy_of(view, slices), timestamp(clock.now()), facts, is_consistent=is_consistent)
     plans = []
     for node_id in node_ids:
         await slices.pause()

@@ -23,6 +23,7 @@ from pyswarm.manager.storage.operations.steps import require_upgraded, running_o
 from pyswarm.manager.storage.operations.switchover import status_of
 from pyswarm.manager.storage.operations.targets import Capacity, name_of_node, require_open
 from pyswarm.manager.storage.recovery.caches import may_be_cache
+from pyswarm.manager.storage.recovery.moments import Copies, CopyChooser
 from pyswarm.manager.storage.stores.choice import stores_of
 from pyswarm.manager.storage.synchronous.hosts import failover_obstacle
 from pyswarm.manager.store.state import View
@@ -36,11 +37,18 @@ class GroupPlanner:
     nodes have without the swarm using them."""
 
     def __init__(
-        self, view: View, targets: Sequence[Node], stray_ids: Set[str], check: Check | None = None
+        self,
+        view: View,
+        targets: Sequence[Node],
+        stray_ids: Set[str],
+        check: Check | None = None,
+        *,
+        is_consistent: bool = False,
     ) -> None:
         self._stray_ids = stray_ids
         self.capacity = Capacity(view, targets)
         self.groups = Groups(view.services.values(), view.volumes.values())
+        self.chooser = CopyChooser(view, self._readable, is_consistent=is_consistent)
         self._view = view
         self._targets = targets
         self._check = check
@@ -61,11 +69,13 @@ class GroupPlanner:
         """Lets a node be lost for a while. What is placed meanwhile is forgotten afterwards."""
         present_ids = self._present_ids
         self._present_ids = present_ids - {node_id}
+        self.chooser.forget()
         try:
             with self.capacity.without(node_id):
                 yield
         finally:
             self._present_ids, self._placed = present_ids, {}
+            self.chooser.forget()
 
     def groups_on(self, node_id: str) -> list[Group]:
         """The groups of the node's volumes that a slot mounts, that have a copy, or that need none."""
@@ -89,7 +99,10 @@ class GroupPlanner:
         return [volume for volume in group.volumes if volume.node_id not in self._present_ids]
 
     def copies(self, volume: Volume) -> list[Copy]:
-        """The good copies that can be read, newest first."""
+        """The copy from which the volume continues, and then the older ones that can be read."""
+        return self.chooser.copies(volume)
+
+    def _readable(self, volume: Volume) -> list[Copy]:
         return [
             copy
             for copy in copies_of(self._view, volume, self._backups.get(volume.uid, ()))
@@ -106,12 +119,14 @@ class GroupPlanner:
         return f"it has no {'good ' if volume.uid in self._backups else ''}backup"
 
     def plan(self, group: Group, seen_at: datetime) -> GroupPlan:
-        """Continues a group from the newest copy of each volume. Its node was running until ``seen_at``."""
+        """Continues a group from the chosen copy of each volume. Its node was running until ``seen_at``."""
         lost = self.lost_of(group)
         # A standby can only be promoted where it is, and a restore that has begun has its node.
         fixed = (self._receiver(volume) or self._standby_node(volume) for volume in lost)
         only = next(filter(None, fixed), "")
-        volumes = tuple(self._volume_plan(volume, only, seen_at) for volume in lost)
+        usable = {v.id: [c for c in self.copies(v) if c.backup or c.node_id == only] for v in lost}
+        used = {key: copies[0] for key, copies in usable.items() if copies}
+        volumes = tuple(self._volume_plan(volume, only, used, seen_at) for volume in lost)
         service_ids = tuple(group.services)
         uncopied = [volume for volume, planned in zip(lost, volumes, strict=True) if not planned.source]
         target = self._no_copy(uncopied[0], group, only) if uncopied else self.target(group, lost, only=only)
@@ -144,20 +159,20 @@ class GroupPlanner:
         )
 
     def _standby_node(self, volume: Volume) -> str:
-        """The node of the volume's newest copy, unless that is a backup."""
+        """The node of the volume's chosen copy, unless that is a backup."""
         if volume.replication.newer_node_id in self._present_ids:
             return volume.replication.newer_node_id
         copies = self.copies(volume)
         return copies[0].node_id if copies and copies[0].backup is None else ""
 
-    def _volume_plan(self, volume: Volume, node_id: str, seen_at: datetime) -> VolumePlan:
+    def _volume_plan(self, volume: Volume, node_id: str, used: Copies, seen_at: datetime) -> VolumePlan:
         name, op = volume.spec.name, self._replacing(volume)
         operation_id = op.id if op is not None else ""
         if volume.settings.is_cache and op is None:
             return VolumePlan(volume_id=volume.id, name=name, source="cache")
         if node_id and volume.replication.newer_node_id == node_id:
             return VolumePlan(volume_id=volume.id, name=name, source="standby", operation_id=operation_id)
-        copy = next((copy for copy in self.copies(volume) if copy.backup or copy.node_id == node_id), None)
+        copy, consistent = used.get(volume.id), self.chooser.consistent_copy(volume)
         if copy is None:
             return VolumePlan(volume_id=volume.id, name=name)
         return VolumePlan(
@@ -168,9 +183,11 @@ class GroupPlanner:
             copied_at=None if copy.at == CURRENT else copy.at,
             is_current=copy.at == CURRENT,
             is_in_doubt=volume.settings.is_synchronous and copy.backup is None and copy.at != CURRENT,
-            loss_s=max(round((seen_at - copy.at).total_seconds()), 0),
+            loss_s=_loss_s(copy, seen_at),
             operation_id=operation_id,
             newer_hostname=self._newer_hostname(volume, copy),
+            is_mixed=self.chooser.is_mixed(volume, used),
+            consistent_loss_s=None if consistent is None else _loss_s(consistent, seen_at),
         )
 
     def _newer_hostname(self, volume: Volume, used: Copy) -> str:
@@ -341,3 +358,7 @@ class GroupPlanner:
                 remedy="free some, or add a host with 'pyswarm node add'",
             )
         return None
+
+
+def _loss_s(copy: Copy, seen_at: datetime) -> int:
+    return max(round((seen_at - copy.at).total_seconds()), 0)

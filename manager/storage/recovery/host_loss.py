@@ -72,12 +72,21 @@ def devices(service: Service) -> list[str]:
 class LossPlanner:
     """Plans for any number of hosts from one state of the swarm, which must not change meanwhile."""
 
-    def __init__(self, view: View, now: datetime, facts: Facts = Facts()) -> None:  # noqa: B008 - immutable
+    def __init__(
+        self,
+        view: View,
+        now: datetime,
+        facts: Facts = Facts(),  # noqa: B008 - immutable
+        *,
+        is_consistent: bool = False,
+    ) -> None:
         self._view = view
         self._now = now
         self._facts = facts
         self._nodes = {node.id: node for node in view.nodes.values()}
-        self._planner = GroupPlanner(view, list(self._nodes.values()), facts.stray_ids, self._unfit_for_group)
+        self._planner = GroupPlanner(
+            view, list(self._nodes.values()), facts.stray_ids, self._unfit_for_group, is_consistent=is_consistent
+        )
         self._lost_id = ""
         self._holders = holders(self._nodes.values())
         self._has_store = bool(stores_of(view).stores)

@@ -85,11 +85,33 @@ def _service_text(plan: HostLossPlan, service: ServicePlan) -> str:
         what = "cannot continue" if service.outcome is Outcome.BLOCKED else "continues with fewer tasks"
         text = f"{what}: {_explained(problem)}"
     groups = [group for group in plan.groups if service.service_id in group.service_ids]
-    return "; ".join((text, *_newer_copies(groups), *service.notes))
+    return "; ".join((text, *_moments(groups), *_newer_copies(groups), *service.notes))
 
 
 def _caches(volumes: Iterable[VolumePlan]) -> str:
     return abridged([volume.name for volume in volumes if volume.is_cache], _MAX_NAMED)
+
+
+def _moments(groups: Iterable[GroupPlan]) -> list[str]:
+    """Says where copies do not fit together, and what the alternative loses."""
+    volumes = [each for group in groups if group.problem is None for each in group.volumes]
+    if not (mixed := abridged([each.name for each in volumes if each.is_mixed], _MAX_NAMED)):
+        return []
+    text = f"the copies of {mixed} are of different moments, from which a database may not start"
+    others = [
+        replace(v, loss_s=v.consistent_loss_s, is_in_doubt=False)
+        for v in volumes
+        if v.consistent_loss_s is not None
+    ]
+    if (oldest := max(others, key=lambda each: each.loss_s, default=None)) is None:
+        return [text]
+    return [text, f"with --consistent a failover uses copies of one moment, and loses up to {_loss(oldest)}"]
+
+
+def _mixed(plans: Sequence[HostLossPlan]) -> str:
+    """A further sentence for a summary."""
+    text = "; ".join(_moments(group for plan in plans for group in plan.groups))
+    return f" {text[0].upper()}{text[1:]}." if text else ""
 
 
 def _newer_copies(groups: Iterable[GroupPlan]) -> list[str]:
@@ -161,7 +183,7 @@ def _host_summary(view: View, plan: HostLossPlan) -> str:
         rest = advice.sentence if advice is not None else "No service waits for it"
         return f"{plan.hostname} is down. {rest}."
     if plan.is_survivable:
-        return f"Can lose {plan.hostname}{_with_data([plan])}{_shortfall(plan)}."
+        return f"Can lose {plan.hostname}{_with_data([plan])}{_shortfall(plan)}.{_mixed([plan])}"
     return f"Cannot lose {plan.hostname}: {_at_stake([plan])} would not continue."
 
 
@@ -177,13 +199,12 @@ def swarm_summary(plans: Sequence[HostLossPlan]) -> str:
     up = [plan for plan in plans if not plan.is_down]
     fatal = sorted((plan for plan in up if not plan.is_survivable), key=lambda plan: plan.hostname)
     if not fatal:
-        return _waiting(plans) or (
-            f"Can lose any one {'host' if len(up) == len(plans) else 'more host'}{_with_data(up)}." if up else ""
-        )
+        host = "host" if len(up) == len(plans) else "more host"
+        return _waiting(plans) or (f"Can lose any one {host}{_with_data(up)}.{_mixed(up)}" if up else "")
     hosts = abridged([plan.hostname for plan in fatal], _MAX_NAMED)
     is_unique = sum(plan.hostname == fatal[0].hostname for plan in plans) == 1
     dry_run = _command("node", "failover", "--dry-run", fatal[0].hostname if is_unique else fatal[0].node_id)
-    return f"Cannot lose {hosts}: {_at_stake(fatal)} would not continue. See '{dry_run}'."
+    return f"Cannot lose {hosts}: {_at_stake(fatal)} would not continue. See '{dry_run}'.{_mixed(up)}"
 
 
 def advice_for(view: View, plan: HostLossPlan) -> Advice | None:
@@ -194,7 +215,7 @@ def advice_for(view: View, plan: HostLossPlan) -> Advice | None:
         [f"{abridged([each.name for each in plan.blocked], _MAX_NAMED)} cannot continue"] if plan.blocked else []
     )
     rest += [f"{abridged(plan.domains, _MAX_NAMED)} has to resolve to another host"] if plan.domains else []
-    rest += _newer_copies(plan.groups)
+    rest += _moments(plan.groups) + _newer_copies(plan.groups)
     aside = f" ({'; '.join(rest)})" if rest else ""
     if movable := [group for group in plan.groups if group.problem is None and not group.is_automatic]:
         names = [each.name for each in plan.services if each.outcome is Outcome.FAILOVER]

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.errors import InvalidArgument, NotFound
 from pyswarm.common.text import excerpt
-from pyswarm.common.types import Node, NodeState
+from pyswarm.common.types import Node, NodeState, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.host_loss import Problem
 from pyswarm.common.types.recovery import LostNode, PlannedRestore, RecoveryPlan
@@ -20,7 +20,12 @@ from pyswarm.manager.store.state import View
 
 
 def plan_recovery(
-    view: View, refs: Sequence[str] = (), target_ref: str = "", stray_ids: Set[str] = frozenset()
+    view: View,
+    refs: Sequence[str] = (),
+    target_ref: str = "",
+    stray_ids: Set[str] = frozenset(),
+    *,
+    is_consistent: bool = False,
 ) -> RecoveryPlan:
     """The plan for the lost nodes that ``refs`` name by ID or host name, or for all. A group's volumes go to one
     node: ``target_ref``, or among those with room for it the one with the lost host's name or the fewest volumes.
@@ -31,7 +36,9 @@ def plan_recovery(
         if not any(ref in (node.id, node.hostname) for node in chosen):
             raise NotFound(f"{excerpt(ref)} is not a lost node: only one that is down can be recovered")
     ready = [node for node in view.nodes.values() if node.status.state is NodeState.READY]
-    planner = GroupPlanner(view, [_named(ready, target_ref)] if target_ref else ready, stray_ids)
+    planner = GroupPlanner(
+        view, [_named(ready, target_ref)] if target_ref else ready, stray_ids, is_consistent=is_consistent
+    )
     restores: dict[str, PlannedRestore] = {}
     for node in chosen:
         for group in planner.groups_on(node.id):
@@ -63,9 +70,18 @@ def _named(ready: Sequence[Node], ref: str) -> Node:
     return found[0]
 
 
+def _described(view: View, planner: GroupPlanner, volume: Volume) -> PlannedRestore:
+    consistent = planner.chooser.consistent_copy(volume)
+    return PlannedRestore(
+        volume_id=volume.id,
+        name=f"{hostname_of(view, volume)}/{volume.spec.name}",
+        is_mixed=planner.chooser.is_mixed(volume, {}),
+        consistent_at=None if consistent is None else consistent.at,
+    )
+
+
 def _restores(view: View, planner: GroupPlanner, group: Group) -> Iterator[PlannedRestore]:
     """Unlike a failover, a recovery restores each volume that it can, also if the group's tasks then wait."""
-    names = {volume.id: f"{hostname_of(view, volume)}/{volume.spec.name}" for volume in planner.lost_of(group)}
     backups: dict[str, Backup] = {}
     standby_node_id = ""
     for volume in planner.lost_of(group):
@@ -84,7 +100,7 @@ def _restores(view: View, planner: GroupPlanner, group: Group) -> Iterator[Plann
         else:
             backups[volume.id] = backup
             continue
-        yield PlannedRestore(volume_id=volume.id, name=names[volume.id], problem=problem)
+        yield replace(_described(view, planner, volume), problem=problem)
     volumes = [volume for volume in group.volumes if volume.id in backups]
     if not volumes:
         return
@@ -92,7 +108,7 @@ def _restores(view: View, planner: GroupPlanner, group: Group) -> Iterator[Plann
     if isinstance(target, Node):
         planner.take(group, volumes, target)
     for volume in volumes:
-        planned = PlannedRestore(volume_id=volume.id, name=names[volume.id])
+        planned = _described(view, planner, volume)
         if isinstance(target, Problem):
             yield replace(planned, problem=f"{target.cause}: {target.remedy}")
         else:

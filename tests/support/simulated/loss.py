@@ -36,7 +36,7 @@ def promises_in(output: str) -> dict[str, Promise]:
     found = {}
     for name, text in re.findall(rf"^({PROJECT}_\w+)  +(.*)$", output, re.MULTILINE):
         outcome = next(each for each in (BLOCKED, FEWER, BY_ITSELF, FROM_COPY) if each in text)
-        losses = re.findall(r"(\d+) (second|minute)s? of ([\w.-]+)", text)
+        losses = re.findall(r"(\d+) (second|minute)s? of ([\w.-]+)", text.partition("--consistent")[0])
         found[name] = Promise(outcome, {volume: int(count) * _UNITS_S[unit] for count, unit, volume in losses})
     return found
 
