@@ -83,6 +83,8 @@ CACHE_VOLUMES: Final = 5
 CLOSED_PATHS: Final = 5
 #: The leader corrects times that a wrong clock has put into the future.
 REDATED_BACKUPS: Final = 5
+#: A volume remembers that its retention waits after a jump of the clock.
+RETENTION_WAITS: Final = 5
 #: The volumes of a group are backed up at one moment, and their backups remember that.
 BACKUP_SETS: Final = 5
 #: Backups on the disks of nodes have a copy on a second host. An earlier manager would take it for another backup.

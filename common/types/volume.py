@@ -186,6 +186,8 @@ class Volume(Object, frozen=True):
     is_labelled: Annotated[bool, Since(4)] = False
     #: For the volume of an image: when its service was removed, it had other data at that path.
     is_shadowed: Annotated[bool, Since(4)] = False
+    #: Retention deletes none of its backups until then, as the clock may have jumped.
+    retention_waits_until: Annotated[datetime | None, Since(5)] = None
 
     @property
     def is_on_drbd(self) -> bool:

@@ -26,10 +26,11 @@ async def listing(request: web.Request) -> web.Response:
     control = await request.app[BACKEND].reader(request)
     hostnames = {node.id: node.description.hostname for node in await control.list_nodes()}
     backups = groupby(await control.list_backups(), key=lambda backup: backup.original_id)
-    return json_response([_shown(list(copies), hostnames) for _, copies in backups])
+    now_s = request.app[BACKEND].clock.now()
+    return json_response([_shown(list(copies), hostnames, now_s) for _, copies in backups])
 
 
-def _shown(copies: list[Backup], hostnames: dict[str, str]) -> dict[str, Any]:
+def _shown(copies: list[Backup], hostnames: dict[str, str], now_s: float) -> dict[str, Any]:
     """The first copy is the one that a restore would read."""
     backup, repository = copies[0], copies[0].repository
     others = (each for each in copies[1:] if each.may_be_intact and each.repository.node_id in hostnames)
@@ -39,7 +40,8 @@ def _shown(copies: list[Backup], hostnames: dict[str, str]) -> dict[str, Any]:
         "Volume": backup.spec.name,
         "Hostname": backup.spec.hostname,
         "Labels": backup.spec.labels,
-        "CreatedAt": backup.started_at,
+        # A date from the future would keep an old backup first in the list.
+        "CreatedAt": backup.started_at if backup.started_at.timestamp() <= now_s else backup.made_at,
         "VerifiedAt": backup.verified_at,
         "State": backup.state.value,
         "Scheduled": backup.is_scheduled,

@@ -44,7 +44,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "retention-after-jump",
         "a jump of the clock pushes out no backup",
         "expired_backups",
-        "volume.uid not in held_uids or",
+        "volume.retention_waits_until is None or",
         "True or",
         f"{_CLOCKS}::test_a_jump_forward_pushes_out_no_backup",
     ),

@@ -1,7 +1,6 @@
 """The leader's loop that starts scheduled backups and applies their retention."""
 
 import math
-from collections.abc import Container
 from datetime import datetime
 from functools import partial
 
@@ -11,7 +10,7 @@ from pyswarm.common import features
 from pyswarm.common.errors import FailedPrecondition, LimitReached
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.common.types import Cluster, Node, Volume, timestamp
+from pyswarm.common.types import EPOCH, Cluster, Node, Volume, timestamp
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.volume import RestoreState
@@ -30,8 +29,6 @@ log = get_logger("backups")
 #: For what depends on tasks, on free space or on how long a node is down.
 CHECK_INTERVAL_S = 60.0
 _RETRY_S = 10.0
-#: After a gap in a volume's schedule, this is the time to correct a clock before retention goes by it.
-HOLD_RETENTION_S = 24 * 3600.0
 
 
 class BackupLoop(StoreLoop):
@@ -47,8 +44,7 @@ class BackupLoop(StoreLoop):
         self._has_changed = True
         #: The volumes whose removal their backups do not show yet.
         self._removed_uids: set[str] = set()
-        #: By the ``uid`` of a volume, until when its retention waits, by the monotonic clock.
-        self._held_until_s: dict[str, float] = {}
+        self._followed_at = EPOCH
         #: The date minus the monotonic time, which changes only when the clock is set.
         self._offset_s = clock.now() - clock.monotonic()
 
@@ -60,6 +56,7 @@ class BackupLoop(StoreLoop):
 
     async def begin(self, view: View) -> None:
         self._check_at_s, self._has_changed = 0.0, True
+        self._followed_at = timestamp(self.clock.now())
 
     def handle(self, event: Event) -> None:
         if isinstance(event.old, Volume) and event.new is None:
@@ -90,9 +87,8 @@ class BackupLoop(StoreLoop):
             await store.update(_end_failed_restores, reason="failed restore")
         for uid, name in set(backed_up_successors(store.view)) if has_changed else ():
             await store.update(partial(continue_as, uid, name), reason="successor")
-        is_released = self._hold_retention(now)
-        if (has_changed or is_released) and retention.expired_backups(store.view, self._held_until_s):
-            await store.update(partial(_expire, self._held_until_s), reason="backup retention")
+        if (await self._follow_gaps(now) or has_changed) and retention.expired_backups(store.view):
+            await store.update(_expire, reason="backup retention")
         if evicted := evicted_backups(store.view, now):
             log.warning("old backups are deleted, as their hosts' disks are full", count=len(evicted))
             await store.update(evict, reason="backup eviction")
@@ -114,19 +110,29 @@ class BackupLoop(StoreLoop):
             due_s = self.clock.monotonic() + plan.next_at.timestamp() - self.clock.now()
             self._check_at_s = min(self._check_at_s, due_s)
 
-    def _hold_retention(self, now: datetime) -> bool:
-        """Returns whether a volume's wait has ended."""
-        now_s, before = self.clock.monotonic(), self._held_until_s
-        self._held_until_s = {uid: until_s for uid, until_s in before.items() if now_s < until_s}
-        self._held_until_s |= dict.fromkeys(retention.overdue_uids(self.store.view, now), now_s + HOLD_RETENTION_S)
-        return not before.keys() <= self._held_until_s.keys()
+    async def _follow_gaps(self, now: datetime) -> bool:
+        """Returns whether a volume has changed."""
+
+        def follow(tx: Transaction) -> None:
+            for volume in list(retention.after_gaps(tx.view, now))[:MAX_CHANGES]:
+                tx.update(volume)
+
+        has_changed = False
+        while self.store.can_store(features.RETENTION_WAITS) and any(retention.after_gaps(self.store.view, now)):
+            await self.store.update(follow, reason="gap in backups")
+            has_changed = True
+        return has_changed
 
     async def _follow_removals(self) -> None:
         now_s = self.clock.now()
         offset_s = now_s - self.clock.monotonic()
         has_jumped = offset_s - self._offset_s > MAX_SKEW_S
         changed = partial(
-            retention.after_removals, now=timestamp(now_s), removed_uids=self._removed_uids, has_jumped=has_jumped
+            retention.after_removals,
+            now=timestamp(now_s),
+            removed_uids=self._removed_uids,
+            checked_at=min(self._followed_at, timestamp(now_s)),
+            has_jumped=has_jumped,
         )
 
         def follow(tx: Transaction) -> None:
@@ -136,7 +142,7 @@ class BackupLoop(StoreLoop):
         while any(changed(self.store.view)):
             await self.store.update(follow, reason="volume removed")
         self._removed_uids.clear()
-        self._offset_s = offset_s
+        self._offset_s, self._followed_at = offset_s, timestamp(now_s)
 
     def _plan(self, view: View, now: datetime) -> Plan:
         return plan_backups(view, now, self._surveys.found, makes_sets=self.store.can_store(features.BACKUP_SETS))
@@ -173,8 +179,8 @@ def _end_failed_restores(tx: Transaction) -> None:
             tx.delete(volume)
 
 
-def _expire(held_uids: Container[str], tx: Transaction) -> None:
-    for backup in records.removed(tx.view, retention.expired_backups(tx.view, held_uids))[:MAX_CHANGES]:
+def _expire(tx: Transaction) -> None:
+    for backup in records.removed(tx.view, retention.expired_backups(tx.view))[:MAX_CHANGES]:
         tx.update(backup)
 
 

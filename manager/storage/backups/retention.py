@@ -6,7 +6,7 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from pyswarm.common.backup_retention import kept_times
-from pyswarm.common.types import Volume
+from pyswarm.common.types import EPOCH, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.manager.storage.backups import defaults, records
 from pyswarm.manager.storage.backups.sets import SetIndex
@@ -16,6 +16,8 @@ from pyswarm.manager.store.state import View
 KEEP_AFTER_REMOVAL = timedelta(days=7)
 #: The leader looks every minute. What it finds later than this was missed: the clock has jumped, or no leader ran.
 MISSED_AFTER = timedelta(hours=1)
+#: After a gap in a volume's schedule, this is the time to correct a clock before retention goes by it.
+WAIT_AFTER_GAP = timedelta(days=1)
 #: Retention never waits for a volume with so many backups, which is half of the limit.
 _MAX_HELD = 500
 
@@ -28,19 +30,24 @@ def _under_retention(view: View) -> Iterator[tuple[Volume, list[Backup], int]]:
             yield volume, own, every_s
 
 
-def overdue_uids(view: View, now: datetime) -> Iterator[str]:
-    """The volumes whose schedule has a gap. If the clock has jumped, their next backup only seems to be of a new
-    day or week, and must not push out an older one."""
+def after_gaps(view: View, now: datetime) -> Iterator[Volume]:
+    """The volumes whose retention begins to wait, as their schedule has a gap, or no longer does. If the clock has
+    jumped, their next backup only seems to be of a new day or week, and must not push out an older one."""
     for volume, own, every_s in _under_retention(view):
-        if now > max(backup.fresh_at for backup in own) + timedelta(seconds=every_s) + MISSED_AFTER:
-            yield volume.uid
+        has_gap = now > max(backup.fresh_at for backup in own) + timedelta(seconds=every_s) + MISSED_AFTER
+        until, new_until = volume.retention_waits_until or EPOCH, now + WAIT_AFTER_GAP
+        # A later end was set by a clock that has been corrected since.
+        if (has_gap and until <= now) or until > new_until + MISSED_AFTER:
+            yield replace(volume, retention_waits_until=new_until)
+        elif EPOCH < until <= now:
+            yield replace(volume, retention_waits_until=None)
 
 
-def expired_backups(view: View, held_uids: Container[str] = ()) -> list[Backup]:
+def expired_backups(view: View) -> list[Backup]:
     """The scheduled backups that retention drops. Those of a volume that is gone, or has no schedule, stay."""
     expired, index = [], SetIndex(records.existing(view, view.backups.values()))
     for volume, own, _ in _under_retention(view):
-        if volume.uid not in held_uids or len(own) >= _MAX_HELD:
+        if volume.retention_waits_until is None or len(own) >= _MAX_HELD:
             kept = _kept(view, volume, own) | _kept_in_sets(volume, index)
             expired += [backup for backup in own if backup.original_id not in kept]
     return expired
@@ -82,10 +89,16 @@ def _kept_by_rules(backups: Sequence[Backup], keep: str) -> set[str]:
 
 
 def after_removals(
-    view: View, now: datetime, removed_uids: Container[str], *, has_jumped: bool = False
+    view: View,
+    now: datetime,
+    removed_uids: Container[str],
+    *,
+    checked_at: datetime = EPOCH,
+    has_jumped: bool = False,
 ) -> Iterator[Backup]:
     """The default backups that change because their volume was removed, is back, or has been gone for a week. That
-    week begins again if the clock ``has_jumped``, or evidently was wrong.
+    week begins again if the clock ``has_jumped`` or evidently was wrong, and unless this leader saw it end: it has
+    last looked at ``checked_at``.
 
     A missing record is no removal: a restored swarm finds backups of volumes that it has never known.
     """
@@ -99,7 +112,7 @@ def after_removals(
         elif backup.expires_at is None:
             if backup.repository.volume_id in removed_uids:
                 yield replace(backup, expires_at=in_a_week)
-        elif has_jumped or not now - MISSED_AFTER <= backup.expires_at <= in_a_week + MISSED_AFTER:
+        elif has_jumped or not checked_at < backup.expires_at <= in_a_week + MISSED_AFTER:
             if backup.expires_at != in_a_week:
                 yield replace(backup, expires_at=in_a_week)
         elif backup.expires_at <= now:

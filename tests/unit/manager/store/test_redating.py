@@ -13,7 +13,7 @@ from support.store import local_store
 
 from pyswarm.common.backupstores.record_files import record_name
 from pyswarm.common.formats import format_of
-from pyswarm.common.types import Cluster, Node, timestamp
+from pyswarm.common.types import Cluster, Node, Volume, timestamp
 from pyswarm.common.types.backup import Backup, Snapshot
 from pyswarm.manager.store.leading.redating import RedatingLoop
 from pyswarm.manager.store.state.clock_skew import usual_offset_s
@@ -22,7 +22,7 @@ from pyswarm.manager.store.state.past_times import PAST_FIELDS
 
 GOLDEN = Path(__file__).parents[3] / "golden" / "state" / "redated_backup_v5.hex"
 #: Deadlines, and the time of a task's status, which is by its node's clock.
-OTHER_FIELDS = {"expires_at", "next_run", "readmit_until", "timestamp"}
+OTHER_FIELDS = {"expires_at", "next_run", "readmit_until", "retention_waits_until", "timestamp"}
 DAY_S = 86_400
 
 
@@ -46,6 +46,13 @@ def test_a_redated_backup_has_format_5_and_a_new_record() -> None:
     assert msgspec.msgpack.decode(bytes.fromhex(GOLDEN.read_text()), type=Backup) == backup
     assert format_of(backup) == 5
     assert record_name("key", backup) != record_name("key", msgspec.structs.replace(backup, redated_at=None))
+
+
+def test_a_volume_whose_retention_waits_has_format_5() -> None:
+    volume = Volume("v", retention_waits_until=timestamp(2e9))
+    stored = GOLDEN.with_name("waiting_volume_v5.hex").read_text()
+    assert msgspec.msgpack.decode(bytes.fromhex(stored), type=Volume) == volume
+    assert format_of(volume) == 5
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,7 @@
 """On a simulated swarm: backups while the leader's clock is wrong, and after its correction."""
 
 from collections.abc import Iterator
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
@@ -8,8 +9,9 @@ from support.simulated.admin import Admin
 from support.simulated.model import Model
 from support.simulated.world import World, simulated_swarm
 
+from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import timestamp
-from pyswarm.manager.storage.backups import loop, records
+from pyswarm.manager.storage.backups import records, retention
 from pyswarm.manager.store.state.past_times import past_times
 
 DAY_S = 86_400
@@ -51,9 +53,10 @@ class Shop:
 
 
 @pytest.fixture
-def shop(tmp_path: Path) -> Iterator[Shop]:
+def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Shop]:
     model = Model()
     with simulated_swarm(tmp_path, 0, model) as world:
+        monkeypatch.setattr(SystemClock, "now", lambda _clock: world.loop.now())
         yield Shop(world, model)
 
 
@@ -69,6 +72,7 @@ def test_backups_go_on_after_a_clock_was_ahead(shop: Shop, labels: dict[str, str
         shop.world.run(shop.world.elect())
     written = shop.write_and_wait()
     assert shop.backup_ids()[: len(before)] == before != shop.backup_ids()
+    assert shop.world.pyswarm("backup", "ls", "-q").output.split()[0] not in before
     stored = (obj for table in shop.world.store.view.tables.values() for obj in table.values())
     assert max(time for obj in stored for time in past_times(obj)) <= timestamp(shop.world.loop.now())
     assert shop.data_after_failover() == written
@@ -107,11 +111,15 @@ def test_a_jump_forward_pushes_out_no_backup(shop: Shop, is_elected: bool) -> No
     if is_elected:
         shop.world.run(shop.world.elect())
     shop.write_and_wait()
+    shop.world.run(shop.world.elect())
+    shop.write_and_wait()
+    shop.world.loop.offset_s = 0
+    shop.write_and_wait()
     assert set(before) < set(shop.backup_ids())
 
 
 def test_retention_goes_on_some_time_after_a_jump(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(loop, "HOLD_RETENTION_S", 200)
+    monkeypatch.setattr(retention, "WAIT_AFTER_GAP", timedelta(seconds=200))
     before = three_days_of_backups(shop)
     shop.world.loop.offset_s = 80 * DAY_S
     shop.write_and_wait(400)
@@ -120,7 +128,7 @@ def test_retention_goes_on_some_time_after_a_jump(shop: Shop, monkeypatch: pytes
 
 
 def test_a_clock_that_was_behind_costs_no_backup_and_no_date(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(loop, "HOLD_RETENTION_S", 0)
+    monkeypatch.setattr(retention, "after_gaps", lambda _view, _now: ())
     before = three_days_of_backups(shop)
     dates = [shop.world.store.view.backups.find(each).started_at for each in before]
     shop.world.loop.offset_s = -30 * DAY_S
@@ -129,7 +137,7 @@ def test_a_clock_that_was_behind_costs_no_backup_and_no_date(shop: Shop, monkeyp
     assert [shop.world.store.view.backups.find(each).started_at for each in before] == dates
 
 
-@pytest.mark.parametrize(("jump_s", "is_elected"), [(7 * DAY_S, False), (80 * DAY_S, True)])
+@pytest.mark.parametrize(("jump_s", "is_elected"), [(7 * DAY_S, False), (7 * DAY_S, True), (80 * DAY_S, True)])
 def test_a_jump_forward_deletes_no_backup_of_a_removed_volume(shop: Shop, jump_s: int, is_elected: bool) -> None:
     shop.up()
     assert shop.world.pyswarm("compose", "down", "-v").is_ok
