@@ -4,16 +4,35 @@ The swarm's records only supply the arguments, as ``volume ls`` and ``backup ls`
 find follows from the disks.
 """
 
+import itertools
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from pyswarm.common.types import Task, Volume
+from pyswarm.common.types import EPOCH, Task, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.manager.storage.backups import records
-from support.simulated.host import Data, origin_of
+from pyswarm.manager.storage.backups.sets import key_of
+from support.simulated.agents import DOWN_AFTER_S
+from support.simulated.host import Data, Host, origin_of
 from support.simulated.model import Model, includes
 from support.simulated.world import World
+
+#: How a plan says that a task's volumes may not fit together.
+DIFFERENT_MOMENTS = "different moments"
+#: Begins the remedy for an unused volume that is in the way.
+_SAVE = "save"
+
+
+def suggested_in(text: str) -> list[list[str]]:
+    """The arguments of the commands in a message."""
+    return [command.split() for command in re.findall(r"'pyswarm ([^']*)'", text)]
+
+
+def problems_in(plan: str) -> list[tuple[str, str]]:
+    """The cause and the remedy of each problem in the output of ``node failover``."""
+    pattern = r"(?:cannot continue|with fewer tasks|cannot be moved): ((?:\([^)]*\)|[^;\n])*); ([^;\n]*)"
+    return [(cause, remedy.removesuffix(".")) for cause, remedy in re.findall(pattern, plan)]
 
 
 class Admin:
@@ -24,12 +43,14 @@ class Admin:
         #: The origins of the snapshots of data that a restore has replaced since.
         self._superseded: set[str] = set()
         self._swarm_backup = b""
+        #: Of the last command.
+        self.output = ""
         #: What tasks could find when the swarm was backed up.
         self._expected_then: dict[str, set[Data]] = {}
 
     def run(self, *argv: str) -> bool:
-        is_ok, output = self._world.pyswarm(*argv)
-        self._log += [f"$ pyswarm {' '.join(argv)}", *(f"    {line}" for line in output.splitlines())]
+        is_ok, self.output = self._world.pyswarm(*argv)
+        self._log += [f"$ pyswarm {' '.join(argv)}", *(f"    {line}" for line in self.output.splitlines())]
         return is_ok
 
     def volumes(self) -> list[Volume]:
@@ -75,27 +96,73 @@ class Admin:
         with self._model.promoting():
             return self.run("volume", "failover", "--force", self.ref(volume))
 
-    def adopt(self, ref: str) -> bool:
+    def adopt(self, ref: str, *slot: str) -> bool:
+        """Once a slot has adopted a volume, the backups of its former one are wrong."""
         where, _, name = ref.partition("/")
         if (directory := self._world.host(where).volumes.get(name)) is not None:
             self._model.expected_in(name).asked.add(directory.data)
-        return self.run("volume", "adopt", ref)
+        is_alone = sum(each.spec.name == name for each in self.volumes()) == 1
+        uids = {each.uid for each in self.volumes() if each.spec.name == name}
+        earlier = {origin_of(each.snapshot.id) for each in self.backups() if each.repository.volume_id in uids}
+        is_ok = self.run("volume", "adopt", ref, *slot)
+        if is_ok and slot and is_alone:
+            self._superseded |= earlier
+        return is_ok
 
     def fail_over_node(self, node_id: str) -> bool:
         self._ask_for_newest_backups()
-        with self._model.promoting():
+        for volume in self.volumes():
+            if volume.node_id == node_id and volume.settings.is_cache:
+                self._model.expected_in(volume.spec.name).asked.add(())
+        with self._model.promoting(), self._recovering():
             return self.run("node", "failover", "--force", node_id)
 
     def recover(self, *node_ids: str) -> bool:
         self._ask_for_newest_backups()
-        return self.run("backup", "recover", "--force", *node_ids)
+        with self._recovering():
+            return self.run("backup", "recover", "--force", *node_ids)
+
+    @contextmanager
+    def _recovering(self) -> Iterator[None]:
+        """The volumes that a command replaces are of one moment, unless it says otherwise."""
+        self._model.accept_disks()
+        before = self.volumes()
+        yield
+        if DIFFERENT_MOMENTS not in self.output:
+            self._model.check_moments({v.spec.name for v in before if v.id not in self._world.store.view.volumes})
+
+    def retire(self, host: Host) -> None:
+        """As the guide says. Unless a command refuses, the host's disk has nothing that the swarm lists."""
+        if not self.run("node", "update", "--availability", "drain", "--move-data", "-q", host.node_id):
+            return
+        self._world.run(self._world.lose(host))
+        self._world.wait(DOWN_AFTER_S + 1)
+        listed = {origin_of(each.snapshot.id) for each in self.backups()}
+        history = {data for each, data in host.backups().items() if origin_of(each) in listed}
+        if self.run("node", "rm", host.node_id):
+            self._world.run(self._world.lose(host, for_good=True))
+            if lost := history - set(self._snapshots().values()):
+                self._model.violations.append(f"the backups {lost} have gone with {host.name}")
 
     def _ask_for_newest_backups(self) -> None:
-        """Of each volume, among those within reach."""
+        """Of each volume, among those within reach, or else its part of the newest set."""
+        self._ask_for_newest_sets()
         for key, expected in self._model.expected.items():
             own = self._usable_backups(key)
             best = max((data for data in own if includes(expected.current, data)), key=len, default=())
             expected.asked.update(data for data in own if data[-1:] >= best[-1:])
+
+    def _ask_for_newest_sets(self) -> None:
+        snapshots, listed = self._snapshots(only_up=True), records.listed(self._world.store.view)
+        found = (each for each in listed if origin_of(each.snapshot.id) not in self._superseded)
+        usable = {key_of(each): each for each in found if each.snapshot.id in snapshots}
+        newest: dict[frozenset[str], list[Backup]] = {}
+        for backup in sorted(usable.values(), key=lambda each: max(each.backup_set.values(), default=EPOCH)):
+            members = [usable[key] for key in backup.backup_set.items() if key in usable]
+            if len(members) > 1:
+                newest[frozenset(each.spec.name for each in members)] = members
+        for backup in itertools.chain(*newest.values()):
+            self._ask_for(backup)
 
     def _usable_backups(self, key: str) -> list[Data]:
         """A snapshot that no manager has heard of is no backup, as any worker could have made it."""
@@ -148,24 +215,43 @@ class Admin:
         self._world.run(self._world.restore_swarm(self._swarm_backup))
 
     def follow_advice(self, task: Task) -> None:
-        """Runs the first command that a waiting task's error suggests."""
+        """Runs the first command that a waiting task's error suggests, and clears the way for its repetition."""
         self._log.append(f"{task.service_name}.{task.slot} waits: {task.status.err}")
-        suggested = re.search(r"'pyswarm ([^']*)'", task.status.err)
-        match suggested[1].split() if suggested else []:
+        if (commands := suggested_in(task.status.err)) and not self.follow(commands[0]):
+            for remedy in sorted({each for _, each in problems_in(self.output) if each.startswith(_SAVE)}):
+                self.follow_remedy(remedy)
+
+    def follow(self, argv: list[str]) -> bool:
+        """Runs a command that was suggested."""
+        match argv:
             case ["backup", "recover", node_id]:
-                self.recover(node_id)
+                return self.recover(node_id)
             case ["node", "failover", node_id]:
-                self.fail_over_node(node_id)
+                return self.fail_over_node(node_id)
             case ["volume", "failover", ref]:
-                self.fail_over(self._named(ref))
+                return self.fail_over(self._named(ref))
             case ["volume", "restore", "--replace", backup_id, ref]:
-                self.replace(records.find_backup(self._world.store.view, backup_id), self._named(ref))
+                return self.replace(records.find_backup(self._world.store.view, backup_id), self._named(ref))
             case ["volume", "adopt", ref]:
-                self.adopt(ref)
+                return self.adopt(ref)
             case ["volume", "move", ref, target]:
-                self.run("volume", "move", "-q", ref, target)
+                return self.run("volume", "move", "-q", ref, target) or self._free_name(target, self._named(ref))
             case ["volume", "rm", *options, ref]:
-                self.remove(self._named(ref), *options)
+                return self.remove(self._named(ref), *options)
+        return self.run(*argv)
+
+    def _free_name(self, hostname: str, volume: Volume) -> bool:
+        """An agent names the volume that keeps it from taking another one of that name."""
+        ref = f"{hostname}/{volume.spec.name}"
+        is_taken = "exists already" in self.output
+        return is_taken and self.run("volume", "backup", ref) and self.run("volume", "rm", ref)
+
+    def follow_remedy(self, remedy: str) -> bool:
+        """Runs the commands of a plan's remedy; of alternatives, the last one. What it says to save is not given
+        up, so the model objects if that is lost."""
+        if remedy.startswith(_SAVE):
+            return all(self.run(*argv) for argv in suggested_in(remedy))
+        return self.follow(suggested_in(remedy)[-1])
 
     def _named(self, ref: str) -> Volume:
         """``HOST`` stands for any."""

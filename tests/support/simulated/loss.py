@@ -1,5 +1,6 @@
 """Draws a swarm and a project, loses a host, and compares what happens with what the dry run has printed."""
 
+import itertools
 import random
 import re
 from collections import Counter
@@ -9,19 +10,23 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from pyswarm.manager.storage.operations.steps import unfinished
+from support.simulated.admin import DIFFERENT_MOMENTS, Admin, problems_in, suggested_in
 from support.simulated.agents import DOWN_AFTER_S, IMAGE_WITH_VOLUME
-from support.simulated.host import Container, Data, Host
+from support.simulated.host import Container, Data, Directory, Host
 from support.simulated.model import Model, includes
 from support.simulated.world import PROJECT, Outcome, World, simulated_swarm
 
 _GIB = 2**30
 _STANDBY = {"pyswarm.size": "1G", "pyswarm.standby": "1"}
 _NO_BACKUP = {"pyswarm.backup-every": "0"}
-_PROTECTIONS = ({}, {}, {"pyswarm.size": "1G"}, _STANDBY, _STANDBY, _STANDBY | _NO_BACKUP, _NO_BACKUP)
+_CACHE = {"pyswarm.cache": "true"}
+_PROTECTIONS = ({}, {}, {"pyswarm.size": "1G"}, _STANDBY, _STANDBY, _STANDBY | _NO_BACKUP, _NO_BACKUP, _CACHE)
 _UNITS_S = {"second": 1, "minute": 60}
 #: Enough for the scheduler to replace all tasks that it can.
 _SETTLE_S = 20.0
-BY_ITSELF, FEWER, FROM_COPY, BLOCKED = "by itself", "with fewer tasks", " from a ", "cannot continue"
+BY_ITSELF, FEWER, FROM_COPY, BLOCKED = "by itself", "with fewer tasks", "after a failover", "cannot continue"
+_MAX_REMEDIES = 12
+_CONSISTENT = "--consistent"
 
 
 class Promise(NamedTuple):
@@ -29,15 +34,19 @@ class Promise(NamedTuple):
 
     outcome: str
     losses_s: dict[str, int]
+    caches: list[str]
 
 
 def promises_in(output: str) -> dict[str, Promise]:
     """By the service's name."""
     found = {}
     for name, text in re.findall(rf"^({PROJECT}_\w+)  +(.*)$", output, re.MULTILINE):
-        outcome = next(each for each in (BLOCKED, FEWER, BY_ITSELF, FROM_COPY) if each in text)
-        losses = re.findall(r"(\d+) (second|minute)s? of ([\w.-]+)", text.partition("--consistent")[0])
-        found[name] = Promise(outcome, {volume: int(count) * _UNITS_S[unit] for count, unit, volume in losses})
+        outcome = next((each for each in (BLOCKED, FEWER, BY_ITSELF) if each in text), FROM_COPY)
+        caches = re.findall(rf"{PROJECT}_[\w.-]+", text.partition("starts with an empty")[2].partition(";")[0])
+        losses = re.findall(r"(\d+) (second|minute)s? of ([\w.-]+)", text.partition(_CONSISTENT)[0])
+        found[name] = Promise(
+            outcome, {volume: int(count) * _UNITS_S[unit] for count, unit, volume in losses}, caches
+        )
     return found
 
 
@@ -80,11 +89,14 @@ class Loss:
         self._before = Counter[str]()
         self._lost = world.manager
         self._unsent: dict[str, Data] = {}
+        self._lost_at_s = 0.0
+        self._admin = Admin(world, model, self.log)
+        self._services: dict[str, Any] = {}
+        self._volumes: dict[str, Any] = {}
+        self._strays: list[Data] = []
 
     def _run(self, *argv: str) -> Outcome:
-        outcome = self._world.pyswarm(*argv)
-        self.log += [f"$ pyswarm {' '.join(argv)}", *(f"    {line}" for line in outcome.output.splitlines())]
-        return outcome
+        return Outcome(self._admin.run(*argv), self._admin.output)
 
     def _check(self, is_true: object, claim: str) -> None:
         if is_true and not self._model.violations:
@@ -108,7 +120,9 @@ class Loss:
     def _write(self) -> None:
         for host, container in self._containers():
             self._model.write(host, container)
-        data = {name: each.data for host in self._world.hosts for name, each in host.volumes.items()}
+        data = {
+            name: host.volumes[name].data for host, each in self._containers() for name in each.volumes.values()
+        }
         self._history.append((self._world.loop.time(), data))
 
     def deploy(self) -> None:
@@ -129,10 +143,22 @@ class Loss:
                 break
             self._check(len(services) > 1 or is_ok, output)
             if len(services) == 1:
-                services = {"s0": {"image": "web", "pull_policy": "never", "volumes": ["data:/data"]}}
+                services = {
+                    "s0": {"image": "web", "pull_policy": "never", "volumes": ["data:/data"], "deploy": {}}
+                }
             else:
                 services.popitem()
         self.log += [f"{name}: {each}" for name, each in (services | volumes).items()]
+        self._services, self._volumes = services, volumes
+
+    def leave_strays(self) -> None:
+        """Some hosts get unused volumes with the names of the project's."""
+        names, share = sorted(self._model.keys), self._rng.choice([0, 0.3, 0.9])
+        for host, name in itertools.product(self._world.hosts, names):
+            if name not in host.volumes and self._rng.random() < share:
+                self._strays.append(self._model.other_data(name))
+                host.volumes[name] = Directory(self._strays[-1], is_foreign=True)
+                self.log.append(f"{host.name} has an unused {name}")
 
     def work(self) -> None:
         """The applications write, and copies are made."""
@@ -146,22 +172,32 @@ class Loss:
         """Without any command, those services continue that the dry run names."""
         world, self._before = self._world, self._running()
         self.log.append(self._layout())
-        self._lost = lost = self._rng.choice([host for host, _ in self._containers()])
+        lost = self._choose_host()
         self._is_survivable, output = self._run("node", "failover", "--dry-run", lost.name)
         self.promises = promises_in(output)
         names = {container.task.service_name for container in lost.containers.values()}
         self._check(names == self.promises.keys(), "the plan has other services than the host")
-        self._unsent = {name: each.data for name, each in lost.volumes.items()}
+        self._cut_off()
         self._allow_promised_data()
-        world.run(world.lose(lost))
         if self._rng.random() < 0.7:
             world.wait(DOWN_AFTER_S + _SETTLE_S)
             self._check_services(BY_ITSELF)
 
+    def _choose_host(self) -> Host:
+        self._lost = self._rng.choice([host for host, _ in self._containers()])
+        return self._lost
+
+    def _cut_off(self) -> None:
+        self._unsent = {name: each.data for name, each in self._lost.volumes.items()}
+        self._lost_at_s = self._world.loop.time()
+        self._world.run(self._world.lose(self._lost))
+
     def _allow_promised_data(self) -> None:
         for promise in self.promises.values():
+            for name in promise.caches:
+                self._model.expected_in(name).asked.add(())
             for name, loss_s in promise.losses_s.items():
-                since_s, data = self._world.loop.time() - loss_s - 1, self._unsent[name]
+                since_s, data = self._lost_at_s - loss_s - 1, self._unsent[name]
                 least = max((len(then.get(name, ())) for at_s, then in self._history if at_s < since_s), default=0)
                 self._model.expected_in(name).asked.update(data[:count] for count in range(least, len(data)))
 
@@ -182,14 +218,15 @@ class Loss:
     def fail_over(self) -> None:
         """Brings back what was promised, with data that is no older. A repetition changes nothing."""
         world, rng = self._world, self._rng
-        command = ("node", "failover", "--force", self._lost.name)
+        command, plans = ("node", "failover", "--force", self._lost.name), ""
         if rng.random() < 0.3:
             world.wait(DOWN_AFTER_S + 1)
-            self._run(*command, "--detach")
+            plans += self._run(*command, "--detach").output
             world.wait(rng.uniform(0, 2))
         for _ in range(rng.choice([0, 1, 2])):
             world.later(rng.uniform(0, 3), world.elect)
-        is_ok = self._run(*command).is_ok
+        is_ok, plan = self._run(*command)
+        self._check_moments(plans + plan)
         if is_ok:
             self._check_services(BY_ITSELF, FROM_COPY)
         self._check(is_ok == self._is_survivable, "the failover's exit code is not that of the dry run")
@@ -203,6 +240,68 @@ class Loss:
         self._check(self._run(*command).is_ok == is_ok, "the repetition has another exit code")
         world.wait(_SETTLE_S)
         self._check(tasks == {c.task.id for _, c in self._containers()}, "the repetition has changed tasks")
+
+    def _check_moments(self, plan: str) -> None:
+        if DIFFERENT_MOMENTS not in plan:
+            self._model.check_moments({name for each in self.promises.values() for name in each.losses_s})
+        self._model.accept_disks()
+
+    def recover_by_remedies(self) -> None:
+        """Whatever is in the way, before the loss or after it, the plan's remedies get all services running."""
+        world, rng, self._before = self._world, self._rng, self._running()
+        self.log.append(self._layout())
+        lost = self._choose_host()
+        if rng.random() < 0.3:
+            self._follow_remedies()
+        self._cut_off()
+        world.wait(DOWN_AFTER_S + rng.choice([1, _SETTLE_S, 700]))
+        if rng.random() < 0.5:
+            for service in self._services.values():
+                service["environment"] = {"CHANGED": "during the outage"}
+            self._up()
+            world.wait(rng.choice([_SETTLE_S, 700]))
+        plan = self._follow_remedies()
+        flags = [_CONSISTENT] if _CONSISTENT in plan and rng.random() < 0.7 else []
+        if flags:
+            plan = self._follow_remedies(*flags)
+            self._check(_CONSISTENT not in plan, "the plan still offers what was asked for")
+        self.promises = promises_in(plan)
+        self._allow_promised_data()
+        is_ok, plan = self._run("node", "failover", "--force", *flags, lost.name)
+        self._check_moments(plan)
+        self._check(is_ok, "the failover has failed, although its plan had no problem")
+        world.wait(3 * _SETTLE_S)
+        self._check(self._running() == self._before, "tasks are missing, or too many")
+        kept = [data for host in world.hosts for data in host.copies()]
+        self._check(all(data in kept for data in self._strays), "the data of an unused volume is gone")
+
+    def _follow_remedies(self, *flags: str) -> str:
+        """Returns the plan, once it has no problem."""
+        for _ in range(_MAX_REMEDIES):
+            is_ok, plan = self._run("node", "failover", "--dry-run", *flags, self._lost.name)
+            if is_ok:
+                break
+            self._check(problems := problems_in(plan), "the plan names no remedy")
+            self._check(self._follow(self._rng.choice(problems)[1]), "the remedy has failed")
+            self._world.wait(_SETTLE_S)
+        self._check(is_ok, "the remedies do not help")
+        return plan
+
+    def _follow(self, remedy: str) -> bool:
+        if "add a node" in remedy or "node add" in remedy:
+            self.log.append(f"{self._world.add_host(8 * _GIB).name} joins")
+            return True
+        if remedy.startswith(("change them", "make room")):
+            for service in self._services.values():
+                service["deploy"].pop("placement" if remedy.startswith("change") else "resources", None)
+                service.pop("ports", None)
+            return self._up()
+        self._check(suggested_in(remedy), f"no user knows how to {remedy}")
+        return self._admin.follow_remedy(remedy)
+
+    def _up(self) -> bool:
+        self._world.write_project(self._services, self._volumes)
+        return self._run("compose", "up", "-d").is_ok
 
     def bring_back(self) -> None:
         """All services run again, and the host keeps what it had of the volumes that have moved."""

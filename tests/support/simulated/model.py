@@ -2,7 +2,7 @@
 
 import itertools
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
@@ -50,10 +50,43 @@ class Model:
         self._is_removing = False
         #: The key of each write's volume.
         self._written: list[str] = [""]
+        #: By a write, those that its task has made to its other volumes at the same moment.
+        self._companions: dict[int, set[int]] = {}
 
     def key_of(self, data: Data) -> str:
         """Empty for empty data."""
         return self._written[max(data, default=0)]
+
+    def other_data(self, name: str) -> Data:
+        """What somebody else has written to another volume of that name."""
+        self._written.append(self.keys.get(name, name))
+        return (len(self._written) - 1,)
+
+    def is_torn(self, first: Data, second: Data) -> bool:
+        """Whether one volume has a write without its companion in the other, which no task has ever seen."""
+        return any(self._unmatched(first, second)) or any(self._unmatched(second, first))
+
+    def _unmatched(self, data: Data, other: Data) -> Iterator[tuple[int, int]]:
+        """Nothing says whose volume an empty one is, so that is left to ``Expected``."""
+        key = self.key_of(other)
+        for write in data:
+            lacking = self._companions.get(write, set()).difference(other)
+            yield from ((write, each) for each in lacking if self._written[each] == key)
+
+    def accept_disks(self) -> None:
+        """What the hosts have now is a state that has existed, as after the restore of a single volume."""
+        for host in self.hosts:
+            for first, second in itertools.permutations(host.volumes.values(), 2):
+                for write, companion in list(self._unmatched(first.data, second.data)):
+                    self._companions[write].discard(companion)
+
+    def check_moments(self, names: Collection[str]) -> None:
+        """After a recovery of these volumes whose plan has not spoken of different moments."""
+        for host in (host for host in self.hosts if host.is_up):
+            for container in host.containers.values():
+                own = {n: host.volumes[n].data for n in container.volumes.values() if n in names}
+                if any(itertools.starmap(self.is_torn, itertools.combinations(own.values(), 2))):
+                    self.violations.append(f"{container.task.service_name} has data of different moments: {own}")
 
     def expected_in(self, name: str) -> Expected:
         return self.expected[self.keys.get(name, name)]
@@ -92,22 +125,24 @@ class Model:
 
     def stopping(self, host: Host, container: Container) -> None:
         """An application flushes what it has. One that was cut off may be outdated by then."""
-        for key, name in container.volumes.items():
-            if (data := host.volumes[name].data) and data == self.expected[key].current:
-                self._write(host, container, key)
+        data = {key: host.volumes[name].data for key, name in container.volumes.items()}
+        self._write(
+            host, container, [key for key in data if data[key] and data[key] == self.expected[key].current]
+        )
 
     def write(self, host: Host, container: Container) -> None:
         """A running container writes to all its volumes."""
-        for key in container.volumes:
-            if self._is_right(host, container, key):
-                self._write(host, container, key)
+        self._write(host, container, [key for key in container.volumes if self._is_right(host, container, key)])
 
-    def _write(self, host: Host, container: Container, key: str) -> None:
-        directory = host.volumes[name := container.volumes[key]]
-        self.expected[key].current = directory.data = (*directory.data, len(self._written))
-        self._written.append(key)
-        if key != name:
-            container.written[key.partition(":")[2]] = name
+    def _write(self, host: Host, container: Container, keys: list[str]) -> None:
+        writes = range(len(self._written), len(self._written) + len(keys))
+        for key, write in zip(keys, writes, strict=True):
+            directory = host.volumes[name := container.volumes[key]]
+            self.expected[key].current = directory.data = (*directory.data, write)
+            self._written.append(key)
+            self._companions[write] = set(writes) - {write}
+            if key != name:
+                container.written[key.partition(":")[2]] = name
 
     def _is_right(self, host: Host, container: Container, key: str) -> bool:
         data, expected = host.volumes[container.volumes[key]].data, self.expected[key]

@@ -1,7 +1,7 @@
 """Draws what users do and what goes wrong."""
 
 import random
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -12,9 +12,9 @@ from pyswarm.manager.resources.volumes.copies import is_lost
 from pyswarm.manager.storage.operations.steps import unfinished
 from pyswarm.manager.storage.standby import rounds
 from pyswarm.manager.store.leading import redating
-from support.simulated.admin import Admin
+from support.simulated.admin import Admin, problems_in
 from support.simulated.agents import DOWN_AFTER_S, IMAGE_WITH_VOLUME
-from support.simulated.host import Data, Host
+from support.simulated.host import Data, Directory, Host
 from support.simulated.model import Model, includes
 from support.simulated.world import PROJECT, World, simulated_swarm
 
@@ -74,6 +74,22 @@ CHAINS = (
     ("pass_round", "lose_host", "fail_over_node", "bring_back"),
     ("keep_one_backup", "pass_time", "pass_time", "destroy_host", "fail_over_node"),
 )
+#: Other walks are about outages. Their database writes to two volumes.
+OUTAGE_WEIGHTS = {
+    **{step: weight / 3 for step, weight in WEIGHTS.items()},
+    **dict.fromkeys(("leave_stray", "adopt", "follow_plan", "fail_over_node", "pass_time", "lose_host"), 2),
+    **dict.fromkeys(("pin", "unpin", "retire", "turn_backups_off"), 1),
+}
+OUTAGE_CHAINS = (
+    ("pin", "pass_time", "lose_host", "unpin", "fail_over_node"),
+    ("leave_stray", "leave_stray", "leave_stray", "destroy_host", "follow_plan"),
+    ("leave_stray", "adopt", "pass_time", "destroy_host", "fail_over_node"),
+    ("pass_time", "retire", "retire", "destroy_host", "fail_over_node"),
+    ("back_up", "lose_host", "update", "fail_over_node", "bring_back"),
+    ("turn_backups_off", "pass_time", "lose_host", "follow_plan", "bring_back"),
+    ("protect", "pass_time", "lose_host", "change_mounts", "follow_plan"),
+    ("pass_time", "back_up", "destroy_host", "recover"),
+)
 
 
 class _Impossible(Exception):
@@ -83,14 +99,14 @@ class _Impossible(Exception):
 class Walk:
     """Has a method for each step. ``log`` is what has happened."""
 
-    def __init__(self, world: World, model: Model, seed: int) -> None:
+    def __init__(self, world: World, model: Model, seed: int, db_volumes: int = 1) -> None:
         self.world, self.model = world, model
         self.log: list[str] = []
         self.admin = Admin(world, model, self.log)
         self._rng = rng = random.Random(seed)
         self._labels = {name: rng.choice([{}, _PLAIN, _SIZED, _WITH_STANDBY, _WITH_STANDBY]) for name in _VOLUMES}
         self._services = {
-            "db": {"image": "db", "volumes": self._mounts(1)},
+            "db": {"image": "db", "volumes": self._mounts(db_volumes)},
             "web": {"image": "web", "volumes": self._mounts(rng.choice([1, 1, 2]))},
             "cache": {"image": IMAGE_WITH_VOLUME, "volumes": self._mounts(rng.choice([0, 0, 1]))},
         }
@@ -119,6 +135,7 @@ class Walk:
 
     def _pass(self, seconds: float) -> None:
         self.world.wait(seconds)
+        self.model.accept_disks()
         is_idle = not unfinished(self.world.store.view)
         for host in self.world.hosts:
             for container in list(host.containers.values()) if host.is_up else ():
@@ -200,6 +217,18 @@ class Walk:
         self._services[f"web{self._rng.randrange(100)}"] = self._services.pop(max(self._services))
         self.up()
 
+    def pin(self) -> None:
+        host = self._choose([host for host in self._workers(is_up=True) if host.users(self._favorite)])
+        self._services["db"]["deploy"] = {"placement": {"constraints": [f"node.hostname=={host.name}"]}}
+        self.up()
+
+    def unpin(self) -> None:
+        self._services["db"].get("deploy", {}).pop("placement", None)
+        self.up()
+
+    def turn_backups_off(self) -> None:
+        self._label({"pyswarm.backup-every": "0"})
+
     def protect(self) -> None:
         self._label(self._choose([_WITH_STANDBY, {**_WITH_STANDBY, "pyswarm.backup-every": "0"}]))
 
@@ -261,6 +290,41 @@ class Walk:
         lost = [host for host in self.world.hosts if not host.is_up and self.world.is_member(host)]
         self.admin.fail_over_node(self._choose(lost).node_id)
 
+    def follow_plan(self) -> None:
+        """Runs the commands in the plan for a lost host, each of which has to remove its problem."""
+        lost = [host for host in self.world.hosts if not host.is_up and self.world.is_member(host)]
+        node_id, followed = self._choose(lost).node_id, set[tuple[str, str]]()
+        self.world.wait(DOWN_AFTER_S + 1)
+        while not self.admin.run("node", "failover", "--dry-run", node_id):
+            # Others are for the user to complete, such as 'pyswarm node add'.
+            problems = [each for each in problems_in(self.admin.output) if "/" in each[1]]
+            if not problems:
+                break
+            if problems[0] in followed or not self.admin.follow_remedy(problems[0][1]):
+                self.model.violations.append(f"the remedy does not help: {problems[0]}")
+                return
+            followed.add(problems[0])
+        self.admin.fail_over_node(node_id)
+
+    def leave_stray(self) -> None:
+        """Somebody makes a volume with the name of one that is in use on another host."""
+        name = self._choose([each.spec.name for each in self.admin.volumes() if each.has_data])
+        stored = {each.node_id for each in self.admin.volumes() if each.spec.name == name}
+        free = [h for h in self._workers(is_up=True) if name not in h.volumes and h.node_id not in stored]
+        host = self._choose(free)
+        host.volumes[name] = Directory(self.model.other_data(name), is_foreign=True)
+        self.log.append(f"{host.name}/{name} is made behind the swarm's back")
+
+    def adopt(self) -> None:
+        found = [
+            (f"{host.node_id}/{volume.spec.name}", f"{claim.service_name}.{claim.slot}")
+            for volume in self.admin.volumes()
+            for host in self._workers(is_up=True)
+            if host.node_id != volume.node_id and volume.spec.name in host.volumes
+            for claim in volume.claims[:1]
+        ]
+        self.admin.adopt(*self._choose(found))
+
     def recover(self) -> None:
         self._choose([node for node in self.world.store.view.nodes.values() if node.status.is_away])
         self.admin.recover()
@@ -285,6 +349,11 @@ class Walk:
     def drain(self) -> None:
         how = self._choose([["drain"], ["drain", "--move-data", "-q"]])
         self.admin.run("node", "update", "--availability", *how, self._host_with_data().node_id)
+
+    def retire(self) -> None:
+        self._replace_lost_hosts()
+        self.admin.retire(self._choose([host for host in self._workers(is_up=True) if host.backups()]))
+        self._replace_lost_hosts()
 
     def pause(self) -> None:
         self.admin.run("node", "update", "--availability", "pause", self._host_with_data().node_id)
@@ -393,7 +462,7 @@ class Walk:
             self.admin.run("node", "update", "--availability", "active", node_id)
         self.world.add_host()
         self._pass(_REPAIR_S)
-        self.up()
+        self.unpin()
         for _ in range(_MAX_REPAIRS):
             self._pass(_REPAIR_S)
             if not self._waiting():
@@ -404,19 +473,21 @@ class Walk:
         self.model.violations.append("tasks wait, and what is suggested does not help")
 
 
-def draw(seed: int, count: int) -> list[tuple[str, int]]:
+def draw(
+    seed: int, count: int, weights: Mapping[str, float] = WEIGHTS, chains: Sequence[Sequence[str]] = CHAINS
+) -> list[tuple[str, int]]:
     """Steps with seeds of their own, so that leaving one out changes the others little."""
     rng = random.Random(seed)
-    steps = list(CHAINS[seed % len(CHAINS)])
+    steps = list(chains[seed % len(chains)])
     while len(steps) < count:
-        steps += rng.choice(CHAINS) if rng.random() < 0.1 else rng.choices(list(WEIGHTS), list(WEIGHTS.values()))
+        steps += rng.choice(chains) if rng.random() < 0.1 else rng.choices(list(weights), list(weights.values()))
     return [(step, rng.getrandbits(32)) for step in ("pass_time", *steps, "repair")]
 
 
 @contextmanager
-def walking(folder: Path, seed: int) -> Iterator[Walk]:
+def walking(folder: Path, seed: int, db_volumes: int = 1) -> Iterator[Walk]:
     """A swarm on which a project is up."""
     model = Model()
     with simulated_swarm(folder, seed, model) as world:
         model.hosts = world.hosts
-        yield Walk(world, model, seed)
+        yield Walk(world, model, seed, db_volumes)

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 from support.simulated.admin import Admin
 from support.simulated.model import Model
-from support.simulated.walk import draw, walking
+from support.simulated.walk import OUTAGE_CHAINS, OUTAGE_WEIGHTS, draw, walking
 from support.simulated.world import simulated_swarm
 
-STEPS = 20
+STEPS, OUTAGE_STEPS = 20, 12
 
 
 def walk_through(folder: Path, seed: int) -> None:
@@ -49,6 +49,15 @@ def test_no_data_is_lost_while_the_clock_jumps(tmp_path: Path, seed: int) -> Non
         for number, step in enumerate(draw(seed, STEPS)):
             if number in jumps:
                 walk.take(jumps[number], seed)
+            walk.take(*step)
+
+
+@pytest.mark.parametrize(
+    "seed", [*range(4), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(4, 64))]
+)
+def test_no_data_is_lost_in_outages(tmp_path: Path, seed: int) -> None:
+    with walking(tmp_path, seed, db_volumes=1 if seed % 3 == 2 else 2) as walk:
+        for step in draw(seed, OUTAGE_STEPS, OUTAGE_WEIGHTS, OUTAGE_CHAINS):
             walk.take(*step)
 
 

@@ -17,8 +17,20 @@ _QUICK = 8
 def test_the_plan_comes_true(tmp_path: Path, seed: int) -> None:
     with losing(tmp_path, seed) as loss:
         loss.deploy()
+        loss.leave_strays()
         for _ in range(2):
             loss.work()
             loss.lose_host()
             loss.fail_over()
             loss.bring_back()
+
+
+@pytest.mark.parametrize(
+    "seed", [*range(4), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(4, 40))]
+)
+def test_each_remedy_helps(tmp_path: Path, seed: int) -> None:
+    with losing(tmp_path, seed) as loss:
+        loss.deploy()
+        loss.work()
+        loss.leave_strays()
+        loss.recover_by_remedies()
