@@ -21,7 +21,12 @@ from pyswarm.common.types.volume import (
 from pyswarm.manager.resources.volumes.copies import copies_of
 from pyswarm.manager.resources.volumes.image_mounts import with_shadowing
 from pyswarm.manager.resources.volumes.locations import in_project, is_binding, is_per_node, locate, needs_data
-from pyswarm.manager.resources.volumes.managed import for_task, managed_volumes, with_mount_settings
+from pyswarm.manager.resources.volumes.managed import (
+    for_task,
+    managed_volumes,
+    with_mount_settings,
+    without_former_cache,
+)
 from pyswarm.manager.resources.volumes.mounts import claim_of, named_volumes, volume_id
 from pyswarm.manager.resources.volumes.outdated import may_have_successor, remember_removed
 from pyswarm.manager.resources.volumes.stranded import is_gone
@@ -83,7 +88,8 @@ def keep(tx: Transaction, task: Task, node_id: str) -> None:
     managed = {spec.name: spec for spec in managed_volumes(task, service.managed_volumes if service else ())}
     known = []
     for spec in named_volumes(task):
-        volume = stored = tx.view.volumes.find(volume_id(node_id, spec.name))
+        stored = tx.view.volumes.find(volume_id(node_id, spec.name))
+        volume = without_former_cache(stored, spec)
         if spec.name in managed:
             volume = with_mount_settings(volume, managed[spec.name])
         if not volume.uid and (removed := predecessor_for(tx.view, task, spec.name)) is not None:

@@ -90,6 +90,15 @@ def with_mount_settings(volume: Volume, spec: VolumeSpec) -> Volume:
     return replace(volume, settings=settings, spec=replace(volume.spec, options=options))
 
 
+def without_former_cache(volume: Volume, spec: VolumeSpec) -> Volume:
+    """Other settings outlast the mount option that made them, but this one would let a failover discard data."""
+    if "cache" in spec.options or "cache" not in volume.spec.options:
+        return volume
+    options = {name: text for name, text in volume.spec.options.items() if name != "cache"}
+    settings = replace(volume.settings, is_cache=False)
+    return replace(volume, settings=settings, spec=replace(volume.spec, options=options))
+
+
 def changed_options(spec: VolumeSpec, volume: Volume) -> dict[str, str]:
     """The settings that a mount changes. Those that it had before do not undo a ``volume update``. None ends a
     synchronous standby, as a rollback or another service's mount would do that unnoticed."""

@@ -220,6 +220,12 @@ def test_a_cache_starts_empty_beside_the_other_data(world: World, labels: Any, w
     }
 
 
+def test_a_volume_is_no_cache_without_its_label(world: World) -> None:
+    with_scratch(world, CACHE, CACHE)
+    with_scratch(world, CACHE, {})
+    assert [volume.settings.is_cache for volume in world.store.view.volumes.values()] == [True, False]
+
+
 def test_a_cache_keeps_its_data_in_a_move(world: World) -> None:
     host = with_scratch(world, CACHE, CACHE)
     host.volumes["app_scratch"].data = (2,)
