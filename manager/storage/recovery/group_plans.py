@@ -247,6 +247,8 @@ class GroupPlanner:
         candidates = sorted(
             (node for node in self._targets if node.id in (required or self._present_ids)),
             key=lambda node: (
+                # A host that is drained on purpose says least about what is in the way.
+                node.spec.availability is not NodeAvailability.ACTIVE,
                 any(volume_id(node.id, volume.spec.name) in self._failed for volume in lost),
                 node.id not in preferred,
                 node.description.hostname != hostname,

@@ -196,7 +196,7 @@ class LossPlanner:
             elif moved := next((task for task in wanted if task.node_id and self._remains(task.node_id)), None):
                 if not moved.is_serving:
                     placements.setdefault(service_id, []).append(TaskPlacement(moved, moved.node_id))
-            elif wanted and not self._planner.groups.of_slot(Slot(service_id, slot)).volumes:
+            elif wanted and not self._planner.lost_of(self._planner.groups.of_slot(Slot(service_id, slot))):
                 waiting.append(next_task(service, slot))
         for placement in self._planner.capacity.schedule(waiting, self._planner.groups, self._now.timestamp()):
             placements.setdefault(placement.task.service_id, []).append(placement)
