@@ -20,6 +20,7 @@ from pyswarm.manager.monitoring.status.host_losses import HostLosses
 from pyswarm.manager.monitoring.status.log_tails import LogTails, ReadLogs
 from pyswarm.manager.monitoring.status.nodes import NoLeader
 from pyswarm.manager.monitoring.status.observer import NodeObserver
+from pyswarm.manager.monitoring.status.promotions import pending_promotions
 from pyswarm.manager.monitoring.status.report import MAX_PROBLEMS, Facts, swarm_status
 from pyswarm.manager.monitoring.status.services import ServiceHealth, examine
 from pyswarm.manager.nodes.queries import QueryBroker
@@ -89,6 +90,7 @@ class StatusCollector:
         #: By the stacks to which callers are limited, and whether it is stale.
         self._cached: dict[tuple[tuple[str, ...], bool], _Cached] = {}
         self._first_seen: dict[tuple[str, Severity], datetime] = {}
+        self._promotions: dict[str, datetime] = {}
         self._leaderless_since: datetime | None = None
 
     async def run(self) -> None:
@@ -103,7 +105,7 @@ class StatusCollector:
                         await self._shared(None, None)
                 else:
                     self._observer.forget()
-                    self._first_seen = {}
+                    self._first_seen, self._promotions = {}, {}
         finally:
             await self._tails.stop()
 
@@ -159,6 +161,7 @@ class StatusCollector:
             if (not self._is_reachable(node.id) if knows_managers else node.status.is_away)
         }
         observer = self._observer
+        self._promotions = pending_promotions(self._store.view, self._promotions, now)
         facts = Facts(
             now,
             services,
@@ -173,6 +176,7 @@ class StatusCollector:
             [visible_part(plan, view) for plan in await self.losses.recent()] if no_leader is None else (),
             # Tasks get an image from a backup store too.
             missing_images=self._missing_images() - self._stored_images() if no_leader is None else frozenset(),
+            promotions=self._promotions,
             refused_hosts=self._refused_hosts(),
             host_networks=observer.host_networks,
             unsent=observer.unsent,

@@ -1,6 +1,6 @@
 """The problem of a promoted node that does not become a manager, and does not say why. Pure."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from datetime import datetime, timedelta
 
 from pyswarm.common.types import NodeRole, NodeState
@@ -8,19 +8,31 @@ from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.monitoring.status.wording import node_name
 from pyswarm.manager.store.state import View
 
-#: A promotion takes seconds, during which the node reports changes.
+#: A promotion takes seconds.
 _USUAL_TIME = timedelta(seconds=40)
 
 
-def stalled_promotions(view: View, now: datetime) -> Iterator[Problem]:
+def pending_promotions(view: View, known: Mapping[str, datetime], now: datetime) -> dict[str, datetime]:
+    """Since when each node was seen promoted without being a manager, by its id; ``known`` is the last result.
+
+    The node's time of update does not tell, as each attempt to join changes the ports that it reports.
+    """
+    return {
+        node.id: min(known.get(node.id, now), now)
+        for node in view.nodes.values()
+        if node.spec.role is NodeRole.MANAGER and node.manager_status is None and not node.status.is_away
+    }
+
+
+def stalled_promotions(view: View, pending: Mapping[str, datetime], now: datetime) -> Iterator[Problem]:
     """A node that reports its reason has that as its problem. Those of earlier releases seldom do."""
-    for node in view.nodes.values():
+    for node_id, since in pending.items():
+        node = view.nodes.get(node_id)
         if (
-            node.spec.role is NodeRole.MANAGER
-            and node.manager_status is None
+            node is not None
             and node.status.state is NodeState.READY
             and not node.description.role_error
-            and now - node.updated_at > _USUAL_TIME
+            and now - since > _USUAL_TIME
         ):
             name = node_name(node)
             yield Problem(

@@ -73,6 +73,8 @@ class Facts:
     loss_plans: Sequence[HostLossPlan] = ()
     #: The keys of the services' images that no node had when it was last asked.
     missing_images: Set[str] = frozenset()
+    #: Since when each promoted node has not been a manager, by its id.
+    promotions: Mapping[str, datetime] = field(default_factory=dict)
     #: The hosts that were refused as another one is the same node, by its id.
     refused_hosts: Mapping[str, Sequence[RefusedHost]] = field(default_factory=dict)
     #: The faults of each node's own network, by its id.
@@ -107,7 +109,7 @@ def swarm_status(view: View, facts: Facts) -> SwarmStatus:
         found += damage_problems(view)
         found += history_problems(view, facts.now)
         found += unsent_problems(view, facts.unsent)
-        found += stalled_promotions(view, facts.now)
+        found += stalled_promotions(view, facts.promotions, facts.now)
         found += conflict_problems(view, facts.refused_hosts)
     problems = sorted((_completed(each, affected.get(each.id, ()), facts) for each in found), key=_rank)
     return SwarmStatus(
