@@ -1,6 +1,7 @@
 """A TCP probe: whether a process listens at an address, and whether its host is up."""
 
 import asyncio
+import ipaddress
 import os
 import socket
 from contextlib import suppress
@@ -16,16 +17,17 @@ class TcpProbeResult(Enum):
 
 
 async def tcp_probe(addr: str, limit_s: float) -> TcpProbeResult:
-    """Connects to ``ip:port`` and closes the connection again.
+    """Connects to ``host:port`` and closes the connection again.
 
     The result is read from the socket, so an answer counts even if this process is too slow to see it in time.
     """
     host, _, port = addr.rpartition(":")
     try:
-        with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as sock:
+        ip = await _resolved(host.strip("[]"), limit_s)
+        with socket.socket(socket.AF_INET6 if ":" in ip else socket.AF_INET) as sock:
             sock.setblocking(False)
             with suppress(BlockingIOError):
-                sock.connect((host.strip("[]"), int(port)))
+                sock.connect((ip, int(port)))
             await _writable(sock, limit_s)
             if error := sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
                 raise OSError(error, os.strerror(error))
@@ -37,6 +39,15 @@ async def tcp_probe(addr: str, limit_s: float) -> TcpProbeResult:
     except OSError:
         return TcpProbeResult.UNREACHABLE
     return TcpProbeResult.CONNECTED
+
+
+async def _resolved(host: str, limit_s: float) -> str:
+    """``connect`` would look a name up itself, and stop the event loop for as long as no DNS server answers."""
+    with suppress(ValueError):
+        return str(ipaddress.ip_address(host))
+    async with asyncio.timeout(limit_s):
+        found = await asyncio.get_running_loop().getaddrinfo(host, None, family=socket.AF_INET)
+    return str(found[0][4][0])
 
 
 async def _writable(sock: socket.socket, limit_s: float) -> None:

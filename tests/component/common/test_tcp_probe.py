@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import socket
+import threading
 import time
 from collections.abc import Iterator
 
@@ -39,3 +40,14 @@ async def test_an_answer_counts_although_the_process_was_busy_until_after_the_li
     bound.listen(1)
     asyncio.get_running_loop().call_soon(time.sleep, 0.1)
     assert await tcp_probe(addr_of(bound), 0.01) is TcpProbeResult.CONNECTED
+
+
+async def test_a_name_is_looked_up_within_the_limit(bound: socket.socket, monkeypatch: pytest.MonkeyPatch) -> None:
+    by_name = f"localhost:{bound.getsockname()[1]}"
+    assert await tcp_probe(by_name, 5.0) is TcpProbeResult.REFUSED
+    is_over = threading.Event()
+    monkeypatch.setattr(socket, "getaddrinfo", lambda *_args: is_over.wait())
+    try:
+        assert await tcp_probe(by_name, 0.01) is TcpProbeResult.UNREACHABLE
+    finally:
+        is_over.set()
