@@ -458,9 +458,11 @@ class NodeService:
                 await self._current.session_ready()
         except TimeoutError as exc:
             if not bootstrap:
+                reason = self._current.role_error and f" So far: {self._current.role_error}"
                 raise Unavailable(
                     "Timeout was reached before node joined. The attempt to join the swarm will continue in the "
                     'background. Use the "pyswarm info" command to see the current swarm status of your node.'
+                    f"{reason}"
                 ) from exc
             await self._take_back()
             raise Unavailable(

@@ -78,7 +78,7 @@ class RunningMembership:
         #: Whether the leader said that this node was removed from the cluster.
         self.is_removed = False
         self._role_error = ""
-        #: Why the manager of this promoted node has not joined the others.
+        #: Why the manager of this node has not joined the others.
         self._join_error = ""
         #: Whether this node is a manager that waits for the unlock key.
         self.is_locked = False
@@ -271,6 +271,7 @@ class RunningMembership:
         self._recovery_tasks.spawn(self._recovery.run(), "certificate-recovery")
         if self._manager is not None:
             self._recovery_tasks.spawn(future.watch(self._manager, renewal.take), "clock")
+            self._recovery_tasks.spawn(self._clear_join_error(), "join")
 
     @property
     def agent(self) -> Agent:
@@ -403,17 +404,21 @@ class RunningMembership:
     def _manager_failed(self, reason: str) -> None:
         """The leader sees it when one of its managers fails, but not one that never became a member."""
         membership = self._membership
-        if membership is None or membership.manager_addr in membership.managers:
+        if membership is None or (self.error and membership.manager_addr in membership.managers):
             return
         if not self._folders.counted_in.exists():
             self._join_error = f"cannot become a manager yet: {reason}"
             self._tell_role_error()
 
+    async def _clear_join_error(self) -> None:
+        """The list of managers does not tell when, as it has one that joins with a token from the start."""
+        while not self._folders.counted_in.exists():  # noqa: ASYNC110 - the manager process writes it
+            await asyncio.sleep(POLL_S)
+        self._join_error = ""
+        self._tell_role_error()
+
     def _managers_changed(self, managers: Sequence[str]) -> None:
         membership = self._membership
-        if self._join_error and membership is not None and membership.manager_addr in managers:
-            self._join_error = ""
-            self._tell_role_error()
         if membership is None or membership.managers == tuple(managers):
             return
         self._membership = msgspec.structs.replace(membership, managers=tuple(managers))

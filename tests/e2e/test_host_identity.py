@@ -1,4 +1,4 @@
-"""Clones of managers and workers, and a promotion behind a firewall."""
+"""Clones of managers and workers, and new managers behind a firewall."""
 
 import shutil
 import subprocess
@@ -108,3 +108,18 @@ def test_a_promotion_behind_a_firewall_is_reported_and_the_new_manager_cannot_be
     swarm.wait_etcd()
     assert "does not work as a manager" not in status(swarm)
     refuse_and_reset(swarm, "h2")
+
+
+def test_a_manager_that_joins_behind_a_firewall_says_which_port_is_closed(swarm: Cluster) -> None:
+    lab, chain = swarm.lab, "{ type filter hook input priority filter; }"
+    lab.sh(SPARE, "nft", f"add table inet host; add chain inet host input {chain}")
+    lab.sh(SPARE, "nft", "add rule inet host input tcp dport 2380 drop")
+    token = pyswarm(swarm, "h1", "swarm", "join-token", "-q", "manager").strip()
+    joined = lab.sh(SPARE, "pyswarm", "swarm", "join", "--token", token, lab.ip("h1"), check=False)
+    closed = f"cannot connect to {lab.ip(SPARE)}:2380"
+    assert (joined.returncode, closed in joined.stderr) == (1, True), joined.stderr
+    assert closed in swarm.get("/info", host=SPARE)["Swarm"]["Error"]
+    assert closed in " ".join(status(swarm).split())
+    lab.sh(SPARE, "nft", "delete table inet host")
+    wait_until(lambda: not swarm.get("/info", host=SPARE)["Swarm"]["Error"], 60, "it is a manager")
+    wait_until(lambda: "does not work as a manager" not in status(swarm), 20, "status forgets the error")
