@@ -1,7 +1,7 @@
 """Decides where a volume's standby goes, and what becomes of the copies that a node reports. Pure."""
 
 from collections import Counter
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Container, Hashable, Iterable, Mapping
 from datetime import datetime, timedelta
 from enum import StrEnum
 from typing import NamedTuple
@@ -33,11 +33,17 @@ def is_late(volume: Volume, now: datetime) -> bool:
 
 def copied_together(view: View, volumes: Iterable[Volume]) -> list[list[Volume]]:
     """Divides volumes into the sets that share their rounds: those that one task writes. One that is missing stays
-    in its set, so that the others' standbys stay at the moment of its own."""
+    in its set, so that the others' standbys stay at the moment of its own. One that has no standby yet has no such
+    moment, and its first copy, which may take hours or fail, does not hold up those that have."""
+
+    def keys_of(volume: Volume) -> Iterable[Hashable]:
+        writers = writers_of(view, volume) if volume.has_data else ()
+        return ((volume.node_id, writer, volume.replication.copied_at is None) for writer in writers)
+
     up = (node for node in view.nodes.values() if node.status.state is NodeState.READY)
     if any(read_by(node.description) < features.STANDBY_SETS for node in up):
         return [[volume] for volume in volumes]
-    return joined(volumes, lambda v: ((v.node_id, writer) for writer in writers_of(view, v) if v.has_data))
+    return joined(volumes, keys_of)
 
 
 def choose_target(

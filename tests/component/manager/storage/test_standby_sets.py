@@ -58,6 +58,25 @@ def test_a_host_that_dies_between_two_transfers_fails_over_to_one_moment(world: 
     assert [each.volumes[name].data for each in world.hosts for name in NAMES if each.volumes] == [(1,), (1,)]
 
 
+def test_a_new_volume_holds_up_no_standby_until_it_has_one(world: World) -> None:
+    host, receive = deployed(world, "wal:/wal:ro"), Job.replica_receive
+    service = {"image": "db", "pull_policy": "never", "volumes": ["data:/data", "wal:/wal", "new:/new"]}
+    world.write_project({"db": service}, {name: {"labels": dict(LABELS)} for name in ("data", "wal", "new")})
+
+    def without_new(job: Job, order: ReplicaOrder) -> None:
+        if order.name == "app_new":
+            raise Unavailable("the stream has ended")
+        receive(job, order)
+
+    with mock.patch.object(Job, "replica_receive", without_new):
+        assert world.pyswarm("compose", "up", "-d").is_ok
+        world.wait(40)
+        write(world, host, 1)
+    assert [each.data for other in world.hosts for each in other.standbys.values()].count((1,)) == 2
+    world.wait(70)
+    assert len({volume.replication.copied_at for volume in world.store.view.volumes.values()}) == 1
+
+
 @pytest.mark.parametrize(("wal", "newest"), [("wal:/wal:ro", 5), ("wal:/wal", 4)], ids=["read-only", "0.4"])
 def test_other_volumes_are_copied_on_their_own(world: World, wal: str, newest: int) -> None:
     node = world.store.view.nodes.find(world.hosts[-1].node_id)
