@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from pyswarm.cli.api.client import Client
@@ -23,7 +23,7 @@ from pyswarm.cli.deploy.stack.service_request import ServiceRequest, image_of, s
 from pyswarm.cli.deploy.storage.data_guard import DataChoice, DataGuard, Rename, move_notices
 from pyswarm.cli.deploy.storage.edits import Editor, Edits, mounted_volumes
 from pyswarm.cli.deploy.storage.image_data import check_image_data, recorded
-from pyswarm.cli.deploy.storage.moved_volumes import earlier_moves, with_moves
+from pyswarm.cli.deploy.storage.moved_volumes import earlier_moves, with_moves, with_shared
 from pyswarm.cli.deploy.storage.placement import Seed, place_data
 from pyswarm.cli.deploy.storage.seeding import seed_volumes
 from pyswarm.cli.deploy.storage.settings import VolumeChange, before_conversions, update_volumes, volume_changes
@@ -35,6 +35,7 @@ from pyswarm.cli.specs.mode import mode_of
 from pyswarm.cli.specs.registry_auth import registry_auth
 from pyswarm.cli.specs.schedule import has_schedule, is_scheduled
 from pyswarm.common.docker.image import with_tag
+from pyswarm.common.docker.image_volumes import UNCHECKED, MovedVolume
 from pyswarm.common.docker.labels import DOMAIN_SECRET_LABELS, HAS_SIDECARS_LABEL, STACK_LABEL
 
 if TYPE_CHECKING:
@@ -82,6 +83,7 @@ class Plan(NamedTuple):
     volumes: list[VolumeChange]
     #: Whether a warning is about something that the plan does not apply. Those about hosts only inform.
     is_incomplete: bool
+    moves: Mapping[str, Sequence[MovedVolume]] = {}
 
     @property
     def is_empty(self) -> bool:
@@ -168,7 +170,9 @@ class Planner:
             *self._warnings(networks, left, contents.is_certain),
             *left_unprotected(self._client, self._project, before.services, steps),
         ]
-        return Plan(before, steps, services, warnings, self._seeds, edits, volumes, warnings != notices)
+        return Plan(
+            before, steps, services, warnings, self._seeds, edits, volumes, warnings != notices, self.moves
+        )
 
     def guard_data(self, plan: Plan) -> list[Rename]:
         """Brings ``moves`` up to date for the plan's images, which must have been built. Returns the services that
@@ -176,8 +180,10 @@ class Planner:
         before, stack = plan.before, self._project.name
         guard = DataGuard(self._client, stack, before, self._volumes, self._defined, self._choices.data)
         for name, change in plan.services.items():
-            if change.has_new_image:
+            if change.has_new_image or any(move.target == UNCHECKED for move in self.moves[name]):
                 self.moves[name] = guard.moves(self._requests[name], self.moves[name])
+        guard.require_answer()
+        self.moves = with_shared(self.moves, {name: each.spec for name, each in self._requests.items()})
         return guard.renames
 
     def apply(self, plan: Plan) -> None:
@@ -261,8 +267,9 @@ class Planner:
         if service is None:
             return ServiceChange("create", request, [], [])
         found = differences(service["Spec"], request.spec, network_names)
+        is_new = name in contents.rebuilt or image_of(request.spec) != image_of(dict(service["Spec"]))
         if mode_of(service["Spec"]) != mode_of(request.spec):
-            return ServiceChange("replace", request, found, [])
+            return ServiceChange("replace", request, found, [], is_new)
         reasons = [f"new content of {kind} {file}" for kind, file in contents.outdated_in(service["Spec"])]
         if name in contents.rebuilt:
             reasons.append(f"new build of {image_of(request.spec)}")
@@ -276,7 +283,6 @@ class Planner:
             template = request.spec["TaskTemplate"]
             forced = {**template, "ForceUpdate": template.get("ForceUpdate", 0) + 1}
             request = request._replace(spec={**request.spec, "TaskTemplate": forced})
-        is_new = name in contents.rebuilt or image_of(request.spec) != image_of(dict(service["Spec"]))
         return ServiceChange("update", request, found, reasons, is_new) if found or reasons else None
 
     def _require_free_names(self, names: list[str], networks: list[Network]) -> None:

@@ -43,10 +43,10 @@ def deploy_project(
     moves = dict(planner.moves)
     renames = planner.guard_data(plan)
     if renames or planner.moves != moves:
-        for rename in renames:
-            carry_out(client, rename, plan.before)
-        moves, planner = planner.moves, Planner(client, project, translation, choices)
-        planner.moves = moves
+        if renames:
+            carry_out(client, renames, plan.before)
+            moves, planner = planner.moves, Planner(client, project, translation, choices)
+            planner.moves = moves
         plan = planner.plan()
     warn(None, [escaped(warning) for warning in plan.warnings])
     stopped = to_start(plan, translation, choices)

@@ -22,20 +22,25 @@ from pyswarm.common.docker.labels import (
     PROJECT_LABEL,
     STACK_LABEL,
 )
+from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import ContainerSpec, Task, TaskSpec
 from pyswarm.common.types.container import Mount, VolumeOptions
 from pyswarm.common.types.volume import ImageMount, is_anonymous
 
 _MAX_PATH_CHARS_IN_NAME = 60
+#: As a ``target``: the client could not read the image, so the node checks that it still declares the path.
+UNCHECKED = "?"
 
 
 class MovedVolume(NamedTuple):
     """The data at a ``path`` that the image no longer declares is mounted at ``target``, or without one left out.
-    ``source`` is that of the file's mount; empty for a volume of the image."""
+    ``source`` is that of the file's mount; empty for a volume of the image. ``former_source`` takes its place if
+    the volume has the name of a service that was renamed."""
 
     path: str
     source: str
     target: str
+    former_source: str = ""
 
 
 def moved_volumes(container_labels: Mapping[str, str]) -> list[MovedVolume]:
@@ -53,12 +58,22 @@ def moves_label(moves: Iterable[MovedVolume]) -> str:
 
 def with_declared(task: Task, declared: Iterable[str]) -> Task:
     """The task with a mount for each volume that its image declares. A recorded one that it no longer declares
-    would hide the image's files, so it is left out, as Docker Compose does, unless the user has taken it along."""
+    would hide the image's files, so it is left out, as Docker Compose does, unless the user has taken it along.
+    Raises FailedPrecondition if nobody was asked."""
     container, kept = task.spec.container_spec, added_volumes(task.spec)
     paths, taken = set(map(clean_path, declared)), mounted_paths(container)
     names = {path: kept.get(path) or new_name(task, path) for path in paths}
-    for path, source, target in moved_volumes(container.labels):
-        if target and not source and path in kept and path not in paths:
+    for path, source, target, _ in moved_volumes(container.labels):
+        if path in paths:
+            continue
+        if target == UNCHECKED and (paths - taken - kept.keys() if source else path in kept):
+            fetch = "docker pull" if "@" in container.image else "pyswarm image push"
+            raise FailedPrecondition(
+                f"the image has no VOLUME at {path}, where the service has data: to take that along, have an "
+                f"admin run '{fetch} {container.image}' on the manager and 'pyswarm compose up --keep-data'; "
+                "to start empty, run 'pyswarm compose up --start-empty'"
+            )
+        if target and not source and path in kept:
             names[target] = kept[path]
     return with_volumes(task, {path: name for path, name in names.items() if path not in taken})
 

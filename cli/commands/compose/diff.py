@@ -8,7 +8,7 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.selection import plan_options, selected
 from pyswarm.cli.parsing.base import command, pass_client
-from pyswarm.cli.shared.errors import ReportedError
+from pyswarm.cli.shared.errors import CliError, ReportedError
 from pyswarm.cli.shared.output import emit_lines, warn
 from pyswarm.common.text import escaped
 
@@ -26,11 +26,17 @@ def diff(client: Client, exit_code: bool, **options: Any) -> None:
     from pyswarm.cli.deploy.plan import Planner
     from pyswarm.cli.deploy.protection import removed_protection
     from pyswarm.cli.deploy.rollout import to_start, unchanged_line
+    from pyswarm.cli.deploy.storage.data_guard import DataChoice
 
     project, translation, choices = selected(options)
-    plan = Planner(client, project, translation, choices).plan()
+    planner = Planner(client, project, translation, choices._replace(data=DataChoice(may_pull=False)))
+    plan = planner.plan()
     builds = [] if options["no_build"] else outdated(client, project)
     warnings = [*plan.warnings, *removed_protection(client, plan.before.services, plan.steps)]
+    try:
+        planner.guard_data(plan)
+    except CliError as exc:
+        warnings.append(str(exc))
     warn(None, [escaped(warning) for warning in warnings])
     lines = [f"~ image {build.image}: build, and update its services if it differs" for build in builds]
     lines += _lines(plan)

@@ -56,6 +56,7 @@ def up(
     from pyswarm.cli.deploy.rollout import deploy_project, print_addresses
     from pyswarm.cli.deploy.storage.data_guard import DataChoice
     from pyswarm.cli.deploy.storage.image_volumes import kept_with_data
+    from pyswarm.cli.deploy.storage.moved_volumes import with_moves
     from pyswarm.cli.deploy.storage.summary import print_protection
     from pyswarm.cli.deploy.waiting.watch import wait_until_up
     from pyswarm.cli.specs.certificates import warn_if_untrusted
@@ -87,7 +88,8 @@ def up(
     if wait or not detach:
         print_addresses(client, names, snapshot)
     warn(None, list(kept_with_data(snapshot, names)))
-    deployed = [spec for spec in translation.stack.services if spec["Name"] not in choices.left_out]
+    specs = (spec for spec in translation.stack.services if spec["Name"] not in choices.left_out)
+    deployed = [with_moves(spec, plan.moves.get(spec["Name"], ())) for spec in specs]
     print_protection(client, deployed)
     warn_if_untrusted(client, deployed)
 

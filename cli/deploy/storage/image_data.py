@@ -9,11 +9,12 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.deploy.storage.moved_volumes import mounts_of, written_mounts
+from pyswarm.cli.deploy.storage.moved_volumes import container_of, mounts_of, of_source, written_mounts
 from pyswarm.cli.shared.errors import CliError, DaemonError
-from pyswarm.common.docker.image_volumes import named_mount
+from pyswarm.common.docker.image_volumes import moved_volumes, named_mount
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, STACK_LABEL
 from pyswarm.common.docker.templates import has_template
+from pyswarm.common.text import abridged
 from pyswarm.common.types.volume import ImageMount
 
 if TYPE_CHECKING:
@@ -48,18 +49,20 @@ def check_image_data(
             service = deployed.get(mount.service_name)
             notices += _compare(volume, mount.target, spec, service["Spec"] if service else None, names)
     for name in wanted.keys() & deployed.keys():
-        notices += _replaced(wanted[name], deployed[name]["Spec"], names)
+        notices += _replaced(wanted[name], deployed[name]["Spec"], volumes)
     return volumes, notices
 
 
-def _replaced(spec: Json, present: Json, names: set[str]) -> Iterator[str]:
+def _replaced(spec: Json, present: Json, volumes: Sequence[Volume]) -> Iterator[str]:
     """People start again by giving a volume another name, so that only gets a notice."""
     sources = {mount.get("Source") for mount in mounts_of(spec).values()}
+    moves = moved_volumes(container_of(present).get("Labels") or {})
+    sources |= {move.former_source for move in moves if move.source in sources}
     for path, source in written_mounts(present).items():
-        if source in names - sources:
+        if source not in sources and (left := abridged(sorted({v["Name"] for v in of_source(volumes, source)}))):
             successor = mounts_of(spec).get(path, {}).get("Source")
             instead = f", and gets {successor} instead" if successor else ""
-            yield f"{spec['Name']} no longer uses volume {source} at {path}{instead}; the data stays in {source}"
+            yield f"{spec['Name']} no longer uses volume {left} at {path}{instead}; the data stays in {left}"
 
 
 def _settled_volumes(client: Client, new: Mapping[str, Json]) -> list[Volume]:

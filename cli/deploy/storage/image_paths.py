@@ -1,14 +1,17 @@
-"""Reads from the manager's engine where an image keeps its data."""
+"""Reads from an engine where an image keeps its data."""
 
 import json
 from collections.abc import Iterable
 from contextlib import closing
-from typing import NamedTuple
+from http import HTTPStatus
+from typing import Any, NamedTuple
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.shared.errors import DaemonError
+from pyswarm.cli.shared.errors import DaemonError, NoAnswer
 from pyswarm.cli.shared.output import note
 from pyswarm.common.docker.image_volumes import clean_path
+
+_CONTAINER_LIMIT_S = 5.0
 
 
 class ImagePaths(NamedTuple):
@@ -23,20 +26,29 @@ def pgdata_in(env: Iterable[str] | None) -> str:
     return next((each.partition("=")[2] for each in env or () if each.startswith("PGDATA=")), "")
 
 
-def image_paths(client: Client, image: str, auth: str) -> ImagePaths | None:
+def image_paths(client: Client, image: str, auth: str, *, may_pull: bool) -> ImagePaths | None:
     """None if the image cannot be read. Docker's API tells this only of an image that the engine has, so one that
     a registry has given its digest is pulled."""
-    found = _inspect(client, image)
-    if found is None and "@" in image and _pull(client, image, auth):
-        return _inspect(client, image)
-    return found
-
-
-def _inspect(client: Client, image: str) -> ImagePaths | None:
     try:
-        config = client.get(f"/images/{image}/json").get("Config")
-    except DaemonError:
+        return _paths(client.get(f"/images/{image}/json").get("Config"))
+    except DaemonError as exc:
+        if exc.status == HTTPStatus.NOT_FOUND and may_pull and "@" in image and _pull(client, image, auth):
+            return image_paths(client, image, auth, may_pull=False)
         return None
+
+
+def container_paths(client: Client, container_id: str) -> ImagePaths | None:
+    """Those of a task's image, which the manager may lack, or know under another name since a build. None if its
+    host does not answer, and for users who are no admins."""
+    with closing(Client(client.host, _CONTAINER_LIMIT_S)) as own:
+        try:
+            config = own.get(f"/containers/{container_id}/json")["Config"]
+        except (DaemonError, NoAnswer):
+            return None
+    return _paths(config) if "Env" in config else None
+
+
+def _paths(config: Any) -> ImagePaths | None:
     if config is None:
         return None
     return ImagePaths(frozenset(map(clean_path, config.get("Volumes") or ())), pgdata_in(config.get("Env")))

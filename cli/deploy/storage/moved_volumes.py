@@ -5,17 +5,19 @@ What the user decides is kept in a label of the service's containers, so that a 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from copy import deepcopy
 from typing import TYPE_CHECKING, Any
 
 from pyswarm.cli.composefile.cluster.mounts.paths import is_below, is_within
+from pyswarm.cli.composefile.cluster.mounts.sharing import SLOT
 from pyswarm.cli.deploy.storage.image_paths import ImagePaths, pgdata_in
-from pyswarm.common.docker.image_volumes import MovedVolume, clean_path, moved_volumes, moves_label
+from pyswarm.common.docker.image_volumes import UNCHECKED, MovedVolume, clean_path, moved_volumes, moves_label
 from pyswarm.common.docker.labels import MOVED_VOLUMES_LABEL
 
 if TYPE_CHECKING:
-    from pyswarm.cli.api.types.objects import Service
+    from pyswarm.cli.api.types.objects import Service, Volume
 
 Json = Mapping[str, Any]
 
@@ -42,10 +44,18 @@ def written_mounts(spec: Json) -> dict[str, str]:
     }
 
 
+def of_source(volumes: Iterable[Volume], source: str) -> list[Volume]:
+    """The volumes that a mount stands for: several if each replica has its own."""
+    pattern = re.compile("[0-9]+".join(map(re.escape, source.split(SLOT))))
+    return [volume for volume in volumes if pattern.fullmatch(volume["Name"])]
+
+
 def earlier_moves(spec: Json, service: Service | None, recorded: Collection[str]) -> list[MovedVolume]:
     """The decisions that still apply. ``recorded`` are the paths of the service's volumes of its image."""
     labels = container_of(service["Spec"]).get("Labels") if service is not None else None
-    sources = dict.fromkeys(set(recorded) - mounts_of(spec).keys(), "") | written_mounts(spec)
+    sources = dict.fromkeys(set(recorded) - mounts_of(spec).keys(), "") | {
+        path: mount["Source"] for path, mount in mounts_of(spec).items() if mount.get("Source")
+    }
     return [move for move in moved_volumes(labels or {}) if sources.get(move.path) == move.source]
 
 
@@ -56,18 +66,42 @@ def with_moves(spec: dict[str, Any], moves: Sequence[MovedVolume]) -> dict[str, 
     container = container_of(spec := deepcopy(spec))
     container["Labels"] = {**(container.get("Labels") or {}), MOVED_VOLUMES_LABEL: moves_label(moves)}
     for move in moves:
-        if move.source and move.target:
+        if move.former_source:
+            mounts_of(spec)[move.path]["Source"] = move.former_source
+        elif move.target == UNCHECKED:
+            continue
+        elif move.source and move.target:
             mounts_of(spec)[move.path]["Target"] = move.target
         elif move.source:
             container["Mounts"].remove(mounts_of(spec)[move.path])
-        if move.path == move.target == FORMER_PGDATA and not pgdata_in(container.get("Env")):
+        is_left_in_place = move.path == move.target == FORMER_PGDATA and not move.former_source
+        if is_left_in_place and not pgdata_in(container.get("Env")):
             container["Env"] = [*(container.get("Env") or ()), f"PGDATA={FORMER_PGDATA}"]
     return spec
 
 
+def with_shared(moves: Mapping[str, list[MovedVolume]], specs: Mapping[str, Json]) -> dict[str, list[MovedVolume]]:
+    """By service. Those that have a renamed service's anonymous volume by ``volumes_from`` keep it too."""
+    formers = {move.source: move.former_source for own in moves.values() for move in own if move.former_source}
+    return {
+        name: own
+        + [
+            MovedVolume(path, mount["Source"], path, formers[mount["Source"]])
+            for path, mount in mounts_of(specs[name]).items()
+            if mount.get("Source") in formers and all(move.path != path for move in own)
+        ]
+        for name, own in moves.items()
+    }
+
+
 def still_needed(moves: Iterable[MovedVolume], image: ImagePaths) -> list[MovedVolume]:
     """Without those that an image has undone, or has outdated by moving on."""
-    return [m for m in moves if m.path not in image.volumes and m.target in ("", m.path, *image.volumes)]
+    return [
+        move
+        for move in moves
+        if move.former_source
+        or (move.path not in image.volumes and move.target in ("", move.path, *image.volumes))
+    ]
 
 
 def left_mounts(spec: Json, image: ImagePaths, former: ImagePaths | None, new: Collection[str]) -> Iterator[str]:

@@ -212,17 +212,27 @@ def _remove(host: Host, task_id: str) -> None:
             host.volumes.pop(new_name(container.task, path), None)
 
 
+def _with_image_volume(task: Task) -> Task:
+    spec = task.spec.container_spec
+    path = IMAGE_PATH if spec.image.startswith(IMAGE_WITH_VOLUME) else IMAGE_PATHS.get(spec.image)
+    return with_declared(task, [path]) if path and keeps_image_volumes(task.service_labels, spec) else task
+
+
 def _refusal(host: Host, task: Task) -> str:
+    try:
+        _with_image_volume(task)
+    except PyswarmError as exc:
+        return str(exc)
     lost = (volume.name for volume in task.volumes if volume.has_data and volume.name not in host.volumes)
     foreign = (v.name for v in task.volumes if v.is_labelled and host.volumes.get(v.name, Directory()).is_foreign)
     return next((f"volume {name} is missing" for name in (*lost, *foreign)), "")
 
 
 def _create(host: Host, task: Task) -> Container:
-    spec, kept = task.spec.container_spec, added_volumes(task.spec)
-    path = IMAGE_PATH if spec.image.startswith(IMAGE_WITH_VOLUME) else IMAGE_PATHS.get(spec.image)
-    if path and keeps_image_volumes(task.service_labels, spec):
-        task = with_declared(task, [path])
+    kept, task = added_volumes(task.spec), _with_image_volume(task)
+    spec = task.spec.container_spec
+    mounts = tuple(replace(m, source=m.source.replace("{{.Task.Slot}}", str(task.slot))) for m in spec.mounts)
+    task = replace(task, spec=replace(task.spec, container_spec=replace(spec, mounts=mounts)))
     known = {volume.name: volume for volume in task.volumes}
     for mount in task.spec.container_spec.mounts:
         labels = mount.volume_options.labels if mount.volume_options is not None else {}

@@ -35,6 +35,11 @@ def add_mounts(project: Project, config: Config, notices: Notices) -> Storage:
     return mounts.storage()
 
 
+def anonymous_name(project: str, service: str, target: str) -> str:
+    """The name that an anonymous volume of the file gets, without the slot that follows it."""
+    return derived_name(project, f"{service} {target}", max_chars=MAX_VOLUME_NAME_CHARS)
+
+
 class _Mounts:
     """Services that profiles or the command line left out count too: whether a directory is a volume, and on which
     host, must not depend on what is started today."""
@@ -138,9 +143,8 @@ class _Mounts:
             self.volumes.setdefault(source, {"name": f"{self._project.name}_{source}"})
             return mount
         # An anonymous volume would be removed with its task, at every update.
-        name = derived_name(self._project.name, f"{one.owner} {one.target}", max_chars=MAX_VOLUME_NAME_CHARS)
         is_shared = any(other.keys == one.keys and user != one.owner for user, other in self._all)
-        name += f".{'1' if is_shared else sharing.SLOT}"
+        name = f"{anonymous_name(self._project.name, one.owner, one.target)}.{'1' if is_shared else sharing.SLOT}"
         self.volumes[name] = {"name": name, "labels": mount.get("volume", {}).get("labels", {})}
         return {**mount, "source": name}
 

@@ -12,6 +12,8 @@ from support.simulated.agents import IMAGE_PATHS
 from support.simulated.host import Container, Data, Host
 from support.simulated.world import World, simulated_swarm
 
+from pyswarm.cli.deploy.storage import data_guard
+from pyswarm.cli.deploy.storage.image_paths import ImagePaths
 from pyswarm.common.docker.image_volumes import added_volumes
 
 OLD, NEW = IMAGE_PATHS["pg:17"], IMAGE_PATHS["pg:18"]
@@ -52,7 +54,7 @@ class User:
         ((host, container),) = self.running()
         (mount,) = container.task.spec.container_spec.mounts
         host.volumes[mount.source].data = (1,)
-        if mount.source != "shop_data":
+        if mount.target in added_volumes(container.task.spec):
             container.written[mount.target] = mount.source
         self.world.wait(2)
 
@@ -136,6 +138,98 @@ def test_a_renamed_service_starts_empty_on_request(user: User) -> None:
     user.write()
     user.run(user.refused("pg:17", name="store")[1] + " --remove-orphans")
     assert user.data() == {OLD: ()}
+
+
+@pytest.mark.parametrize("is_down", [False, True])
+def test_a_renamed_service_takes_an_anonymous_volume_of_the_file_along(user: User, is_down: bool) -> None:
+    user.up("app:1", volumes=["/a"])
+    user.write()
+    for _ in range(1 + is_down):
+        if is_down:
+            user.run("compose -p shop down")
+        keep, empty = user.refused("app:1", name="store", volumes=["/a"])
+        user.run(keep)
+        assert [each.task.service_name for _, each in user.running()] == ["shop_store"]
+        assert user.data() == {"/a": (1,)}
+        said = user.run(UP)
+        assert "up to date" in said
+        assert "no longer uses" not in said
+    user.up("app:2", name="store", volumes=["/a"])
+    assert user.data()["/a"] == (1,)
+    user.run("compose -p shop down")
+    user.run(empty)
+    assert user.data()["/a"] == ()
+
+
+def test_volumes_from_follows_a_renamed_service(user: User) -> None:
+    def write(name: str) -> None:
+        plain = {"image": "plain", "pull_policy": "never"}
+        reader = {**plain, "volumes_from": [f"{name}:ro"]}
+        user.world.write_project({name: {**plain, "volumes": ["/a"]}, "reader": reader}, {})
+
+    def sources() -> list[str]:
+        return [m.source for _, each in user.running() for m in each.task.spec.container_spec.mounts]
+
+    write("db")
+    user.run(UP)
+    before = sources()
+    write("store")
+    user.run(f"{UP} --keep-data")
+    assert sources() == before
+    assert "up to date" in user.run(UP)
+
+
+def test_an_anonymous_volume_that_the_file_drops_gets_a_notice(user: User) -> None:
+    user.up("plain", volumes=["/a"])
+    user.write()
+    assert re.search(r"no longer uses volume shop_db-a-\w+\.1 at /a", user.up("plain", volumes=["/b"]))
+
+
+def test_one_refusal_names_all_that_its_options_decide(user: User) -> None:
+    def write(image: str) -> None:
+        services = {n: {"image": image, "pull_policy": "never", "volumes": [f"{n}:/a"]} for n in ("one", "two")}
+        user.world.write_project(services, {"one": {}, "two": {}})
+
+    write("app:1")
+    user.run(UP)
+    write("app:2")
+    for said in (user.run("compose -p shop diff"), user.run(UP, is_ok=False)):
+        assert re.findall(r"(\w+) would start without", said) == ["shop_one", "shop_two"]
+
+
+@pytest.mark.parametrize("volumes", [[], [f"data:{OLD}"]], ids=["of the image", "named"])
+def test_a_node_rejects_a_moved_volume_of_an_image_that_the_manager_cannot_read(
+    user: User, volumes: list[str]
+) -> None:
+    user.up("pg:17", volumes=volumes)
+    user.write()
+    with mock.patch.object(data_guard, "image_paths", return_value=None):
+        user.run("compose -p shop down")
+        user.up("pg:17", volumes=volumes)
+        assert user.data() == {OLD: (1,)}
+        assert "up to date" in user.run(UP)
+        user.up("pg:18", volumes=volumes)
+    assert NEW not in user.data()
+    assert any(f"no VOLUME at {OLD}" in task.status.err for task in user.world.store.view.tasks.values())
+    user.run(f"{UP} --keep-data")
+    assert user.data() == {OLD: (1,), NEW: ()}
+
+
+def test_a_rename_is_noticed_with_an_image_that_the_manager_cannot_read(user: User) -> None:
+    user.up("pg:17")
+    user.write()
+    with mock.patch.object(data_guard, "image_paths", return_value=None):
+        user.run(user.refused("pg:17", name="store")[0])
+    assert user.data() == {OLD: (1,)}
+
+
+def test_a_new_image_is_not_pulled_for_mounts_that_are_at_no_volume_of_the_running_one(user: User) -> None:
+    user.up("app:1", volumes=["data:/uploads"])
+    with (
+        mock.patch.object(data_guard.DataGuard, "_running_image", return_value=ImagePaths(frozenset({"/a"}))),
+        mock.patch.object(data_guard, "image_paths", side_effect=AssertionError),
+    ):
+        user.up("app:2", volumes=["data:/uploads"])
 
 
 def test_a_named_volume_that_is_replaced_gets_a_notice(user: User) -> None:
