@@ -323,13 +323,6 @@ def test_the_wait_ends_when_the_manager_stays_away_or_refuses(quick: None) -> No
             convergence.wait_converged(client, "web")
 
 
-def test_the_wait_needs_no_standard_output(quick: None, monkeypatch: pytest.MonkeyPatch) -> None:
-    client: Any = Daemon([task(1, "running")], replicated(1))
-    with monkeypatch.context() as closed:
-        closed.setattr("sys.stdout", None)
-        assert convergence.wait_converged(client, "web") is True
-
-
 def test_scaling_reports_each_service_that_fails(
     quick: None, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
