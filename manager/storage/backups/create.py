@@ -254,8 +254,13 @@ def _set_copied(tx: Transaction, op: Operation, data: _Data, result: BackupSetRe
     if not limits_s:
         return _set_recorded(tx, op, replace(data, errors=errors), members, result)
     errors |= {name: result.made[name].error for name, limit_s in limits_s.items() if limit_s <= data.max_pause_s}
-    max_pause_s = max(data.max_pause_s, *limits_s.values())
-    left = [replace(each, max_pause_s=max_pause_s) for each in members if each.spec.name not in errors]
+    left = [each for each in members if each.spec.name not in errors]
+    # The longer pause is only for the tasks that need it. The volumes of the others stay due.
+    for part in sets.divided(tx.view, [tx.view.volumes.find(each.volume_id) for each in left]):
+        names = {volume.spec.name for volume in part}
+        if longer_s := [limits_s[name] for name in names & limits_s.keys()]:
+            left = [replace(each, max_pause_s=max(longer_s)) for each in left if each.spec.name in names]
+            break
     return _copying(op, data, left, errors)
 
 

@@ -160,12 +160,21 @@ def _start(view: View, turn: Sequence[_Scheduled], members: list[sets.Member]) -
     if len(members) == 1 or not has_room:
         # Backups of different moments are better than none.
         return Start(first.volume, first.survey if first.is_default else None)
-    # The writers are paused no longer than one of the schedules that are due would pause them.
+    return SetStart(sorted(members, key=lambda each: each.volume.spec.name), _max_pause_s(view, turn))
+
+
+def _max_pause_s(view: View, turn: Sequence[_Scheduled]) -> float:
+    """No task is paused for longer than a schedule of its own volumes that is due would pause it. If none would,
+    the pause is short."""
     limits_s = {each.volume.id: sets.pause_limit_s(each.volume, is_default=each.is_default) for each in turn}
     shortest = min(each.every for each in turn)
-    leading = (limits_s[each.volume.id] for each in turn if each.every == shortest or sets.is_slow(each.volume))
-    max_pause_s = max(leading) or min(filter(None, limits_s.values()), default=defaults.SHORT_PAUSE_S)
-    return SetStart(sorted(members, key=lambda each: each.volume.spec.name), max_pause_s)
+    leading = {each.volume.id for each in turn if each.every == shortest or sets.is_slow(each.volume)}
+
+    def allowed_s(written: Sequence[Volume]) -> float:
+        due_s = max((limits_s[each.id] for each in written if each.id in leading), default=0)
+        return due_s or min([defaults.SHORT_PAUSE_S, *filter(None, (limits_s[each.id] for each in written))])
+
+    return min(map(allowed_s, sets.by_writers(view, (each.volume for each in turn))))
 
 
 def _is_recent(found: Surveyed | None, each: _Scheduled, now: datetime) -> bool:
@@ -197,8 +206,11 @@ def _scheduled(view: View, now: datetime) -> Iterator[_Scheduled]:
         if every := timedelta(seconds=defaults.interval_s(view, volume, own)):
             latest = _latest_in_place(view, volume, [backup for backup in own if backup.is_scheduled], now)
             if latest is not None:
-                # Nobody knows how old a redated backup is.
-                due_at = latest.fresh_at if latest.fresh_at == latest.redated_at else latest.fresh_at + every
+                # Nobody knows how old a redated backup is. And after the restore of one member, a recovery would
+                # take the others back to that backup's set.
+                is_restored = bool(latest.backup_set) and volume.is_superseded(latest.fresh_at)
+                is_due = is_restored or latest.fresh_at == latest.redated_at
+                due_at = latest.fresh_at if is_due else latest.fresh_at + every
             elif volume.uid in begun or volume.replacement is not None:
                 due_at = volume.created_at
             else:

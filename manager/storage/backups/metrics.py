@@ -11,6 +11,7 @@ from pyswarm.common.types.operation import OperationState
 from pyswarm.manager.resources.volumes.stranded import hostname_of
 from pyswarm.manager.storage.backups import defaults, records
 from pyswarm.manager.storage.backups.due import own_attempt
+from pyswarm.manager.storage.backups.protection import of_present_data
 from pyswarm.manager.store.state import Store, View
 
 
@@ -47,7 +48,7 @@ def backup_metrics(view: View, now_s: float) -> Iterable[GaugeMetricFamily]:
         if not own and not every_s:
             continue
         names = (hostname_of(view, volume), volume.spec.name)
-        latest = max((backup.fresh_at for backup in own), default=volume.created_at)
+        latest = max((backup.fresh_at for backup in of_present_data(volume, own)), default=volume.created_at)
         age.add_metric(names, max(now_s - latest.timestamp(), 0))
         attempt = own_attempt(volume, attempts)
         failed.add_metric(names, attempt is not None and attempt.state is OperationState.FAILED)

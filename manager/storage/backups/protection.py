@@ -28,7 +28,7 @@ OBSTACLES = {
 def protection_of(view: View, volume: Volume, backups: Sequence[Backup]) -> Protection:
     """``backups`` are the volume's existing ones."""
     every_s = defaults.interval_s(view, volume, backups)
-    current = _of_present_data(volume, backups)
+    current = of_present_data(volume, backups)
     has = {
         "backup": any(is_elsewhere(view, backup.repository, volume.node_id) for backup in current),
         "standby": _has_standby(view, volume),
@@ -55,7 +55,7 @@ def with_protection(view: View, volumes: list[VolumeInfo]) -> list[VolumeInfo]:
 
     def completed(info: VolumeInfo, volume: Volume) -> VolumeInfo:
         own = backups.get(volume.uid, ())
-        latest = max((backup.fresh_at for backup in _of_present_data(volume, own)), default=None)
+        latest = max((backup.fresh_at for backup in of_present_data(volume, own)), default=None)
         return replace(info, protection=protection_of(view, volume, own), last_backup_at=latest)
 
     return [info if info.stored is None else completed(info, info.stored) for info in volumes]
@@ -68,5 +68,6 @@ def _has_standby(view: View, volume: Volume) -> bool:
     return state.copied_at is not None and not is_gone(view, state.standby_node_id)
 
 
-def _of_present_data(volume: Volume, backups: Sequence[Backup]) -> list[Backup]:
+def of_present_data(volume: Volume, backups: Sequence[Backup]) -> list[Backup]:
+    """Those of the volume's backups that a recovery may choose."""
     return [backup for backup in backups if not volume.is_superseded(backup.fresh_at, backup.original_id)]

@@ -1,6 +1,6 @@
 """Decides which backups expire. Pure."""
 
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 
 from msgspec.structs import replace
@@ -46,9 +46,11 @@ def after_gaps(view: View, now: datetime) -> Iterator[Volume]:
 def expired_backups(view: View) -> list[Backup]:
     """The scheduled backups that retention drops. Those of a volume that is gone, or has no schedule, stay."""
     expired, index = [], SetIndex(records.existing(view, view.backups.values()))
-    for volume, own, _ in _under_retention(view):
+    replaced_at = {each.uid: each.replacement.at for each in view.volumes.values() if each.replacement is not None}
+    for volume, own, every_s in _under_retention(view):
         if volume.retention_waits_until is None or len(own) >= _MAX_HELD:
-            kept = _kept(view, volume, own) | _kept_in_sets(volume, index)
+            kept = _kept(view, volume, own) | _kept_in_sets(volume, index, replaced_at)
+            kept |= _kept_at_own_interval(volume, records.existing(view, own), every_s)
             expired += [backup for backup in own if backup.original_id not in kept]
     return expired
 
@@ -69,14 +71,29 @@ def _kept(view: View, volume: Volume, backups: Sequence[Backup]) -> set[str]:
     return kept.union(elsewhere[-1:])
 
 
-def _kept_in_sets(volume: Volume, index: SetIndex) -> set[str]:
+def _kept_at_own_interval(volume: Volume, backups: Sequence[Backup], every_s: int) -> set[str]:
+    """A member of sets may follow a more frequent schedule, which must not shorten its history. So the rules also
+    apply to the last backup of each of its own intervals."""
+    if not any(backup.backup_set for backup in backups):
+        return set()
+    last = {backup.started_at.timestamp() // every_s: backup for backup in backups}
+    return _kept_by_rules(list(last.values()), volume.settings.backup_keep)
+
+
+def _kept_in_sets(volume: Volume, index: SetIndex, replaced_at: Mapping[str, datetime]) -> set[str]:
     """The rules also apply to the sets that the volume shares with each other one. So members with the same rules
     keep the same sets, however often each has changed or was backed up without the other."""
     shared: dict[str, dict[datetime, list[Backup]]] = {}
     for at, members in index.of_volume(volume.uid):
         for uid in members.keys() - {volume.uid}:
             shared.setdefault(uid, {})[at] = members[volume.uid]
-    keep, alike = volume.settings.backup_keep, {tuple(times): times for times in shared.values()}
+    alike = {tuple(times): times for times in shared.values()}
+    for uid in shared.keys() & replaced_at.keys():
+        # The set that follows the other one's restore is an extra one, and this volume may be restored next.
+        earlier = {at: backups for at, backups in shared[uid].items() if at < replaced_at[uid]}
+        if len(shared[uid]) - len(earlier) <= 1:
+            alike[tuple(earlier)] = earlier
+    keep = volume.settings.backup_keep
     return {b.original_id for times in alike.values() for at in kept_times(list(times), keep) for b in times[at]}
 
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
 from datetime import datetime
+from functools import partial
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -52,15 +53,23 @@ def can_join(view: View, volume: Volume, backups: Sequence[Backup]) -> bool:
     return may_pause and bool(defaults.interval_s(view, volume, backups))
 
 
-def divided(view: View, volumes: Iterable[Volume]) -> Iterator[list[Volume]]:
-    """The volumes by their sets: those of a group or of one writer, if they are on the same node."""
+def by_writers(view: View, volumes: Iterable[Volume]) -> list[list[Volume]]:
+    """The volumes by the tasks that are paused for them."""
+    return joined(volumes, partial(writers_of, view))
+
+
+def divided(view: View, volumes: Sequence[Volume]) -> Iterator[list[Volume]]:
+    """The volumes by their sets: those of a group or of one writer, if they are on the same node. A task whose
+    volumes need a long pause has its own set, so that the rest of its group is not paused for so long."""
+    slow_ids = {each.id for part in by_writers(view, volumes) if any(map(is_slow, part)) for each in part}
     groups = Groups(view.services.values(), view.volumes.values())
     first_of_group: dict[str, str] = {}
 
     def keys_of(volume: Volume) -> Iterator[Hashable]:
         if volume.id not in first_of_group:
             first_of_group.update((each.id, volume.id) for each in groups.of_volume(volume).volumes)
-        return ((volume.node_id, key) for key in (first_of_group[volume.id], *writers_of(view, volume)))
+        group = () if volume.id in slow_ids else (first_of_group[volume.id],)
+        return ((volume.node_id, key) for key in (*group, *writers_of(view, volume)))
 
     for part in joined(volumes, keys_of):
         yield from (part[start : start + MAX_MEMBERS] for start in range(0, len(part), MAX_MEMBERS))

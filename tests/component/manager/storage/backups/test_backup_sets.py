@@ -4,10 +4,11 @@ from collections.abc import AsyncIterator
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 from support.job_hosts import JobCluster, running
 
 from pyswarm.agent.volumes.jobs import Job
-from pyswarm.common.types import Volume, VolumeSpec
+from pyswarm.common.types import Volume, VolumeClaim, VolumeSpec
 from pyswarm.common.types.backup import BackupResult, BackupSetOrder, BackupSetResult, Snapshot, Survey
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.volume import Obstacle
@@ -25,7 +26,8 @@ async def swarm() -> AsyncIterator[JobCluster]:
     async with running(1, KINDS) as swarm:
         node_id = swarm.hosts[0].node_id
         for name in NAMES:
-            volume = Volume(volume_id(node_id, name), uid=name, spec=VolumeSpec(name=name), node_id=node_id)
+            spec, claims = VolumeSpec(name=name), (VolumeClaim(service_name="db", slot=1),)
+            volume = Volume(volume_id(node_id, name), uid=name, spec=spec, node_id=node_id, claims=claims)
             await swarm.store.update(lambda tx, volume=volume: tx.create(volume))
         await ensure_recovery_key(swarm.store)
         yield swarm
@@ -72,3 +74,15 @@ async def test_the_pause_grows_once_and_then_the_set_does_without_the_busy_membe
     view = swarm.store.view
     assert [each.uid for each in view.volumes.values() if each.unprotected is Obstacle.BUSY] == ["files"]
     assert sets.is_one_set(records.listed(view))
+
+
+async def test_the_longer_pause_spares_the_other_tasks(swarm: JobCluster) -> None:
+    files = swarm.store.view.volumes.find(volume_id(swarm.hosts[0].node_id, "files"))
+    await swarm.store.update(
+        lambda tx: tx.update(replace(files, claims=(VolumeClaim(service_name="web", slot=1),)))
+    )
+    op, orders = await begin(
+        swarm, BackupSetResult(made={"files": TOO_SHORT}), BackupSetResult(made={"files": MADE})
+    )
+    assert not (await swarm.ended(op)).error
+    assert [(len(order.grants), order.max_pause_s) for order in orders] == [(3, 4.75), (1, 29.75)]

@@ -8,6 +8,8 @@ import pytest
 from support.simulated.host import Data, Host
 from support.simulated.world import World, simulated_swarm
 
+from pyswarm.manager.storage.backups import records
+
 NAMES = ("app_data", "app_wal")
 SCHEDULED = {"pyswarm.size": "1G", "pyswarm.backup-every": "10m"}
 COMMANDS = [("node", "failover", "--force"), ("backup", "recover", "--force")]
@@ -69,3 +71,17 @@ def test_a_newer_standby_is_used_by_default(world: World) -> None:
     assert "different moments" in world.pyswarm("node", "failover", "--dry-run", host.name).output
     output, data = recovered(world, host, *COMMANDS[0])
     assert (data, "with --consistent" in output) == ([(2,), (1,)], True)
+
+
+def test_a_set_outlives_its_first_store_and_the_removal_of_a_newer_member(tmp_path: Path) -> None:
+    with simulated_swarm(tmp_path, 1, mock.Mock(), workers=4) as world:
+        world.fill_manager()
+        host = backed_up(world)
+        world.wait(1200)
+        newest = world.pyswarm("backup", "ls", "-q", "app_wal").output.split()[0]
+        assert world.pyswarm("backup", "rm", newest).is_ok
+        first = records.listed(world.store.view)[0]
+        store_id = world.store.view.backups.find(first.original_id).repository.node_id
+        world.run(world.lose(next(each for each in world.hosts if each.node_id == store_id), for_good=True))
+        output, (data, wal) = recovered(world, host, *COMMANDS[0])
+    assert (data, "different moments" in output) == (wal, False)

@@ -3,6 +3,7 @@
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import msgspec
 import pytest
@@ -27,9 +28,11 @@ from pyswarm.common.types.backup import Backup, Snapshot, Survey
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.cluster import ClusterExtras
 from pyswarm.common.types.node import VolumeSpace
-from pyswarm.common.types.volume import ExceededPause, Obstacle, VolumeSettings
+from pyswarm.common.types.volume import ExceededPause, Obstacle, Replacement, VolumeSettings
+from pyswarm.manager.resources.volumes.groups import Groups
 from pyswarm.manager.storage.backups.due import Plan, SetStart, Surveyed, plan_backups
 from pyswarm.manager.storage.backups.eviction import evicted_backups
+from pyswarm.manager.storage.backups.metrics import backup_metrics
 from pyswarm.manager.storage.backups.retention import expired_backups
 from pyswarm.manager.store.state.entry import Stored, decode_object, kind_of
 from pyswarm.manager.store.state.view import LiveView
@@ -141,6 +144,53 @@ def test_a_member_that_needs_a_long_pause_joins_only_when_it_is_due() -> None:
     slow = replace(volume("data"), exceeded_pause=SLOW)
     assert begun(plan(slow, *both(5))) == ("wal", 0)
     assert begun(plan(slow, *both(24), backup("wal", 0.5))) == ("data wal", 30)
+
+
+def test_a_pause_that_is_allowed_once_a_day_is_not_made_every_hour() -> None:
+    daily = volume("wal", backup_every_s=86400, backup_max_pause_s=600)
+    assert begun(plan(volume("data", size_bytes=GB), daily, *both(1))) == ("data wal", 5)
+
+
+def test_no_task_is_paused_beyond_its_limit_for_another_one_of_its_group() -> None:
+    files = volume("files", "web", backup_every_s=3600, backup_max_pause_s=600)
+    with mock.patch.object(
+        Groups, "of_volume", return_value=mock.Mock(volumes=[volume("data"), files, volume("wal")])
+    ):
+        assert begun(plan(files, *both(1), backup("files", 1))) == ("data files wal", 5)
+        slow = replace(files, exceeded_pause=SLOW)
+        assert begun(plan(slow, *both(2), backup("files", 1))) == ("data wal", 5)
+        assert begun(plan(slow, *both(1), backup("files", 2))) == ("files", 0)
+
+
+def test_the_restore_of_one_member_is_followed_by_a_set_at_once() -> None:
+    restored = Replacement(at=NOW - HOUR / 4, backup_id="data10")
+    daily = replace(volume("data", backup_every_s=86400, backup_max_pause_s=5), replacement=restored)
+    assert begun(plan(daily, *both(10), backup("wal", 0.5))) == ("data wal", 5)
+
+
+def test_the_restore_of_one_member_expires_no_backup_of_another() -> None:
+    restored = Replacement(at=NOW - 2.5 * HOUR, backup_id="data4")
+    volumes = replace(volume("data", backup_keep="2"), replacement=restored), volume("wal", backup_keep="2")
+    assert expired_backups(view_of(*volumes, *both(4), *both(3), *both(2))) == []
+    later = expired_backups(view_of(*volumes, *both(4), *both(3), *both(2), *both(1)))
+    assert {each.id for each in later} == {"data3", "data4", "wal3", "wal4"}
+
+
+def test_a_more_frequent_schedule_does_not_shorten_a_members_history() -> None:
+    view = view_of(volume("data", backup_every_s=86400, backup_max_pause_s=5, backup_keep="3"))
+    for hours in reversed(range(100)):
+        for each in both(hours):
+            view.backups.put(each)
+        expired = expired_backups(view)
+        view = view_of(*view.volumes.values(), *(b for b in view.backups.values() if b not in expired))
+    kept = {each.id for each in view.backups.values() if each.repository.volume_id == "data"}
+    assert kept == {"data0", "data1", "data2", "data21", "data45"}
+
+
+def test_the_age_of_a_backup_of_replaced_data_is_no_metric() -> None:
+    adopted = replace(volume("data"), created_at=NOW - 9 * HOUR, replacement=Replacement(at=NOW))
+    age, *_ = backup_metrics(view_of(adopted, *both(1)), NOW.timestamp())
+    assert {each.labels["volume"]: each.value for each in age.samples} == {"data": 9 * 3600, "wal": 3600}
 
 
 def test_a_set_expires_together() -> None:
