@@ -21,14 +21,18 @@ class LastSeenExchange:
         self._standing = storage.standing
         self._send = send
         self._tell_at = 0.0
+        self._was_asked_to_vote = False
 
     # -- asking ----------------------------------------------------------------------------------------------
 
     def ask(self, now: float) -> None:
         """Asks the others what they know of this node, when it is time to."""
-        if now < self._standing.ask_at or not self._engine.is_voter:
+        if now < self._standing.ask_at:
             return
         engine, others = self._engine, self._others()
+        # A candidate may need the vote of a new member that has not got the entry of its admission yet.
+        if not engine.is_voter and not (self._was_asked_to_vote and others):
+            return
         for node_id, request in self._standing.requests(now, engine.config.addr, engine.term, others).items():
             self._send(node_id, request)
 
@@ -44,6 +48,7 @@ class LastSeenExchange:
 
     def saw(self, sender: str, message: Message) -> None:
         """Notes the term of a message, which was durable before the message was sent. A pre-vote's is not."""
+        self._was_asked_to_vote |= isinstance(message, Vote)
         if not (isinstance(message, Vote) and message.pre):
             self._witness.note(sender, message.term)
 

@@ -58,6 +58,20 @@ def test_a_restarted_node_does_not_vote_before_a_majority_said_what_it_had(bench
     assert sent == [VoteReply(3, True, False)]
 
 
+def test_a_node_that_restarts_just_before_its_admission_arrives_can_vote(bench: Maker) -> None:
+    """The only other manager has stored the admission, and can never lead again without this vote."""
+    b = bench("a")
+    b.receive("a", append(3, 1, 0, entries(3, 4)))
+    engine, sent = restarted(b)
+    engine.tick(b.now)
+    assert sent == []
+    engine.receive("a", Vote("a:2377", 4, 9, 3, True, False))
+    assert sent == [VoteReply(3, False, True)]
+    confirm(engine, sent, "a", b.now + 1)
+    engine.receive("a", Vote("a:2377", 4, 9, 3, False, False))
+    assert sent == [VoteReply(4, True, False)]
+
+
 def test_a_restarted_node_waits_a_moment_for_the_answers_of_all_others(bench: Maker) -> None:
     b = bench("me", "a", "b")
     engine, sent = restarted(b)
