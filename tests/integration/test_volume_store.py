@@ -106,7 +106,7 @@ async def test_a_damaged_volume_is_not_mounted(
 async def test_the_floor_stays_free(store: VolumeStore) -> None:
     await store.create("data", SMALL)
     strict = VolumeStore(store.directory, SystemClock(), floor_bytes=2**60)
-    with pytest.raises(FailedPrecondition, match=r"^volume more needs 256MiB on .*, which has 0B free above its"):
+    with pytest.raises(FailedPrecondition, match=r"^volume more needs 256MiB on .*, which has 0B free beyond"):
         await strict.create("more", SMALL)
     with pytest.raises(FailedPrecondition, match=r"^volume data needs 256MiB on "):
         await strict.grow("data", 2 * SMALL)
