@@ -3,7 +3,7 @@ host is lost."""
 
 import time
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
 from storebench.figures import log
@@ -19,6 +19,7 @@ NAME = "steady"
 PAUSE_S = 8.0
 CUTS = 3
 STARTED_AT_ONCE = 6
+POLL_S = 2.0
 #: Longer than either system waits for a silent node.
 WATCHED_S = 45.0
 #: The replaced tasks in each round, by system.
@@ -51,7 +52,7 @@ def bench_leader_lost(hosts: int) -> Replaced:
             # Docker Swarm's routing mesh needs IPVS, which not every machine's kernel has.
             if kind is Cluster:
                 _publish_everywhere(cluster)
-            create_service(cluster, NAME, 2 * hosts)
+            must(cluster, "POST", "/services/create", spec_of(NAME, 2 * hosts))
             replaced[name] = [_cut_leader(cluster, name) for _ in range(CUTS)]
     return replaced
 
@@ -80,28 +81,38 @@ def _publish_everywhere(cluster: Cluster) -> None:
     """Every host then has work to do when another one is lost."""
     ports = {"Ports": [{"TargetPort": 80, "PublishedPort": 8080}]}
     must(cluster, "POST", "/services/create", spec_of("front", 0, Mode={"Global": {}}, EndpointSpec=ports))
-    poll(lambda: len(cluster.running("front")) == len(cluster.hosts), "a task of front runs on each host")
+    _wait(lambda: len(cluster.running("front")) == len(cluster.hosts), "a task of front runs on each host")
+
+
+def _wait(is_done: Callable[[], bool], what: str) -> None:
+    """So many hosts overload the machine, so it asks rarely, and again if a manager does not answer."""
+
+    def ask() -> bool:
+        with suppress(AssertionError, OSError):
+            return is_done()
+        return False
+
+    poll(ask, what, POLL_S)
+    log(what)
 
 
 def _cut_leader(cluster: Cluster, name: str) -> int:
-    poll(lambda: _is_whole(cluster), "all hosts are ready, and all tasks run")
+    _wait(lambda: _is_whole(cluster), "all hosts are ready, and all tasks run")
     leader = cluster.leader()
     cluster.ask = next(host for host in cluster.managers if host != leader)
     elsewhere = {task_id for task_id, host in _wanted(cluster).items() if host != leader}
     cluster.lab.cut(leader)
     time.sleep(WATCHED_S)
     cluster.lab.heal(leader)
-    poll(lambda: _is_whole(cluster), f"{leader} is back, and all tasks run")
+    _wait(lambda: _is_whole(cluster), f"{leader} is back, and all tasks run")
     replaced = len(elsewhere - _wanted(cluster).keys())
     log(f"leader lost, {name}: {replaced} of {len(elsewhere)} tasks on other hosts replaced")
     return replaced
 
 
 def _is_whole(cluster: Cluster) -> bool:
-    with suppress(AssertionError, OSError):  # there is no leader
-        are_ready = all(node["Status"]["State"] == "ready" for node in cluster.nodes())
-        return are_ready and len(cluster.running(NAME)) == 2 * len(cluster.hosts) and bool(cluster.leader())
-    return False
+    are_ready = all(node["Status"]["State"] == "ready" for node in cluster.nodes())
+    return are_ready and len(cluster.running(NAME)) == 2 * len(cluster.hosts) and bool(cluster.leader())
 
 
 def _wanted(cluster: Cluster) -> dict[str, str]:

@@ -26,13 +26,13 @@ LIMIT_S = 300.0
 POLL_S = 0.1
 
 
-def poll(done: Callable[[], bool], what: str) -> None:
+def poll(done: Callable[[], bool], what: str, every_s: float = POLL_S) -> None:
     """Polls until ``done`` returns True, at the same pace for all systems."""
     until_s = time.monotonic() + LIMIT_S
     while not done():
         if time.monotonic() > until_s:
             raise SystemExit(f"not within {LIMIT_S:g} s: {what}")
-        time.sleep(POLL_S)
+        time.sleep(every_s)
 
 
 def spec_of(name: str, replicas: int, env: Sequence[str] = (), **more: object) -> dict[str, Any]:
