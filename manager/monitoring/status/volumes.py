@@ -71,9 +71,11 @@ def copy_problems(view: View, now: datetime) -> Iterator[Problem]:
         own, attempt = backups.get(volume.uid, ()), own_attempt(volume, attempts)
         found = protection.protection_of(view, volume, own)
         is_default = defaults.applies(view, volume, own)
-        made = (backup.fresh_at for backup in own)
+        made = (backup.fresh_at for backup in protection.of_present_data(volume, own))
         began_at = running_since.get(volume.id) or max(made, default=_scheduled_since(view, volume, own))
         late_at = began_at + 2 * timedelta(seconds=found.backup_every_s)
+        if volume.replacement is not None:  # the backup that follows it needs time to begin
+            late_at = max(late_at, volume.replacement.at + FIRST_BACKUP_AFTER)
         if found.problem in protection.OBSTACLES.values():
             yield _obstacle_problem(view, node, volume, found)
         elif attempt is not None and _has_failed(attempt, own):

@@ -8,7 +8,7 @@ from pyswarm.common.types.backup import Backup, Snapshot
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
 from pyswarm.common.types.replication import Replication
-from pyswarm.common.types.volume import VolumeSettings
+from pyswarm.common.types.volume import Replacement, VolumeSettings
 from pyswarm.manager.monitoring.status.nodes import NoLeader
 from pyswarm.manager.storage.backups.records import BACKUP
 
@@ -39,6 +39,18 @@ def test_a_backup_is_overdue_after_twice_its_interval() -> None:
 def test_a_first_backup_is_overdue_although_the_volumes_record_keeps_changing() -> None:
     assert [*titles(status_of(DAILY))] == OVERDUE
     assert not status_of(replace(DAILY, created_at=ago(DAY_S))).problems
+
+
+def test_a_backup_of_replaced_data_does_not_hide_that_one_is_overdue() -> None:
+    restored, later = replace(backup(3 * DAY_S), id="restored"), backup(7200)
+
+    def status(ago_s: float, backup_id: str) -> list[str]:
+        replaced = replace(DAILY, replacement=Replacement(at=ago(ago_s), backup_id=backup_id))
+        return [*titles(status_of(replaced, restored, later))]
+
+    assert status(3600, restored.id) == status(3600, "") == OVERDUE
+    assert status(3600, later.id) == []
+    assert status(5, restored.id) == []
 
 
 def test_a_backup_that_runs_is_overdue_only_if_it_hangs() -> None:
