@@ -42,6 +42,7 @@ from pyswarm.manager.resources.volumes.stranded import hostname_of, stranded_vol
 from pyswarm.manager.resources.volumes.successors import successor_uid
 from pyswarm.manager.storage.backups import records
 from pyswarm.manager.storage.backups.protection import with_protection
+from pyswarm.manager.storage.backups.sets import SetIndex
 from pyswarm.manager.storage.operations.preemption import preempt
 from pyswarm.manager.storage.operations.steps import require_idle, unfinished
 from pyswarm.manager.storage.standby.status import with_standbys
@@ -211,7 +212,7 @@ class VolumeControl:
                 ) from exc
             forget, is_lost = give_up_volume, True
         if is_lost:
-            await self._store.update(lambda tx: _keep_last_backup(tx, volume), reason="volume remove")
+            await self._store.update(lambda tx: _keep_last_backups(tx, volume), reason="volume remove")
         stored = self._store.view.volumes.get(volume_id(volume.node_id, volume.name))
         notes = list(removal_notes(self._store.view, stored, keeps_standby=is_lost)) if stored is not None else []
         if has_standby and is_lost:
@@ -274,12 +275,15 @@ class VolumeControl:
         return replace(order, keep=tuple(dict.fromkeys((*names, *damaged))))
 
 
-def _keep_last_backup(tx: Transaction, lost: VolumeInfo) -> None:
-    """Default backups expire after their volume is removed, but the newest one of a lost volume must not."""
-    volume = tx.view.volumes.get(volume_id(lost.node_id, lost.name))
-    backups = (copy.backup for copy in copies_of(tx.view, volume)) if volume is not None else ()
-    if (newest := next(filter(None, backups), None)) is not None and newest.is_default:
-        for each in records.all_copies(tx.view, newest):
+def _keep_last_backups(tx: Transaction, lost: VolumeInfo) -> None:
+    """Default backups expire after their volume is removed, but a lost volume's newest one must not, nor that of
+    its newest set, which alone fits the other members'."""
+    view = tx.view
+    volume = view.volumes.get(volume_id(lost.node_id, lost.name))
+    backups = [copy.backup for copy in copies_of(view, volume) if copy.backup] if volume is not None else []
+    in_sets = {backup.id for backup in SetIndex(records.existing(view, view.backups.values())).newest()}
+    for kept in (*backups[:1], *(backup for backup in backups if backup.id in in_sets)):
+        for each in records.all_copies(view, kept) if kept.is_default else ():
             tx.update(replace(each, is_default=False, expires_at=None))
 
 

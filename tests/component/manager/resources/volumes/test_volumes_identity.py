@@ -1,6 +1,7 @@
 """Once a volume has been used, a task gets that data or waits. The leader's loops run in virtual time."""
 
 from collections.abc import AsyncIterator
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -196,6 +197,26 @@ async def test_only_a_removal_lets_a_project_start_without_a_removed_host(swarm:
     assert swarm.hosts_of() == ["h2"]
     assert swarm.volume("node-h2").uid not in ("", uid)
     assert not swarm.store.view.backups.find(BACKUP_ID).is_default, "the last backup must not expire"
+
+
+async def test_the_removal_of_a_lost_volume_keeps_its_backup_in_the_newest_set(swarm: Swarm) -> None:
+    await used(swarm)
+    uid = swarm.volume().uid
+    for day, members in enumerate(((uid, "wal"), (uid, "wal"), (uid,), (uid,)), 1):
+        at = datetime(2020, 1, day, tzinfo=UTC)
+        for member in members:
+            backup = Backup(
+                id=f"{'data' if member == uid else member}-{day}",
+                snapshot=Snapshot(id=str(day) * 64),
+                repository=Repository(node_id="node-h2", volume_id=member),
+                started_at=at,
+                is_default=True,
+                backup_set=dict.fromkeys(members, at) if len(members) > 1 else {},
+            )
+            await swarm.store.update(lambda tx, backup=backup: tx.create(backup))
+    await swarm.lose()
+    await swarm.give_up()
+    assert {each.id for each in swarm.store.view.backups.values() if not each.is_default} == {"data-2", "data-4"}
 
 
 async def test_a_host_that_joins_again_after_down_and_its_removal_brings_the_same_volume(swarm: Swarm) -> None:
