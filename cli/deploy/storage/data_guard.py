@@ -30,7 +30,7 @@ from pyswarm.cli.deploy.storage.moved_volumes import (
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.common import features
-from pyswarm.common.docker.image import with_tag
+from pyswarm.common.docker.image import repository_of
 from pyswarm.common.docker.image_volumes import UNCHECKED, MovedVolume, named_mount
 from pyswarm.common.docker.labels import ONE_OFF_LABEL, STACK_LABEL
 from pyswarm.common.node_formats import read_by
@@ -264,7 +264,7 @@ class DataGuard:
 
 
 def _repository(spec: Mapping[str, Any]) -> str:
-    return with_tag(image_of(dict(spec)).partition("@")[0]).rpartition(":")[0]
+    return repository_of(image_of(dict(spec)))
 
 
 def _renamed(name: str, old: str, path: str, volume: Volume) -> str:
