@@ -18,6 +18,7 @@ from pyswarm.common.volume_settings import has_snapshots
 from pyswarm.manager.resources.volumes.copies import is_lost
 from pyswarm.manager.resources.volumes.stranded import is_gone
 from pyswarm.manager.storage.backups import defaults, records, sets
+from pyswarm.manager.storage.backups.protection import of_present_data
 from pyswarm.manager.storage.backups.schedule import latest_operations
 from pyswarm.manager.storage.operations.steps import unfinished
 from pyswarm.manager.storage.stores.choice import free_bytes, has_other_host, stores_of
@@ -237,9 +238,8 @@ def _latest_in_place(view: View, volume: Volume, backups: Sequence[Backup], now:
         status = view.nodes.find(repository.node_id).status
         return not status.is_away or (status.since is not None and now < status.since + REPLACE_AFTER)
 
-    newest_first = sorted(backups, key=lambda backup: backup.made_at, reverse=True)
-    current = (backup for backup in newest_first if not volume.is_superseded(backup.fresh_at, backup.original_id))
-    return next((backup for backup in current if is_in_place(backup.repository)), None)
+    newest_first = sorted(of_present_data(volume, backups), key=lambda backup: backup.made_at, reverse=True)
+    return next((backup for backup in newest_first if is_in_place(backup.repository)), None)
 
 
 def _needs_another_backup(view: View, volume: Volume, backups: Sequence[Backup]) -> bool:
@@ -247,7 +247,7 @@ def _needs_another_backup(view: View, volume: Volume, backups: Sequence[Backup])
     own host, as after a move."""
     if not backups or defaults.has_own_interval(volume):
         return False
-    if all(volume.is_superseded(backup.fresh_at, backup.original_id) for backup in backups):
+    if not of_present_data(volume, backups):
         return True
     is_alone = all(backup.repository.node_id == volume.node_id for backup in backups)
     return is_alone and (bool(stores_of(view).stores) or has_other_host(view, volume.node_id))
