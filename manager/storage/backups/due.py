@@ -235,11 +235,17 @@ def _latest_in_place(view: View, volume: Volume, backups: Sequence[Backup], now:
             return repository.store == store
         if repository.node_id == volume.node_id:
             return not has_other_host(view, volume.node_id)
-        status = view.nodes.find(repository.node_id).status
-        return not status.is_away or (status.since is not None and now < status.since + REPLACE_AFTER)
+        return not is_holder_lost(view, repository, now)
 
     newest_first = sorted(of_present_data(volume, backups), key=lambda backup: backup.made_at, reverse=True)
     return next((backup for backup in newest_first if is_in_place(backup.repository)), None)
+
+
+def is_holder_lost(view: View, repository: Repository, now: datetime) -> bool:
+    """Whether the node whose disk has the repository was removed, or is down for longer than a reboot takes."""
+    if (node := view.nodes.get(repository.node_id)) is None:
+        return True
+    return node.status.is_away and (node.status.since is None or now >= node.status.since + REPLACE_AFTER)
 
 
 def _needs_another_backup(view: View, volume: Volume, backups: Sequence[Backup]) -> bool:

@@ -14,7 +14,7 @@ from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.manager.resources.volumes.stranded import is_gone
 from pyswarm.manager.storage.backups import records
-from pyswarm.manager.storage.backups.due import REPLACE_AFTER
+from pyswarm.manager.storage.backups.due import is_holder_lost
 from pyswarm.manager.storage.backups.eviction import FULL_BYTES
 from pyswarm.manager.storage.backups.schedule import latest_operations
 from pyswarm.manager.storage.operations.steps import DRAIN, unfinished
@@ -66,7 +66,7 @@ def on_one_host(view: View, now: datetime) -> list[Backup]:
     """The backups that can be read, and that the loss of one host would take."""
     found: list[Backup] = []
     for copies in _on_disks(view):
-        counted = [each for each in copies if each.may_be_intact and not _is_lost(view, each, now)]
+        counted = [b for b in copies if b.may_be_intact and not is_holder_lost(view, b.repository, now)]
         if len({each.repository.node_id for each in counted}) < HOSTS:
             found += [each for each in counted if each.is_good and not is_gone(view, each.repository.node_id)][:1]
     return found
@@ -163,12 +163,6 @@ def _of_volume(view: View, uid: str) -> list[Backup]:
 
 def _good_hosts(view: View, copies: Sequence[Backup]) -> set[str]:
     return {b.repository.node_id for b in copies if b.is_good and not is_gone(view, b.repository.node_id)}
-
-
-def _is_lost(view: View, backup: Backup, now: datetime) -> bool:
-    if (node := view.nodes.get(backup.repository.node_id)) is None:
-        return True
-    return node.status.is_away and (node.status.since is None or now >= node.status.since + REPLACE_AFTER)
 
 
 def _leaving(view: View) -> set[str]:
