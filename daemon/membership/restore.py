@@ -269,7 +269,7 @@ def write_manager(
         at = SnapshotInfo(head.index, head.term + _LATER_TERMS, (me,))
         found_log(folders.raft, me, head.cluster_id, RaftGeneration(head.generation), at, backup.state, keys)
         write_durably(folders.rescue_order, msgspec.msgpack.encode(order))
-        write_durably(folders.manager / "counted-in", b"")
+        write_durably(folders.counted_in, b"")
         write_durably(folders.manager / "restored", b"")
     except OSError as exc:
         raise FailedPrecondition(f"cannot write {exc.filename or folders.manager}: {exc.strerror}") from exc
