@@ -1,85 +1,30 @@
 """An agent with managers over real gRPC: sessions, redirects, failover, reports. The engine is a fake."""
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from pathlib import Path
-from typing import Any
 
-import msgspec
 import pytest
-from support.agents import RememberingOverlay, a_network, a_task, an_agent, until
-from support.dispatcher import FakeDispatcher, agent_identity, gone
-from support.fake_engine import BlockedEngine, FakeEngine
+from support.agent_node import Node
+from support.agents import a_network, a_task, an_agent, until
+from support.dispatcher import FakeDispatcher, gone
+from support.fake_engine import BlockedEngine
 from support.pki import Pki
 from support.virtual_clock import VirtualClock
 
-from pyswarm.agent.agent import Agent
 from pyswarm.agent.host import engine_monitor
 from pyswarm.agent.leader import late_replies, session
-from pyswarm.agent.leader.leave_notice import TIMEOUT_S
 from pyswarm.agent.leader.session import BACKOFF_FIRST_S
-from pyswarm.agent.tasks.reports import Report, StatusReports
 from pyswarm.common.errors import (
     FailedPrecondition,
     InvalidArgument,
-    NodeRemoved,
     NotLeader,
     OutcomeUnknown,
-    PermissionDenied,
     Unavailable,
 )
 from pyswarm.common.node_control import AttachOptions
 from pyswarm.common.runtime.tcp_probe import TcpProbeResult
-from pyswarm.common.security.tls import MAX_REQUEST_BYTES
-from pyswarm.common.types import TaskState, TaskStatus
+from pyswarm.common.types import TaskState
 
 S = TaskState
-
-
-class Node:
-    """An agent and its parts."""
-
-    def __init__(self, pki: Pki, folder: Path) -> None:
-        self.pki = pki
-        self.identity = agent_identity(pki)
-        self.node_id = self.identity.node_id
-        self.engine = FakeEngine()
-        self.overlay = RememberingOverlay()
-        self.folder = folder
-        self.messages: list[Any] = []
-        self.removed: list[str] = []
-
-    @asynccontextmanager
-    async def running(self, *managers: FakeDispatcher) -> AsyncIterator[Agent]:
-        addrs = [manager.addr for manager in managers]
-        for manager in managers:
-            manager.managers = addrs
-        agent = an_agent(
-            self.identity,
-            addrs,
-            self.engine,
-            self.folder,
-            self.overlay,
-            self.messages.append,
-            on_removed=self.removed.append,
-        )
-        await agent.start()
-        try:
-            yield agent
-        finally:
-            await agent.stop()
-
-
-@pytest.fixture
-def node(tmp_path: Path) -> Node:
-    return Node(Pki(), tmp_path)
-
-
-@pytest.fixture
-async def leader(node: Node) -> AsyncIterator[FakeDispatcher]:
-    async with FakeDispatcher(node.pki) as dispatcher:
-        yield dispatcher
 
 
 async def test_a_task_runs_and_each_step_is_reported_in_order(node: Node, leader: FakeDispatcher) -> None:
@@ -220,45 +165,6 @@ async def test_managers_that_redirect_to_each_other_are_not_asked_without_a_paus
         await clock.paused.wait()
         assert (leader.refused, other.refused) == (2, 2)
         await agent.stop()
-
-
-async def test_a_removed_node_stops_its_tasks_and_does_not_connect_again(
-    node: Node, leader: FakeDispatcher
-) -> None:
-    network = a_network()
-    task = a_task(node.node_id, networks=[(network, 5)])
-    async with node.running(leader) as agent:
-        leader.assign(items=[network, task])
-        await leader.until((task, S.RUNNING))
-        leader.refusing = NodeRemoved("node w1 was removed from the swarm")
-        await until(lambda: node.removed and not node.engine.found, "the container's end")
-        await until(lambda: not node.overlay.in_mesh, "the end of the published ports")
-        assert node.engine.count("stop") == 1
-        assert not agent.statuses
-        assert node.overlay.clients == {}
-        refused = leader.refused
-        await asyncio.sleep(3 * session.BACKOFF_FIRST_S)
-        assert leader.refused == refused
-        assert node.removed == ["node w1 was removed from the swarm"] == [agent.error]
-        # The agent can still leave the swarm.
-        assert await agent.leave([leader.addr]) == ""
-
-
-async def test_tasks_keep_running_if_a_manager_refuses_the_node_for_another_reason(
-    node: Node, leader: FakeDispatcher
-) -> None:
-    """For example from a manager that does not lead, or that does not know the node."""
-    task = a_task(node.node_id)
-    async with node.running(leader) as agent:
-        leader.assign(items=[task])
-        await leader.until((task, S.RUNNING))
-        leader.refusing = PermissionDenied("node w1 was removed from the swarm")
-        await until(lambda: leader.refused > 3, "some attempts")
-        assert node.engine.found[task.container_name].running
-        assert node.engine.count("stop") == 0
-        assert node.removed == []
-        leader.refusing = None
-        await until(lambda: agent.connected, "a session")
 
 
 async def test_tasks_keep_running_when_the_leader_dies_and_the_next_one_gets_all_reports(
@@ -421,59 +327,6 @@ async def test_networks_are_made_before_their_tasks_and_removed_after_them(
         assert not node.engine.found
 
 
-async def test_a_leaving_node_reports_the_last_states_of_its_tasks(node: Node, leader: FakeDispatcher) -> None:
-    task = a_task(node.node_id)
-    async with FakeDispatcher(node.pki) as follower, node.running(leader) as agent:
-        leader.assign(items=[task])
-        await leader.until((task, S.RUNNING))
-        follower.leads, follower.leader_addr = False, leader.addr
-        assert await agent.leave([follower.addr]) == ""
-        # Once before its tasks are stopped, so that they get no more traffic, and once with their last statuses.
-        assert leader.left == [node.node_id, node.node_id]
-        assert leader.state(task) is S.SHUTDOWN
-        assert node.engine.found == {}
-
-
-async def test_leaving_without_an_engine_warns_that_containers_stay_on_the_host(
-    node: Node, leader: FakeDispatcher
-) -> None:
-    network = a_network()
-    task = a_task(node.node_id, networks=[(network, 5)])
-    async with node.running(leader) as agent:
-        leader.assign(items=[network, task])
-        await leader.until((task, S.RUNNING))
-        node.engine.go_down()
-        async with asyncio.timeout(TIMEOUT_S):  # also when the engine goes away at that very moment
-            warning = await agent.leave([leader.addr])
-    assert "stay on this host (cannot connect to the Docker Engine)" in warning
-    assert leader.left == [node.node_id, node.node_id]
-    assert leader.state(task) is S.RUNNING, "its container may still run"
-    assert (node.overlay.networks, node.overlay.kept) == ({}, set()), "the devices go, with or without an engine"
-
-
-async def test_a_network_that_stays_does_not_keep_the_end_of_the_tasks_from_being_reported(
-    node: Node, leader: FakeDispatcher, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("pyswarm.agent.network.networks._LAST_PAUSES_S", (0.0, 0.0))
-    network = a_network()
-    task = a_task(node.node_id, networks=[(network, 5)])
-    async with node.running(leader) as agent:
-        leader.assign(items=[network, task])
-        await leader.until((task, S.RUNNING))
-        node.engine.busy_networks = 1000
-        warning = await agent.leave([leader.addr])
-    assert warning.startswith("these could not be removed: network app; ")
-    assert leader.state(task) is S.SHUTDOWN
-
-
-async def test_leaving_does_not_take_long_without_a_manager(node: Node, leader: FakeDispatcher) -> None:
-    async with node.running(leader) as agent:
-        await until(lambda: agent.connected, "a session")
-        await leader.kill()
-        async with asyncio.timeout(TIMEOUT_S + 2):
-            assert await agent.leave([leader.addr]) == ""
-
-
 async def test_a_refused_status_is_reported_again_later(
     node: Node, leader: FakeDispatcher, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -487,33 +340,3 @@ async def test_a_refused_status_is_reported_again_later(
         await leader.until((task, S.FAILED))
         assert not leader.refusals
         assert agent.connected
-
-
-def test_reports_are_split_below_what_a_manager_takes() -> None:
-    reports = StatusReports()
-    for number in range(200):
-        reports.put(f"t{number:03}", Report(TaskStatus(state=S.FAILED, err="x" * 50_000)))
-    sent = 0
-    while batch := reports.batch():
-        assert 0 < sum(len(msgspec.msgpack.encode(report.status)) for _, report in batch) <= MAX_REQUEST_BYTES // 2
-        sent += len(batch)
-        reports.acknowledged(batch)
-    assert sent == 200
-
-
-def test_a_refused_report_is_kept_until_the_status_changes() -> None:
-    reports = StatusReports()
-    old, new = Report(TaskStatus(state=S.RUNNING)), Report(TaskStatus(state=S.FAILED))
-    reports.put("t", old)
-    reports.refused("t", old)
-    assert reports.batch() == []
-    reports.again()
-    assert reports.batch() == [("t", old)]
-    reports.refused("t", old)
-    reports.put("t", new)
-    reports.again()
-    assert reports.batch() == [("t", new)]
-    reports.refused("t", new)
-    reports.forget("t")
-    reports.again()
-    assert reports.batch() == []
