@@ -1,11 +1,75 @@
-"""Tells the paths of a host in which a container may keep data from those of the system. Pure."""
+"""Tells the paths of a host that the swarm may back up and restore from those that it leaves out. Pure.
 
+A restore writes as root what another node has sent. So whatever a host runs or trusts is left out, or a worker's
+backup would be a way into a manager.
+"""
+
+import posixpath
+from collections.abc import Iterable
 from pathlib import PurePosixPath
 
 _WITHOUT_DATA = ("/dev", "/proc", "/run", "/sys", "/var/run", "/etc/localtime", "/etc/timezone", "/lib/modules")
+#: By their parents.
+_SYSTEM_NAMES = {
+    "": "bin boot dev efi etc lib lib32 lib64 libx32 nix proc run sbin snap sys tmp usr",
+    "/var": "backups cache crash db lock log mail run snap spool tmp usrlocal",
+    "/var/lib": "AccountsService NetworkManager alternatives apt cloud dbus dhcp dkms dnf dpkg extensions "
+    "extrausers flatpak initramfs-tools kubelet machines misc nfs pacman pam polkit-1 portables private rpm "
+    "selinux snapd sss sudo systemd ucf",
+}
+_SYSTEM = tuple(f"{parent}/{name}" for parent, names in _SYSTEM_NAMES.items() for name in names.split())
+_ENGINE = ("/var/lib/docker", "/var/lib/containerd", "/opt/containerd", "/opt/cni")
+_PYSWARM = ("/var/lib/pyswarm", "/var/lib/pyswarm-volumes", "/opt/pyswarm")
+_HOMES = ("/root", "/var/roothome")
+_PARENTS_OF_HOMES = ("/home", "/var/home")
+
+
+def why_left_out(source: str, own: Iterable[str] = (), homes: Iterable[str] = ()) -> str:
+    """Why the path gets no volume, as a phrase that follows "it": "is a socket". Empty if it may get one.
+
+    A host adds what only it knows: ``own`` are the directories of its engine and of pyswarm, and ``homes`` those
+    of its users."""
+    if not source.startswith("/") or source.startswith("//") or source != posixpath.normpath(source):
+        return "is not an absolute path in its shortest form"
+    if not source.isprintable():
+        return "has control characters"
+    if "{{" in source:
+        return "is a template"
+    path = PurePosixPath(source)
+    if path.suffix in (".sock", ".socket"):
+        return "is a socket"
+    for owner, directories in (
+        ("the system", _SYSTEM),
+        ("Docker Engine", _ENGINE),
+        ("pyswarm", _PYSWARM),
+        ("Docker Engine or pyswarm", own),
+    ):
+        for directory in map(PurePosixPath, directories):
+            if path.is_relative_to(directory):
+                return f"belongs to {owner}"
+            if directory.is_relative_to(path):
+                return f"contains directories of {owner}"
+    return _why_part_of_a_home(path, (*_HOMES, *homes))
 
 
 def may_hold_data(source: str) -> bool:
-    """Whether a writable bind mount of this path is worth a backup."""
+    """Whether a user may keep data at this path, even if it is left out."""
     path = PurePosixPath(source)
     return path.suffix != ".sock" and not any(map(path.is_relative_to, _WITHOUT_DATA))
+
+
+def _why_part_of_a_home(path: PurePosixPath, known: Iterable[str]) -> str:
+    if str(path) in _PARENTS_OF_HOMES:
+        return "contains home directories"
+    usual = [above for above in (path, *path.parents) if str(above.parent) in _PARENTS_OF_HOMES]
+    for home in (*usual, *map(PurePosixPath, known)):
+        if path == home:
+            return "is a home directory"
+        if home.is_relative_to(path):
+            return "contains home directories"
+        if path.is_relative_to(home):
+            entry = path.relative_to(home).parts[0]
+            # A login shell puts ~/bin first in its PATH.
+            if entry.startswith(".") or entry == "bin":
+                return "holds settings or programs of a user's account"
+    return ""
