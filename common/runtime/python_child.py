@@ -1,0 +1,58 @@
+"""Runs a module in a short-lived Python process, so that a large library takes memory only while it is used.
+
+The request goes to standard input, as it has credentials. What the library prints may have them too, and is
+dropped.
+"""
+
+import asyncio
+import os
+import sys
+from asyncio.subprocess import PIPE
+from collections.abc import Callable
+from typing import TypeVar
+
+import msgspec
+
+from pyswarm.common.errors import Unavailable
+from pyswarm.common.runtime.core_dumps import forbid_core_dumps
+from pyswarm.common.system.programs import ISOLATED, ProgramFailed, started
+
+Request = TypeVar("Request")
+Reply = TypeVar("Reply")
+
+#: The variables that say how this host reaches other servers, in either case.
+_INHERITED = ("HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "REQUESTS_CA_BUNDLE", "SSL_CERT_DIR", "SSL_CERT_FILE")
+
+
+async def call_child(module: str, request: object, reply_type: type[Reply], *, timeout_s: float) -> Reply:
+    """The reply of ``module``, whose main program calls ``serve``. Raises Unavailable, with a message that has
+    nothing of the request, if the process fails or is killed after ``timeout_s``."""
+    env = {name: value for name, value in os.environ.items() if name.upper() in _INHERITED}
+    argv = (sys.executable, "-I", "-m", module)
+    try:
+        async with asyncio.timeout(timeout_s), started(argv, ISOLATED, env=env, stdin=PIPE) as program:
+            await program.write(msgspec.json.encode(request) + b"\n")
+            output = await program.stdout.read()
+    except TimeoutError:
+        raise Unavailable(f"no answer in {timeout_s:g} s") from None
+    except ProgramFailed as exc:
+        raise Unavailable(f"the child process ended with exit code {exc.exit_code}") from None
+    except OSError as exc:
+        raise Unavailable(f"cannot start a child process: {exc.strerror}") from None
+    reply, crash = msgspec.json.decode(output, type=tuple[msgspec.Raw, str])
+    if crash:
+        raise Unavailable(f"the child process failed with {crash}")
+    return msgspec.json.decode(reply, type=reply_type)
+
+
+def serve(request_type: type[Request], handle: Callable[[Request], object]) -> None:
+    """Answers one request of ``call_child``. ``handle`` puts the failures that it expects into its reply: of an
+    exception, the parent learns only the class."""
+    forbid_core_dumps()
+    with os.fdopen(os.dup(sys.stdout.fileno()), "wb") as output:
+        os.dup2(sys.stderr.fileno(), sys.stdout.fileno())
+        try:
+            answer = handle(msgspec.json.decode(sys.stdin.buffer.readline(), type=request_type)), ""
+        except Exception as exc:  # noqa: BLE001 - the boundary: its message may quote credentials
+            answer = None, type(exc).__name__
+        output.write(msgspec.json.encode(answer))
