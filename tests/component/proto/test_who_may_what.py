@@ -299,6 +299,7 @@ FOR_OPERATORS = (
     *("POST /secrets/create", "POST /secrets/{ref}/update", "DELETE /secrets/{ref}"),
     *("POST /configs/create", "POST /configs/{ref}/update", "DELETE /configs/{ref}"),
     *("POST /pyswarm/stacks/check", "POST /pyswarm/stacks/hosts", "POST /pyswarm/stacks/compare"),
+    "POST /pyswarm/stacks/foreign",
     *("POST /pyswarm/backups/{ref}/verify", "POST /pyswarm/backups/{ref}/download"),
     *("POST /pyswarm/volumes/{name}/backup", "POST /pyswarm/volumes/{name}/restore"),
     *(f"{method} /pyswarm/operations/{{ref}}/archive" for method in ("GET", "PUT")),

@@ -1,0 +1,36 @@
+"""Asks the hosts what they have beside the swarm, and reaches their engines."""
+
+from typing import Any
+
+import msgspec
+
+from pyswarm.cli.api.client import Client
+from pyswarm.common.docker.foreign import ForeignHost, ForeignQuery
+
+_EVERYTHING = ForeignQuery()
+
+
+def foreign_hosts(client: Client, query: ForeignQuery = _EVERYTHING) -> list[ForeignHost]:
+    """All nodes, by name. Raises DaemonError, with the status 404 if the manager runs an earlier release."""
+    found = msgspec.convert(client.post("/pyswarm/stacks/foreign", msgspec.to_builtins(query)), list[ForeignHost])
+    return sorted(found, key=lambda host: host.hostname)
+
+
+class NodeEngine:
+    """Docker's API of one node's engine, for admins."""
+
+    def __init__(self, client: Client, node_id: str) -> None:
+        self._client = client
+        self._prefix = f"/pyswarm/nodes/{node_id}/engine"
+
+    def get(self, path: str, **query: str) -> Any:
+        """Sends a ``GET`` request."""
+        return self._client.get(self._prefix + path, **query)
+
+    def post(self, path: str, body: Any = None, **query: str) -> Any:
+        """Sends a ``POST`` request."""
+        return self._client.request("POST", self._prefix + path, query, body)
+
+    def delete(self, path: str, **query: str) -> Any:
+        """Sends a ``DELETE`` request."""
+        return self._client.delete(self._prefix + path, **query)

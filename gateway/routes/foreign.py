@@ -1,0 +1,96 @@
+"""What the hosts have beside the swarm, and an admin's way to a host's engine, which ``compose up --move-in``
+needs. Both use the links to the engines, so nodes of every release answer."""
+
+import asyncio
+
+import msgspec
+from aiohttp import web
+from msgspec.structs import replace
+
+from pyswarm.common.docker.foreign import (
+    COMPOSE_PROJECT_LABEL,
+    ForeignContainer,
+    ForeignHost,
+    ForeignQuery,
+    foreign_container,
+    foreign_network,
+)
+from pyswarm.common.errors import PyswarmError
+from pyswarm.common.node_control import NodeInfo
+from pyswarm.common.types import Node, User
+from pyswarm.gateway.auth.rights import USER, RoleRefused, may_use_engine
+from pyswarm.gateway.backend import BACKEND, Backend, Route, json_response
+from pyswarm.gateway.container_location import engine_of
+from pyswarm.gateway.docker_json.fields import convert, decode_json
+
+#: How many engines are asked at once.
+_MAX_ASKED = 64
+
+
+async def listing(request: web.Request) -> web.Response:
+    """For each node, the containers and networks that pyswarm did not make. The body is a ``ForeignQuery``."""
+    backend = request.app[BACKEND]
+    query = convert(decode_json(await request.read()), ForeignQuery, "the query")
+    is_admin = may_use_engine(request)
+    if not is_admin:
+        query = _permitted(query, request[USER])
+    info = await backend.node.info()
+    nodes = await (await backend.control(info)).list_nodes()
+    limit = asyncio.Semaphore(_MAX_ASKED)
+
+    async def ask(node: Node) -> ForeignHost:
+        async with limit:
+            host = await _contents(backend, info, node)
+        containers = tuple(filter(query.selects, host.containers))
+        if is_admin:
+            return replace(host, containers=containers)
+        return replace(host, containers=tuple(_redacted(each, query) for each in containers), networks=())
+
+    return json_response(msgspec.to_builtins(await asyncio.gather(*map(ask, nodes))))
+
+
+def _permitted(query: ForeignQuery, user: User) -> ForeignQuery:
+    """An operator learns only of what a project of theirs could mount."""
+    if not query.project or (user.stacks and query.project not in user.stacks):
+        raise RoleRefused(f"user {user.name} may ask only for the containers of a stack that they may deploy")
+    volumes = tuple(name for name in query.volumes if not user.stacks or name.startswith(f"{query.project}_"))
+    return replace(query, volumes=volumes, paths=query.paths if "bind" in user.allowed else ())
+
+
+def _redacted(container: ForeignContainer, query: ForeignQuery) -> ForeignContainer:
+    """Labels may hold passwords, as those of proxies do."""
+    labels = {COMPOSE_PROJECT_LABEL: query.project} if container.project == query.project else {}
+    return ForeignContainer("", container.name, container.state, labels=labels, mounts=query.shared_by(container))
+
+
+async def _contents(backend: Backend, info: NodeInfo, node: Node) -> ForeignHost:
+    host = ForeignHost(node.id, node.description.hostname or node.id)
+    if node.status.is_away and node.id != info.node_id:
+        return replace(host, error="it is down")
+    try:
+        engine = await engine_of(backend, info, node.id)
+        containers = await backend.engine.get_json(engine, "/containers/json?all=1")
+        networks = await backend.engine.get_json(engine, "/networks")
+        found = replace(
+            host,
+            containers=tuple(filter(None, map(foreign_container, containers))),
+            networks=tuple(filter(None, map(foreign_network, networks))),
+        )
+        return msgspec.convert(msgspec.to_builtins(found), ForeignHost)
+    except PyswarmError as exc:
+        return replace(host, error=str(exc))
+    except (msgspec.MsgspecError, AttributeError, KeyError, TypeError):
+        return replace(host, error="its response is invalid")
+
+
+async def engine(request: web.Request) -> web.StreamResponse:
+    """Lets the engine of the node with that id answer."""
+    backend = request.app[BACKEND]
+    url = await engine_of(backend, await backend.node.info(), request.match_info["id"])
+    return await backend.engine.forward(request, url, path=f"/{request.raw_path.partition('/engine/')[2]}")
+
+
+ROUTES = (
+    Route("POST", "/pyswarm/stacks/foreign", listing, "operator"),
+    *(Route(method, "/pyswarm/nodes/{id}/engine/{path:.+}", engine) for method in ("GET", "POST", "DELETE")),
+)
