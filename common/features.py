@@ -89,3 +89,5 @@ RETENTION_WAITS: Final = 5
 BACKUP_SETS: Final = 5
 #: Backups on the disks of nodes have a copy on a second host. An earlier manager would take it for another backup.
 BACKUP_COPIES: Final = 5
+#: The paths of hosts that Compose projects write to have the records of volumes, and nodes do their jobs.
+HOST_PATHS: Final = 5

@@ -28,7 +28,7 @@ from pyswarm.common.types import (
 from pyswarm.common.types.baseline import FilesQuery
 from pyswarm.common.types.domain_status import Listener
 from pyswarm.common.types.execs import ContainerSignal
-from pyswarm.common.types.hosts import PathState
+from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.image import ImageInventory, WantedImage
 from pyswarm.common.types.netcheck import NodeReport
 from pyswarm.common.types.operation import JobOrder, JobStatus
@@ -75,6 +75,8 @@ REMOVE_VOLUME = Query("volume.remove", VolumeQuery, _EMPTY)
 PRUNE_VOLUMES = Query("volume.prune", VolumePrune, list[VolumeInfo])
 #: Takes the sources of bind mounts.
 INSPECT_BINDS = Query("bind.inspect", list[str], list[PathState])
+#: Takes paths that have, or may get, the record of a volume.
+INSPECT_PATHS = Query("path.inspect", list[str], list[PathInfo])
 COMPARE_FILES = Query("volume.compare", FilesQuery, bytes)
 #: Takes all of the node's orders. The node answers at once, and reports the results (``proto.synchronous``).
 ORDER_COPIES = Query("volume.synchronous", list[SyncOrder], _EMPTY)

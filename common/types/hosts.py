@@ -14,6 +14,41 @@ class PathState(enum.Enum):
     DATA = "data"
 
 
+class PathInfo(Object, frozen=True):
+    """What a node reports about a path."""
+
+    state: PathState = PathState.MISSING
+    is_file: bool = False
+    #: That of the file system which has the path, or would get it.
+    mount_point: str = ""
+    #: The source of that file system, if it is one of the network.
+    share: str = ""
+    #: Why it cannot be kept like a volume, as a phrase that follows "it".
+    left_out: str = ""
+    #: Why no recovery or move may write there, even if it is missing or empty.
+    refusal: str = ""
+    free_bytes: int = 0
+
+
+class PathDetails(Object, frozen=True):
+    """What a client learns about a path of one node. The first two are from its ``PathInfo``."""
+
+    left_out: str = ""
+    share: str = ""
+    #: The recorded path that is this one or contains it, and the services that keep data there.
+    record: str = ""
+    services: tuple[str, ...] = ()
+    #: The data there is from before a move or a failover.
+    is_outdated: bool = False
+
+
+class PathsRecord(Object, frozen=True):
+    """Has the managers record the paths of services on a node. The values are those of ``PATHS_LABEL``."""
+
+    node_id: str = ""
+    services: dict[str, str] = {}
+
+
 class HostsQuery(Object, frozen=True):
     """Asks which nodes fit each of the ``placements``, and what they have at these absolute ``paths``.
     Each of the ``groups`` has the specs of services that need one node."""
@@ -40,3 +75,6 @@ class Host(Object, frozen=True):
     has_room: tuple[bool, ...] = ()
     #: Whether all managers keep services that share a volume together. The same for every node.
     keeps_groups: bool = False
+    #: Whether paths can be recorded on it.
+    keeps_paths: bool = False
+    path_details: tuple[PathDetails, ...] = ()

@@ -21,6 +21,8 @@ class MovedVolume(Object, frozen=True):
     size_bytes: ByteCount = 0
     file_system: str = ""
     used_bytes: ByteCount = 0
+    #: Of a path: ``Volume.mount_point``, which only its source checks.
+    mount_point: str = ""
 
 
 class MoveRound(Object, frozen=True):

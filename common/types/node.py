@@ -160,6 +160,8 @@ class NodeDescription(Object, frozen=True):
     wireguard_error: Annotated[str, Since(3)] = ""
     #: Why the host's HTTPS proxy does not run, or does not follow changes, and what to do.
     proxy_error: Annotated[str, Since(3)] = ""
+    #: The source of each network file system that the host has mounted, by its mount point.
+    shares: Annotated[dict[str, str], Since(5)] = {}
 
 
 #: The message of a node that is down because the swarm was restored without it.

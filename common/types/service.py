@@ -377,6 +377,8 @@ class Service(Object, frozen=True):
     stopped: Annotated[ServiceStop | None, Since(4)] = None
     #: Its image with the digest that ``compose pull`` found, for the next ``compose up``.
     pulled_image: Annotated[str, Since(4)] = ""
+    #: The paths of a host that contain its mounts and have the records of volumes.
+    paths: Annotated[tuple[str, ...], Since(5)] = ()
 
     @property
     def schedule(self) -> ScheduleStatus | None:

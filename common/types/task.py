@@ -201,6 +201,8 @@ class Task(Object, frozen=True):
     stop_grace_ns: Annotated[int | None, Since(4)] = None
     #: For a sidecar, once it is placed: the ``container_name`` of the task whose network namespace it uses.
     network_container: Annotated[str, Since(4)] = ""
+    #: Its service's ``paths``.
+    paths: Annotated[tuple[str, ...], Since(5)] = ()
 
     @property
     def network_task_id(self) -> str:

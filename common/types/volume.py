@@ -155,8 +155,8 @@ class Obstacle(enum.Enum):
 
 
 class Volume(Object, frozen=True):
-    """A named volume on one node for which tasks were placed. As its data does not move, its tasks stay with
-    it."""
+    """A named volume or a path on one node, for which tasks were placed. As its data does not move, its tasks stay
+    with it."""
 
     id: str
     version: Version = Version()
@@ -188,6 +188,8 @@ class Volume(Object, frozen=True):
     is_shadowed: Annotated[bool, Since(4)] = False
     #: Retention deletes none of its backups until then, as the clock may have jumped.
     retention_waits_until: Annotated[datetime | None, Since(5)] = None
+    #: Of a path: that of the file system on which its node has it. On another one, it counts as missing.
+    mount_point: Annotated[str, Since(5)] = ""
 
     @property
     def is_on_drbd(self) -> bool:
@@ -215,6 +217,7 @@ class TaskVolume(Object, frozen=True):
     epoch: Annotated[int, Since(4)] = 0
     #: The task gets the volume only through DRBD, once this node is its primary.
     is_synchronous: Annotated[bool, Since(4)] = False
+    mount_point: Annotated[str, Since(5)] = ""
 
 
 class VolumeUsage(Object, frozen=True):

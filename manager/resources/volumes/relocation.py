@@ -24,6 +24,7 @@ def relocated(volume: Volume, node_id: str) -> Volume:
         removed_node=None,
         is_missing=False,
         found_on=(),
+        mount_point="",
     )
 
 

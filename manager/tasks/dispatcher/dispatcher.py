@@ -246,12 +246,14 @@ class Dispatcher:
         self._heartbeats.inc()
         if description:
             await self._describe(session, with_public_addr(decode_description(description), session.public_addr))
-        elif session.withheld is not None and self._store.format >= features.MANAGED_VOLUMES:
+        elif session.withheld is not None and self._storable(session.withheld) is session.withheld:
             await self._describe(session, session.withheld)
         return self._period_s()
 
     def _storable(self, given: NodeDescription) -> NodeDescription:
         """The description without what would raise the store's format, and so keep earlier managers out."""
+        if given.shares and self._store.format < features.HOST_PATHS:
+            given = replace(given, shares={})
         if self._store.format >= features.MANAGED_VOLUMES:
             return given
         return replace(given, volume_space=None, wireguard_key="", wireguard_error="", proxy_error="")

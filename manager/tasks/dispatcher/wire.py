@@ -131,6 +131,10 @@ def decode_description(data: bytes) -> NodeDescription:
         wireguard_error=one_line(given.wireguard_error, MAX_TEXT_CHARS),
         proxy_error=one_line(given.proxy_error, MAX_TEXT_CHARS),
         volume_space=_volume_space(given.volume_space) if given.volume_space is not None else None,
+        shares={
+            one_line(path, MAX_TEXT_CHARS): one_line(source, MAX_TEXT_CHARS)
+            for path, source in sorted(given.shares.items())[:MAX_REPORTED_VOLUMES]
+        },
     )
 
 

@@ -24,7 +24,12 @@ from pyswarm.manager.resources.volumes.relocation import move_claims, relocated
 
 #: Set by the store, or derived from the node.
 IDENTITY = {"id", "version", "created_at", "updated_at", "node_id", "claims"}
-OF_THE_NODE = {"removed_node": RemovedNode(hostname="h1"), "is_missing": True, "found_on": ("n3",)}
+OF_THE_NODE = {
+    "removed_node": RemovedNode(hostname="h1"),
+    "is_missing": True,
+    "found_on": ("n3",),
+    "mount_point": "/srv",
+}
 #: They travel with the data, but do not hold for other data that is adopted.
 OF_THE_FILES = {
     "restore": RestoreState.FAILED,
