@@ -91,3 +91,5 @@ BACKUP_SETS: Final = 5
 BACKUP_COPIES: Final = 5
 #: The paths of hosts that Compose projects write to have the records of volumes, and nodes do their jobs.
 HOST_PATHS: Final = 5
+#: The swarm keeps the last deployments of Compose projects, and their locks.
+DEPLOYMENTS: Final = 5

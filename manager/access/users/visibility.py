@@ -14,6 +14,7 @@ from pyswarm.common.errors import PermissionDenied, Unavailable
 from pyswarm.common.security.origin import ORIGIN, Origin
 from pyswarm.common.types import ClusterEvent, Config, Network, Secret, Service, ServiceSpec, Task, User, Volume
 from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.deployment import Deployment
 from pyswarm.common.types.operation import Operation
 from pyswarm.manager.access.users.isolation import find_dependency
 from pyswarm.manager.store.state import Stored, View
@@ -67,7 +68,7 @@ def sees(user: User, obj: object, view: View) -> bool:
     """Whether a user may see an object: with ``stacks`` only what is theirs, the nodes, and networks that are
     nobody's. ``view`` is the whole store."""
     if not user.stacks or not isinstance(
-        obj, Service | Task | Network | Secret | Config | Volume | Operation | Backup
+        obj, Service | Task | Network | Secret | Config | Volume | Operation | Backup | Deployment
     ):
         return True
     return _sees_stack(user, stack_of(obj, view), is_network=isinstance(obj, Network))
@@ -94,7 +95,7 @@ def stack_of(obj: Stored, view: View) -> str:
         obj = (file_versions(view, key_of(obj)[0], file_of(obj.id)) or [obj])[-1]
     if isinstance(obj, Service | Network | Secret | Config | Volume | Operation | Backup):
         return obj.spec.labels.get(STACK_LABEL, "")
-    return ""
+    return obj.spec.name if isinstance(obj, Deployment) else ""
 
 
 def stacks_in_words(user: User) -> str:
@@ -161,6 +162,9 @@ class _LimitedView(View):
         self.domain_certificates = whole.domain_certificates
         # Likewise by the volumes.
         self.baselines = whole.baselines
+        self.deployments = _LimitedTable(whole.deployments, is_visible)
+        # Likewise by the deployments, and by the name of a project that the user may change.
+        self.deployment_files, self.project_locks = whole.deployment_files, whole.project_locks
 
     @property
     def index(self) -> int:

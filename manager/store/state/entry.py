@@ -22,6 +22,7 @@ from pyswarm.common.formats import NEWEST_FORMAT
 from pyswarm.common.types import Cluster, Config, Network, Node, Secret, Service, Task, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.baseline import Baseline
+from pyswarm.common.types.deployment import Deployment, DeploymentFile, ProjectLock
 from pyswarm.common.types.domain_certificate import DomainCertificate
 from pyswarm.common.types.operation import Operation
 
@@ -31,7 +32,7 @@ SCHEMA = NEWEST_FORMAT
 #: Every kind of stored object.
 Stored = (
     Node | Service | Task | Network | Cluster | Secret | Config | Volume | Operation | Backup | DomainCertificate
-) | Baseline
+) | (Baseline | Deployment | DeploymentFile | ProjectLock)
 
 KINDS: dict[str, type[Stored]] = {
     "cluster": Cluster,
@@ -46,6 +47,9 @@ KINDS: dict[str, type[Stored]] = {
     "backup": Backup,
     "certificate": DomainCertificate,
     "baseline": Baseline,
+    "deployment": Deployment,
+    "deployment-file": DeploymentFile,
+    "project-lock": ProjectLock,
 }
 #: The kinds that every release knows. It cannot read a snapshot that names any other, even without objects.
 FIRST_KINDS = frozenset({"cluster", "node", "network", "secret", "config", "service", "task", "volume"})

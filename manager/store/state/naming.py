@@ -2,13 +2,14 @@
 
 from pyswarm.common.types import Config, Network, Node, Secret, Service, Volume
 from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.deployment import Deployment
 from pyswarm.common.types.operation import Operation
 from pyswarm.manager.store.state.entry import Stored
 
 
 def name_of(obj: Stored) -> str:
     """Returns the name people use; empty when the kind has none. A node is called by its hostname."""
-    if isinstance(obj, (Service, Network, Secret, Config, Volume, Operation, Backup)):
+    if isinstance(obj, (Service, Network, Secret, Config, Volume, Operation, Backup, Deployment)):
         return obj.spec.name
     if isinstance(obj, Node):
         return obj.description.hostname or obj.spec.name

@@ -8,6 +8,7 @@ from pyswarm.common.formats import NEWEST_FORMAT
 from pyswarm.common.types import Cluster, Config, Network, Secret
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.baseline import Baseline
+from pyswarm.common.types.deployment import Deployment, DeploymentFile, ProjectLock
 from pyswarm.common.types.domain_certificate import DomainCertificate
 from pyswarm.common.types.operation import Operation
 from pyswarm.manager.store.state.entry import Stored
@@ -50,6 +51,9 @@ class View(ABC):
     operations: Table[Operation]
     backups: Table[Backup]
     baselines: Table[Baseline]
+    deployments: Table[Deployment]
+    deployment_files: Table[DeploymentFile]
+    project_locks: Table[ProjectLock]
     domain_certificates: Table[DomainCertificate]
     #: All of them, by kind.
     tables: Mapping[str, Table[Stored]]
@@ -80,6 +84,9 @@ class LiveView(View):
         self.operations: LiveTable[Operation] = LiveTable("operation")
         self.backups: LiveTable[Backup] = LiveTable("backup")
         self.baselines: LiveTable[Baseline] = LiveTable("baseline")
+        self.deployments: LiveTable[Deployment] = LiveTable("deployment")
+        self.deployment_files: LiveTable[DeploymentFile] = LiveTable("deployment-file")
+        self.project_locks: LiveTable[ProjectLock] = LiveTable("project-lock")
         self.domain_certificates: LiveTable[DomainCertificate] = LiveTable("certificate")
         self.applied = 0
         self.tables: Mapping[str, LiveTable[Stored]] = cast(
@@ -89,7 +96,7 @@ class LiveView(View):
                 for t in (
                     *(self.volumes, self.clusters, self.nodes, self.networks, self.secrets, self.configs),
                     *(self.services, self.tasks, self.operations, self.backups, self.domain_certificates),
-                    self.baselines,
+                    *(self.baselines, self.deployments, self.deployment_files, self.project_locks),
                 )
             },
         )
@@ -127,6 +134,9 @@ class StagedView(View):
         self.operations: StagedTable[Operation] = StagedTable(live.operations, LiveTable)
         self.backups: StagedTable[Backup] = StagedTable(live.backups, LiveTable)
         self.baselines: StagedTable[Baseline] = StagedTable(live.baselines, LiveTable)
+        self.deployments: StagedTable[Deployment] = StagedTable(live.deployments, LiveTable)
+        self.deployment_files: StagedTable[DeploymentFile] = StagedTable(live.deployment_files, LiveTable)
+        self.project_locks: StagedTable[ProjectLock] = StagedTable(live.project_locks, LiveTable)
         self.domain_certificates: StagedTable[DomainCertificate] = StagedTable(live.domain_certificates, LiveTable)
         self.tables: Mapping[str, StagedTable[Stored]] = cast(
             Mapping[str, StagedTable[Stored]],
@@ -135,7 +145,7 @@ class StagedView(View):
                 for t in (
                     *(self.volumes, self.clusters, self.nodes, self.networks, self.secrets, self.configs),
                     *(self.services, self.tasks, self.operations, self.backups, self.domain_certificates),
-                    self.baselines,
+                    *(self.baselines, self.deployments, self.deployment_files, self.project_locks),
                 )
             },
         )
