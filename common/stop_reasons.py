@@ -10,5 +10,7 @@ HELD = "waiting for the "
 AWAITS_NETWORK: Final = "it needs the network of task "
 #: The reason of a task that leaves its node because its sidecars cannot run there.
 SIDECAR_UNFIT: Final = "a sidecar cannot run on its node"
+#: The reason of a task that has to be on one node with a proxy.
+GROUP_ELSEWHERE: Final = "its group is on another node"
 #: The reason of a sidecar's task that is replaced together with its owner's.
 NETWORK_ENDED: Final = "the task whose network it used has ended"

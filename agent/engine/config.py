@@ -1,6 +1,7 @@
 """From a task to the engine's ``POST /containers/create``. Pure."""
 
 import math
+import re
 from collections.abc import Sequence
 from typing import Any
 
@@ -16,8 +17,18 @@ from pyswarm.agent.engine.hostconfig import (
     resource_env,
 )
 from pyswarm.agent.engine.mounts import file_mount, tmpfs_text, user_mount
-from pyswarm.common.docker.labels import OURS_LABEL, SERVICE_NAME_LABEL, TASK_NAME_LABEL
+from pyswarm.common.docker.labels import (
+    EXPOSE_LABEL,
+    OURS_LABEL,
+    PROJECT_LABEL,
+    SERVICE_NAME_LABEL,
+    TASK_NAME_LABEL,
+)
+from pyswarm.common.docker.traefik import is_routed
 from pyswarm.common.types import Task
+
+#: Of a range, only the first port matters.
+_EXPOSED = re.compile(r"([0-9]{1,5})(?:-[0-9]+)?(?:/(tcp|udp))?")
 
 
 def labels(task: Task) -> dict[str, str]:
@@ -57,8 +68,8 @@ def container_config(
     }
     if task.spec.pyswarm.await_attach:
         config["StdinOnce"] = True
-    if "PortBindings" in host:
-        config["ExposedPorts"] = {key: {} for key in host["PortBindings"]}
+    if exposed := [*host.get("PortBindings", ()), *_ports_for_traefik(task)]:
+        config["ExposedPorts"] = {key: {} for key in exposed}
     # A command replaces the image's entry point, and with it the image's own arguments.
     if spec.command:
         # One empty word means no entry point. With an empty list the engine still knows the image's arguments.
@@ -79,6 +90,17 @@ def container_config(
     if attachments:
         config["NetworkingConfig"] = {"EndpointsConfig": endpoints(attachments, api, egress=egress)}
     return config
+
+
+def _ports_for_traefik(task: Task) -> list[str]:
+    """Unless a label names the port, Traefik takes the lowest that the container exposes."""
+    if PROJECT_LABEL not in task.service_labels or not is_routed(task.spec.container_spec.labels):
+        return []
+    declared = (_EXPOSED.fullmatch(each) for each in task.service_labels.get(EXPOSE_LABEL, "").split(","))
+    return [
+        *(f"{port.target_port}/{port.protocol}" for port in task.ports),
+        *(f"{found[1]}/{found[2] or 'tcp'}" for found in declared if found),
+    ]
 
 
 def _host_config(

@@ -9,7 +9,7 @@ from collections import Counter
 from typing import TypeVar
 
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.stop_reasons import NETWORK_ENDED, SIDECAR_UNFIT
+from pyswarm.common.stop_reasons import GROUP_ELSEWHERE, NETWORK_ENDED, SIDECAR_UNFIT
 from pyswarm.common.types import (
     SECOND_NS,
     Node,
@@ -186,7 +186,7 @@ class Auditor(StoreLoop):
             assert self.services[task.service_id].stopped is not None
         elif why == act.ENDED or why.startswith(act.NOT_RESTARTED):
             assert task.status.state.ended, f"said to have ended, but did not: {task}"
-        elif why in (act.VOLUME_ADOPTED, NETWORK_ENDED, SIDECAR_UNFIT):
+        elif why in (act.VOLUME_ADOPTED, GROUP_ELSEWHERE, NETWORK_ENDED, SIDECAR_UNFIT):
             self._left[key] += 1
         elif not why.endswith(act.OF_ITS_VOLUME):
             assert why == act.NEXT_RUN, f"no reason to end: {task}"

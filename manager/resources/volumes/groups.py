@@ -1,8 +1,8 @@
 """Finds groups: the slots and volumes that have to be on one node. Pure.
 
 A slot is joined to the volumes that its next task would mount, and through them to other slots. It is also
-joined to the same slot of the services that share its network. Groups are not stored, so a volume that is no
-longer mounted has left its group, although the slot's claim on it remains.
+joined to the same slot of the services that share its network, and to a Traefik in front of it. Groups are not
+stored, so a volume that is no longer mounted has left its group, although the slot's claim on it remains.
 """
 
 from collections.abc import Iterable, Iterator
@@ -14,6 +14,7 @@ from pyswarm.common.types import Service, Task, Volume
 from pyswarm.manager.resources.volumes.image_mounts import with_image_volumes
 from pyswarm.manager.resources.volumes.locations import follows_by_name, locate
 from pyswarm.manager.resources.volumes.mounts import follows, named_volumes
+from pyswarm.manager.resources.volumes.proxies import proxy_links
 from pyswarm.manager.resources.volumes.sidecars import owner_name, same_stack
 
 T_co = TypeVar("T_co", covariant=True)
@@ -129,15 +130,31 @@ class Groups:
         """Whether the service is a sidecar or has one."""
         return service_id in self._networks
 
+    @cached_property
+    def proxied(self) -> dict[str, list[str]]:
+        """The result of ``proxy_links``."""
+        return proxy_links(self._services.values())
+
+    @cached_property
+    def without_proxies(self) -> "Groups":
+        """The smaller groups whose members share data or a network, and not only a proxy."""
+        if not self.proxied:
+            return self
+        groups = Groups(self._services.values(), [volume for named in self._named.values() for volume in named])
+        groups.proxied = {}
+        return groups
+
     def _joined(self, first: Iterable[Slot], volumes: dict[str, Volume]) -> Group:
         slots = set(first)
         unvisited, unmade = sorted(slots), set[str]()
         while unvisited:
             slot = unvisited.pop()
             if slot.number:
-                linked = {Slot(other, slot.number) for other in self._networks.get(slot.service_id, ())} - slots
+                linked = {Slot(other, slot.number) for other in self._networks.get(slot.service_id, ())}
+                for other in self.proxied.get(slot.service_id, ()):
+                    linked |= {Slot(other, n) for n in range(1, max(slot_count(self._services[other]), 1) + 1)}
+                unvisited += sorted(linked - slots)
                 slots |= linked
-                unvisited += sorted(linked)
             for name in self._mounted(slot):
                 volume = self._volume(slot, name)
                 if volume is not None and volume.id not in volumes:

@@ -62,7 +62,7 @@ def divided(view: View, volumes: Sequence[Volume]) -> Iterator[list[Volume]]:
     """The volumes by their sets: those of a group or of one writer, if they are on the same node. A task whose
     volumes need a long pause has its own set, so that the rest of its group is not paused for so long."""
     slow_ids = {each.id for part in by_writers(view, volumes) if any(map(is_slow, part)) for each in part}
-    groups = Groups(view.services.values(), view.volumes.values())
+    groups = Groups(view.services.values(), view.volumes.values()).without_proxies
     first_of_group: dict[str, str] = {}
 
     def keys_of(volume: Volume) -> Iterator[Hashable]:

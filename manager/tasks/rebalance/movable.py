@@ -1,6 +1,6 @@
 """Decides which tasks can be replaced on another node without losing data or a request. Pure."""
 
-from collections.abc import Container, Sequence
+from collections.abc import Mapping, Sequence
 
 from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.docker.update_order import START_FIRST, STOP_FIRST, is_server, update_order, why_exclusive
@@ -9,9 +9,9 @@ from pyswarm.manager.tasks.orchestrator.dirty import is_clean
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_active, is_halted
 
 
-def why_stays(service: Service, wanted: Sequence[Task], node: Node | None, with_sidecars: Container[str]) -> str:
+def why_stays(service: Service, wanted: Sequence[Task], node: Node | None, partners: Mapping[str, str]) -> str:
     """Why a slot stays on its ``node``; empty if it may move. ``wanted`` are its tasks that are to run, and
-    ``with_sidecars`` the names of the services whose network others use."""
+    ``partners`` says by the names of services what has to be on their nodes, such as ``a sidecar``."""
     spec = service.spec
     if spec.mode.kind != "replicated":
         return f"it belongs to a {spec.mode.kind} service"
@@ -26,7 +26,7 @@ def why_stays(service: Service, wanted: Sequence[Task], node: Node | None, with_
         return "its node has not reported whether it has data"
     if task.status.traits.has_image_volume or any(m.type != "tmpfs" for m in task.spec.container_spec.mounts):
         return "it has a volume or a bind mount"
-    if exclusive := "a sidecar" if spec.name in with_sidecars else why_exclusive(task):
+    if exclusive := partners.get(spec.name) or why_exclusive(task):
         return f"it has {exclusive}"
     return "it may have to run alone" if _runs_alone(service, task) else ""
 

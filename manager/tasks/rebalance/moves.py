@@ -8,6 +8,7 @@ from pyswarm.common.node_formats import require_format
 from pyswarm.common.types import NodeState, Service, Task, TaskState
 from pyswarm.common.types.rebalance import TaskMove
 from pyswarm.common.types.task import MADE_BY_REBALANCE
+from pyswarm.manager.resources.volumes.proxies import proxy_links
 from pyswarm.manager.store.state import Transaction, View
 from pyswarm.manager.store.state.loop import Slices
 from pyswarm.manager.tasks.orchestrator.actions import CreateTask, Step
@@ -22,9 +23,9 @@ async def planned_moves(view: View, slices: Slices) -> AsyncIterator[TaskMove]:
     """The moves that even out the nodes. Raises FailedPrecondition during an upgrade."""
     _require_upgraded(view)
     snapshot = await take_snapshot(view, view, slices)
-    with_sidecars, movable = _with_sidecars(view), list[Task]()
+    partners, movable = _partners(view), list[Task]()
     for service in list(view.services.values()):
-        movable += _movable(view, service, with_sidecars)
+        movable += _movable(view, service, partners)
         await slices.pause()
     # The store may have changed during the pauses.
     counted = {
@@ -52,7 +53,7 @@ def start_move(tx: Transaction, service: Service, slot: int, node_id: str) -> Ta
     node, name = view.nodes.find(node_id), f"{service.spec.name}.{slot}"
     wanted = _wanted(view.tasks.by_slot(service.id, slot))
     source = view.nodes.get(wanted[0].node_id) if wanted else None
-    if why := why_stays(service, wanted, source, _with_sidecars(view)):
+    if why := why_stays(service, wanted, source, _partners(view)):
         raise FailedPrecondition(f"task {name} cannot move: {why}")
     if wanted[0].node_id == node.id:
         raise FailedPrecondition(f"task {name} is on that node already")
@@ -67,13 +68,15 @@ def _require_upgraded(view: View) -> None:
     require_format(nodes, features.CONTAINER_TRAITS, "rebalancing")
 
 
-def _with_sidecars(view: View) -> set[str]:
-    return {service.spec.task_template.pyswarm.network_service for service in view.services.values()}
+def _partners(view: View) -> dict[str, str]:
+    services = list(view.services.values())
+    proxied = {view.services.find(each).spec.name: "to stay with its proxy" for each in proxy_links(services)}
+    return proxied | {service.spec.task_template.pyswarm.network_service: "a sidecar" for service in services}
 
 
-def _movable(view: View, service: Service, with_sidecars: set[str]) -> Iterator[Task]:
+def _movable(view: View, service: Service, partners: dict[str, str]) -> Iterator[Task]:
     for wanted in grouped(_wanted(view.tasks.by_service(service.id))).values():
-        if not why_stays(service, wanted, view.nodes.get(wanted[0].node_id), with_sidecars):
+        if not why_stays(service, wanted, view.nodes.get(wanted[0].node_id), partners):
             yield wanted[0]
 
 

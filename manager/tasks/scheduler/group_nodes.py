@@ -1,17 +1,19 @@
 """Chooses the node of a group (``manager.resources.volumes.groups``) whose volumes do not exist yet, and keeps its
 other tasks there. Pure."""
 
-from collections.abc import Callable, Iterable
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
 
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.text import abridged
-from pyswarm.common.types import Node, Service, Task
+from pyswarm.common.types import Node, Service, Task, Volume
 from pyswarm.manager.resources.volumes.groups import Group, Groups, Slot
 from pyswarm.manager.resources.volumes.index import why_closed
+from pyswarm.manager.resources.volumes.proxies import is_proxy
 from pyswarm.manager.resources.volumes.sidecars import owner_name
 from pyswarm.manager.tasks.scheduler.filters import Filter
 from pyswarm.manager.tasks.scheduler.group_filters import GroupFilters
-from pyswarm.manager.tasks.scheduler.nodes import NodeLoad
+from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad, NodeLoad
 
 
 class GroupNodes:
@@ -26,19 +28,54 @@ class GroupNodes:
     def group_of(self, task: Task) -> Group | None:
         """The task's group, if it has or awaits other slots."""
         shares_volumes = task.spec.container_spec.mounts and PROJECT_LABEL in task.service_labels
-        if not shares_volumes and not self._groups.shares_network(task.service_id):
+        if not (shares_volumes or self._groups.shares_network(task.service_id) or self._has_proxies(task)):
             return None
         group = self._groups.of_slot(Slot(task.service_id, task.slot))
         return group if len(group.slots) > 1 or _awaited(group) else None
 
+    def _has_proxies(self, task: Task) -> bool:
+        return PROJECT_LABEL in task.service_labels and task.service_id in self._groups.proxied
+
     def nodes_for(self, task: Task) -> frozenset[str] | None:
-        """The node of the task's group; an empty set if its volumes are on several; None if it has none yet."""
+        """The node of the task's group; an empty set if the volumes that it needs are on several; None if it has
+        none yet."""
         if (group := self.group_of(task)) is None:
             return None
-        if nodes := frozenset(volume.node_id for volume in group.volumes):
+        if nodes := frozenset(volume.node_id for volume in self._needed(Slot(task.service_id, task.slot))):
             return nodes if len(nodes) == 1 else frozenset()
-        chosen = self._chosen.get(group.slots[0])
-        return frozenset([chosen]) if chosen else None
+        home = self._home(group)
+        return frozenset([home]) if home else None
+
+    def _needed(self, slot: Slot) -> tuple[Volume, ...]:
+        """The volumes without which a slot cannot run. Those that are merely behind the same proxy are not."""
+        return self._groups.without_proxies.of_slot(slot).volumes
+
+    def _home(self, group: Group) -> str:
+        """A proxy can join volumes that are on several nodes. Its own count first then."""
+        proxies = (slot for slot in group.slots if is_proxy(group.services[slot.service_id]))
+        volumes = [volume for slot in proxies for volume in self._needed(slot)] or group.volumes
+        counts = Counter(volume.node_id for volume in volumes)
+        return max(sorted(counts), key=counts.__getitem__) if counts else self._chosen.get(group.slots[0], "")
+
+    def proxy_nodes(self, group: Group, cluster: ClusterLoad) -> set[str]:
+        """The nodes on which the group's proxies run, or else the services behind them."""
+        linked = [service for service in group.services.values() if service.id in self._groups.proxied]
+        of_proxies = {node for service in filter(is_proxy, linked) for node in cluster.of_service(service.id)}
+        return of_proxies or {node for service in linked for node in cluster.of_service(service.id)}
+
+    def elsewhere(self, task: Task, node_id: str, cluster: ClusterLoad) -> Iterator[Task]:
+        """If ``node_id`` is the node of the task's group, and that has a proxy: its tasks that run on other nodes,
+        and that no data keeps there. They were placed before the group formed."""
+        group = self.group_of(task)
+        linked = group.services.keys() & self._groups.proxied.keys() if group is not None else set()
+        if group is None or not linked or self._home(group) != node_id:
+            return
+        for other_id in sorted({node for each in linked for node in cluster.of_service(each)} - {node_id}):
+            for other in cluster.tasks_on(other_id):
+                slot = Slot(other.service_id, other.slot)
+                is_live = other.is_wanted and not other.status.state.ended
+                if other.service_id in linked and is_live and slot != (task.service_id, task.slot):
+                    yield from () if self._needed(slot) else (other,)
 
     def choose(
         self, task: Task, group: Group, filters: Callable[[], GroupFilters], loads: Iterable[NodeLoad]
@@ -104,6 +141,7 @@ def _awaited(group: Group) -> list[str]:
 def _sharing(task: Task, group: Group) -> str:
     names = sorted({name_for(task, service) for service in group.services.values()})
     what = "a network" if any(owner_name(service.spec) for service in group.services.values()) else "volumes"
+    what = "a proxy" if any(map(is_proxy, group.services.values())) else what
     return f"the tasks of {abridged(names)} share {what} and need one node"
 
 

@@ -7,7 +7,7 @@ only confirmed there. So is one that a rebalance has made.
 
 The first task of a group that shares volumes gets a node that can run them all, and the others follow it.
 A sidecar follows the task whose network it uses. If it cannot run there, but the group can elsewhere, that task
-has to leave.
+has to leave. A proxy's group can form of tasks that run already, and those on other nodes have to follow.
 
 A task that is to take over from a running one, and fits on no node beside it, is given the room of that one.
 """
@@ -115,7 +115,8 @@ class Snapshot:
 class TaskPlacement(msgspec.Struct, frozen=True):
     """A task and its node, or why it has none (``err``). ``why`` and ``detail`` say why it got that node,
     ``claimed`` are the generic resources that it is given, ``node`` is the node as it was when it was chosen.
-    ``owner`` is the task whose network a sidecar joins. If the sidecar gets no node, ``owner`` is stopped."""
+    ``owner`` is the task whose network a sidecar joins. If the sidecar gets no node, ``owner`` is stopped.
+    ``followers`` are tasks of its group on other nodes, which are replaced."""
 
     task: Task
     node_id: str = ""
@@ -125,6 +126,7 @@ class TaskPlacement(msgspec.Struct, frozen=True):
     claimed: tuple[GenericResource, ...] = ()
     node: Node | None = None
     owner: Task | None = None
+    followers: tuple[Task, ...] = ()
 
 
 def is_waiting(task: Task) -> bool:
@@ -237,8 +239,10 @@ def _lead_group(task: Task, group: Group, snapshot: Snapshot, now_s: float) -> T
 
     def best_first() -> Iterator[NodeLoad]:
         avoided = snapshot.cluster.failures.avoided(task, now_s)
-        loads = snapshot.cluster.loads.values()
-        yield from sorted(loads, key=lambda load: (avoided.get(load.id, 0), load.rank(task.service_id)))
+        loads, present = snapshot.cluster.loads.values(), snapshot.groups.proxy_nodes(group, snapshot.cluster)
+        yield from sorted(
+            loads, key=lambda load: (load.id not in present, avoided.get(load.id, 0), load.rank(task.service_id))
+        )
 
     if err := snapshot.groups.choose(task, group, lambda: snapshot.filters_for(group), best_first()):
         return _held(task, err)
@@ -347,7 +351,12 @@ def _placed(
     detail = f"it had {of_service}{count_tasks(load.tasks)} in all"
     claimed = load.claim(requirements.generic) if requirements.generic else ()
     snapshot.place(task, load.id, claimed)
-    return TaskPlacement(task, load.id, "", why, detail, claimed, load.node)
+    followers = tuple(
+        other
+        for other in list(snapshot.groups.elsewhere(task, load.id, snapshot.cluster))
+        if NodeFilters(snapshot.requirements_of(other), snapshot.policy).failed(load) is None
+    )
+    return TaskPlacement(task, load.id, "", why, detail, claimed, load.node, followers=followers)
 
 
 def _fit_words(chooser: Chooser) -> str:

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.node_formats import templated
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.stop_reasons import SIDECAR_UNFIT
+from pyswarm.common.stop_reasons import GROUP_ELSEWHERE, SIDECAR_UNFIT
 from pyswarm.common.types import Cluster, Config, Network, Node, Secret, Service, Task, TaskState, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.cluster import Policy
@@ -22,6 +22,7 @@ from pyswarm.manager.resources.volumes.stopped import stopped_volumes, why_held
 from pyswarm.manager.store.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.store.state.loop import Slices
 from pyswarm.manager.store.state.taskhistory import MAX_EVENTS, PLACED, STOPPED, noted
+from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
 from pyswarm.manager.tasks.scheduler.filters import facts_of
 from pyswarm.manager.tasks.scheduler.group_nodes import GroupNodes
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
@@ -269,4 +270,6 @@ def _carry_out(tx: Transaction, placement: TaskPlacement) -> bool:
     )
     tx.update(placed)
     keep(tx, placed, placement.node_id)
+    for other in placement.followers:
+        replace_tasks(tx, other.service_id, other.slot, other.node_id, GROUP_ELSEWHERE)
     return True
