@@ -27,6 +27,7 @@ from pyswarm.cli.deploy.storage.moved_volumes import earlier_moves, with_moves, 
 from pyswarm.cli.deploy.storage.placement import Seed, place_data
 from pyswarm.cli.deploy.storage.seeding import seed_volumes
 from pyswarm.cli.deploy.storage.settings import VolumeChange, before_conversions, update_volumes, volume_changes
+from pyswarm.cli.deploy.traefik.routes import connect_others, with_routes
 from pyswarm.cli.deploy.unapplied import changed_networks
 from pyswarm.cli.deploy.waiting.health import halted, is_complete_job
 from pyswarm.cli.shared.errors import CliError
@@ -111,9 +112,9 @@ class Planner:
             )
         skipped = choices.left_out.union(present if choices.keep_existing else ())
         require_one_writer((spec for spec in translation.stack.services if spec["Name"] not in skipped), present)
-        self._stack, self._seeds, self._notices = place_data(
-            client, translation.stack, translation.storage, present, skipped
-        )
+        stack, unrouted = with_routes(client, translation.stack)
+        self._stack, self._seeds, self._notices = place_data(client, stack, translation.storage, present, skipped)
+        self._notices += unrouted
         specs = {spec["Name"]: spec for spec in self._stack.services}
         self._volumes, notices = check_image_data(client, [specs[n] for n in specs if n not in skipped], present)
         self._notices += notices
@@ -197,6 +198,7 @@ class Planner:
             self._deployment.apply(plan.steps, lambda spec, _present: plan.services[spec["Name"]].request)
         # The new label restarts the tasks anyway, and so the adoption needs no restart of its own.
         update_volumes(self._client, [change for change in plan.volumes if change.is_adoption])
+        connect_others(self._client, self._stack)
 
     def _steps(
         self,

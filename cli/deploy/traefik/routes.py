@@ -1,0 +1,108 @@
+"""Connects a project's services with the Traefik on their networks, which is often in another project."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, Any
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.stack_objects import failed
+from pyswarm.cli.composefile.convert.stack import Stack
+from pyswarm.cli.deploy.traefik.domains import without_traefik
+from pyswarm.cli.deploy.traefik.labels import behind_traefik, container_labels, marked_if_traefik, networks_of
+from pyswarm.cli.shared.errors import DaemonError
+from pyswarm.cli.shared.output import emit, warn
+from pyswarm.cli.specs.mode import is_job, mode_of
+from pyswarm.cli.tasks.states import is_stopped
+from pyswarm.common.docker.labels import DOMAIN_LABEL, PROJECT_LABEL
+from pyswarm.common.docker.traefik import TRAEFIK_LABEL, is_routed
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import Service
+
+
+class _Projects:
+    """The services of all projects, as they are once those ``wanted`` are deployed."""
+
+    def __init__(self, client: Client, wanted: list[dict[str, Any]]) -> None:
+        self.deployed: list[Service] = client.listed("services", {"label": [PROJECT_LABEL]})
+        self._specs: dict[str, Any] = {
+            spec["Name"]: spec for spec in (*(service["Spec"] for service in self.deployed), *wanted)
+        }
+        self._names = {each["Id"]: each["Name"] for each in client.listed("networks", {"scope": ["swarm"]})}
+        self.proxies = [spec for spec in self._specs.values() if TRAEFIK_LABEL in spec["Labels"]]
+
+    def shared(self, spec: Mapping[str, Any], proxy: Mapping[str, Any] | None = None) -> set[str]:
+        """The networks that a service has in common with that Traefik, or with any."""
+        of_proxies = (networks_of(each, self._specs, self._names) for each in ([proxy] if proxy else self.proxies))
+        return networks_of(spec, self._specs, self._names) & set().union(*of_proxies)
+
+
+def _has_routes(spec: Any) -> bool:
+    return is_routed(container_labels(spec)) and not is_job(mode_of(spec))
+
+
+def with_routes(client: Client, stack: Stack) -> tuple[Stack, list[str]]:
+    """The stack with the labels that Traefik and the managers need, and warnings. Changes nothing."""
+    specs = [marked_if_traefik(spec) for spec in stack.services]
+    routed = [index for index, spec in enumerate(specs) if _has_routes(spec)]
+    warnings = []
+    if routed:
+        projects = _Projects(client, specs)
+        for index in routed:
+            spec = specs[index]
+            if shared := projects.shared(spec):
+                specs[index] = behind_traefik(spec, shared)
+            elif DOMAIN_LABEL not in spec["Labels"]:
+                warnings.append(without_traefik(spec["Name"], container_labels(spec)))
+    return stack._replace(services=specs), warnings
+
+
+def connect_others(client: Client, stack: Stack) -> None:
+    """After the stack was deployed: gives the services that came before its Traefik what their next ``up`` would,
+    and warns of those that their data keeps on another host."""
+    names = {spec["Name"] for spec in stack.services}
+    if not any(_has_routes(spec) or TRAEFIK_LABEL in spec["Labels"] for spec in stack.services):
+        return
+    projects = _Projects(client, [])
+    for proxy in projects.proxies:
+        behind = [
+            service
+            for service in projects.deployed
+            if names & {proxy["Name"], service["Spec"]["Name"]}
+            and _has_routes(service["Spec"])
+            and projects.shared(service["Spec"], proxy)
+        ]
+        for service in behind:
+            # An update would start a service that is stopped.
+            if service["Spec"]["Name"] not in names and not is_stopped(service):
+                _connect(client, service, projects.shared(service["Spec"]), proxy["Name"])
+        if behind:
+            warn(None, list(_apart(client, proxy["Name"], [service["Spec"]["Name"] for service in behind])))
+
+
+def _connect(client: Client, service: Service, shared: set[str], proxy: str) -> None:
+    present = dict(service["Spec"])
+    if (spec := behind_traefik(present, shared)) == present:
+        return
+    emit(f"Updating service {spec['Name']}, so that {proxy} reaches it")
+    try:
+        warn(client.post(f"/services/{service['ID']}/update", spec, version=str(service["Version"]["Index"])))
+    except DaemonError as exc:
+        raise failed(f"failed to update service {spec['Name']}", exc) from exc
+
+
+def _apart(client: Client, proxy: str, behind: list[str]) -> Iterator[str]:
+    places = {
+        claim["ServiceName"]: (volume["Pyswarm"]["Hostname"], volume["Name"])
+        for volume in client.get("/pyswarm/volumes")["Volumes"]
+        for claim in volume["Pyswarm"]["Claims"]
+    }
+    with_data = [name for name in (proxy, *behind) if name in places]
+    for name in with_data:
+        (host, volume), home = places[name], places[with_data[0]][0]
+        if host != home:
+            move = shlex.join(("pyswarm", "volume", "move", f"{host}/{volume}", home))
+            where = f"{name} is on {host} while {with_data[0]} is on {home}"
+            yield f"{proxy} sees only one host, and {where}: run {move!r}"
