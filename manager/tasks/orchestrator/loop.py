@@ -12,7 +12,7 @@ from functools import partial
 from pyswarm.common import features
 from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.stop_reasons import SIDECAR_UNFIT
+from pyswarm.common.stop_reasons import GROUP_ELSEWHERE, SIDECAR_UNFIT
 from pyswarm.common.types import Node, NodeState, Service, Task, TaskState, timestamp
 from pyswarm.manager.access.users.isolation import find_dependency
 from pyswarm.manager.resources.fileversions.following import followed, newer_versions
@@ -297,7 +297,10 @@ class Orchestrator(StoreLoop):
             # No plan stops a task for these reasons, or gives it up as a failover does.
             return not is_active(service) or (
                 new is not None
-                and (new.stop_reason in (VOLUME_ADOPTED, SIDECAR_UNFIT) or new.status.state is TaskState.ORPHANED)
+                and (
+                    new.stop_reason in (VOLUME_ADOPTED, SIDECAR_UNFIT, GROUP_ELSEWHERE)
+                    or new.status.state is TaskState.ORPHANED
+                )
             )
         if (old.domain_port, old.domain_target) != (new.domain_port, new.domain_target):
             return True  # the plan that sets it does nothing else

@@ -22,7 +22,6 @@ from pyswarm.manager.resources.volumes.stopped import stopped_volumes, why_held
 from pyswarm.manager.store.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.store.state.loop import Slices
 from pyswarm.manager.store.state.taskhistory import MAX_EVENTS, PLACED, STOPPED, noted
-from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
 from pyswarm.manager.tasks.scheduler.filters import facts_of
 from pyswarm.manager.tasks.scheduler.group_nodes import GroupNodes
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
@@ -240,8 +239,7 @@ def _carry_out(tx: Transaction, placement: TaskPlacement) -> bool:
     if placement.owner is not None and (owner is None or not has_network(owner)):
         return False
     if owner is not None and not placement.node_id:
-        owner = noted(owner, TaskEvent(at=tx.now, event=STOPPED, why=SIDECAR_UNFIT, detail=task.name))
-        tx.update(replace(owner, desired_state=TaskState.SHUTDOWN, stop_reason=SIDECAR_UNFIT))
+        _stop_for(tx, owner, task, SIDECAR_UNFIT)
         return True
     if not placement.node_id:
         status = replace(task.status, timestamp=tx.now, err=placement.err)
@@ -270,6 +268,13 @@ def _carry_out(tx: Transaction, placement: TaskPlacement) -> bool:
     )
     tx.update(placed)
     keep(tx, placed, placement.node_id)
-    for other in placement.followers:
-        replace_tasks(tx, other.service_id, other.slot, other.node_id, GROUP_ELSEWHERE)
+    for follower in placement.followers:
+        if (other := tx.view.tasks.get(follower.id)) is not None and other.is_wanted:
+            _stop_for(tx, other, task, GROUP_ELSEWHERE)
     return True
+
+
+def _stop_for(tx: Transaction, task: Task, cause: Task, reason: str) -> None:
+    """The orchestrator fills its slot again."""
+    task = noted(task, TaskEvent(at=tx.now, event=STOPPED, why=reason, detail=cause.name))
+    tx.update(replace(task, desired_state=TaskState.SHUTDOWN, stop_reason=reason))
