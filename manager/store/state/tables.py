@@ -350,7 +350,8 @@ class LiveTaskTable(LiveTable[Task], TaskTable):
         if target.ports or target.is_h2c or obj.stop_grace_ns is not None or obj.network_container or obj.volumes:
             return format_of(obj)
         is_new = obj.image_key or obj.replaces or obj.domain_port is not None
-        return max(self._seen_format, format_of(obj.status), 5 if obj.build_architecture else 3 if is_new else 1)
+        own = 5 if obj.build_architecture or obj.paths else 3 if is_new else 1
+        return max(self._seen_format, format_of(obj.status), own)
 
 
 class LiveServiceTable(LiveTable[Service], ServiceTable):
