@@ -25,6 +25,7 @@ from pyswarm.cli.deploy.storage.edits import Editor, Edits, mounted_volumes
 from pyswarm.cli.deploy.storage.image_data import check_image_data, recorded
 from pyswarm.cli.deploy.storage.moved_volumes import earlier_moves, with_moves, with_shared
 from pyswarm.cli.deploy.storage.placement import Seed, place_data
+from pyswarm.cli.deploy.storage.recording import Recording, record_paths
 from pyswarm.cli.deploy.storage.seeding import seed_volumes
 from pyswarm.cli.deploy.storage.settings import VolumeChange, before_conversions, update_volumes, volume_changes
 from pyswarm.cli.deploy.traefik.routes import connect_others, with_routes
@@ -85,12 +86,14 @@ class Plan(NamedTuple):
     #: Whether a warning is about something that the plan does not apply. Those about hosts only inform.
     is_incomplete: bool
     moves: Mapping[str, Sequence[MovedVolume]] = {}
+    recordings: Sequence[Recording] = ()
 
     @property
     def is_empty(self) -> bool:
         """Whether the swarm matches the files already."""
         is_sent = any(edits.decision.sent for edits in self.edits)
-        return not any(self.steps) and not is_sent and not self.seeds and not self.volumes
+        is_recorded = not any(one.new for one in self.recordings)
+        return not any(self.steps) and not is_sent and not self.seeds and not self.volumes and is_recorded
 
 
 class Planner:
@@ -113,7 +116,9 @@ class Planner:
         skipped = choices.left_out.union(present if choices.keep_existing else ())
         require_one_writer((spec for spec in translation.stack.services if spec["Name"] not in skipped), present)
         stack, unrouted = with_routes(client, translation.stack)
-        self._stack, self._seeds, self._notices = place_data(client, stack, translation.storage, present, skipped)
+        self._stack, self._seeds, self._notices, self._recordings = place_data(
+            client, stack, translation.storage, present, skipped
+        )
         self._notices += unrouted
         specs = {spec["Name"]: spec for spec in self._stack.services}
         self._volumes, notices = check_image_data(client, [specs[n] for n in specs if n not in skipped], present)
@@ -173,7 +178,7 @@ class Planner:
         ]
         return Plan(
             before, steps, services, warnings, self._seeds, edits, volumes, warnings != notices, self.moves
-        )
+        )._replace(recordings=self._recordings)
 
     def guard_data(self, plan: Plan) -> list[Rename]:
         """Brings ``moves`` up to date for the plan's images, which must have been built. Returns the services that
@@ -190,6 +195,7 @@ class Planner:
     def apply(self, plan: Plan) -> None:
         """Carries out the plan."""
         update_volumes(self._client, [change for change in plan.volumes if not change.is_adoption])
+        record_paths(self._client, plan.recordings)
         seed_volumes(self._client, self._project.name, plan.seeds)
         self._editor.record_new(seed.directory for seed in plan.seeds)
         for edits in plan.edits:

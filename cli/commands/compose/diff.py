@@ -49,6 +49,7 @@ def diff(client: Client, exit_code: bool, **options: Any) -> None:
 def _lines(plan: "Plan") -> Iterator[str]:
     steps = plan.steps
     yield from (f"+ volume {one.volume} on {host.name}, from {one.portable}" for one, host in plan.seeds)
+    yield from (f"+ volume {ref}, with its present files" for one in plan.recordings for ref in one.new_refs)
     yield from (f"~ {change}" for change in plan.volumes)
     yield from (line for edits in plan.edits for line in edits.lines())
     yield from (f"+ network {spec['Name']}" for spec in steps.networks)

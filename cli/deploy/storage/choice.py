@@ -2,19 +2,21 @@
 
 import re
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from types import MappingProxyType
 from typing import NamedTuple
 
 from pyswarm.cli.composefile.cluster.mounts.storage import Group
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.types.hosts import PathDetails
 
-_CHOOSE = "choose a host with a constraint under deploy.placement, such as node.hostname==NAME"
+CHOOSE = "choose a host with a constraint under deploy.placement, such as node.hostname==NAME"
 _PLAIN_HOSTNAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 
 
 class Host(NamedTuple):
     """A node. ``state`` says why it takes no tasks, and ``error`` why ``paths`` is not known. ``has_room``: the
-    scheduler would place the group on it."""
+    scheduler would place the group on it. ``keeps_paths``: paths can be recorded on it."""
 
     id: str
     name: str
@@ -24,6 +26,12 @@ class Host(NamedTuple):
     error: str
     is_outdated: bool
     has_room: bool = True
+    keeps_paths: bool = False
+    details: Mapping[str, PathDetails] = MappingProxyType({})
+
+    def about(self, path: str) -> PathDetails:
+        """What the swarm knows of a path of this host."""
+        return self.details.get(path) or PathDetails()
 
 
 class Copy(NamedTuple):
@@ -38,20 +46,21 @@ class Copy(NamedTuple):
 class Facts(NamedTuple):
     """What is known for one group. ``hosts`` are those that meet its constraints, the oldest first. ``copies`` has
     its volumes that exist. ``kept`` is the constraint that an earlier ``up`` gave it. ``is_new``: a service or a
-    volume is about to be made. ``needs_host``: the choice matters even without a constraint."""
+    volume is about to be made. ``needs_host``: the choice matters even without a constraint. ``holder`` is
+    the id of the node that has the records of its paths."""
 
     hosts: Sequence[Host]
     copies: Mapping[str, Sequence[Copy]]
     kept: str
     is_new: bool
     needs_host: bool
+    holder: str = ""
 
 
 class Choice(NamedTuple):
-    """``lacks_elsewhere``: another host would not have what the group reads at its paths."""
+    """The group's host."""
 
     host: Host
-    lacks_elsewhere: bool
     notices: list[str]
 
 
@@ -75,7 +84,8 @@ def require_kept_host(group: Group, kept: str, hosts: Sequence[Host], fitting: S
     for path in written if fitting and host not in fitting else ():
         if host.paths.get(path, "data") == "data" and all(other.paths.get(path) != "data" for other in fitting):
             raise CliError(
-                f"{who}: {path} is on {host.name}, but constraints allow only {_names(fitting)}: copy it, {remedy}"
+                f"{who}: {path} is on {host.name}, but constraints allow only {names_of(fitting)}: "
+                f"copy it, {remedy}"
             )
 
 
@@ -84,21 +94,24 @@ def choose(group: Group, facts: Facts, load: Counter[str]) -> Choice:
     who = ", ".join(group.services)
     if not facts.hosts:
         raise CliError(f"{who}: no host meets all placement constraints, and the data needs one")
-    hosts = _with_volumes(who, facts)
-    is_settled = bool(facts.copies)
+    holders = [host for host in facts.hosts if host.id == facts.holder]
+    hosts = _with_volumes(who, facts._replace(hosts=holders or facts.hosts))
+    is_settled = bool(facts.copies or holders)
     if kept := [host for host in hosts if host.constraint == facts.kept]:
         hosts, is_settled = kept, True
     elif facts.copies and len(hosts) > 1 and facts.needs_host:
         raise CliError(
-            f"{who}: there is a volume {next(iter(facts.copies))} on each of {_names(hosts)}: remove the copies "
-            f"that you do not need with 'pyswarm volume rm', or {_CHOOSE}"
+            f"{who}: there is a volume {next(iter(facts.copies))} on each of {names_of(hosts)}: remove the copies "
+            f"that you do not need with 'pyswarm volume rm', or {CHOOSE}"
         )
     with_data = [path for path in group.paths if any(host.paths.get(path) == "data" for host in facts.hosts)]
     undecided = [] if is_settled else [path for path, is_written in group.paths.items() if is_written]
-    for path in undecided:
+    for path in (path for path in undecided if not any(host.about(path).record for host in hosts)):
         _require_answers(who, path, hosts)
     for path in with_data:
         hosts = _with_path(who, path, hosts, facts.hosts, is_settled=is_settled)
+    for path in group.paths:
+        hosts = [host for host in hosts if host.about(path).record] or hosts
     for path in undecided:
         hosts = [host for host in hosts if host.paths.get(path) == "empty"] or hosts
     available = [host for host in hosts if not host.state]
@@ -109,16 +122,23 @@ def choose(group: Group, facts: Facts, load: Counter[str]) -> Choice:
         )
     # Of several hosts with data, it has to be the same one after 'down'.
     hosts_left = available or hosts
-    host = (
-        hosts_left[0] if with_data else min(hosts_left, key=lambda h: (h.is_outdated, not h.has_room, load[h.id]))
-    )
-    lacks = any(other.paths.get(path, "data") != "data" for path in with_data for other in facts.hosts)
+    host = hosts_left[0] if with_data else min(hosts_left, key=lambda h: _rank(h, undecided, load))
     notices = [
-        f"{who}: {path} has data on {_names(hosts)}, and that on {host.name} is used; otherwise {_CHOOSE}"
+        f"{who}: {path} has data on {names_of(hosts)}, and that on {host.name} is used; otherwise {CHOOSE}"
         for path in undecided
         if path in with_data and len(hosts) > 1
     ]
-    return Choice(host, lacks, notices)
+    return Choice(host, notices)
+
+
+def _rank(host: Host, written: Sequence[str], load: Counter[str]) -> tuple[bool, bool, bool, int]:
+    return host.is_outdated, not host.has_room, bool(written) and not host.keeps_paths, load[host.id]
+
+
+def lacks_elsewhere(paths: Iterable[str], hosts: Sequence[Host]) -> bool:
+    """Whether some of the hosts would not have what a group reads at these paths."""
+    with_data = (path for path in paths if any(host.paths.get(path) == "data" for host in hosts))
+    return any(host.paths.get(path, "data") != "data" for path in with_data for host in hosts)
 
 
 def _with_volumes(who: str, facts: Facts) -> list[Host]:
@@ -129,8 +149,8 @@ def _with_volumes(who: str, facts: Facts) -> list[Host]:
         if not having:
             where = current[0].hostname
             raise CliError(
-                f"{who}: volume {volume} is on {where}, but constraints or other data allow only {_names(hosts)}: "
-                f"move it with 'pyswarm volume move {where}/{volume} {hosts[0].name}'"
+                f"{who}: volume {volume} is on {where}, but constraints or other data allow only "
+                f"{names_of(hosts)}: move it with 'pyswarm volume move {where}/{volume} {hosts[0].name}'"
             )
         hosts = having
     return hosts
@@ -142,9 +162,9 @@ def _with_path(who: str, path: str, hosts: list[Host], fitting: Sequence[Host], 
     if not having and is_settled:
         having = [host for host in hosts if host.paths.get(path) != "missing"]
     if not having:
-        others = _names([host for host in fitting if host.paths.get(path) == "data"])
+        others = names_of([host for host in fitting if host.paths.get(path) == "data"])
         raise CliError(
-            f"{who}: {path} is on {others}, but other data is on {_names(hosts)}: copy it, or {_CHOOSE}"
+            f"{who}: {path} is on {others}, but other data is on {names_of(hosts)}: copy it, or {CHOOSE}"
         )
     return having
 
@@ -152,10 +172,9 @@ def _with_path(who: str, path: str, hosts: list[Host], fitting: Sequence[Host], 
 def _require_answers(who: str, path: str, hosts: list[Host]) -> None:
     silent = next((host for host in hosts if host.error), None)
     if silent is not None and len(hosts) > 1:
-        raise CliError(
-            f"{who}: {silent.name} may have {path}, and cannot say ({silent.error}): wait, or {_CHOOSE}"
-        )
+        raise CliError(f"{who}: {silent.name} may have {path}, and cannot say ({silent.error}): wait, or {CHOOSE}")
 
 
-def _names(hosts: Sequence[Host]) -> str:
+def names_of(hosts: Sequence[Host]) -> str:
+    """For a message."""
     return ", ".join(host.name for host in hosts)

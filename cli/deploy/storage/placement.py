@@ -1,7 +1,7 @@
 """Finds out where a project's data is, and chooses the hosts that the managers cannot. Changes nothing.
 
-The managers keep services with the volumes that they know. A constraint is added for other data, such as a host's
-path, and for every shared volume while a manager of release 0.3 may lead.
+The managers keep services with the volumes and paths that they know. A constraint is added for other data, such as
+a system's path, and for every shared volume while a manager of release 0.3 may lead.
 """
 
 from __future__ import annotations
@@ -10,15 +10,32 @@ from collections import Counter
 from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+import msgspec
+
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.composefile.cluster.mounts.directories import is_directory
+from pyswarm.cli.composefile.cluster.mounts.paths import is_below, is_within
 from pyswarm.cli.composefile.cluster.mounts.storage import Directory, Group, Storage
+from pyswarm.cli.composefile.cluster.notices import Notices
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.convert.stack import Stack
 from pyswarm.cli.deploy.storage import shadowing
-from pyswarm.cli.deploy.storage.choice import Copy, Facts, Host, choose, constraint_of, require_kept_host
+from pyswarm.cli.deploy.storage.choice import (
+    Copy,
+    Facts,
+    Host,
+    choose,
+    constraint_of,
+    lacks_elsewhere,
+    require_kept_host,
+)
+from pyswarm.cli.deploy.storage.host_paths import HostPaths, PathsOnHost, left_out_notice
+from pyswarm.cli.deploy.storage.recording import Recording
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.common.docker.labels import HOST_LABEL, PROJECT_LABEL
+from pyswarm.common.docker.recorded_paths import PATHS_LABEL, PathUse, decode_paths, encode_paths
+from pyswarm.common.types.hosts import PathDetails
+from pyswarm.common.volume_names import is_path, on_host
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Volume
@@ -36,11 +53,12 @@ class Seed(NamedTuple):
 
 
 class Placed(NamedTuple):
-    """``stack`` has the constraints that its data needs."""
+    """``stack`` has the constraints and labels that its data needs."""
 
     stack: Stack
     seeds: list[Seed]
     notices: list[str]
+    recordings: list[Recording]
 
 
 def place_data(
@@ -52,16 +70,32 @@ def place_data(
         raise storage.missing[0]
     shadowing.require_sent_files(stack, storage, deployed)
     if not storage.groups and not any(map(is_directory, storage.sent)):
-        return Placed(stack, [], [])
+        return Placed(stack, [], _left_out(stack, storage), [])
     volumes = [one for one in client.get("/pyswarm/volumes")["Volumes"] if _is_complete(one)]
     placement = _Placement(client, stack, storage, deployed, volumes, skipped)
     placement.place()
     seeded = [seed.directory for seed in placement.seeds]
     shadowing.require_unmounted(seeded, deployed)
     specs = [placement.specs[spec["Name"]] for spec in stack.services]
-    notices = [*placement.notices, *shadowing.check_earlier(stack.name, storage, volumes, seeded)]
+    notices = [
+        *_left_out(stack, storage),
+        *placement.notices,
+        *shadowing.check_earlier(stack.name, storage, volumes, seeded),
+    ]
     shadowing.require_same_volumes(stack, storage, seeded, deployed)
-    return Placed(stack._replace(services=specs), placement.seeds, notices)
+    return Placed(stack._replace(services=specs), placement.seeds, notices, placement.recordings)
+
+
+def _left_out(stack: Stack, storage: Storage) -> list[str]:
+    names, notices = {spec["Name"] for spec in stack.services}, Notices()
+    wanted = {one.path for one in storage.host_paths if one.is_wanted}
+    for one in storage.host_paths:
+        if one.has_data and one.left_out and service_name(stack.name, one.service) in names:
+            outer = next((path for path in sorted(wanted) if is_below(one.path, path)), "")
+            is_part = outer and one.service in storage.singles
+            text = f"{one.path} is backed up with {outer}" if is_part else left_out_notice(one.path, one.left_out)
+            notices.add(text, one.service)
+    return notices.lines()
 
 
 def _is_complete(volume: Volume) -> bool:
@@ -82,7 +116,7 @@ class _Placement:
         self._project = stack.name
         self._storage = storage
         self._deployed = deployed
-        self._skipped = skipped
+        self._skipped = frozenset(skipped)
         self._copies: dict[str, list[Copy]] = {}
         for volume in volumes:
             about = volume["Pyswarm"]
@@ -94,9 +128,15 @@ class _Placement:
         self.specs = {spec["Name"]: spec for spec in stack.services}
         self.seeds: list[Seed] = []
         self.notices: list[str] = []
+        self.recordings: list[Recording] = []
+        self._uses: dict[str, dict[str, PathUse]] = {}
+        self._about_paths = Notices()
+        self._hosts: list[Host] = []
+        #: By service, the ids of the nodes that meet its constraints.
+        self._fits: dict[str, set[str]] = {}
 
     def place(self) -> None:
-        """Fills in ``specs``, ``seeds`` and ``notices``."""
+        """Fills in ``specs``, ``seeds``, ``recordings`` and ``notices``."""
         for group in self._storage.groups:
             self._keep_partners(group)
         # Once a single task has its volumes, the managers keep it with them.
@@ -108,7 +148,8 @@ class _Placement:
         if not groups:
             return
         paths = sorted({path for group in groups for path in group.paths})
-        query = {"Placements": [{"Constraints": self._constraints(group)} for group in groups], "Paths": paths}
+        names = [name for group in groups for name in self._names(group)]
+        query = {"Placements": [{"Constraints": self._constraints(name)} for name in names], "Paths": paths}
         try:
             nodes = self._client.post(_HOSTS, query)
         except DaemonError as exc:
@@ -120,14 +161,74 @@ class _Placement:
             return
         self._keeps_groups = any(node.get("KeepsGroups") for node in nodes)
         hostnames = [node.get("Hostname", "") for node in nodes]
-        hosts = [_host(node, paths, hostnames) for node in nodes]
-        for index, group in enumerate(groups):
-            fitting = [host for host, node in zip(hosts, nodes, strict=True) if node["Fits"][index]]
-            require_kept_host(group, self._kept(group), hosts, fitting)
-            if fitting and self._is_left_to_managers(group, hosts):
-                self._name_partners(group)
-            elif fitting or self._needs_host(group):
-                self._place(group, self._with_room(group, fitting))
+        self._hosts = [_host(node, paths, hostnames) for node in nodes]
+        self._fits = {name: {node["ID"] for node in nodes if node["Fits"][at]} for at, name in enumerate(names)}
+        of_hosts = HostPaths(self._project, self._storage, self._hosts, self._earlier_uses())
+        for whole in groups:
+            for group in of_hosts.without_shares(whole, self._kept(whole), self._fitting(whole)):
+                parts = of_hosts.parts(group)
+                # They start on one host, as with Docker Compose, and may be parted by a move or a failover.
+                is_parted = of_hosts.has_moved(group) or len(self._places(parts, of_hosts)) > 1
+                for each in filter(self._names, parts if is_parted else [group]):
+                    self._settle(each, of_hosts)
+            self._use_shares(whole, of_hosts)
+        for name, uses in self._uses.items():
+            self.specs[name] = _labelled(self.specs[name], uses)
+        self.notices += self._about_paths.lines()
+
+    def _fitting(self, group: Group) -> list[Host]:
+        return [host for host in self._hosts if all(host.id in self._fits[name] for name in self._names(group))]
+
+    def _earlier_uses(self) -> dict[str, PathUse]:
+        labels = (service["Spec"].get("Labels") or {} for service in self._deployed.values())
+        return {path: use for each in labels for path, use in decode_paths(each.get(PATHS_LABEL, "{}")).items()}
+
+    def _places(self, parts: list[Group], of_hosts: HostPaths) -> set[str]:
+        """The constraints of the hosts to which records and earlier constraints hold them."""
+        held = (host for part in parts for hosts in of_hosts.holders(part).values() for host in hosts)
+        used = {c.node_id for part in parts for each in self._existing(part).values() for c in each if c.services}
+        places = {host.constraint for host in (*held, *(host for host in self._hosts if host.id in used))}
+        return places.union(filter(None, map(self._kept, parts)))
+
+    def _use_shares(self, group: Group, of_hosts: HostPaths) -> None:
+        for service in self._started(group):
+            uses = of_hosts.share_uses(service)
+            self._uses.setdefault(service_name(self._project, service), {}).update(uses)
+            for path, use in uses.items():
+                if use.is_written:
+                    why = f"is on the network file system {use.share}; any host that has that can run the service"
+                    self._about_paths.add(left_out_notice(path, why), service)
+
+    def _settle(self, group: Group, of_hosts: HostPaths) -> None:
+        self._require_present_hosts(group)
+        fitting = of_hosts.with_shares(group, self._fitting(group))
+        holder = of_hosts.holder(group, fitting)
+        require_kept_host(group, self._kept(group), self._hosts, fitting)
+        if not (holder or self._kept(group) or self._existing(group)):
+            of_hosts.require_one_parent(group, fitting)
+        if fitting and self._is_left_to_managers(group, self._hosts):
+            self._name_partners(group)
+        elif fitting or self._needs_host(group):
+            host = self._choose(group, of_hosts.current(group, fitting), holder)
+            for part in filter(self._names, of_hosts.parts(group) if host.keeps_paths else [group]):
+                # The constraint of a host that is down stays, unless its paths have their records.
+                may_record = host.keeps_paths and not (host.error and self._kept(part))
+                paths = of_hosts.on(part, host, may_record=may_record)
+                self._record(part, host, paths)
+                self._constrain(part, host, paths, fitting)
+
+    def _require_present_hosts(self, group: Group) -> None:
+        """A removed node is in no answer, but its records remain."""
+        names, present = set(self._names(group)), {host.id for host in self._hosts}
+        for record, copies in self._copies.items():
+            if is_path(record) and any(is_within(path, record) for path in group.paths):
+                for copy in copies:
+                    if copy.node_id not in present and names.intersection(copy.services):
+                        raise CliError(
+                            f"{', '.join(group.services)}: {record} is on {copy.hostname}, which has left the "
+                            f"swarm: run 'pyswarm node failover {copy.hostname}', or give the data up with "
+                            f"'pyswarm volume rm --force {on_host(copy.hostname, record)}'"
+                        )
 
     def _is_left_to_managers(self, group: Group, hosts: list[Host]) -> bool:
         """A new service is checked against the volumes that exist, unless their host was removed: the managers
@@ -175,10 +276,16 @@ class _Placement:
         roomy = {node["ID"] for node in self._client.post(_HOSTS, {"Groups": [specs]}) if node["HasRoom"][0]}
         return [host._replace(has_room=host.id in roomy) for host in hosts]
 
-    def _place(self, group: Group, hosts: list[Host]) -> None:
-        kept = self._kept(group)
-        facts = Facts(hosts, self._existing(group), kept, self._is_new(group), self._needs_host(group))
-        host, lacks_elsewhere, notices = choose(group, facts, self._load)
+    def _choose(self, group: Group, hosts: list[Host], holder: Host | None) -> Host:
+        facts = Facts(
+            self._with_room(group, hosts) if holder is None else hosts,
+            self._existing(group),
+            self._kept(group),
+            self._is_new(group),
+            self._needs_host(group),
+            holder.id if holder else "",
+        )
+        host, notices = choose(group, facts, self._load)
         self.notices += notices
         self._load[host.id] += 1
         for directory in self._unseeded(group):
@@ -190,28 +297,56 @@ class _Placement:
                     "upgrade it first"
                 )
             self.seeds.append(Seed(directory, host))
+        return host
+
+    def _record(self, group: Group, host: Host, paths: PathsOnHost) -> None:
+        uses = {service_name(self._project, service): paths.uses(service) for service in self._started(group)}
+        self._uses |= uses
+        sent = {name: encode_paths(own) for name, own in uses.items() if name not in self._skipped}
+        # Also without paths, so that a record which was excluded is given up.
+        is_known = any(host.about(path).record for path in group.paths)
+        if sent and host.keeps_paths and not host.error and (paths.recorded or is_known):
+            new = [path for path in paths.new if any(path in uses[name] for name in sent)]
+            self.recordings.append(Recording(host, sent, new))
+        for text, service in paths.left_out():
+            self._about_paths.add(text, service)
+        for one in self._storage.host_paths if not host.keeps_paths else ():
+            if one.is_wanted and one.path in paths.unrecorded and one.service in self._started(group):
+                text = f"{one.path} gets backups at the first 'up' after the managers and {host.name} are upgraded"
+                self._about_paths.add(text, one.service)
+
+    def _constrain(self, whole: Group, host: Host, paths: PathsOnHost, hosts: list[Host]) -> None:
+        group, kept = whole._replace(paths=paths.unrecorded), self._kept(whole)
+        who = ", ".join(self._started(group))
         # A host that does not answer may lack a path, as it did when the constraint was added.
         is_unsure = not self._keeps_groups or any(each.error for each in hosts)
         if (
             self._needs_constraint(group)
-            or lacks_elsewhere
+            or paths.has_parent
+            or lacks_elsewhere(group.paths, hosts)
             or (is_unsure and group.paths and kept == host.constraint)
         ):
             for name in self._names(group):
                 self.specs[name] = _constrained(self.specs[name], host.constraint)
             directories = self._storage.directories
             data = [directories[v].portable if v in directories else f"volume {v}" for v in group.volumes]
-            who = ", ".join(one for one in group.services if service_name(self._project, one) in self.specs)
-            self.notices.append(f"{who}: kept on {host.name}, with {', '.join([*data, *group.paths])}")
-        elif self._keeps_groups:
+            labels = paths.labels_that_free(lambda path: lacks_elsewhere([path], hosts))
+            advice = f"; to let it fail over, add the label {' and '.join(labels)}" if labels else ""
+            self.notices.append(f"{who}: kept on {host.name}, with {', '.join([*data, *group.paths])}{advice}")
+            return
+        if kept and paths.recorded and len(hosts) > 1 and not self._skipped.issuperset(self._names(group)):
+            self.notices.append(f"{who}: no longer pinned to {host.name}, as its paths can now move and fail over")
+        if self._keeps_groups:
             self._name_partners(group)
 
-    def _names(self, group: Group) -> list[str]:
-        return [name for service in group.services if (name := service_name(self._project, service)) in self.specs]
+    def _started(self, group: Group) -> list[str]:
+        return [service for service in group.services if service_name(self._project, service) in self.specs]
 
-    def _constraints(self, group: Group) -> list[str]:
-        placements = (self.specs[name]["TaskTemplate"].get("Placement", {}) for name in self._names(group))
-        return sorted({text for placement in placements for text in placement.get("Constraints", ())})
+    def _names(self, group: Group) -> list[str]:
+        return [service_name(self._project, service) for service in self._started(group)]
+
+    def _constraints(self, name: str) -> list[str]:
+        return list(self.specs[name]["TaskTemplate"].get("Placement", {}).get("Constraints", ()))
 
     def _kept(self, group: Group) -> str:
         present = (self._deployed.get(service_name(self._project, service)) for service in group.services)
@@ -255,7 +390,9 @@ def _host(node: Any, paths: list[str], hostnames: list[str]) -> Host:
     constraint = constraint_of(node["ID"], hostname, hostnames)
     states = dict(zip(paths, node.get("Paths", ()), strict=False))
     state, error = node.get("State", ""), node.get("Error", "")
-    return Host(node["ID"], hostname or node["ID"], constraint, state, states, error, node.get("Outdated", False))
+    host = Host(node["ID"], hostname or node["ID"], constraint, state, states, error, node.get("Outdated", False))
+    details = zip(paths, msgspec.convert(node.get("PathDetails", []), list[PathDetails]), strict=False)
+    return host._replace(keeps_paths=node.get("KeepsPaths", False), details=dict(details))
 
 
 def _demands(spec: Spec) -> Spec:
@@ -268,6 +405,10 @@ def _demands(spec: Spec) -> Spec:
 
 def _placed_with(spec: Spec, partners: list[str]) -> Spec:
     return {**spec, "Pyswarm": {**spec.get("Pyswarm", {}), "PlacedWith": partners}} if partners else spec
+
+
+def _labelled(spec: Spec, uses: Mapping[str, PathUse]) -> Spec:
+    return {**spec, "Labels": {**spec["Labels"], PATHS_LABEL: encode_paths(uses)}} if uses else spec
 
 
 def _constrained(spec: Spec, constraint: str) -> Spec:

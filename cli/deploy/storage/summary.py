@@ -4,17 +4,22 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import emit
-from pyswarm.cli.specs.backups import interval_text, swarm_interval_s, writable_paths
+from pyswarm.cli.specs.backups import interval_text, swarm_interval_s
+from pyswarm.common.docker.host_paths import may_hold_data
+from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths, is_within, source_of
 from pyswarm.common.docker.templates import has_template
 from pyswarm.common.docker.volume_drivers import uses_host_disk
 from pyswarm.common.text import abridged, escaped
+from pyswarm.common.types.container import Mount
 from pyswarm.common.volume_settings import parse_interval
 
 if TYPE_CHECKING:
@@ -41,14 +46,27 @@ def print_protection(client: Client, specs: Sequence[Json]) -> None:
             volumes = client.get("/pyswarm/volumes", filters=json.dumps({"service": services}))["Volumes"]
         if any(_is_local_volume(mount) for spec in specs for mount in _mounts(spec)):
             default_s = swarm_interval_s(client.get("/info")["Swarm"].get("Cluster", {}).get("Spec", {}))
-        if line := protection_line(specs, volumes, default_s):
+        if line := protection_line(specs, volumes, default_s, _on_shares(client, specs)):
             emit(escaped(line))
 
 
-def protection_line(specs: Sequence[Json], volumes: Sequence[Volume], default_s: int) -> str:
-    """``volumes`` are those of the services that exist by now, and ``default_s`` is the swarm's interval."""
+def _on_shares(client: Client, specs: Sequence[Json]) -> set[str]:
+    names = [spec["Name"] for spec in specs if _written_paths(spec)]
+    services = client.listed("services", {"name": names}) if names else []
+    labels = (each["Spec"]["Labels"].get(PATHS_LABEL, "{}") for each in services if each["Spec"]["Name"] in names)
+    return {path for text in labels for path, use in decode_paths(text).items() if use.share}
+
+
+def protection_line(
+    specs: Sequence[Json], volumes: Sequence[Volume], default_s: int, on_shares: Collection[str] = ()
+) -> str:
+    """``volumes`` are those of the services that exist by now, and ``default_s`` is the swarm's interval.
+    ``on_shares`` are the paths on network file systems, which no host keeps."""
+    kept = [*on_shares, *(volume["Name"] for volume in volumes)]
+    paths = (path for spec in specs for path in _written_paths(spec))
+    unrecorded = [(path, _NO_COPY) for path in paths if not any(is_within(path, outer) for outer in kept)]
     names: dict[str, set[str]] = {}
-    for name, how in (*map(_of_existing, volumes), *_of_mounts(specs, volumes, default_s)):
+    for name, how in (*map(_of_existing, volumes), *_of_mounts(specs, volumes, default_s), *unrecorded):
         names.setdefault(how, set()).add(name)
     order = sorted(names, key=lambda how: (how == _NO_COPY, how))
     parts = [f"{how}: {abridged(sorted(names[how]), _MAX_NAMES)}" for how in order]
@@ -68,11 +86,10 @@ def _of_existing(volume: Volume) -> tuple[str, str]:
 
 
 def _of_mounts(specs: Sequence[Json], volumes: Sequence[Volume], default_s: int) -> Iterator[tuple[str, str]]:
-    """Host paths, and the volumes that no task has created yet."""
+    """The volumes that no task has created yet."""
     known = {volume["Name"] for volume in volumes}
     started = {claim["ServiceName"] for volume in volumes for claim in volume["Pyswarm"]["Claims"]}
     for spec in specs:
-        yield from ((path, _NO_COPY) for path in writable_paths(spec))
         for mount in filter(_is_local_volume, _mounts(spec)):
             source = mount["Source"]
             if source not in known and not (has_template(source) and spec["Name"] in started):
@@ -95,7 +112,18 @@ def _mounts(spec: Json) -> list[Json]:
     return spec["TaskTemplate"]["ContainerSpec"].get("Mounts") or []
 
 
+def _written_paths(spec: Json) -> list[str]:
+    paths = (_host_path(mount) for mount in _mounts(spec) if not mount.get("ReadOnly"))
+    return [path for path in paths if path and may_hold_data(path)]
+
+
+def _host_path(mount: Json) -> str:
+    return source_of(msgspec.convert(mount, Mount))
+
+
 def _is_local_volume(mount: Json) -> bool:
     driver = mount.get("VolumeOptions", {}).get("DriverConfig", {})
     is_named = mount.get("Type") == "volume" and bool(mount.get("Source"))
-    return is_named and uses_host_disk(driver.get("Name", ""), driver.get("Options") or {})
+    return (
+        is_named and not _host_path(mount) and uses_host_disk(driver.get("Name", ""), driver.get("Options") or {})
+    )

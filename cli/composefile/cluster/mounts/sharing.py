@@ -1,9 +1,9 @@
 """Finds the data that a service needs on its host. Pure."""
 
-import posixpath
 from collections.abc import Iterable, Mapping
 
 from pyswarm.cli.composefile.cluster.braces import is_template
+from pyswarm.cli.composefile.cluster.mounts.host_paths import HostPath
 from pyswarm.cli.composefile.cluster.mounts.storage import Group
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.common.docker.engine_socket import ENGINE_SOCKETS
@@ -22,31 +22,31 @@ def is_spread(service: Config) -> bool:
     return str(deploy.get("mode")).startswith("global") or 0 < most < _replicas(service)
 
 
-def group_of(name: str, service: Config, mounts: Iterable[Config], volumes: Mapping[str, Config]) -> Group:
+def group_of(
+    name: str,
+    service: Config,
+    mounts: Iterable[Config],
+    volumes: Mapping[str, Config],
+    of_host: list[HostPath],
+) -> Group:
     """The service by itself. ``mounts`` are translated, and ``volumes`` is the top level."""
     is_single = _replicas(service) <= 1
     names: list[str] = []
-    paths: dict[str, bool] = {}
     has_tmpfs = False
     for mount in mounts:
-        path = mount["source"] if mount["type"] == "bind" else ""
         if mount["type"] == "volume":
             volume = volumes[mount["source"]]
             options = volume.get("driver_opts", {})
             is_tmpfs = options.get("type") == "tmpfs"
             is_on_host = is_tmpfs or uses_host_disk(volume.get("driver", ""), options)
             volume_name = volume["name"].replace(SLOT, "1") if is_single else volume["name"]
-            if "bind" in options.get("o", "").split(","):
-                path = options.get("device", "")
-            elif "{{" not in volume_name and is_on_host:
+            if "{{" not in volume_name and is_on_host and "bind" not in options.get("o", "").split(","):
                 names.append(volume_name)
                 has_tmpfs |= is_tmpfs
-        if (
-            path.startswith("/")
-            and not is_template(path)
-            and (path := posixpath.normpath(path)) not in _SYSTEM_PATHS
-        ):
-            paths[path] = paths.get(path, False) or not mount.get("read_only")
+    paths: dict[str, bool] = {}
+    for one in of_host:
+        if one.service == name and not is_template(one.path) and one.path not in _SYSTEM_PATHS:
+            paths[one.path] = paths.get(one.path, False) or one.has_data
     return Group((name,), tuple(dict.fromkeys(names)), paths, bool(names) and not is_single, has_tmpfs)
 
 

@@ -1,15 +1,19 @@
 """What ``up`` has to know of a project's data: which volumes it fills, and which services need one host. Pure."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from pyswarm.cli.composefile.cluster.mounts.paths import ClientPaths, is_within
+from pyswarm.cli.composefile.cluster.mounts.host_paths import HostPath
+from pyswarm.cli.composefile.cluster.mounts.paths import ClientPaths, is_below
 from pyswarm.cli.composefile.syntax.value import ComposeError
 
 #: On a volume that stands for a directory of the client, its portable path.
 SOURCE_LABEL = "pyswarm.compose.source"
 #: Likewise: its ``Directory.inner`` when it was filled, as JSON.
 INNER_LABEL = "pyswarm.compose.inner"
+
+#: Whether a path and one below it keep no services together.
+IsApart = Callable[[str, str], bool]
 
 
 class Directory(NamedTuple):
@@ -36,15 +40,19 @@ class Group(NamedTuple):
     has_tmpfs: bool
     owners: frozenset[str] = frozenset()
 
-    def meets(self, other: "Group") -> bool:
+    def meets(self, other: "Group", is_apart: IsApart) -> bool:
         """Whether one would see what the other writes, or they share a network."""
         if self.owners & other.owners:
             return True
         return not set(self.volumes).isdisjoint(other.volumes) or any(
-            (writes or other_writes) and (is_within(path, other_path) or is_within(other_path, path))
+            (writes or other_writes) and _overlap(min(path, other_path), max(path, other_path), is_apart)
             for path, writes in self.paths.items()
             for other_path, other_writes in other.paths.items()
         )
+
+
+def _overlap(outer: str, inner: str, is_apart: IsApart) -> bool:
+    return outer == inner or (is_below(inner, outer) and not is_apart(outer, inner))
 
 
 class Absent(NamedTuple):
@@ -57,7 +65,8 @@ class Absent(NamedTuple):
 
 class Storage(NamedTuple):
     """``directories`` are by their volumes' names, and include those of services that are left out. ``sent`` are
-    the paths that travel as secrets, ``missing`` the errors for those that must exist and do not."""
+    the paths that travel as secrets, ``missing`` the errors for those that must exist and do not. ``singles``
+    are the services by themselves, by name, without those that run on several hosts."""
 
     paths: ClientPaths
     directories: dict[str, Directory]
@@ -65,13 +74,15 @@ class Storage(NamedTuple):
     sent: list[str]
     missing: list[ComposeError]
     absent: list[Absent]
+    singles: dict[str, Group]
+    host_paths: list[HostPath]
 
 
-def merged(singles: Iterable[Group]) -> list[Group]:
+def merged(singles: Iterable[Group], is_apart: IsApart = lambda _outer, _inner: False) -> list[Group]:
     """Joins the groups that share data, directly or through others."""
     groups: list[Group] = []
     for single in singles:
-        met = [group for group in groups if group.meets(single)]
+        met = [group for group in groups if group.meets(single, is_apart)]
         groups = [group for group in groups if group not in met]
         groups.append(_joined([*met, single]) if met else single)
     return groups

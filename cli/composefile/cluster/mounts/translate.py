@@ -13,6 +13,13 @@ from pyswarm.cli.composefile.cluster.mounts.directories import (
     is_directory,
     missing,
 )
+from pyswarm.cli.composefile.cluster.mounts.host_paths import (
+    HostPath,
+    Mounted,
+    host_path_of,
+    host_paths,
+    without_path_labels,
+)
 from pyswarm.cli.composefile.cluster.mounts.paths import ClientPaths, derived_name, is_below, is_within
 from pyswarm.cli.composefile.cluster.mounts.secrets import Sent, SentPaths
 from pyswarm.cli.composefile.cluster.mounts.storage import SOURCE_LABEL, Absent, Directory, Storage, merged
@@ -32,7 +39,7 @@ def add_mounts(project: Project, config: Config, notices: Notices) -> Storage:
         mounts.add_to(name, service, notices)
     config["volumes"] = mounts.volumes
     config["secrets"] = {**config["secrets"], **mounts.sent.objects()}
-    return mounts.storage()
+    return mounts.storage(notices)
 
 
 def anonymous_name(project: str, service: str, target: str) -> str:
@@ -80,22 +87,25 @@ class _Mounts:
                     "on several: mount a named volume, or an absolute path"
                 )
         self._send(name, service)
+        for part in (service, service["deploy"]):
+            part["labels"] = without_path_labels(part.get("labels", {}))
 
-    def storage(self) -> Storage:
+    def storage(self, notices: Notices) -> Storage:
         """Call it after ``add_to`` for all services."""
-        singles = (
-            sharing.group_of(name, service, [mount for mount, _ in self._attached(name)], self.volumes)._replace(
-                owners=frozenset([owner_of(name, self._services)])
-            )
+        of_host = self._host_paths(notices)
+        singles = {
+            name: sharing.group_of(
+                name, service, [mount for mount, _ in self._attached(name)], self.volumes, of_host
+            )._replace(owners=frozenset([owner_of(name, self._services)]))
             for name, service in self._services.items()
             if not sharing.is_spread(service)
-        )
+        }
         enabled = self._project.model["services"]
         sent = [one for name, one in self._all if name in enabled and self._is_sent(one)]
         return Storage(
             self._paths,
             {directory.volume: directory for directory in self._directories.values()},
-            [group for group in merged(singles) if group.volumes or group.paths],
+            [group for group in merged(singles.values()) if group.volumes or group.paths],
             sorted({one.mount["source"] for one in sent}),
             [error for one in sent if (error := missing(self._project, one))],
             [
@@ -103,7 +113,25 @@ class _Mounts:
                 for name, one in self._all
                 if (path := client_path(one, self._paths)) and not os.path.exists(path)
             ],
+            singles,
+            of_host,
         )
+
+    def _host_paths(self, notices: Notices) -> list[HostPath]:
+        mounts: dict[str, dict[str, Mounted]] = {}
+        # A service that is left out has no mounts if they are invalid, and its labels must not fail then.
+        for name in (
+            name for name in self._services if self._declared[name] or name not in self._project.disabled
+        ):
+            attached = {one.target: host_path_of(mount, self.volumes) for mount, one in self._attached(name)}
+            mounts[name] = {
+                one.target: Mounted(
+                    attached.get(one.target, ""), one.is_writable, bool(client_path(one, self._paths))
+                )
+                for one in self._declared[name]
+            }
+        spread = {name for name, service in self._services.items() if sharing.is_spread(service)}
+        return host_paths(self._services, mounts, spread, notices)
 
     def _is_sent(self, one: Declared) -> bool:
         path = client_path(one, self._paths)

@@ -221,7 +221,7 @@ def test_a_new_constraint_waits_until_the_written_path_is_copied(swarm: Swarm) -
 def test_another_copy_of_a_written_path_is_named_and_does_not_stand_in(swarm: Swarm) -> None:
     swarm.paths = {"h1": {"/srv": "data"}, "h2": {"/srv": "data"}}
     assert "/srv has data on h1, h2, and that on h1 is used" in swarm.up(a=["/srv:/s"]).notices[0]
-    assert swarm.plan(a=["/srv:/s"]).notices == ["a: kept on h1, with /srv"]
+    assert swarm.plan(a=["/srv:/s"]).notices[0] == "a: kept on h1, with /srv"
     swarm.deployed, swarm.down = {}, {"h1"}
     with pytest.raises(CliError, match="h1 may have /srv"):
         swarm.plan(a=["/srv:/s"])

@@ -1,0 +1,153 @@
+"""Decides which of the hosts' paths are to be kept like volumes, from the mounts and their labels. Pure."""
+
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from pyswarm.cli.composefile.cluster.notices import Notices
+from pyswarm.cli.composefile.syntax.merge import Config
+from pyswarm.cli.composefile.syntax.value import InvalidValue
+from pyswarm.common.docker.host_paths import why_left_out
+from pyswarm.common.docker.path_labels import EXCLUDE, INCLUDE, PATH_LABEL_PREFIX
+from pyswarm.common.docker.recorded_paths import normalized
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.text import excerpt
+
+#: The other settings need a file system of the volume's own.
+_SETTINGS = ("backup-every", "backup-keep", "backup-to", "backup-max-pause", "cache")
+
+
+class HostPath(NamedTuple):
+    """A service's mount of a host's path. ``has_data``: it writes to it, or its label includes it. ``left_out``
+    says why it gets no record, as a phrase that follows "it". ``options`` are those of all services' labels."""
+
+    service: str
+    target: str
+    path: str
+    has_data: bool
+    left_out: str
+    options: Mapping[str, str]
+
+    @property
+    def is_wanted(self) -> bool:
+        """Whether it is to be kept like a volume."""
+        return self.has_data and not self.left_out
+
+    @property
+    def is_cache(self) -> bool:
+        """Whether its data may be lost."""
+        return self.options.get("cache") == "true"
+
+
+class Mounted(NamedTuple):
+    """A mount as the file has it. ``path`` is empty unless it shows a path of the host."""
+
+    path: str
+    is_writable: bool
+    is_of_client: bool
+
+
+class _Label(NamedTuple):
+    service: str
+    keys: tuple[str, ...]
+    is_excluded: bool
+    options: dict[str, str]
+
+
+def host_path_of(mount: Config, volumes: Mapping[str, Config]) -> str:
+    """What a translated bind mount or volume with ``o: bind`` shows; empty for any other mount."""
+    path = mount["source"] if mount["type"] == "bind" else ""
+    if mount["type"] == "volume":
+        volume = volumes[mount["source"]]
+        options = volume.get("driver_opts", {})
+        if volume.get("driver", "") in ("", "local") and "bind" in options.get("o", "").split(","):
+            path = options.get("device", "")
+    return normalized(path) if path.startswith("/") else ""
+
+
+def without_path_labels(labels: Mapping[str, str]) -> dict[str, str]:
+    """On a container, a change of them would restart the task."""
+    return {name: text for name, text in labels.items() if not name.startswith(PATH_LABEL_PREFIX)}
+
+
+def host_paths(
+    services: Mapping[str, Config], mounts: Mapping[str, Mapping[str, Mounted]], spread: set[str], notices: Notices
+) -> list[HostPath]:
+    """``mounts`` are by service and target. The ``spread`` services run on several hosts. Raises InvalidValue."""
+    labels: dict[str, list[_Label]] = {}
+    for name, own in mounts.items():
+        for path, label in _labels(name, services[name], own, notices):
+            why = "is mounted on several hosts" if name in spread else why_left_out(path)
+            if why and not label.is_excluded and label.options != {"cache": "true"}:
+                raise InvalidValue(f"{path} cannot be backed up, as it {why}: remove the label", *label.keys)
+            for other in labels.setdefault(path, []):
+                _require_agreement(path, label, other)
+            labels[path].append(label)
+    found = []
+    for name, own in mounts.items():
+        for target, (path, is_writable, _) in own.items():
+            if not path:
+                continue
+            given = labels.get(path, [])
+            is_included = any(label.service == name and not label.is_excluded for label in given)
+            why = why_left_out(path) or ("is mounted on several hosts" if name in spread else "")
+            why = why or ("is excluded by its label" if any(label.is_excluded for label in given) else "")
+            options = {key: text for label in given for key, text in label.options.items()}
+            found.append(HostPath(name, target, path, is_writable or is_included, why, options))
+    return found
+
+
+def _labels(
+    name: str, service: Config, mounts: Mapping[str, Mounted], notices: Notices
+) -> Iterator[tuple[str, _Label]]:
+    for under, part in (((), service), (("deploy",), service.get("deploy", {}))):
+        for label, text in part.get("labels", {}).items():
+            if not label.startswith(PATH_LABEL_PREFIX):
+                continue
+            keys = ("services", name, *under, "labels", label)
+            target = normalized(label.removeprefix(PATH_LABEL_PREFIX))
+            mount = mounts.get(target)
+            try:
+                read = _Label(name, keys, text.strip() == EXCLUDE, _options(text))
+            except InvalidArgument as exc:
+                raise InvalidValue(str(exc), *keys) from exc
+            if mount is not None and mount.path:
+                yield mount.path, read
+            elif mount is not None and mount.is_of_client:
+                # It is the host's where the project was moved in.
+                notices.add(f"the label {label} has no effect on files that are sent from this machine", name)
+            else:
+                raise InvalidValue(_no_such_target(target, mounts), *keys)
+
+
+def _no_such_target(target: str, mounts: Mapping[str, Mounted]) -> str:
+    meant = [at for at, mount in mounts.items() if mount.path == target]
+    labels = [PATH_LABEL_PREFIX + at for at in meant or (at for at, mount in mounts.items() if mount.path)]
+    remedy = f"write {' or '.join(labels)}" if labels else "remove the label"
+    return f"no path of the host is mounted at {excerpt(target)} in the container: {remedy}"
+
+
+def _options(text: str) -> dict[str, str]:
+    if text.strip() in (INCLUDE, EXCLUDE):
+        return {}
+    # Only now, as the stored types make a command start slower.
+    from pyswarm.common.types.volume import VolumeSettings
+    from pyswarm.common.volume_settings import with_options
+
+    words = [word.partition("=") for word in text.split()]
+    if not words or any(name not in _SETTINGS or not value for name, _, value in words):
+        raise InvalidArgument(
+            f'invalid value "{excerpt(text)}": write {INCLUDE}, {EXCLUDE}, or settings such as backup-every=6h, '
+            f"separated by spaces; a path has {', '.join(_SETTINGS)}"
+        )
+    options = {name: value.lower() if name == "cache" else value for name, _, value in words}
+    with_options(VolumeSettings(), options)
+    return options
+
+
+def _require_agreement(path: str, label: _Label, other: _Label) -> None:
+    differs = any(other.options.get(name, text) != text for name, text in label.options.items())
+    if differs or label.is_excluded != other.is_excluded:
+        raise InvalidValue(
+            f"the label {other.keys[-1]} of {other.service} says otherwise about {path}: keep one of the two",
+            *label.keys,
+        )
