@@ -93,3 +93,5 @@ BACKUP_COPIES: Final = 5
 HOST_PATHS: Final = 5
 #: The swarm keeps the last deployments of Compose projects, and their locks.
 DEPLOYMENTS: Final = 5
+#: All data of a project is backed up and restored by one command, and backed up before a deployment.
+PROJECT_BACKUPS: Final = 5

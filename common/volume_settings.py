@@ -17,6 +17,7 @@ from pyswarm.common.sizes import human_bytes, parse_size
 from pyswarm.common.text import excerpt
 from pyswarm.common.types.volume import VolumeSettings
 
+MAX_PAUSE_S = 3600
 MIB, GIB = 1024**2, 1024**3
 BTRFS, XFS = "btrfs", "xfs"
 SYNC = "sync"
@@ -79,7 +80,7 @@ def parse_interval(text: str) -> int:
 
 def parse_pause(text: str) -> float:
     """The seconds for which a backup may pause containers. Raises ValueError with what the text must be."""
-    if not 0 <= (pause_s := _seconds(text)) <= 3600:
+    if not 0 <= (pause_s := _seconds(text)) <= MAX_PAUSE_S:
         raise ValueError("a duration of at most 1h, such as 30s")
     return pause_s
 

@@ -31,6 +31,7 @@ from pyswarm.gateway.routes import (
     nodes,
     operations,
     port_forward,
+    project_data,
     registries,
     secrets_configs,
     service_lifecycle,
@@ -95,6 +96,7 @@ ROUTES = (
     operations,
     images,
     users,
+    project_data,
     registries,
 )
 

@@ -47,6 +47,8 @@ NOTHING = Action("", _EMPTY, _EMPTY)
 #: The result is an encoded ``BackupResult`` if the order has ``reports_pause``, and else a ``Snapshot``.
 CREATE_BACKUP = Action("backup.create", BackupOrder, bytes)
 CREATE_BACKUP_SET = Action("backup.create-set", BackupSetOrder, BackupSetResult)
+#: Only the first half of that: the node keeps its copies for an order with ``is_captured``.
+CAPTURE_VOLUMES = Action("backup.capture", BackupSetOrder, BackupSetResult)
 SURVEY_VOLUMES = Action("backup.survey", list[str], dict[str, Survey])
 VERIFY_BACKUP = Action("backup.verify", ReadOrder, _EMPTY)
 #: The result describes the damage, if there is any.

@@ -6,7 +6,7 @@ restart of the daemon the same order starts the job again, so handlers have to b
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from functools import cached_property
 from typing import Any, Generic
 
@@ -32,6 +32,12 @@ POLL_S = 1.0
 LEASE_S = 180.0
 
 
+class Held(AsyncExitStack):
+    """What a job leaves open for the next one of its operation. A cleanup or the lease's end closes it."""
+
+    value: object = None
+
+
 class Job(Generic[Request]):
     """What a handler gets. It is cancelled like any coroutine."""
 
@@ -41,6 +47,7 @@ class Job(Generic[Request]):
         self._identity = identity
         self._done_bytes = self._total_bytes = 0
         self._stream: ByteStream | None = None
+        self.held = Held()
 
     @property
     def operation_id(self) -> str:
@@ -142,7 +149,7 @@ class Jobs:
         if former is not None:
             former.replaced.set()
             await former.ended.wait()
-            former = None
+            own.job.held, former = former.job.held, None
         work = self._tasks.spawn(_outcome(order.action, handler, own.job), order.action)
         work.add_done_callback(lambda _: _end(own, work))
         while not own.replaced.is_set() and (left_s := own.asked_s + LEASE_S - self._clock.monotonic()) > 0:
@@ -151,6 +158,7 @@ class Jobs:
         await own.ended.wait()
         if self._started[order.key] is own:
             del self._started[order.key]
+            await own.job.held.aclose()
 
 
 def _end(started: _Started, work: asyncio.Task[JobStatus]) -> None:
@@ -175,5 +183,6 @@ async def _outcome(action: str, handler: _Work, job: Job[Any]) -> JobStatus:
     return msgspec.structs.replace(job.status(), ended=True, result=result, error=error, error_code=code)
 
 
-async def _nothing(_job: Job[None]) -> None:
+async def _nothing(job: Job[None]) -> None:
     """Like any job, it has replaced the previous one of its key."""
+    await job.held.aclose()

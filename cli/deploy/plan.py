@@ -60,6 +60,8 @@ class Choices(NamedTuple):
     #: Whether the command line has left out services of the active profiles.
     is_partial: bool = False
     data: DataChoice = DataChoice()
+    #: Whether the data is backed up before an image changes or a job runs.
+    backs_up: bool = False
 
 
 class ServiceChange(NamedTuple):

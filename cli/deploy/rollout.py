@@ -12,6 +12,7 @@ from pyswarm.cli.deploy.builds.images import build_images
 from pyswarm.cli.deploy.dependencies import with_dependencies
 from pyswarm.cli.deploy.generated_secrets import deploying_secrets, generate_secrets
 from pyswarm.cli.deploy.plan import Choices, Plan, Planner
+from pyswarm.cli.deploy.project_data.capture import back_up_before
 from pyswarm.cli.deploy.snapshot import Snapshot
 from pyswarm.cli.deploy.stopping import start_services
 from pyswarm.cli.deploy.storage.data_guard import carry_out
@@ -52,6 +53,8 @@ def deploy_project(
     stopped = to_start(plan, translation, choices)
     if plan.is_empty and not stopped:
         emit(unchanged_line(project, translation, choices, plan, builds=build != "never"))
+    if choices.backs_up:
+        back_up_before(client, project.name, plan)
     # A service waits only for dependencies that are no longer stopped, and an update starts its service.
     services = plan.before.services
     later = [name for name in stopped if not plan.services.keys().isdisjoint(with_dependencies([name], services))]

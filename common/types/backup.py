@@ -93,6 +93,13 @@ class Backup(Object, frozen=True):
     copy_of: Annotated[str, Since(5)] = ""
     #: Only this copy ``is_removed``, or another one stands for the backup's removal.
     is_dropped: Annotated[bool, Since(5)] = False
+    #: Made before a deployment. It expires once no project's history names it, unless it is its volume's newest.
+    is_for_deployment: Annotated[bool, Since(5)] = False
+
+    @property
+    def expires_with_volume(self) -> bool:
+        """Whether nobody has asked for it, so that it goes a week after its volume."""
+        return self.is_default or self.is_for_deployment
 
     @property
     def original_id(self) -> str:
@@ -151,6 +158,8 @@ class BackupSetOrder(Object, frozen=True):
     max_pause_s: float = 0.0
     #: A volume that still has this fingerprint needs no new backup.
     fingerprints: dict[str, str] = {}
+    #: The operation's previous job has copied the volumes, and only those copies may be stored.
+    is_captured: bool = False
 
 
 class BackupSetResult(Object, frozen=True):

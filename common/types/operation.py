@@ -34,6 +34,8 @@ class OperationSpec(Object, frozen=True):
     parent: str = ""
     #: Nobody has asked for it, so it is cancelled when anything else needs its volumes.
     is_preemptible: Annotated[bool, Since(4)] = False
+    #: A backup before a deployment, whose end says nothing about the schedule of its volumes.
+    is_for_deployment: Annotated[bool, Since(5)] = False
 
 
 class Operation(Object, frozen=True):

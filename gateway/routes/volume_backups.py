@@ -45,6 +45,7 @@ def _shown(copies: list[Backup], hostnames: dict[str, str], now_s: float) -> dic
         "VerifiedAt": backup.verified_at,
         "State": backup.state.value,
         "Scheduled": backup.is_scheduled,
+        "ForDeployment": backup.is_for_deployment,
         "SizeBytes": backup.snapshot.size_bytes,
         "AddedBytes": backup.snapshot.added_bytes,
         "Store": repository.store or f"node {hosts[0]}",

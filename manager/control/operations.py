@@ -54,7 +54,8 @@ class OperationControl:
 
     def _status(self, view: View, op: Operation) -> OperationStatus:
         """An operation that waits for a part of its own shows that part's progress."""
-        shown = next(iter(_parts(view, op)), op) if not op.state.ended else op
+        parts = _parts(view, op) if not op.state.ended else []
+        shown = min(parts, key=lambda part: bool(self._progress(part.id).waits_for), default=op)
         step = op.step if shown is op else f"{steps.title(shown)}: {shown.step}"
         return OperationStatus(operation=replace(op, step=step, data=b""), progress=self._progress(shown.id))
 

@@ -47,6 +47,7 @@ from pyswarm.manager.control.volumes.copies import VolumeCopies
 from pyswarm.manager.control.volumes.hosts import HostSearch
 from pyswarm.manager.control.volumes.listing_removal import VolumeControl
 from pyswarm.manager.control.volumes.mounted import MountedVolumes
+from pyswarm.manager.control.volumes.projects import ProjectDataControl
 from pyswarm.manager.control.volumes.update import VolumeUpdates
 from pyswarm.manager.control.why import WhyControl
 from pyswarm.manager.monitoring.status.collector import StatusCollector
@@ -123,6 +124,7 @@ class ControlServicer:
             volume_copies,
             volumes,
             Baselines(store, raft, queries),
+            ProjectDataControl(store, raft),
             ClusterControl(store, raft, CAChanges(identity, clock)),
             EngineReach(store, queries, engines, self._leader, identity.node_id),
             FileControl(store, clock),

@@ -5,11 +5,13 @@ from pyswarm.manager.storage import drain
 from pyswarm.manager.storage.backups import copy, create, prune, read, records, replacement, restore, verify
 from pyswarm.manager.storage.operations import conversion, failover, growth, move, standby_change, sync
 from pyswarm.manager.storage.operations.steps import DRAIN, Kind
+from pyswarm.manager.storage.projects import restore as project_restore
 from pyswarm.manager.storage.recovery import node_failover
 
 KINDS: dict[str, Kind] = {
     failover.KIND: failover,
     node_failover.KIND: node_failover,
+    project_restore.KIND: project_restore,
     DRAIN: drain,
     "move": move,
     CONVERSION: conversion,

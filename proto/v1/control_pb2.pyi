@@ -328,6 +328,14 @@ class BackupVolumeRequest(_message.Message):
     max_pause: str
     def __init__(self, ref: _Optional[str] = ..., store: _Optional[str] = ..., max_pause: _Optional[str] = ...) -> None: ...
 
+class ProjectDataRequest(_message.Message):
+    __slots__ = ("name", "options")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    OPTIONS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    options: bytes
+    def __init__(self, name: _Optional[str] = ..., options: _Optional[bytes] = ...) -> None: ...
+
 class RestoreVolumeRequest(_message.Message):
     __slots__ = ("name", "backup", "node", "settings", "labels", "replace")
     class SettingsEntry(_message.Message):

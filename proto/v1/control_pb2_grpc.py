@@ -193,6 +193,21 @@ class ControlStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RestoreVolumeRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.BackupOperation.FromString,
                 _registered_method=True)
+        self.BackupProject = channel.unary_unary(
+                '/pyswarm.v1.Control/BackupProject',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ProjectDataRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+                _registered_method=True)
+        self.PlanRestore = channel.unary_unary(
+                '/pyswarm.v1.Control/PlanRestore',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ProjectDataRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+                _registered_method=True)
+        self.RestoreProject = channel.unary_unary(
+                '/pyswarm.v1.Control/RestoreProject',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ProjectDataRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+                _registered_method=True)
         self.VerifyBackup = channel.unary_unary(
                 '/pyswarm.v1.Control/VerifyBackup',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ReadVolumeBackupRequest.SerializeToString,
@@ -672,8 +687,28 @@ class ControlServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def VerifyBackup(self, request, context):
+    def BackupProject(self, request, context):
+        """All data of a Compose project. The replies have a ProjectData.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def PlanRestore(self, request, context):
         """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RestoreProject(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def VerifyBackup(self, request, context):
+        """These start operations too.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -1184,6 +1219,21 @@ def add_ControlServicer_to_server(servicer, server):
                     servicer.RestoreVolume,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RestoreVolumeRequest.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.BackupOperation.SerializeToString,
+            ),
+            'BackupProject': grpc.unary_unary_rpc_method_handler(
+                    servicer.BackupProject,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ProjectDataRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.SerializeToString,
+            ),
+            'PlanRestore': grpc.unary_unary_rpc_method_handler(
+                    servicer.PlanRestore,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ProjectDataRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.SerializeToString,
+            ),
+            'RestoreProject': grpc.unary_unary_rpc_method_handler(
+                    servicer.RestoreProject,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ProjectDataRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.SerializeToString,
             ),
             'VerifyBackup': grpc.unary_unary_rpc_method_handler(
                     servicer.VerifyBackup,
@@ -2296,6 +2346,87 @@ class Control:
             '/pyswarm.v1.Control/RestoreVolume',
             pyswarm_dot_proto_dot_v1_dot_control__pb2.RestoreVolumeRequest.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_control__pb2.BackupOperation.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def BackupProject(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/BackupProject',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ProjectDataRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PlanRestore(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/PlanRestore',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ProjectDataRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RestoreProject(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/RestoreProject',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ProjectDataRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -23,7 +23,7 @@ from pyswarm.agent.volumes.stores import Repositories
 from pyswarm.common.backupstores import rest
 from pyswarm.common.backupstores.disk import DiskStore
 from pyswarm.common.runtime.clock import SystemClock
-from pyswarm.common.types.backup import Backup, BackupOrder, ReadOrder, Snapshot
+from pyswarm.common.types.backup import Backup, BackupOrder, BackupSetOrder, BackupSetResult, ReadOrder, Snapshot
 from pyswarm.common.types.backup_store import Repository, RepositoryAccess, RepositoryGrant
 from pyswarm.common.types.operation import JobOrder, JobStatus
 
@@ -96,6 +96,25 @@ async def test_a_failed_backup_says_why_and_leaves_the_last_one_intact(
 
     host.repository = repository
     assert (await host.run("backup.verify", ReadOrder(backup=good, grant=host.grant))).error == ""
+
+
+async def test_only_the_captured_data_is_stored(host: Host) -> None:
+    table = host.volumes.store.paths("data").live / "table"
+    order = BackupSetOrder(grants={"data": host.grant}, is_captured=True)
+    table.write_bytes(b"old")
+    assert (await host.run("backup.capture", order)).error == ""
+    table.write_bytes(b"migrated")
+    stored = msgspec.msgpack.decode((await host.run("backup.create-set", order)).result, type=BackupSetResult)
+    assert [each.snapshot and each.snapshot.size_bytes for each in stored.made.values()] == [len(b"old")]
+    assert "its copy of the data is gone" in (await host.run("backup.create-set", order)).error
+    assert host.volumes.snapshots.names("data") == []
+
+
+async def test_a_cleanup_removes_the_captured_data(host: Host) -> None:
+    await host.run("backup.capture", BackupSetOrder(grants={"data": host.grant}))
+    assert host.volumes.snapshots.names("data") == ["backup"]
+    await host.jobs.run(JobOrder(key="op", sequence=99))
+    assert host.volumes.snapshots.names("data") == []
 
 
 async def test_the_next_daemon_removes_what_a_killed_backup_has_left(host: Host) -> None:

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from pyswarm.agent.engine.pauses import PauseTooShort
 from pyswarm.agent.volumes.backups import copies
 from pyswarm.agent.volumes.backups.repository import VolumeRepository
-from pyswarm.agent.volumes.backups.sources import Sources
+from pyswarm.agent.volumes.backups.sources import Frozen, Sources
 from pyswarm.agent.volumes.backups.together import Errors, noting
 from pyswarm.agent.volumes.jobs import Job, Jobs
 from pyswarm.agent.volumes.local.directories import flush
@@ -70,6 +70,7 @@ class BackupJobs:
         """Makes the node take orders for them."""
         jobs.register(actions.CREATE_BACKUP, self._create)
         jobs.register(actions.CREATE_BACKUP_SET, self._create_set)
+        jobs.register(actions.CAPTURE_VOLUMES, self._capture)
         jobs.register(actions.SURVEY_VOLUMES, self._survey)
         jobs.register(actions.VERIFY_BACKUP, self._verify)
         jobs.register(actions.DOWNLOAD_BACKUP, self._download)
@@ -125,18 +126,36 @@ class BackupJobs:
             snapshot = replace(snapshot, skipped_devices=len(devices))
             return BackupResult(snapshot=snapshot, pause_s=pause_s, altered=altered, altered_count=count)
 
-        # First, so that no task is paused for a store that is away.
-        for name, grant in order.grants.items():
-            with noting(errors, name):
-                await self._with_restic(grant, VolumeRepository.ensure_created)
-        names, made = order.grants.keys() - errors.keys(), {}
-        async with self._sources.frozen(names, order.max_pause_s, order.fingerprints) as frozen:
+        made = {}
+        async with job.held:
+            frozen = job.held.value if order.is_captured else await self._freeze(job, order)
+            job.held.value = None
+            if not isinstance(frozen, Frozen):
+                # The volumes may have changed since, as a deployment goes on once they are captured.
+                raise FailedPrecondition("the backup was interrupted, and its copy of the data is gone")
             errors |= frozen.errors
             for name, source in sorted(frozen.directories.items()):
                 with noting(errors, name):
                     work = partial(store, name, source, frozen.pause_s)
                     made[name] = await self._with_restic(order.grants[name], work)
         return made, frozen.unchanged
+
+    async def _capture(self, job: Job[BackupSetOrder]) -> BackupSetResult:
+        await job.held.aclose()
+        job.held.value = frozen = await self._freeze(job, job.request)
+        errors = {name: str(error) for name, error in frozen.errors.items()}
+        return BackupSetResult(unchanged=tuple(frozen.unchanged), errors=errors)
+
+    async def _freeze(self, job: Job[Any], order: BackupSetOrder) -> Frozen:
+        """The volumes as they are now, until the job's ``held`` is closed."""
+        errors: Errors = {}
+        # First, so that no task is paused for a store that is away.
+        for name, grant in order.grants.items():
+            with noting(errors, name):
+                await self._with_restic(grant, VolumeRepository.ensure_created)
+        opening = self._sources.frozen(order.grants.keys() - errors.keys(), order.max_pause_s, order.fingerprints)
+        frozen = await job.held.enter_async_context(opening)
+        return frozen._replace(errors=errors | frozen.errors)
 
     async def _survey(self, job: Job[list[str]]) -> dict[str, Survey]:
         return await self._sources.surveys(job.request)

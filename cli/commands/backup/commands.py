@@ -145,7 +145,11 @@ def _row(backup: Any, now: datetime) -> Row:
         "Created": ago(backup["CreatedAt"], now),
         "Size": human_bytes(backup["SizeBytes"]),
         "Added": human_bytes(backup["AddedBytes"]),
-        "Trigger": "schedule" if backup["Scheduled"] else "manual",
+        "Trigger": "schedule"
+        if backup["Scheduled"]
+        else "deployment"
+        if backup.get("ForDeployment")
+        else "manual",
         "State": backup.get("State", "good"),
         "Verified": ago(backup["VerifiedAt"], now) if backup["VerifiedAt"] else "",
     }

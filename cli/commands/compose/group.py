@@ -8,6 +8,7 @@ from pyswarm.common.version import VERSION
 
 VERSION_LINE = f"pyswarm compose version v{VERSION}"
 _COMMANDS = {
+    "backup": Entry("commands.compose.data", "backup", "Back up all data of the project"),
     "build": Entry("commands.compose.build", "build", "Build the services' images on a manager"),
     "config": Entry("commands.compose.config", "config", "Parse, resolve and print the project in canonical form"),
     "cp": Entry("commands.compose.containers.cp", "cp", "Copy files between a service's tasks and this host"),
@@ -23,6 +24,7 @@ _COMMANDS = {
     "ps": Entry("commands.compose.ps", "ps", "List the project's tasks"),
     "pull": Entry("commands.compose.lifecycle.pull", "pull", "Look up newer images, for the next 'up'"),
     "restart": Entry("commands.compose.lifecycle.start", "restart", "Replace the tasks of services"),
+    "restore": Entry("commands.compose.data", "restore", "Put backups in place of all data of the project"),
     "rm": Entry("commands.compose.lifecycle.rm", "rm", "Remove stopped services"),
     "run": Entry("commands.compose.run", "run", "Run a one-off command as a job"),
     "start": Entry("commands.compose.lifecycle.start", "start", "Start stopped services"),

@@ -32,6 +32,7 @@ _without_effect = together(
 @click.option("--build", is_flag=True, help="Build images even if their sources have not changed")
 @click.option("-d", "--detach", is_flag=True, help="Do not wait for the services")
 @click.option("--keep-data", is_flag=True, help="Take data along if an image's VOLUME or a service's name changes")
+@click.option("--no-backup", is_flag=True, help="Do not back up the data before an image changes or a job runs")
 @click.option("--quiet-build", is_flag=True, help="Suppress the output of builds")
 @click.option("--start-empty", is_flag=True, help="Start empty where --keep-data would take data along")
 @click.option("--wait", is_flag=True, help="Wait for the services, even with --detach")
@@ -44,6 +45,7 @@ def up(
     build: bool,
     detach: bool,
     keep_data: bool,
+    no_backup: bool,
     quiet_build: bool,
     start_empty: bool,
     wait: bool,
@@ -67,7 +69,7 @@ def up(
         raise UsageError("--keep-data and --start-empty are incompatible")
     project, translation, choices = selected(options)
     answer = DataChoice("keep" if keep_data else "empty" if start_empty else "", _typed_command())
-    choices = choices._replace(data=answer)
+    choices = choices._replace(data=answer, backs_up=not no_backup)
     plan = deploy_project(
         client,
         project,

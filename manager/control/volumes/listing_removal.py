@@ -283,8 +283,8 @@ def _keep_last_backups(tx: Transaction, lost: VolumeInfo) -> None:
     backups = [copy.backup for copy in copies_of(view, volume) if copy.backup] if volume is not None else []
     in_sets = {backup.id for backup in SetIndex(records.existing(view, view.backups.values())).newest()}
     for kept in (*backups[:1], *(backup for backup in backups if backup.id in in_sets)):
-        for each in records.all_copies(view, kept) if kept.is_default else ():
-            tx.update(replace(each, is_default=False, expires_at=None))
+        for each in records.all_copies(view, kept) if kept.expires_with_volume else ():
+            tx.update(replace(each, is_default=False, is_for_deployment=False, expires_at=None))
 
 
 def _meant(found: list[VolumeInfo]) -> list[VolumeInfo]:

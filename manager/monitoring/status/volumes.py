@@ -57,9 +57,8 @@ def space_problem(view: View, node: Node, volume: Volume, usages: Mapping[str, V
 def copy_problems(view: View, now: datetime) -> Iterator[Problem]:
     """The backups and standbys that fail or are late. Those of a lost node are part of its problem."""
     backups = records.by_volume(records.existing(view, view.backups.values()))
-    operations = sorted(
-        (op for op in view.operations.values() if op.spec.kind == records.BACKUP), key=lambda op: op.created_at
-    )
+    of_kind = (op for op in view.operations.values() if op.spec.kind == records.BACKUP)
+    operations = sorted((op for op in of_kind if not op.spec.is_for_deployment), key=lambda op: op.created_at)
     attempts = {each: op for op in operations if op.state.ended for each in op.spec.volumes}
     running_since = {each: op.created_at for op in operations if not op.state.ended for each in op.spec.volumes}
     for volume in view.volumes.values():

@@ -58,7 +58,7 @@ def removal_notes(view: View, volume: Volume, *, keeps_standby: bool) -> Iterato
         fate = "becomes an ordinary volume there" if keeps_standby else "is deleted too"
         fates.append(f"its standby on {node.description.hostname} {fate}")
     if backup := next((copy.backup for copy in copies if copy.backup is not None), None):
-        stays = "stays for seven days" if backup.is_default else "stays"
+        stays = "stays for seven days" if backup.expires_with_volume else "stays"
         restore = f"pyswarm volume restore {backup.original_id} {name}"
         fates.append(f"its newest backup {stays}: '{restore}' brings it back")
     held = f" had the data of {abridged(users, MAX_SHOWN)}" if users else " is removed"

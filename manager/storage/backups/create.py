@@ -33,7 +33,7 @@ from pyswarm.manager.store.state import Transaction, View
 from pyswarm.proto import jobs as actions
 
 MAX_BACKUPS_PER_VOLUME = 1000
-_PREPARING, _COPYING, _RECORDING = "choosing a store", "copying", "writing the record"
+_PREPARING, _CAPTURING, _COPYING, _RECORDING = "choosing a store", "capturing", "copying", "writing the record"
 #: Unpausing takes a moment too, which the limits of default backups include.
 _UNPAUSE_S = 0.25
 _MAX_ERROR_CHARS = 400
@@ -61,6 +61,8 @@ class _Data(records.RepositoryUser, frozen=True, kw_only=True):
     unchanged_id: str = ""
     #: By name, why volumes have dropped out of the set.
     errors: dict[str, str] = {}
+    #: Only for the backups of a project, whose IDs are told before they are stored.
+    backup_id: str = ""
 
     @property
     def members(self) -> list["_Data"]:
@@ -100,6 +102,33 @@ def begin_set(tx: Transaction, members: Sequence[sets.Member], max_pause_s: floa
     return _begin(tx, [each.volume for each in members], replace(first, others=tuple(others)))
 
 
+def begin_for_project(
+    tx: Transaction, members: Sequence[sets.Member], max_pause_s: float, store_name: str, about: OperationSpec
+) -> Operation:
+    """Starts the backups of volumes of one node, which are captured all or not at all. From then on the
+    operation's result has their IDs. ``about`` has the labels, and says whether a deployment follows."""
+    first, *others = (
+        replace(
+            _data_for(tx, each.volume, max_pause_s),
+            store_name=store_name or each.volume.settings.backup_to,
+            is_scheduled=False,
+            member_survey=each.survey,
+            unchanged_id=each.unchanged.id if each.unchanged is not None else "",
+            backup_id=new_id(),
+        )
+        for each in members
+    )
+    data = replace(first, others=tuple(others))
+    spec = replace(
+        _spec_of([each.volume for each in members], data),
+        labels=about.labels,
+        is_for_deployment=about.is_for_deployment,
+        # What could follow a deployment at once before there were such backups still can.
+        is_preemptible=about.is_for_deployment,
+    )
+    return steps.begin(tx, spec, data, _PREPARING)
+
+
 def _data_for(tx: Transaction, volume: Volume, max_pause_s: float) -> _Data:
     if not volume.uid:
         tx.update(volume := replace(volume, uid=new_id()))
@@ -123,8 +152,12 @@ def _data_for(tx: Transaction, volume: Volume, max_pause_s: float) -> _Data:
 
 
 def _begin(tx: Transaction, volumes: Sequence[Volume], data: _Data) -> Operation:
+    return steps.begin(tx, _spec_of(volumes, data), data, _PREPARING)
+
+
+def _spec_of(volumes: Sequence[Volume], data: _Data) -> OperationSpec:
     members = data.members
-    about = OperationSpec(
+    return OperationSpec(
         kind=records.BACKUP,
         name=f"{data.spec.hostname}/{abridged([each.spec.name for each in members], _MAX_NAMED)}",
         # Users who are limited to a stack must not learn of the volumes of another.
@@ -132,7 +165,6 @@ def _begin(tx: Transaction, volumes: Sequence[Volume], data: _Data) -> Operation
         volumes=tuple(volume.id for volume in volumes),
         is_preemptible=any(each.survey is not None for each in members),
     )
-    return steps.begin(tx, about, data, _PREPARING)
 
 
 def next_step(view: View, op: Operation) -> Run | Wait:
@@ -158,7 +190,13 @@ def next_step(view: View, op: Operation) -> Run | Wait:
         grants={each.spec.name: access(each) for each in data.members},
         max_pause_s=max_pause_s,
         fingerprints={name: backup.fingerprint for name, backup in unchanged if backup and backup.is_good},
+        is_captured=bool(op.result),
     )
+    if op.step == _CAPTURING:
+        return Run(
+            [Order.of(data.node_id, actions.CAPTURE_VOLUMES, together)],
+            lambda tx, results: _captured(tx.view, op, data, steps.result_of(actions.CAPTURE_VOLUMES, results[0])),
+        )
     return Run(
         [Order.of(data.node_id, actions.CREATE_BACKUP_SET, together)],
         lambda tx, results: _set_copied(tx, op, data, steps.result_of(actions.CREATE_BACKUP_SET, results[0])),
@@ -181,7 +219,7 @@ def _prepared(view: View, op: Operation, data: _Data) -> Operation:
         try:
             repository, notes = _repository_for(view, member, backups.get(member.repository.volume_id, []))
         except PyswarmError as exc:
-            if not data.others:
+            if not data.others or data.backup_id:
                 raise
             errors[member.spec.name] = str(exc)
         else:
@@ -208,7 +246,18 @@ def _copying(op: Operation, data: _Data, members: Sequence[_Data], errors: dict[
     """The operation as it goes on with these members."""
     if not members:
         return _failed(op, data, errors)
-    return steps.advanced(op, _COPYING, replace(members[0], others=tuple(members[1:]), errors=errors))
+    step = _CAPTURING if data.backup_id else _COPYING
+    return steps.advanced(op, step, replace(members[0], others=tuple(members[1:]), errors=errors))
+
+
+def _captured(view: View, op: Operation, data: _Data, result: BackupSetResult) -> Operation:
+    if result.errors:
+        return _failed(op, data, result.errors)
+    ids = (
+        view.backups.find(each.unchanged_id).original_id if each.spec.name in result.unchanged else each.backup_id
+        for each in data.members
+    )
+    return steps.advanced(op, _COPYING, result=" ".join(ids))
 
 
 def _failed(op: Operation, data: _Data, errors: dict[str, str]) -> Operation:
@@ -285,10 +334,11 @@ def _set_recorded(
     if errors:
         return _failed(op, data, errors)
     if not backups:
-        return steps.completed(op)
+        return steps.completed(op, op.result)
     # The catalog ends the operation once it has written a record to the store of its first repository.
     waiting = replace(data, repository=backups[0].repository, others=tuple(members))
-    return steps.advanced(op, _RECORDING, waiting, result=" ".join(b.id for b in backups), is_committed=True)
+    ids = op.result or " ".join(backup.id for backup in backups)
+    return steps.advanced(op, _RECORDING, waiting, result=ids, is_committed=True)
 
 
 def _warnings(result: BackupResult, snapshot: Snapshot) -> Iterator[str]:
@@ -308,7 +358,7 @@ def _record(
     if any(b.snapshot.id == snapshot.id and b.repository == data.repository for b in tx.view.backups.values()):
         raise FailedPrecondition(f"{data.spec.hostname} has reported an earlier backup as the new one")
     backup = Backup(
-        id=new_id(),
+        id=data.backup_id or new_id(),
         snapshot=snapshot,
         spec=data.spec,
         repository=data.repository,
@@ -317,6 +367,7 @@ def _record(
         is_default=data.survey is not None,
         fingerprint=(data.survey or data.member_survey or Survey()).fingerprint,
         backup_set=backup_set,
+        is_for_deployment=op.spec.is_for_deployment,
     )
     tx.create(backup)
     return backup

@@ -18,6 +18,7 @@ from pyswarm.manager.storage.operations.steps import EVICTION, completed
 from pyswarm.manager.storage.operations.targets import name_of_node
 from pyswarm.manager.storage.stores.choice import free_bytes, is_elsewhere
 from pyswarm.manager.store.state import MAX_CHANGES, Transaction, View
+from pyswarm.manager.tasks.deployments.history import held_backups
 
 #: Nodes do not report smaller changes of their free space, so one that reports this much may have none.
 FULL_BYTES = 64 * MIB
@@ -33,7 +34,7 @@ def evicted_backups(view: View, now: datetime) -> list[Backup]:
     if not full:
         return []
     index = SetIndex(records.existing(view, view.backups.values()))
-    needed = {*_needed(view), *(backup.original_id for backup in index.newest())}
+    needed = {*_needed(view), *held_backups(view), *(backup.original_id for backup in index.newest())}
     prunings = latest_operations(view, records.PRUNE)
     evicted: list[Backup] = []
     for node_id in (each for each in full if not is_gone(view, each)):

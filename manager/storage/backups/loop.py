@@ -87,7 +87,8 @@ class BackupLoop(StoreLoop):
             await store.update(_end_failed_restores, reason="failed restore")
         for uid, name in set(backed_up_successors(store.view)) if has_changed else ():
             await store.update(partial(continue_as, uid, name), reason="successor")
-        if (await self._follow_gaps(now) or has_changed) and retention.expired_backups(store.view):
+        has_changed |= await self._follow_gaps(now)
+        if (has_changed and retention.expired_backups(store.view)) or retention.past_deployments(store.view, now):
             await store.update(_expire, reason="backup retention")
         if evicted := evicted_backups(store.view, now):
             log.warning("old backups are deleted, as their hosts' disks are full", count=len(evicted))
@@ -180,7 +181,8 @@ def _end_failed_restores(tx: Transaction) -> None:
 
 
 def _expire(tx: Transaction) -> None:
-    for backup in records.removed(tx.view, retention.expired_backups(tx.view))[:MAX_CHANGES]:
+    expired = [*retention.expired_backups(tx.view), *retention.past_deployments(tx.view, tx.now)]
+    for backup in records.removed(tx.view, expired)[:MAX_CHANGES]:
         tx.update(backup)
 
 

@@ -2,11 +2,13 @@
 the two, and starts the tasks. The record keeps its ``uid`` and settings, and the replaced data becomes a volume of
 its own. Pure.
 
-If the volume's node is gone, another node gets the data and the record.
+If the volume's node is gone, another node gets the data and the record. As a part of a project's restore, it waits
+before the stop, before the swap and after it, so that all volumes take these steps together.
 """
 
 from collections import Counter
 from collections.abc import Sequence
+from datetime import datetime
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -19,7 +21,7 @@ from pyswarm.common.text import one_line
 from pyswarm.common.types import Node, NodeAvailability, TaskState, Volume, VolumeSpec
 from pyswarm.common.types.backup import Backup, RestoreOrder
 from pyswarm.common.types.backup_store import Repository
-from pyswarm.common.types.operation import Operation, OperationSpec, StreamEnd
+from pyswarm.common.types.operation import Operation, OperationSpec, OperationState, StreamEnd
 from pyswarm.common.types.replacement import KEPT_INFIX, STAGING_SUFFIX, FormerData, Swap
 from pyswarm.common.types.replication import ReplicaOrder, Replication
 from pyswarm.common.types.volume import Replacement, VolumeSettings
@@ -47,6 +49,9 @@ STOPPING: Final = "stopping its tasks"
 SWAPPING: Final = "swapping"
 CLEARING: Final = "clearing the outdated standby"
 STARTING: Final = "starting its tasks"
+#: Where a part waits.
+STAGED: Final = "restored"
+CHECKED: Final = "ready to swap"
 
 #: A swap that a node did not confirm may have happened, so it is asked again. Time in which it is down is free.
 MAX_SWAP_ATTEMPTS = 3
@@ -80,7 +85,7 @@ def begin(tx: Transaction, volume: Volume, source: Backup | StreamEnd | Volume, 
         _require_swappable(tx.view, volume, source, node)
         incoming = kept = source.spec.name
     else:
-        incoming, kept = stem + STAGING_SUFFIX, f"{stem}{KEPT_INFIX}{tx.now:%Y%m%d-%H%M%S}"
+        incoming, kept = stem + STAGING_SUFFIX, kept_name(name, time_in_name(tx.now))
     stack = records.stack_label(volume.spec.labels)
     swap = Swap(
         name=name,
@@ -107,6 +112,16 @@ def begin(tx: Transaction, volume: Volume, source: Backup | StreamEnd | Volume, 
     # Whatever waits for the lost node cannot succeed. A failover or a recovery can.
     is_stuck = running is not None and is_gone(tx.view, volume.node_id) and not _is_rescue(running, volume)
     return steps.begin(tx, spec, data, PREPARING, preempt=is_stuck)
+
+
+def time_in_name(at: datetime) -> str:
+    """How the name of replaced data says when its replacement began."""
+    return f"{at:%Y%m%d-%H%M%S}"
+
+
+def kept_name(name: str, time: str) -> str:
+    """The name of a volume's replaced data."""
+    return f"{name[:_MAX_STEM_CHARS]}{KEPT_INFIX}{time}"
 
 
 def _is_rescue(op: Operation, lost: Volume) -> bool:
@@ -187,6 +202,12 @@ def _require_swappable(view: View, volume: Volume, other: Volume, node: Node) ->
 
 def next_step(view: View, op: Operation) -> Run | Wait:
     """What to do now."""
+    if op.spec.parent and op.step in (STAGED, CHECKED, STARTING):
+        parent = view.operations.get(op.spec.parent)
+        if parent is not None and parent.state is OperationState.RUNNING:
+            return Wait("the other volumes")
+        ended = steps.completed(op, op.result) if op.step == STARTING else steps.aborted(op, "")
+        return Run((), lambda _tx, _results: ended)
     decide = {
         PREPARING: _prepare,
         RESTORING: _restore,
@@ -199,10 +220,17 @@ def next_step(view: View, op: Operation) -> Run | Wait:
     return decide(view, op, data, _volume(view, data))
 
 
+def continued(op: Operation) -> Operation:
+    """A part that is ``STAGED`` or ``CHECKED``, at its next step."""
+    if op.step == STAGED:
+        return _stopping(op, steps.data_of(op, _Data))
+    return advanced(op, SWAPPING, is_committed=True)
+
+
 def cleanup(_view: View, op: Operation) -> Sequence[Order]:
     """Removes the restored data unless it has become the volume's."""
     data = steps.data_of(op, _Data)
-    return [_order(data, actions.DISCARD_REPLACEMENT)] if op.step in (RESTORING, STOPPING, SWAPPING) else []
+    return [] if op.step in (PREPARING, CLEARING, STARTING) else [_order(data, actions.DISCARD_REPLACEMENT)]
 
 
 def _volume(view: View, data: _Data) -> Volume:
@@ -220,15 +248,19 @@ def _stopping(op: Operation, data: _Data) -> Operation:
     return advanced(op, STOPPING, stops=stops)
 
 
+def _staged(op: Operation, data: _Data) -> Operation:
+    return advanced(op, STAGED) if op.spec.parent else _stopping(op, data)
+
+
 def _prepare(_view: View, op: Operation, data: _Data, _volume: Volume) -> Run:
-    following = advanced(op, RESTORING) if data.swap.is_staged else _stopping(op, data)
+    following = advanced(op, RESTORING) if data.swap.is_staged else _staged(op, data)
     return Run([_order(data, actions.PREPARE_REPLACEMENT)], lambda _tx, _results: following)
 
 
 def _restore(view: View, op: Operation, data: _Data, volume: Volume) -> Run | Wait:
     order = RestoreOrder(volume=data.swap.incoming, settings=volume.settings, labels=volume.spec.labels)
     job = restore.job(view, op, data.node_id, order, data.backup or data.sender)
-    return records.wait_for_pruning(view, op) or Run([job], lambda _tx, _results: _stopping(op, data))
+    return records.wait_for_pruning(view, op) or Run([job], lambda _tx, _results: _staged(op, data))
 
 
 def _commit(_view: View, op: Operation, data: _Data, _volume_before: Volume) -> Run:
@@ -239,7 +271,8 @@ def _commit(_view: View, op: Operation, data: _Data, _volume_before: Volume) -> 
         swap = replace(
             data.swap, inode=result_of(actions.CHECK_REPLACEMENT, results[0]), epoch=volume.replication.epoch + 1
         )
-        return advanced(op, SWAPPING, replace(data, swap=swap), is_committed=True)
+        checked = advanced(op, CHECKED, replace(data, swap=swap))
+        return checked if op.spec.parent else continued(checked)
 
     return Run([_order(data, actions.CHECK_REPLACEMENT)], then)
 

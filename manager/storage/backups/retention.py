@@ -12,12 +12,15 @@ from pyswarm.manager.storage.backups import defaults, records
 from pyswarm.manager.storage.backups.sets import SetIndex
 from pyswarm.manager.storage.stores.choice import is_elsewhere
 from pyswarm.manager.store.state import View
+from pyswarm.manager.tasks.deployments.history import held_backups
 
 KEEP_AFTER_REMOVAL = timedelta(days=7)
 #: The leader looks every minute. What it finds later than this was missed: the clock has jumped, or no leader ran.
 MISSED_AFTER = timedelta(hours=1)
 #: After a gap in a volume's schedule, this is the time to correct a clock before retention goes by it.
 WAIT_AFTER_GAP = timedelta(days=1)
+#: A deployment gets this long to enter its backups into the history.
+_RECORDED_WITHIN = timedelta(minutes=5)
 #: Retention never waits for a volume with so many backups, which is half of the limit.
 _MAX_HELD = 500
 
@@ -52,7 +55,22 @@ def expired_backups(view: View) -> list[Backup]:
             kept = _kept(view, volume, own) | _kept_in_sets(volume, index, replaced_at)
             kept |= _kept_at_own_interval(volume, records.existing(view, own), every_s)
             expired += [backup for backup in own if backup.original_id not in kept]
-    return expired
+    held = held_backups(view)
+    return [backup for backup in expired if backup.original_id not in held]
+
+
+def past_deployments(view: View, now: datetime) -> list[Backup]:
+    """The backups of deployments that have left the history. A volume's newest stays, as does the one that it was
+    restored from, and the rest of their sets."""
+    made = [backup for backup in records.listed(view) if backup.is_for_deployment]
+    if not made:
+        return []
+    existing = records.existing(view, records.listed(view))
+    kept = {*held_backups(view), *(backup.original_id for backup in SetIndex(existing).newest())}
+    kept |= {backups[-1].original_id for backups in records.by_volume(existing).values()}
+    kept |= {each.replacement.backup_id for each in view.volumes.values() if each.replacement is not None}
+    old = (each for each in made if now - each.made_at > _RECORDED_WITHIN and each.original_id not in kept)
+    return records.distinct(view, old)
 
 
 def _kept(view: View, volume: Volume, backups: Sequence[Backup]) -> set[str]:
@@ -113,15 +131,15 @@ def after_removals(
     checked_at: datetime = EPOCH,
     has_jumped: bool = False,
 ) -> Iterator[Backup]:
-    """The default backups that change because their volume was removed, is back, or has been gone for a week. That
-    week begins again if the clock ``has_jumped`` or evidently was wrong, and unless this leader saw it end: it has
-    last looked at ``checked_at``.
+    """The backups that nobody has asked for, and that change because their volume was removed, is back, or has
+    been gone for a week. That week begins again if the clock ``has_jumped`` or evidently was wrong, and unless
+    this leader saw it end: it has last looked at ``checked_at``.
 
     A missing record is no removal: a restored swarm finds backups of volumes that it has never known.
     """
     uids, in_a_week = {volume.uid for volume in view.volumes.values()}, now + KEEP_AFTER_REMOVAL
     for backup in view.backups.values():
-        if not backup.is_default or backup.is_removed:
+        if not backup.expires_with_volume or backup.is_removed:
             continue
         if backup.repository.volume_id in uids:
             if backup.expires_at is not None:

@@ -18,8 +18,8 @@ RETRY_PRUNING_AFTER = timedelta(minutes=30)
 
 def latest_operations(view: View, kind: str) -> dict[str, Operation]:
     """The latest operation of a kind on each volume, as far as operations are kept."""
-    of_kind = sorted((op for op in view.operations.values() if op.spec.kind == kind), key=lambda op: op.created_at)
-    return {locked: op for op in of_kind for locked in op.spec.volumes}
+    of_kind = (op for op in view.operations.values() if op.spec.kind == kind and not op.spec.is_for_deployment)
+    return {locked: op for op in sorted(of_kind, key=lambda op: op.created_at) for locked in op.spec.volumes}
 
 
 def due_prunings(view: View, now: datetime) -> list[list[Backup]]:

@@ -302,6 +302,7 @@ FOR_OPERATORS = (
     "POST /pyswarm/stacks/foreign",
     *("POST /pyswarm/backups/{ref}/verify", "POST /pyswarm/backups/{ref}/download"),
     *("POST /pyswarm/volumes/{name}/backup", "POST /pyswarm/volumes/{name}/restore"),
+    *("POST /pyswarm/projects/{name}/backup", "POST /pyswarm/projects/{name}/restore"),
     *(f"{method} /pyswarm/operations/{{ref}}/archive" for method in ("GET", "PUT")),
     *(f"POST /pyswarm/volumes/{{name}}/{verb}" for verb in ("baseline", "compare", "sync")),
     "GET /pyswarm/volumes/{name}/baseline",

@@ -93,6 +93,8 @@ class Host:
     records: dict[str, bytes] = field(default_factory=dict)
     #: The IDs of the snapshots that it has made without the leader hearing of them, by the keys of their jobs.
     unreported: dict[str, set[str]] = field(default_factory=dict)
+    #: The copies that wait to be stored, by the keys of their jobs and the volumes' names.
+    captured: dict[str, dict[str, Data]] = field(default_factory=dict)
     #: By the task's ID.
     containers: dict[str, Container] = field(default_factory=dict)
     #: Of the nodes that it was before.

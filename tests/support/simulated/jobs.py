@@ -244,18 +244,34 @@ class Job:
         return {name: Survey(size_bytes=1, fingerprint=str(hash((d.inode, d.data)))) for name, d in found.items()}
 
     def backup_create(self, order: BackupOrder) -> BackupResult:
+        return self._store(order, None)
+
+    def _store(self, order: BackupOrder, captured: Data | None) -> BackupResult:
         snapshot_id = hashlib.sha256(new_id().encode()).hexdigest()
-        self._snapshots(order)[snapshot_id] = self._host.directory(order.volume).data
+        data = self._host.directory(order.volume).data if captured is None else captured
+        self._snapshots(order)[snapshot_id] = data
         self._host.unreported.setdefault(self._order.key, set()).add(snapshot_id)
         return BackupResult(snapshot=Snapshot(id=snapshot_id))
 
-    def backup_create_set(self, order: BackupSetOrder) -> BackupSetResult:
+    def _unchanged(self, order: BackupSetOrder) -> tuple[str, ...]:
         surveys = self.backup_survey(list(order.fingerprints))
-        unchanged = tuple(name for name, each in surveys.items() if each.fingerprint == order.fingerprints[name])
+        return tuple(name for name, each in surveys.items() if each.fingerprint == order.fingerprints[name])
+
+    def backup_capture(self, order: BackupSetOrder) -> BackupSetResult:
+        unchanged = self._unchanged(order)
+        changed = order.grants.keys() - unchanged
+        self._host.captured[self._order.key] = {name: self._host.directory(name).data for name in changed}
+        return BackupSetResult(unchanged=unchanged)
+
+    def backup_create_set(self, order: BackupSetOrder) -> BackupSetResult:
+        captured = self._host.captured.pop(self._order.key, None) if order.is_captured else {}
+        if captured is None:
+            raise FailedPrecondition("the backup was interrupted")
+        unchanged = tuple(order.grants.keys() - captured.keys()) if order.is_captured else self._unchanged(order)
         made, errors = {}, {}
         for name in sorted(order.grants.keys() - unchanged):
             try:
-                made[name] = self.backup_create(BackupOrder(volume=name, grant=order.grants[name]))
+                made[name] = self._store(BackupOrder(volume=name, grant=order.grants[name]), captured.get(name))
             except PyswarmError as exc:
                 errors[name] = str(exc)
         return BackupSetResult(made=made, unchanged=unchanged, errors=errors)

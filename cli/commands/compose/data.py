@@ -1,0 +1,77 @@
+"""``pyswarm compose backup`` and ``restore``."""
+
+import click
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.commands.compose.project import project_name
+from pyswarm.cli.deploy.project_data.requests import ask, newest_backup, operation
+from pyswarm.cli.deploy.project_data.restore import plan_restore, run, show
+from pyswarm.cli.deploy.snapshot import take_snapshot
+from pyswarm.cli.deploy.waiting.watch import wait_until_up
+from pyswarm.cli.parsing.base import ParsedType, command, is_confirmed, pass_client
+from pyswarm.cli.shared.errors import CliError, UsageError
+from pyswarm.cli.shared.output import emit_lines
+from pyswarm.cli.specs.mode import is_job, mode_of
+from pyswarm.cli.tasks.log_stream import MOMENT
+from pyswarm.cli.tasks.progress.operation import wait_ended
+from pyswarm.cli.tasks.states import is_stopped
+from pyswarm.common.text import escaped, excerpt
+from pyswarm.common.volume_settings import parse_pause
+
+
+def _pause_s(text: str) -> float:
+    try:
+        return parse_pause(text)
+    except ValueError as exc:
+        raise ValueError(f'invalid maximum pause "{excerpt(text)}": it must be {exc}') from exc
+
+
+@command("backup", "pyswarm compose backup\npyswarm compose -p shop backup --to offsite")
+@click.option("--to", "store", metavar="STORE", default="", help="Backup store [each volume's, or the default]")
+@click.option(
+    "--max-pause", type=ParsedType("duration", _pause_s), default="5m", help="Fail rather than pause longer [5m]"
+)
+@pass_client
+def backup(client: Client, store: str, max_pause: float) -> None:
+    """Back up all volumes and paths of the project, and print the backups' IDs. These never expire.
+
+    Containers that write to them are paused while the last changes are copied.
+    """
+    project = project_name()
+    answer = ask(client, project, "backup", {"Store": store, "MaxPause": max_pause})
+    errors = [f"{part['Reason']}; {newest_backup(part)}" for part in answer.get("LeftOut", ())]
+    if not errors and not answer.get("Operations"):
+        raise CliError(f"project {project} has no data to back up: 'pyswarm compose ls' lists the projects")
+    for operation_id in answer.get("Operations", ()):
+        ended = wait_ended(client, operation(client, operation_id))
+        if ended["State"] == "completed":
+            emit_lines(ended["Result"].split())
+        else:
+            errors.append(ended["Error"] or f"the backup of {ended['Name']} was cancelled")
+    if errors:
+        raise CliError(escaped(f"not all data of project {project} was backed up: {'; '.join(errors)}"))
+
+
+@command("restore", "pyswarm compose restore\npyswarm compose -p shop restore --at 2026-05-01T12:00")
+@click.option("--at", type=MOMENT, help="Take the last backups before a time, or before so long ago (3h)")
+@click.option("--replaced", metavar="NAME", default="", help="Bring back the data that a restore has replaced")
+@click.option("-f", "--force", is_flag=True, help="Do not prompt for confirmation")
+@pass_client
+def restore(client: Client, at: str | None, replaced: str, force: bool) -> None:
+    """Put the newest backups of all volumes and paths of the project in place of its data.
+
+    They are restored beside the data while the project runs. It is stopped for the swap, and the replaced data is
+    kept.
+    """
+    if at and replaced:
+        raise UsageError("--at and --replaced are incompatible")
+    project = project_name()
+    plan = plan_restore(client, project, at=at or "", replaced=replaced)
+    show(plan)
+    if not (force or plan.running_id or is_confirmed(client)):
+        raise CliError("nothing was restored")
+    run(client, plan, stay_stopped=False)
+    now = take_snapshot(client, project)
+    lasting = {name: each for name, each in now.services.items() if not is_job(mode_of(each["Spec"]))}
+    if names := sorted(name for name, each in lasting.items() if not is_stopped(each)):
+        wait_until_up(client, project, names, now, is_changed=True)

@@ -1,0 +1,86 @@
+"""The backup that ``up`` takes before it changes an image or runs a job."""
+
+import time
+from contextlib import suppress
+from typing import Any
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.deploy.plan import Plan
+from pyswarm.cli.deploy.project_data.requests import POLL_S, ask, newest_backup, operation
+from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.cli.shared.output import emit, warn
+from pyswarm.cli.specs.mode import is_job, mode_of
+from pyswarm.cli.specs.schedule import has_schedule
+from pyswarm.cli.tasks.progress.operation import wait_ended
+from pyswarm.common.text import abridged, escaped
+
+MAX_WAIT_S = 30
+_MAX_NAMED = 5
+
+
+def back_up_before(client: Client, project: str, plan: Plan) -> tuple[str, ...]:
+    """Takes the backup if the plan changes an image or runs a job."""
+    specs = [change.request.spec for change in plan.services.values()]
+    runs_job = any(is_job(mode_of(spec)) and not has_schedule(spec) for spec in specs)
+    if not runs_job and not any(change.has_new_image for change in plan.services.values()):
+        return ()
+    # Whatever else is done to a volume would cancel its backup.
+    uses_volumes = bool(plan.volumes) or any(edits.decision.sent for edits in plan.edits)
+    return back_up_before_deployment(client, project, until_stored=uses_volumes)
+
+
+def back_up_before_deployment(client: Client, project: str, *, until_stored: bool) -> tuple[str, ...]:
+    """Returns the IDs of the backups once the data is captured. They are stored in the background, unless
+    ``until_stored``. A backup that cannot be made holds up no deployment, which may be the repair."""
+    until_s = time.monotonic() + MAX_WAIT_S
+    try:
+        answer = ask(client, project, "backup", {"IsForDeployment": True}, until_s)
+    except CliError as exc:
+        warn(None, [f"no backup is made before this deployment: {exc}"])
+        return ()
+    parts, begun = answer.get("Parts", ()), answer.get("Operations", ())
+    for part in answer.get("LeftOut", ()):
+        _warn_not_made(part["Reason"], [part], f"backup of {part['Volume']}")
+    if running := answer.get("WaitsFor"):
+        _warn_not_made(f"the {running} is still in progress", parts)
+    if not begun:
+        return ()
+    emit(escaped(f"Backing up {abridged([part['Volume'] for part in parts], _MAX_NAMED)}"))
+    captured: list[Any] = []
+    reason = "the command was interrupted"
+    try:
+        captured, reason = _captured(client, begun, until_s)
+    except DaemonError as exc:
+        reason = str(exc)
+    finally:
+        # A capture that went on would show the data of the new release, or a part of it.
+        for operation_id in begun if reason else ():
+            with suppress(DaemonError):
+                client.post(f"/pyswarm/operations/{operation_id}/cancel")
+    if reason:
+        _warn_not_made(reason, parts)
+        return ()
+    for each in captured if until_stored else ():
+        if (ended := wait_ended(client, each))["State"] != "completed":
+            _warn_not_made(ended["Error"] or "it was cancelled", parts)
+            return ()
+    return tuple(backup_id for each in captured for backup_id in each["Result"].split())
+
+
+def _captured(client: Client, operation_ids: list[str], until_s: float) -> tuple[list[Any], str]:
+    """The operations, or else why the data was not captured."""
+    while True:
+        found = [operation(client, operation_id) for operation_id in operation_ids]
+        for each in found:
+            if each["State"] not in ("running", "completed"):
+                return [], each["Error"] or "it was cancelled"
+        if all(each["Result"] for each in found):
+            return found, ""
+        if time.monotonic() >= until_s:
+            return [], f"the data was not captured within {MAX_WAIT_S} seconds"
+        time.sleep(POLL_S)
+
+
+def _warn_not_made(reason: str, parts: list[Any], what: str = "backup") -> None:
+    newest = abridged([newest_backup(part) for part in parts], _MAX_NAMED)
+    warn(None, [escaped(f"no {what} is made before this deployment: {reason}; {newest}")])

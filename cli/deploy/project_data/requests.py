@@ -1,0 +1,47 @@
+"""Asks the managers about a project's data. Their answers are those of ``common/types/project_data.py``."""
+
+import math
+import time
+from datetime import UTC, datetime
+from typing import Any
+from urllib.parse import quote
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.cli.shared.output import note, truncated_id
+from pyswarm.cli.shared.units import ago
+from pyswarm.common.text import escaped
+
+POLL_S = 0.1
+_BUSY_POLL_S = 0.5
+
+
+def ask(client: Client, project: str, verb: str, body: Any, until_s: float = math.inf, **query: str) -> Any:
+    """Asks again while a backup is in progress, until the monotonic time ``until_s``."""
+    told = ""
+    while True:
+        try:
+            answer = client.post(f"/pyswarm/projects/{quote(project, safe='')}/{verb}", body, **query)
+        except DaemonError as exc:
+            # A 404 without a code is that for an unknown path.
+            if exc.status == 404 and not exc.code:
+                raise CliError("this needs pyswarm 0.5, which 'pyswarm swarm upgrade' installs") from exc
+            raise
+        if not (running := answer.get("WaitsFor")) or time.monotonic() >= until_s:
+            return answer
+        if running != told:
+            note(escaped(f"Waiting for the {(told := running)}"))
+        time.sleep(_BUSY_POLL_S)
+
+
+def operation(client: Client, operation_id: str) -> Any:
+    """The operation as it is now."""
+    return client.get(f"/pyswarm/operations/{operation_id}")
+
+
+def newest_backup(part: Any) -> str:
+    """Says which backup a volume has, in place of the one that was not made."""
+    if not part.get("BackupID"):
+        return f"{part['Volume']} has no backup"
+    age = ago(part["At"], datetime.now(UTC)).lower()
+    return f"the newest backup of {part['Volume']} is {truncated_id(part['BackupID'])}, from {age}"

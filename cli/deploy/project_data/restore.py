@@ -1,0 +1,83 @@
+"""Plans, shows and follows the restore of a project's data."""
+
+import shlex
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from typing import Any, NamedTuple
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.outages import asked_again
+from pyswarm.cli.deploy.project_data.requests import ask, operation
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.output import emit, note, table, truncated_id, warn
+from pyswarm.cli.shared.units import ago, parse_time
+from pyswarm.cli.tasks.progress.operation import follow
+from pyswarm.common.text import escaped
+
+
+class RestorePlan(NamedTuple):
+    """``running_id`` is set in place of the parts while an earlier restore is in progress."""
+
+    project: str
+    parts: list[Any]
+    left_out: list[Any]
+    replaced: str
+    running_id: str
+
+
+def plan_restore(
+    client: Client, project: str, *, backup_ids: Sequence[str] = (), at: str = "", replaced: str = ""
+) -> RestorePlan:
+    """Takes these backups, or the data that was ``replaced`` at that time, or the newest backups up to ``at``, in
+    seconds since 1970. Raises CliError if that is nothing."""
+    body = {"Backups": list(backup_ids), "Replaced": replaced} | ({"At": _rfc3339(at)} if at else {})
+    answer = ask(client, project, "restore", body, plan="1")
+    parts, left_out, running = (answer.get(key, []) for key in ("Parts", "LeftOut", "Operations"))
+    if not parts and not running:
+        reason = f"{left_out[0]['Volume']}: {_why(left_out[0])}" if left_out else "it has no data"
+        raise CliError(escaped(f"nothing of project {project} can be restored: {reason}"))
+    return RestorePlan(project, parts, left_out, replaced, running[0] if running else "")
+
+
+def _rfc3339(seconds: str) -> str:
+    try:
+        return datetime.fromtimestamp(float(seconds), UTC).isoformat()
+    except (OverflowError, ValueError, OSError) as exc:
+        raise CliError(f"invalid time: {exc}") from exc
+
+
+def show(plan: RestorePlan) -> None:
+    """Prints the age of each part, what stays as it is, and which writes are lost."""
+    if plan.running_id:
+        emit(f"A restore of {plan.project} is in progress, and this command waits for it.")
+        return
+    now = datetime.now(UTC)
+    if plan.replaced:
+        emit(table([["VOLUME", "GETS"], *([escaped(part["Volume"]), "its replaced data"] for part in plan.parts)]))
+    else:
+        rows = ([escaped(p["Volume"]), truncated_id(p["BackupID"]), ago(p["At"], now)] for p in plan.parts)
+        emit(table([["VOLUME", "BACKUP", "DATA FROM"], *rows]))
+    warn(None, [escaped(f"{part['Volume']} stays as it is: {_why(part)}") for part in plan.left_out])
+    if not plan.replaced:
+        since = min(parse_time(part["At"]) for part in plan.parts).astimezone()
+        emit(f"This undoes all writes since {since:%Y-%m-%d %H:%M:%S %Z}.")
+    emit("The project is stopped for the swap, and its present data is kept.")
+
+
+def _why(part: Any) -> str:
+    if not part.get("BackupID"):
+        return str(part["Reason"])
+    command = f"pyswarm volume restore --replace {truncated_id(part['BackupID'])} {shlex.quote(part['Volume'])}"
+    return f"{part['Reason']}; '{command}' restores it for all of them"
+
+
+def run(client: Client, plan: RestorePlan, *, stay_stopped: bool) -> None:
+    """Returns once the data is swapped. The managers go on if this command does not."""
+    operation_id = plan.running_id
+    if not operation_id:
+        backup_ids = [part["BackupID"] for part in plan.parts if part.get("BackupID")]
+        body = {"Backups": backup_ids, "Replaced": plan.replaced, "StayStopped": stay_stopped}
+        (operation_id,) = ask(client, plan.project, "restore", body)["Operations"]
+    time = follow(client, asked_again(lambda: operation(client, operation_id), note))["Result"]
+    note(f"The replaced data is kept beside each volume, under a name that ends with {time}.")
+    note(f"  Bring it back: pyswarm compose -p {plan.project} restore --replaced {time}")

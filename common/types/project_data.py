@@ -1,0 +1,45 @@
+"""Requests to back up or restore all data of a Compose project, and their answers. Not stored."""
+
+from datetime import datetime
+
+from pyswarm.common.types.base import Object
+
+
+class ProjectBackupRequest(Object, frozen=True):
+    """Before a deployment, only data with a schedule is backed up, and that says where to and with what pause."""
+
+    is_for_deployment: bool = False
+    store: str = ""
+    max_pause_s: float = 0.0
+
+
+class ProjectRestoreRequest(Object, frozen=True):
+    """Chooses what each volume gets: one of ``backups``, or the data that a restore has ``replaced`` at that time,
+    or else its newest backup up to the time ``at``."""
+
+    backups: tuple[str, ...] = ()
+    replaced: str = ""
+    at: datetime | None = None
+    #: The services are not started again.
+    stay_stopped: bool = False
+
+
+class Part(Object, frozen=True):
+    """A volume or path with its host. Its backup has all that was written before ``at``."""
+
+    volume: str = ""
+    backup_id: str = ""
+    at: datetime | None = None
+    #: Why nothing is done with it; empty otherwise.
+    reason: str = ""
+
+
+class ProjectData(Object, frozen=True):
+    """What a backup or a restore covers."""
+
+    parts: tuple[Part, ...] = ()
+    left_out: tuple[Part, ...] = ()
+    #: The IDs of the operations that were begun.
+    operations: tuple[str, ...] = ()
+    #: Nothing was begun, as this backup is in progress: ask again.
+    waits_for: str = ""
