@@ -485,6 +485,8 @@ class Agent:
     def _engine_event(self, event: EngineEvent) -> None:
         if event.task_id:
             self._logs.engine_event(event)
+        elif event.action == "die":
+            self._host.container_ended()
         self._worker.engine_event(event)
 
     def _description_changed(self) -> None:

@@ -10,6 +10,7 @@ from aiodocker.networks import DockerNetwork
 from pyswarm.agent.engine.client import EngineClient, EngineRefusal
 from pyswarm.agent.engine.endpoints import EGRESS
 from pyswarm.agent.engine.errors import NameConflict, NetworkBusy
+from pyswarm.common.docker.foreign import COMPOSE_PROJECT_LABEL
 from pyswarm.common.docker.labels import EGRESS_LABEL, NETWORK_LABEL
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.api import EGRESS_DEVICE, LocalNetwork, bridge_network_options
@@ -30,7 +31,7 @@ class LocalNetworks:
 
     async def ensure(self, network: LocalNetwork) -> None:
         """Makes sure that the network exists with exactly these settings. Removes an unused one of ours in its
-        way."""
+        way, or the unused one of its name that Docker Compose has left."""
         async with self._lock:
             wanted = bridge_network_options(network)
             for shown in await self._list():
@@ -40,13 +41,24 @@ class LocalNetworks:
                 if owner == network.network_id or (owner and in_the_way(shown, network.name, wanted)):
                     log.info("removing an earlier network", network=shown["Name"], id=owner)
                     await self._delete(shown["Id"])
-                elif not owner and shown["Name"] == network.name:
+                elif not owner and shown["Name"] == network.name and not await self._remove_left(shown):
                     raise NameConflict(
                         f"network {network.name}: the engine here has a network of its own with that name; "
                         f"remove that with 'docker --host {self._client.url} network rm {network.name}'"
                     )
             labels = {NETWORK_LABEL: network.network_id}
             await self._create({**wanted, "Name": network.name, "Labels": labels, "CheckDuplicate": True})
+
+    async def _remove_left(self, shown: Mapping[str, Any]) -> bool:
+        """Removes a network of Docker Compose, unless containers run on it. Returns whether it is gone."""
+        if COMPOSE_PROJECT_LABEL not in (shown.get("Labels") or {}):
+            return False
+        try:
+            await self._delete(shown["Id"])
+        except NetworkBusy:
+            return False
+        log.info("removed an unused network of Docker Compose", network=shown["Name"])
+        return True
 
     async def ensure_egress(self, *, recreate: bool = False) -> None:
         """Makes sure that the network that leads out of the host exists. Containers do not see each other on it.

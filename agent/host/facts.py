@@ -14,7 +14,7 @@ from pyswarm.common.drbd_support import DrbdSupport, with_drbd_support
 from pyswarm.common.engine_support import with_cpuset
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.host_addresses import public_candidates
-from pyswarm.common.runtime.asyncio_tasks import until_first_ends
+from pyswarm.common.runtime.asyncio_tasks import until_first_ends, wait_at_most
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.interfaces import links
@@ -45,12 +45,15 @@ class WatchedFact(Generic[T]):
         self._what = what
         self._complained = False
         self.seen = first
+        #: Set it to have the fact read before its time.
+        self.is_due = asyncio.Event()
 
     async def run(self, every_s: float) -> None:
         """Polls until cancelled."""
         while True:
+            self.is_due.clear()
             await self.refresh()
-            await self._clock.sleep(every_s)
+            await wait_at_most(self.is_due, self._clock, every_s)
 
     async def refresh(self) -> None:
         """Reads the fact once."""
@@ -112,6 +115,10 @@ class HostFacts:
     def move(self, underlay_addr: str) -> None:
         """Uses another address of this host, at which the others reach it from now on."""
         self._underlay_addr = underlay_addr
+
+    def container_ended(self) -> None:
+        """A service may be waiting for the ports of a user's own container, as when a project moves in."""
+        self._ports.is_due.set()
 
     async def run(self) -> None:
         """Polls all facts until cancelled."""

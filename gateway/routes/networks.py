@@ -13,7 +13,8 @@ from urllib.parse import quote
 
 from aiohttp import web
 
-from pyswarm.common.docker.labels import NETWORK_LABEL
+from pyswarm.common.docker.foreign import COMPOSE_PROJECT_LABEL
+from pyswarm.common.docker.labels import NETWORK_LABEL, STACK_LABEL
 from pyswarm.common.errors import (
     AlreadyExists,
     InvalidArgument,
@@ -23,7 +24,7 @@ from pyswarm.common.errors import (
     PyswarmError,
     Unavailable,
 )
-from pyswarm.common.types import ENGINE_NETWORKS, Network, Node, Task
+from pyswarm.common.types import ENGINE_NETWORKS, Network, NetworkSpec, Node, Task
 from pyswarm.gateway.auth.rights import USER, may_use_engine
 from pyswarm.gateway.backend import ASKED, BACKEND, Backend, Route, flag, json_response
 from pyswarm.gateway.docker_json import filters, views
@@ -112,7 +113,7 @@ async def create(request: web.Request) -> web.StreamResponse:
         raise PermissionDenied(f"operation is not permitted on predefined {name} network")
     control = await backend.control()
     spec = network_spec(raw)
-    if await is_engines(backend, name):
+    if await is_engines(backend, spec):
         raise taken(name)
     network = await control.create_network(spec)
     return json_response({"Id": network.id, "Warning": ""}, 201)
@@ -146,13 +147,12 @@ async def _last_known(control: ControlClient, ref: str) -> Network | None:
         return None
 
 
-async def is_engines(backend: Backend, name: str) -> bool:
+async def is_engines(backend: Backend, spec: NetworkSpec) -> bool:
     """Whether this host's engine has a network of its own with that name, which would conflict with the
-    cluster's."""
-    try:
-        return any(n["Name"] == name and not standing_for(n) for n in await local_networks(backend))
-    except PyswarmError:
-        return False
+    cluster's. One that Docker Compose has made for the same project does not, as the agent replaces it."""
+    named = (n for n in await _local_if_any(backend) if n["Name"] == spec.name and not standing_for(n))
+    stack = spec.labels.get(STACK_LABEL, "")
+    return any(not stack or (n.get("Labels") or {}).get(COMPOSE_PROJECT_LABEL) != stack for n in named)
 
 
 async def _local_if_any(backend: Backend) -> list[dict[str, Any]]:

@@ -38,7 +38,7 @@ async def check(request: web.Request) -> web.Response:
 
     async def network(given: Any) -> NetworkSpec:
         spec = network_spec(given)
-        if await is_engines(backend, spec.name):
+        if await is_engines(backend, spec):
             raise taken(spec.name)
         return spec
 

@@ -48,6 +48,7 @@ from pyswarm.manager.control.validate.domains import (
 from pyswarm.manager.control.validate.labels import service_label_warnings
 from pyswarm.manager.control.validate.mode import check_same_mode, with_numbers
 from pyswarm.manager.control.validate.thread import run_check
+from pyswarm.manager.control.volumes.existing import record_existing
 from pyswarm.manager.control.volumes.mounted import MountedVolumes
 from pyswarm.manager.control.volumes.warnings import VolumeWarnings
 from pyswarm.manager.nodes.queries import QueryBroker
@@ -110,6 +111,7 @@ class ServiceControl:
         self._store = store
         self._mounted = mounted
         self._copies = copies
+        self._record_existing = partial(record_existing, store, queries)
         self._volume_warnings = VolumeWarnings(store, clock, queries)
         self._changes = ServiceChanges(store, clock)
 
@@ -119,6 +121,7 @@ class ServiceControl:
         spec = decoded(request.spec, ServiceSpec)
         await self._mounted.require(spec, None)
         spec, warnings = await self._copies.settle(spec, None, context.entry_node_id)
+        warnings = [*warnings, *await self._record_existing(spec, None)]
         stored = await self._changes.create(spec, request.registry_auth)
         return _reply(stored, [*warnings, *await self._volume_warnings.of(stored.service, None)])
 
@@ -141,6 +144,7 @@ class ServiceControl:
             resolve=request.resolve_image,
             may_resolve=bool(request.registry_auth_from),
         )
+        warnings = [*warnings, *await self._record_existing(spec, present)]
         stored = await self._changes.update(*target, spec, *auth)
         return _reply(stored, [*warnings, *await self._volume_warnings.of(stored.service, present)])
 

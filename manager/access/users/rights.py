@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.labels import MOVED_IN_LABEL, STACK_LABEL
 from pyswarm.common.docker.secret_versions import file_of
 from pyswarm.common.docker.secrets_configs import file_uses, key_of
 from pyswarm.common.docker.volume_drivers import lies_elsewhere
@@ -90,6 +90,9 @@ def check_object(user: User | None, old: Stored | None, new: Stored, view: View)
     if user is None or user.role == "admin":
         return
     require_owner(user, new, view)
+    if any(isinstance(each, Config) and MOVED_IN_LABEL in each.spec.labels for each in (old, new)):
+        # It says which paths of a host the next ``compose up`` mounts.
+        raise PermissionDenied(f"a config with the label {MOVED_IN_LABEL} needs the role admin")
     if isinstance(new, Service):
         before = old if isinstance(old, Service) else None
         _check_service(user, before, new.spec, view)

@@ -7,7 +7,7 @@ as names, ports and addresses that are taken.
 from collections.abc import Callable, Iterable
 from typing import Any, TypeVar
 
-from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.labels import MOVED_IN_LABEL, STACK_LABEL
 from pyswarm.common.docker.secret_versions import file_of
 from pyswarm.common.docker.secrets_configs import file_keys, key_of
 from pyswarm.common.errors import PermissionDenied, Unavailable
@@ -71,6 +71,8 @@ def sees(user: User, obj: object, view: View) -> bool:
         obj, Service | Task | Network | Secret | Config | Volume | Operation | Backup | Deployment
     ):
         return True
+    if isinstance(obj, Config) and obj.spec.labels.get(MOVED_IN_LABEL) in user.stacks:
+        return True  # it has no stack's label, so that it outlasts the stack's removal
     return _sees_stack(user, stack_of(obj, view), is_network=isinstance(obj, Network))
 
 

@@ -6,7 +6,8 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from pyswarm.common.docker.image_volumes import named_mount
+from pyswarm.common.docker.escaped_braces import escaped
+from pyswarm.common.docker.image_volumes import clean_path, named_mount
 from pyswarm.common.docker.labels import IMAGE_VOLUME_LABEL, STACK_LABEL
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, VolumeInUse
 from pyswarm.common.ids import new_id
@@ -23,7 +24,7 @@ from pyswarm.manager.store.state import Transaction
 
 def adopt_found(tx: Transaction, node_id: str, name: str, labels: Mapping[str, str]) -> None:
     """The node's volume takes the place of the missing one of its name, or else returns to the slot whose image
-    it was made for. ``labels`` are those on its engine."""
+    it was made for. Or it is chosen among several that have no record. ``labels`` are those on its engine."""
     require_idle(tx.view, volume_id(node_id, name))
     here = tx.view.volumes.get(volume_id(node_id, name))
     missing = [volume for volume in volumes_named(tx.view, name) if volume.is_missing]
@@ -40,8 +41,31 @@ def adopt_found(tx: Transaction, node_id: str, name: str, labels: Mapping[str, s
         own = {key: labels[key] for key in (STACK_LABEL, IMAGE_VOLUME_LABEL)}
         new = Volume(id=volume_id(node_id, name), node_id=node_id, spec=VolumeSpec(name=name, labels=own))
         _give_to_slot(tx, here or new, mount)
+    elif not volumes_named(tx.view, name):
+        tx.create(
+            Volume(id=volume_id(node_id, name), node_id=node_id, spec=VolumeSpec(name=name, labels=dict(labels)))
+        )
     else:
         raise InvalidArgument(f"name the service that is to use it, as in 'pyswarm volume adopt NODE/{name} db.1'")
+
+
+def adopt_anonymous(tx: Transaction, node_id: str, name: str, stack: str, slot_ref: str, target: str) -> None:
+    """A volume that an engine has made for a ``VOLUME`` at ``target`` goes to a slot, such as ``shop_db.1``, of a
+    service that the project is about to get."""
+    found = re.fullmatch(rf"({re.escape(stack)}_[\w.-]{{1,63}})\.([0-9]{{1,9}})", slot_ref, re.ASCII)
+    if not stack or found is None or target != clean_path(target) or target == "/":
+        raise InvalidArgument(
+            f"volume {name} needs a project, a slot of one of its services, and an absolute path"
+        )
+    require_idle(tx.view, volume_id(node_id, name))
+    here = tx.view.volumes.get(volume_id(node_id, name))
+    if here is not None and any(claim.service_id for claim in here.claims):
+        raise FailedPrecondition(f"volume {name} has the data of {here.claims[0].service_name}")
+    spec = VolumeSpec(name=name, labels={STACK_LABEL: stack, IMAGE_VOLUME_LABEL: escaped(target)})
+    volume = here or Volume(id=volume_id(node_id, name), node_id=node_id)
+    mount = ImageMount(service_name=found[1], slot=int(found[2]), target=target)
+    if volume.spec.image_mount != mount:
+        _give_to_slot(tx, replace(volume, spec=spec), mount)
 
 
 def adopt_renamed(tx: Transaction, volume: Volume, mount: ImageMount, service_name: str) -> None:

@@ -1,0 +1,141 @@
+"""Leads the services of stacks to volumes that were there before them, as Docker Compose and Docker Swarm leave
+them. The scheduler knows only recorded volumes, so these are recorded before the service is stored."""
+
+from collections.abc import Iterator, Mapping
+
+from msgspec.structs import replace
+
+from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL, VOLUME_LABEL
+from pyswarm.common.security.origin import ORIGIN
+from pyswarm.common.text import abridged
+from pyswarm.common.types import (
+    Service,
+    ServiceSpec,
+    Task,
+    Volume,
+    VolumeClaim,
+    VolumeInfo,
+    VolumeQuery,
+    VolumeSpec,
+)
+from pyswarm.common.types.volume import RestoreState
+from pyswarm.manager.access.users import require_caller
+from pyswarm.manager.control.validate import specs
+from pyswarm.manager.control.validate.thread import run_check
+from pyswarm.manager.nodes.queries import QueryBroker
+from pyswarm.manager.resources.volumes.claims import put_volume, volumes_named
+from pyswarm.manager.resources.volumes.mounts import follows, named_volumes, volume_id
+from pyswarm.manager.store.state import Store, Transaction, View
+from pyswarm.manager.tasks.scheduler.constraints import fits, readable
+from pyswarm.proto.queries import LIST_VOLUMES
+
+#: Of a service whose slots each have a volume of their own.
+_MAX_SLOTS = 100
+_MAX_SHOWN = 5
+
+#: By a volume's name and its node's id.
+_Listed = Mapping[str, Mapping[str, VolumeInfo]]
+
+
+async def record_existing(
+    store: Store, queries: QueryBroker, spec: ServiceSpec, present: Service | None
+) -> list[str]:
+    """Gives the service's name a claim on each volume that it newly mounts, and that is on one node. A project's
+    tasks then go there, and those of other stacks prefer it. Returns warnings."""
+    if not _may_have_data(store.view, spec, present):
+        return []
+    # The names' templates are filled in on the event loop below.
+    await run_check(specs.check_service, spec, present.spec if present is not None else None)
+    wanted = [(slot, volume) for slot, volume in _mounted(spec) if _is_open(store.view, spec, volume.name)]
+    if not wanted:
+        return []
+    hostnames = {node.id: node.description.hostname or node.id for node in store.view.nodes.values()}
+    answers = await queries.ask_all(LIST_VOLUMES, dict.fromkeys(hostnames, VolumeQuery()))
+    listed: dict[str, dict[str, VolumeInfo]] = {volume.name: {} for _, volume in wanted}
+    for node_id, infos in answers.replies.items():
+        for info in infos:
+            if info.name in listed and "device" not in info.options:
+                listed[info.name][node_id] = info
+
+    def claim(tx: Transaction) -> None:
+        for slot, volume in wanted:
+            if _is_open(tx.view, spec, volume.name) and len(found := _holders(tx.view, spec, volume, listed)) == 1:
+                _claim(tx, found[0], volume, VolumeClaim(service_name=spec.name, slot=slot))
+
+    holders = {volume.name: _holders(store.view, spec, volume, listed) for _, volume in wanted}
+    if any(len(found) == 1 for found in holders.values()):
+        await store.update(claim, reason="existing volumes")
+    if PROJECT_LABEL in spec.labels:
+        return []  # ``compose up`` has asked the same before
+    unknown = [name for name in holders if not holders[name] and not volumes_named(store.view, name)]
+    silent = sorted(hostnames[node_id] for node_id in answers.failed)
+    warnings = [
+        f"there is a volume {name} on each of {abridged(sorted(hostnames[n] for n in found), _MAX_SHOWN)}, and "
+        f"{spec.name} may start with any or none: choose with 'pyswarm volume adopt HOST/{name} {spec.name}'"
+        for name, found in holders.items()
+        if len(found) > 1 and spec.replicas <= 1
+    ]
+    if unknown and silent:
+        warnings.append(
+            f"{abridged(silent, _MAX_SHOWN)} did not answer, and may have a volume "
+            f"{abridged(unknown, _MAX_SHOWN)}: {spec.name} starts without that data"
+        )
+    return warnings
+
+
+def _may_have_data(view: View, spec: ServiceSpec, present: Service | None) -> bool:
+    stack, user = spec.labels.get(STACK_LABEL), require_caller(view, ORIGIN.get())
+    if not stack or (user is not None and user.stacks and stack not in user.stacks):
+        return False
+    known = {mount.source for mount in present.spec.task_template.container_spec.mounts} if present else set()
+    mounts = spec.task_template.container_spec.mounts
+    is_new = any(mount.type == "volume" and mount.source not in known for mount in mounts)
+    return is_new and not spec.mode.is_global and follows(spec.pyswarm)
+
+
+def _mounted(spec: ServiceSpec) -> Iterator[tuple[int, VolumeSpec]]:
+    """Each volume with the first slot that mounts it."""
+    seen: set[str] = set()
+    for slot in range(1, min(max(spec.replicas, 1), _MAX_SLOTS) + 1):
+        task = Task(id="", service_name=spec.name, service_labels=spec.labels, slot=slot, spec=spec.task_template)
+        new = [volume for volume in named_volumes(task) if volume.name not in seen]
+        if not new:
+            return
+        seen.update(volume.name for volume in new)
+        yield from ((slot, volume) for volume in new)
+
+
+def _is_open(view: View, spec: ServiceSpec, name: str) -> bool:
+    """Whether no record says yet where the service has its data in a volume of that name."""
+    for volume in volumes_named(view, name):
+        if volume.restore is not RestoreState.NONE or volume.removed_node is not None or volume.is_labelled:
+            return False
+        if any(PROJECT_LABEL in spec.labels or claim.service_name == spec.name for claim in volume.claims):
+            return False
+    return True
+
+
+def _holders(view: View, spec: ServiceSpec, volume: VolumeSpec, listed: _Listed) -> list[str]:
+    """The nodes with a volume that may be meant. A record, as from ``volume adopt``, decides among several, and
+    then the constraints do. Data that the swarm has given up is never meant."""
+    removed = [each for each in (view.cluster.removed_volumes if view.cluster else ()) if each.name == volume.name]
+    outdated = {each.given_up_on for each in removed} | {c.node_id for each in removed for c in each.outdated}
+    infos = listed[volume.name]
+    if known := volumes_named(view, volume.name):
+        found = [v.node_id for v in known if v.node_id in infos and VOLUME_LABEL not in infos[v.node_id].labels]
+    else:
+        found = [node_id for node_id in infos if node_id not in outdated and node_id in view.nodes]
+    if len(found) < 2:
+        return found
+    constraints = readable(spec.task_template.placement.constraints)
+    return [node_id for node_id in found if (node := view.nodes.get(node_id)) and fits(constraints, node)]
+
+
+def _claim(tx: Transaction, node_id: str, mounted: VolumeSpec, claim: VolumeClaim) -> None:
+    """The mount's options are left to the first task, which applies only those that the record lacks."""
+    object_id = volume_id(node_id, mounted.name)
+    volume = tx.view.volumes.get(object_id) or Volume(
+        id=object_id, node_id=node_id, spec=replace(mounted, options={})
+    )
+    labels = volume.spec.labels if volume.claims else {**mounted.labels, **volume.spec.labels}
+    put_volume(tx, replace(volume, spec=replace(volume.spec, labels=labels), claims=(*volume.claims, claim)))
