@@ -15,6 +15,7 @@ from contextlib import contextmanager, suppress
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import filters_of, listed
+from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.convert.stack import FileObject
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.syntax.merge import Config
@@ -23,6 +24,7 @@ from pyswarm.cli.deploy.stack.deployment import StackFile
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_file
 from pyswarm.common.text import escaped
+from pyswarm.common.volume_names import is_path, on_host
 
 _KEY = "x-pyswarm-generate"
 _PLACEHOLDER = "{password}"
@@ -58,6 +60,13 @@ def generate_secrets(client: Client, project: Project) -> None:
             f"{secret['file']} {problems[key]}, and the data in the volume {volume} may need "
             f"{'another' if key in unused else 'its'} password: get a copy of the file, write a new one, or "
             "delete the data with 'pyswarm compose down -v'"
+        )
+        raise project.error("secrets", key, "file", message=message)
+    if path := unproven and _path_left(client, project):
+        key, secret = next(iter(unproven.items()))
+        message = (
+            f"{secret['file']} {problems[key]}, and the data in {path} may need the password that it had: get a "
+            "copy of the file, or write a new one"
         )
         raise project.error("secrets", key, "file", message=message)
     for key, secret in missing.items():
@@ -135,6 +144,17 @@ def _volume_left(client: Client, project: str) -> str:
         return ""
     volumes = client.get("/pyswarm/volumes", filters=json.dumps(filters_of(project)))["Volumes"]
     return next((str(volume["Name"]) for volume in volumes), "")
+
+
+def _path_left(client: Client, project: Project) -> str:
+    """Likewise a host's path. It has no label of the project, as several may write to it."""
+    if listed(client, "services", project.name):
+        return ""
+    names = [service_name(project.name, key) for key in project.all_services]
+    volumes = client.get("/pyswarm/volumes", filters=json.dumps({"service": names}))["Volumes"]
+    return next(
+        (on_host(each["Pyswarm"]["Hostname"], each["Name"]) for each in volumes if is_path(each["Name"])), ""
+    )
 
 
 def _write(path: str, text: str) -> None:

@@ -47,6 +47,22 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{_PLACED}::test_a_new_constraint_waits_until_the_written_path_is_copied",
     ),
     safeguard(
+        "outdated-path-chosen",
+        "no service is started on an outdated copy of a path",
+        "HostPaths._is_outdated",
+        "return is_kept and host.about(path).is_outdated",
+        "return False",
+        "unit/cli/deploy/test_host_paths.py::test_a_constraint_does_not_lead_to_an_outdated_copy",
+    ),
+    safeguard(
+        "parent-started-empty",
+        "a parent that is only read does not follow a path in it to a host that lacks the rest",
+        "HostPaths.require_one_parent",
+        "if is_parent and len(hosts) > 1:",
+        "if False:",
+        "unit/cli/deploy/test_host_paths.py::test_a_parent_that_is_only_read_stays_behind_and_never_starts_empty",
+    ),
+    safeguard(
         "sent-files-emptied",
         "a clone that lacks a file does not replace the deployed one with an empty directory",
         "place_data",

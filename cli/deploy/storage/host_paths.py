@@ -43,7 +43,7 @@ class HostPaths:
 
     def _share(self, group: Group, path: str, kept: str, fitting: Sequence[Host]) -> str:
         """Another host may have other data at the path, so the host that the group has decides."""
-        if any(self._holds(host, group, path) for host in self._hosts):
+        if any(host.about(path).record and self._holds(host, group, path) for host in self._hosts):
             return ""
         hosts = [host for host in self._hosts if host.constraint == kept] or fitting
         mounted = [host for host in hosts if host.keeps_paths and host.about(path).share]
@@ -85,13 +85,17 @@ class HostPaths:
         names = (service_name(self._project, service) for service in group.services)
         return not about.is_outdated and not set(about.services).isdisjoint(names)
 
+    def _is_outdated(self, host: Host, path: str) -> bool:
+        """A parent without a record is not, although it has an outdated copy in it."""
+        is_kept = path in self._wanted or any(other.about(path).record for other in self._hosts)
+        return is_kept and host.about(path).is_outdated
+
     def has_moved(self, group: Group) -> bool:
-        """Whether a host has an outdated copy of one of its paths."""
+        """Whether a host has an outdated copy at or in one of its paths."""
         return any(host.about(path).is_outdated for host in self._hosts for path in group.paths)
 
     def holder(self, group: Group, fitting: Sequence[Host]) -> Host | None:
-        """The host whose records hold the group, unless the user has copied its data to one that its constraints
-        now ask for. Raises CliError."""
+        """The host whose records hold the group, if any. Raises CliError."""
         who, holders = ", ".join(group.services), self.holders(group)
         first, hosts = next(iter(holders.items()), ("", []))
         for path, others in holders.items():
@@ -101,20 +105,22 @@ class HostPaths:
             hosts = both
         if allowed := [host for host in hosts if host in fitting]:
             return allowed[0]
-        for path in holders if fitting else ():
-            if all(host.paths.get(path) != "data" or host.about(path).is_outdated for host in fitting):
-                raise CliError(
-                    f"{who}: {path} is on {hosts[0].name}, but constraints allow only {names_of(fitting)}: "
-                    f"{_move(hosts[0], path, fitting[0])}, once the deployed service allows both hosts"
-                )
-        return None
+        if not hosts or not fitting:
+            return None
+        copied = (h for h in fitting if h.paths.get(first) == "data" and not h.about(first).is_outdated)
+        copy = on_host(host.name, hosts[0].about(first).record or first) if (host := next(copied, None)) else ""
+        raise CliError(
+            f"{who}: {first} is on {hosts[0].name}, but constraints allow only {names_of(fitting)}: "
+            f"{_move(hosts[0], first, fitting[0])} while the deployed service allows both"
+            + (f", or use your own copy with 'pyswarm volume adopt {copy}'" if copy else "")
+        )
 
     def current(self, group: Group, fitting: Sequence[Host]) -> list[Host]:
         """Without the hosts that have an outdated copy. A record counts as data, also while its host is down or
         its disk is not mounted. Raises CliError."""
         hosts = list(fitting)
         for path in group.paths if hosts else ():
-            if not (left := [host for host in hosts if not host.about(path).is_outdated]):
+            if not (left := [host for host in hosts if not self._is_outdated(host, path)]):
                 newer = next((h for h in self._hosts if h.about(path).record and h not in hosts), None)
                 remedy = _move(newer, path, hosts[0]) if newer else "see 'pyswarm status'"
                 raise CliError(
@@ -139,12 +145,12 @@ class HostPaths:
         only the user knows which host has the rest of their content. Raises CliError."""
         for path in group.paths:
             hosts = [host for host in fitting if host.error or host.paths.get(path) == "data"]
-            for inner in sorted(self._wanted) if len(hosts) > 1 else ():
-                if is_below(inner, path) and any(host.about(inner).is_outdated for host in hosts):
-                    raise CliError(
-                        f"{', '.join(group.services)}: {path} differs on {names_of(hosts)}, as only {inner} "
-                        f"was moved: {CHOOSE}"
-                    )
+            is_parent = any(h.about(path).is_outdated and not self._is_outdated(h, path) for h in hosts)
+            if is_parent and len(hosts) > 1:
+                raise CliError(
+                    f"{', '.join(group.services)}: {path} differs on {names_of(hosts)}, as a path in it has "
+                    f"moved: {CHOOSE}"
+                )
 
     def on(self, group: Group, host: Host, *, may_record: bool) -> "PathsOnHost":
         """What becomes of the group's paths on its host."""
@@ -203,15 +209,17 @@ class PathsOnHost:
         """Whether a path without a record shows one that the project writes to, which other hosts lack."""
         return any(is_below(inner, path) for path in self.unrecorded for inner in self._wanted)
 
-    def uses(self, service: str) -> dict[str, PathUse]:
-        """What the managers have to know of the service's paths."""
+    def uses(self, service: str) -> dict[str, PathUse] | None:
+        """What the managers have to know of the service's paths, if anything. They give up the record of an
+        excluded path only if they are told."""
         uses: dict[str, PathUse] = {}
-        for mount in (mount for mount in self._mounts if mount.service == service):
+        mounts = [mount for mount in self._mounts if mount.service == service]
+        for mount in mounts:
             if mount.is_wanted and mount.path in self.recorded:
                 uses[mount.path] = PathUse(options=mount.options)
             elif self._is_covered(mount):
                 uses.setdefault(mount.path, PathUse(is_written=False))
-        return uses
+        return uses if uses or (self._host.keeps_paths and any(m.is_excluded for m in mounts)) else None
 
     def left_out(self) -> Iterator[tuple[str, str]]:
         """Notices with their services, for the paths that get no record for a reason that only the host knows."""
@@ -242,4 +250,5 @@ def left_out_notice(path: str, why: str) -> str:
 
 
 def _move(source: Host, path: str, target: Host) -> str:
-    return f"move it with 'pyswarm volume move {on_host(source.name, source.about(path).record)} {target.name}'"
+    ref = on_host(source.name, source.about(path).record or path)
+    return f"move it with 'pyswarm volume move {ref} {target.name}'"

@@ -16,6 +16,7 @@ from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, STACK_LABEL
 from pyswarm.common.docker.templates import has_template
 from pyswarm.common.text import abridged
 from pyswarm.common.types.volume import ImageMount
+from pyswarm.common.volume_names import on_host
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Volume
@@ -144,5 +145,5 @@ def _is_of_stack(volume: Volume, spec: Json) -> bool:
 
 
 def volume_ref(volume: Volume) -> str:
-    """``HOST/NAME``."""
-    return f"{volume['Pyswarm']['Hostname']}/{volume['Name']}"
+    """``HOST/NAME``, or ``HOST:/PATH``."""
+    return on_host(volume["Pyswarm"]["Hostname"], volume["Name"])

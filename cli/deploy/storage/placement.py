@@ -32,7 +32,7 @@ from pyswarm.cli.deploy.storage.choice import (
 from pyswarm.cli.deploy.storage.host_paths import HostPaths, PathsOnHost, left_out_notice
 from pyswarm.cli.deploy.storage.recording import Recording
 from pyswarm.cli.shared.errors import CliError, DaemonError
-from pyswarm.common.docker.labels import HOST_LABEL, PROJECT_LABEL
+from pyswarm.common.docker.labels import HOST_LABEL, ONE_OFF_LABEL, PROJECT_LABEL
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, PathUse, decode_paths, encode_paths
 from pyswarm.common.types.hosts import PathDetails
 from pyswarm.common.volume_names import is_path, on_host
@@ -192,8 +192,8 @@ class _Placement:
 
     def _use_shares(self, group: Group, of_hosts: HostPaths) -> None:
         for service in self._started(group):
-            uses = of_hosts.share_uses(service)
-            self._uses.setdefault(service_name(self._project, service), {}).update(uses)
+            if uses := of_hosts.share_uses(service):
+                self._uses.setdefault(service_name(self._project, service), {}).update(uses)
             for path, use in uses.items():
                 if use.is_written:
                     why = f"is on the network file system {use.share}; any host that has that can run the service"
@@ -213,9 +213,14 @@ class _Placement:
             for part in filter(self._names, of_hosts.parts(group) if host.keeps_paths else [group]):
                 # The constraint of a host that is down stays, unless its paths have their records.
                 may_record = host.keeps_paths and not (host.error and self._kept(part))
+                may_record &= any(map(self._keeps_data, self._names(part)))
                 paths = of_hosts.on(part, host, may_record=may_record)
                 self._record(part, host, paths)
                 self._constrain(part, host, paths, fitting)
+
+    def _keeps_data(self, name: str) -> bool:
+        """Whether the service is sent, and is to have claims. The job of ``run`` follows those of others."""
+        return name not in self._skipped and ONE_OFF_LABEL not in self.specs[name]["Labels"]
 
     def _require_present_hosts(self, group: Group) -> None:
         """A removed node is in no answer, but its records remain."""
@@ -300,12 +305,11 @@ class _Placement:
         return host
 
     def _record(self, group: Group, host: Host, paths: PathsOnHost) -> None:
-        uses = {service_name(self._project, service): paths.uses(service) for service in self._started(group)}
+        found = {service_name(self._project, service): paths.uses(service) for service in self._started(group)}
+        uses = {name: own for name, own in found.items() if own is not None}
         self._uses |= uses
-        sent = {name: encode_paths(own) for name, own in uses.items() if name not in self._skipped}
-        # Also without paths, so that a record which was excluded is given up.
-        is_known = any(host.about(path).record for path in group.paths)
-        if sent and host.keeps_paths and not host.error and (paths.recorded or is_known):
+        sent = {name: encode_paths(own) for name, own in uses.items() if self._keeps_data(name)}
+        if sent and not host.error:
             new = [path for path in paths.new if any(path in uses[name] for name in sent)]
             self.recordings.append(Recording(host, sent, new))
         for text, service in paths.left_out():
@@ -408,7 +412,7 @@ def _placed_with(spec: Spec, partners: list[str]) -> Spec:
 
 
 def _labelled(spec: Spec, uses: Mapping[str, PathUse]) -> Spec:
-    return {**spec, "Labels": {**spec["Labels"], PATHS_LABEL: encode_paths(uses)}} if uses else spec
+    return {**spec, "Labels": {**spec["Labels"], PATHS_LABEL: encode_paths(uses)}}
 
 
 def _constrained(spec: Spec, constraint: str) -> Spec:

@@ -12,6 +12,7 @@ from pyswarm.common.docker.recorded_paths import normalized
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt
 
+_EXCLUDED = "is excluded by its label"
 #: The other settings need a file system of the volume's own.
 _SETTINGS = ("backup-every", "backup-keep", "backup-to", "backup-max-pause", "cache")
 
@@ -31,6 +32,11 @@ class HostPath(NamedTuple):
     def is_wanted(self) -> bool:
         """Whether it is to be kept like a volume."""
         return self.has_data and not self.left_out
+
+    @property
+    def is_excluded(self) -> bool:
+        """Whether only a label keeps it from having a record."""
+        return self.left_out == _EXCLUDED
 
     @property
     def is_cache(self) -> bool:
@@ -90,7 +96,7 @@ def host_paths(
             given = labels.get(path, [])
             is_included = any(label.service == name and not label.is_excluded for label in given)
             why = why_left_out(path) or ("is mounted on several hosts" if name in spread else "")
-            why = why or ("is excluded by its label" if any(label.is_excluded for label in given) else "")
+            why = why or (_EXCLUDED if any(label.is_excluded for label in given) else "")
             options = {key: text for label in given for key, text in label.options.items()}
             found.append(HostPath(name, target, path, is_writable or is_included, why, options))
     return found

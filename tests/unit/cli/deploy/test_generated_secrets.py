@@ -26,6 +26,7 @@ def generate(
     *deployed: str,
     text: str = PROJECT,
     has_volume: bool = False,
+    has_path: bool = False,
     is_same: bool = False,
     succeeds: bool = True,
     creates: tuple[str, ...] = ("shop_root", "shop_login"),
@@ -37,6 +38,8 @@ def generate(
             return [{"Spec": {"Name": name, "Labels": {}}} for name in deployed]
 
         def get(self, _path: str, filters: str) -> Any:
+            if has_path and "shop_db" in filters:
+                return {"Volumes": [{"Name": "/srv/db", "Pyswarm": {"Hostname": "h2"}}]}
             return {"Volumes": [{"Name": "shop_data"}] if has_volume and "=shop" in filters else []}
 
         def post(self, _path: str, _body: object) -> Any:
@@ -73,6 +76,8 @@ def test_another_clone_does_not_replace_a_deployed_password(tmp_path: Path) -> N
 def test_the_data_of_a_project_that_is_down_keeps_its_password(tmp_path: Path) -> None:
     with pytest.raises(CliError, match=r"\.txt is missing, and the data in the volume shop_data may need"):
         generate(tmp_path, has_volume=True)
+    with pytest.raises(CliError, match=r"\.txt is missing, and the data in h2:/srv/db may need"):
+        generate(tmp_path, has_path=True)
     assert not list(tmp_path.rglob("*.txt"))
     assert generate(tmp_path, "shop_db", has_volume=True), "a running project can get another secret"
 

@@ -9,7 +9,7 @@ from support.mounted_project import template_of, translated
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.storage.placement import Placed, place_data
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.common.docker.labels import HOST_LABEL
+from pyswarm.common.docker.labels import HOST_LABEL, ONE_OFF_LABEL
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, PathUse, decode_paths, is_within
 
 NFS = "nas:/export"
@@ -57,10 +57,14 @@ class Swarm:
 
     def _details(self, host: str, path: str) -> Any:
         record = max((p for at, p in self.records if at == host and is_within(path, p)), key=len, default="")
+        near = (
+            names for (at, p), names in self.records.items() if at == host and (p == record or is_within(p, path))
+        )
+        outdated = [p for at, p in self.outdated if at == host]
         return {
             "Record": record,
-            "Services": sorted(self.records.get((host, record), ())),
-            "IsOutdated": any(at == host and is_within(path, p) for at, p in self.outdated),
+            "Services": sorted(name for names in near for name in names),
+            "IsOutdated": any(is_within(path, p) or (not record and is_within(p, path)) for p in outdated),
             **({} if host in self.down else self.facts.get((host, path), {})),
         }
 
@@ -168,6 +172,9 @@ def test_a_constraint_does_not_lead_to_an_outdated_copy(swarm: Swarm) -> None:
     for name in ("a", "renamed"):
         with pytest.raises(CliError, match="move it with 'pyswarm volume move h3:/srv/a h1'"):
             swarm.plan(**{name: on("h1", "/srv/a:/d")})
+    swarm.data["h2"] = {"/srv/a"}
+    with pytest.raises(CliError, match="or use your own copy with 'pyswarm volume adopt h2:/srv/a'"):
+        swarm.plan(a=on("h2", "/srv/a:/d"))
 
 
 def test_a_record_counts_while_its_disk_is_not_mounted_or_its_host_is_down(swarm: Swarm) -> None:
@@ -201,7 +208,7 @@ def test_a_parent_that_is_only_read_stays_behind_and_never_starts_empty(swarm: S
     swarm.fail_over("/srv/media/db", "h2", "h1")
     assert swarm.plan(**services).stack == placed.stack
     swarm.deployed = {}
-    with pytest.raises(CliError, match="/srv/media differs on h1, h2, as only /srv/media/db was moved"):
+    with pytest.raises(CliError, match="/srv/media differs on h1, h2, as a path in it has moved"):
         swarm.plan(**services)
     assert hosts(swarm.plan(a=services["a"], b=on("h2", *services["b"]))) == {"a": "h1"}
 
@@ -255,6 +262,18 @@ def test_a_label_of_one_service_counts_for_all_that_mount_the_path(swarm: Swarm)
     placed = swarm.plan(a=labelled("/d", "exclude", "/srv/a:/d"), b=["/srv/a:/b"])
     assert (pin(placed), pin(placed, "b")) == ("h1", "h1")
     assert [one.services for one in placed.recordings] == [{"p_a": "{}", "p_b": "{}"}]
+    swarm.records = {}
+    assert swarm.plan(a=labelled("/d", "exclude", "/srv/a:/d"), b=["/srv/a:/b"]).stack == placed.stack
+
+
+def test_a_one_off_job_follows_a_record_and_makes_none(swarm: Swarm) -> None:
+    job = {"volumes": ["/srv/a:/d"], "deploy": {"labels": {ONE_OFF_LABEL: "a"}}}
+    swarm.data["h2"] = {"/srv/a"}
+    placed = swarm.plan(job=job)
+    assert (placed.recordings, pin(placed, "job")) == ([], "h2")
+    swarm.up(a=["/srv/a:/d"])
+    placed = swarm.plan(job=job)
+    assert (placed.recordings, uses(placed, "job")) == ([], {"/srv/a": PathUse()})
 
 
 @pytest.mark.parametrize(

@@ -56,3 +56,11 @@ def test_a_synchronous_standby_is_named_as_such() -> None:
     assert protection_line([service(mount("a"), mount("b", standby="SYNC"))], [existing], 3600) == (
         "Data: synchronous standby and backup every 1h: a, b"
     )
+
+
+def test_a_path_goes_by_the_record_that_contains_it() -> None:
+    binds = [{"Type": "bind", "Source": path} for path in ("/srv/a/db/", "/mnt/nas", "/var/log/a")]
+    specs = [service(*binds, mount("bound", type="none", o="bind", device="/srv/a"))]
+    assert protection_line(specs, [listed("/srv/a", BackupEvery=3600)], 3600, ["/mnt/nas"]) == (
+        "Data: backup every 1h: /srv/a; no copy on another host: /var/log/a ('pyswarm status' says what to do)"
+    )
