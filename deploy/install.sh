@@ -58,7 +58,8 @@ check_python() {
 # The packages of programs that are missing, each on a line.
 missing_packages() {
   # Docker needs apparmor to start containers where the kernel has AppArmor, and ca-certificates to pull images.
-  has dockerd || printf '%s\n' docker.io apparmor ca-certificates
+  # An engine from a snap has no dockerd in the PATH, and a second one would take its socket.
+  has dockerd || [[ -S /var/run/docker.sock ]] || printf '%s\n' docker.io apparmor ca-certificates
   has etcd || echo etcd-server
   has ip || echo iproute2
   has nft || echo nftables
@@ -124,7 +125,8 @@ install_packages() {
     chmod +x "$policy"
     own_policy=$policy
   fi
-  export DEBIAN_FRONTEND=noninteractive
+  # Ubuntu's needrestart would restart whatever uses outdated libraries, containerd included.
+  export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
   update_package_lists
   apt-get install -y -qq -o DPkg::Lock::Timeout=$APT_LOCK_TIMEOUT_S --no-remove --no-install-recommends "$@" \
     >>"$scratch/apt" 2>&1 </dev/null || done=0

@@ -23,6 +23,7 @@ from pyswarm.cli.provision.checks import (
 from pyswarm.cli.provision.facts import Facts
 from pyswarm.cli.provision.hosts import Hosts, examine, resumable
 from pyswarm.cli.provision.metrics_token import TOKEN_FILE, new_token, read_local_token, read_token
+from pyswarm.cli.provision.projects import print_projects
 from pyswarm.cli.provision.release import own_release
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import emit, note, warn
@@ -94,6 +95,7 @@ def add(client: Client, destination: str, advertise_addr: str, metrics_token: bo
     emit(facts.hostname)
     if role == "manager":
         warn(None, plan.manager_count_warnings(client.get("/info")["Swarm"]["Managers"]))
+    print_projects(client, note, facts.hostname)
     # The node was added in any case. An earlier release has no such plan.
     with suppress(CliError):
         if client.get("/pyswarm/rebalance"):

@@ -87,7 +87,10 @@ def _newcomer_problems(host: Facts, nodes: Sequence[Node]) -> Iterator[str]:
         return
     yield from install_problems(host)
     if host.docker_swarm_state not in ("", "inactive"):
-        yield "its engine is in Docker's swarm mode: run 'docker swarm leave' there"
+        yield (
+            "its engine is in Docker's swarm mode: save that swarm's secrets and remove its stacks as "
+            "docs/start/migrate.md says, and only then run 'docker swarm leave' there"
+        )
     if not host.addresses:
         yield "'ip addr' shows no IPv4 address that other hosts could reach"
     if not is_hostname(host.hostname):

@@ -32,6 +32,7 @@ from pyswarm.cli.provision.checks import (
 from pyswarm.cli.provision.facts import Facts
 from pyswarm.cli.provision.hosts import Hosts, report, resumable
 from pyswarm.cli.provision.metrics_token import TOKEN_FILE, new_token, read_token
+from pyswarm.cli.provision.projects import print_projects
 from pyswarm.cli.provision.release import own_release
 from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.output import emit, warn
@@ -115,6 +116,7 @@ def create(destinations: tuple[str, ...], **given: Any) -> None:
             hosts.stop_if_failed("the swarm does not work yet")
             health.check_overlay(first.client)
         _print_summary(first.client, bool(token))
+        print_projects(first.client, emit)
 
 
 def _check(hosts: Hosts, options: plan.Options) -> SshHost:

@@ -21,6 +21,8 @@ class FakeSwarm:
     def __init__(self) -> None:
         self.spec: dict[str, Any] = {}
         self.nodes: dict[str, dict[str, Any]] = {}
+        #: What the hosts have beside the swarm, as the API shows it.
+        self.foreign: list[dict[str, Any]] = []
 
 
 class FakeHost:
@@ -111,7 +113,9 @@ class FakeHost:
     def one(self, _kind: str, node_id: str) -> Any:
         return {**deepcopy(self._swarm.nodes[node_id]), "Version": {"Index": 1}}
 
-    def post(self, path: str, body: dict[str, Any], **_query: str) -> None:
+    def post(self, path: str, body: dict[str, Any], **_query: str) -> Any:
+        if path == "/pyswarm/stacks/foreign":
+            return self._swarm.foreign
         if path == "/swarm/unlock":
             self.is_locked = body["UnlockKey"] != "key"
         elif path == "/swarm/init":
@@ -121,6 +125,7 @@ class FakeHost:
             self._set_node(self._number, {"Role": body["JoinToken"]})
         else:
             self._set_node(int(path.removeprefix("/nodes/id").removesuffix("/update")), body)
+        return None
 
     def _set_node(self, number: int, spec: dict[str, Any]) -> None:
         made = node(number, manager="reachable" if spec["Role"] == "manager" else "")

@@ -54,6 +54,39 @@ def test_the_first_hosts_become_managers_and_the_others_workers(
     assert ("tolerate no more failures" in capsys.readouterr().err) == (managers == 2)
 
 
+def test_projects_of_docker_compose_are_listed_with_the_options_that_they_were_given(
+    hosts: list[FakeHost], swarm: FakeSwarm, capsys: Capture
+) -> None:
+    def container(project: str, files: str, env_file: str = "") -> dict[str, object]:
+        labels = {
+            "": project,
+            ".working_dir": "/opt/my app",
+            ".config_files": files,
+            ".environment_file": env_file,
+        }
+        labels = {f"com.docker.compose.project{key}": value for key, value in labels.items()}
+        return {"Id": "1", "Name": "c", "State": "running", "Labels": labels}
+
+    shop, blog = (
+        container("shop", "/opt/my app/compose.yaml"),
+        container("blog", "/etc/a b.yml,/opt/my app/c.yml", "/e"),
+    )
+    swarm.foreign = [
+        {"Id": "id1", "Hostname": "h1", "Containers": [shop, shop, container("", "")]},
+        {"Id": "id2", "Hostname": "h2", "Containers": [blog]},
+    ]
+    run(create.create, hosts[:1])
+    listed = [" ".join(line.split()) for line in capsys.readouterr().out.splitlines() if "--move-in" in line]
+    assert listed == [
+        "h1 /opt/my app pyswarm compose -p shop -f compose.yaml up --move-in",
+        "h2 /opt/my app pyswarm compose -p blog -f '/etc/a b.yml' -f c.yml --env-file /e --project-directory . "
+        "up --move-in",
+    ]
+    run(add.add, hosts[1:2])
+    printed = capsys.readouterr()
+    assert (printed.out, "-p blog" in printed.err, "-p shop" in printed.err) == ("h2\n", True, False)
+
+
 def test_opting_out_holds_for_hosts_that_come_later(hosts: list[FakeHost], swarm: FakeSwarm) -> None:
     for each in hosts:
         each.facts = replace(each.facts, can_encrypt=False)

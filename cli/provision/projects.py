@@ -1,0 +1,59 @@
+"""Names the projects that Docker Compose has on new hosts, and the command that moves each in."""
+
+import posixpath
+import shlex
+from collections.abc import Callable, Iterator, Sequence
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.deploy.move_in.hosts import foreign_hosts
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.output import table, warn
+from pyswarm.common.docker.foreign import COMPOSE_DIRECTORY_LABEL, ForeignContainer, ForeignHost
+
+_FILES_LABEL = "com.docker.compose.project.config_files"
+_ENV_FILES_LABEL = "com.docker.compose.project.environment_file"
+_ADVICE = (
+    "",
+    "These projects of Docker Compose stay as they are. To move one in, run its command in a copy of its",
+    "directory, or there if the host is a manager. Do not run 'docker compose down' first.",
+    "",
+)
+
+
+def print_projects(client: Client, say: Callable[[str], None], hostname: str = "") -> None:
+    """Of all hosts, or of one. They have joined already, so a failure is only a warning."""
+    try:
+        hosts = [host for host in foreign_hosts(client) if hostname in ("", host.hostname)]
+    except CliError as exc:
+        warn(None, [f"cannot look for projects of Docker Compose: {exc}"])
+        return
+    warn(
+        None, [f"cannot look for projects of Docker Compose on {h.hostname}: {h.error}" for h in hosts if h.error]
+    )
+    if rows := list(project_rows(hosts)):
+        for line in (*_ADVICE, *table([["HOST", "DIRECTORY", "COMMAND"], *rows]).splitlines()):
+            say(line)
+
+
+def project_rows(hosts: Sequence[ForeignHost]) -> Iterator[list[str]]:
+    """Host, directory and command of each project."""
+    for host in hosts:
+        # A container that runs was made by a later command than one that was left behind.
+        ordered = sorted(host.containers, key=lambda container: container.is_running)
+        for name, container in sorted({each.project: each for each in ordered if each.project}.items()):
+            yield [host.hostname, container.labels.get(COMPOSE_DIRECTORY_LABEL, ""), _command(name, container)]
+
+
+def _command(project: str, container: ForeignContainer) -> str:
+    """With the options that Docker Compose was given, and paths that hold in a copy of the directory too."""
+    directory = container.labels.get(COMPOSE_DIRECTORY_LABEL, "")
+
+    def paths(label: str) -> list[str]:
+        return [each.removeprefix(f"{directory}/") for each in container.labels.get(label, "").split(",") if each]
+
+    files = paths(_FILES_LABEL)
+    words = ["pyswarm", "compose", "-p", project, *(word for path in files for word in ("-f", path))]
+    words += [word for path in paths(_ENV_FILES_LABEL) if path != ".env" for word in ("--env-file", path)]
+    if files and posixpath.dirname(files[0]):
+        words += ["--project-directory", "."]
+    return shlex.join([*words, "up", "--move-in"])
