@@ -11,7 +11,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import check_filled, filters_of
 from pyswarm.cli.commands.service.table import list_services, print_services
 from pyswarm.cli.parsing.base import command, may_be_stale, pass_client
-from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.output import Row, list_rows, natural, parse_filters
 from pyswarm.cli.tasks.table import print_tasks, task_options
 from pyswarm.common.docker.labels import STACK_LABEL
@@ -68,15 +68,22 @@ def services(client: Client, stack: str, filters: tuple[str, ...], form: str | N
 
 @command("config", "pyswarm stack config -c stack.yml\npyswarm stack config -c stack.yml -c production.yml")
 @click.option("-c", "--compose-file", "files", multiple=True, help='Path to a Compose file, or "-" for stdin')
+@click.option("--check", is_flag=True, help="Only check that 'stack deploy' supports all of it; needs no swarm")
 @click.option("--skip-interpolation", is_flag=True, help="Output only the merged config, with its variables")
-def config(files: tuple[str, ...], skip_interpolation: bool) -> None:
+def config(files: tuple[str, ...], check: bool, skip_interpolation: bool) -> None:
     """Output the final config file, after doing merges and interpolations."""
     # Imported here, as the other commands do not need PyYAML.
     from pyswarm.cli.composefile.convert import references
     from pyswarm.cli.composefile.stack.dump import dump
     from pyswarm.cli.composefile.stack.load import load
     from pyswarm.cli.composefile.syntax.interpolation import with_dollars_escaped
+    from pyswarm.cli.deploy.stack.files import read_stack
 
+    if check:
+        if skip_interpolation:
+            raise UsageError("--check and --skip-interpolation are incompatible")
+        read_stack("stack", files)
+        return
     loaded = load(files, os.environ, interpolate=not skip_interpolation)
     if not skip_interpolation:
         # Checked only after interpolation, as a name may contain variables.

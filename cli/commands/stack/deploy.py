@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -15,7 +14,6 @@ from pyswarm.cli.shared.output import fail_with
 from pyswarm.cli.specs.digests import ImageResolver
 from pyswarm.cli.specs.registry_auth import registry_auth
 from pyswarm.cli.tasks.progress.convergence import wait_all_converged
-from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.specs import ServiceSpec
@@ -52,22 +50,11 @@ def deploy(
 ) -> None:
     """Deploy a new stack or update an existing stack."""
     # Imported here, so that `--help` does not need PyYAML.
-    from pyswarm.cli.composefile.convert import references
-    from pyswarm.cli.composefile.convert.clashes import check_ports
     from pyswarm.cli.composefile.convert.contents import read_contents
     from pyswarm.cli.composefile.convert.host import check_policy, needs
-    from pyswarm.cli.composefile.convert.stack import convert
-    from pyswarm.cli.composefile.stack import support
-    from pyswarm.cli.composefile.stack.load import load
+    from pyswarm.cli.deploy.stack.files import read_stack
 
-    loaded = load(files, os.environ)
-    for warning in (*loaded.warnings, *support.warnings(loaded.files)):
-        click.echo(escaped(warning, keep="\n"), err=True)
-    references.check(loaded.files)
-    check_ports(loaded.config, loaded.files)
-    for file in loaded.files:
-        support.check_supported(file)
-    wanted = convert(stack, loaded.config, loaded.files)
+    loaded, wanted = read_stack(stack, files)
     contents = [StackFile.of(*content) for content in read_contents(wanted, loaded.files)]
     images = {image_of(spec) for spec in wanted.services}
     auths = {image: registry_auth(image) for image in images} if with_registry_auth else {}

@@ -443,6 +443,15 @@ def test_commands_for_an_unknown_stack_say_that_it_has_nothing(daemon: Daemon) -
         assert str(run(command, " ").exception) == 'invalid stack name: " "'
 
 
+def test_config_checks_for_what_only_docker_swarm_supports(tmp_path: Path) -> None:
+    def check(service: str) -> Result:
+        (tmp_path / "s.yml").write_text(f"services: {{web: {service}}}\n")
+        return CliRunner().invoke(root, ["stack", "config", "--check", "-c", f"{tmp_path}/s.yml"])
+
+    assert (check("{image: a}").exit_code, check("{image: a}").output) == (0, "")
+    assert "credential_spec" in str(check("{image: a, credential_spec: {file: f}}").exception)
+
+
 def test_config_prints_the_merged_file(daemon: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
     Path("a.yml").write_text("services: {web: {image: 'a:${TAG}'}}\n")
     Path("b.yml").write_text("services: {web: {tty: true}}\n")

@@ -1,0 +1,24 @@
+"""Reads the files of a stack, and refuses what no swarm could run."""
+
+import os
+
+import click
+
+from pyswarm.cli.composefile.convert import references
+from pyswarm.cli.composefile.convert.clashes import check_ports
+from pyswarm.cli.composefile.convert.stack import Stack, convert
+from pyswarm.cli.composefile.stack import support
+from pyswarm.cli.composefile.stack.load import LoadedConfig, load
+from pyswarm.common.text import escaped
+
+
+def read_stack(name: str, files: tuple[str, ...]) -> tuple[LoadedConfig, Stack]:
+    """Prints their warnings. Raises CliError."""
+    loaded = load(files, os.environ)
+    for warning in (*loaded.warnings, *support.warnings(loaded.files)):
+        click.echo(escaped(warning, keep="\n"), err=True)
+    references.check(loaded.files)
+    check_ports(loaded.config, loaded.files)
+    for file in loaded.files:
+        support.check_supported(file)
+    return loaded, convert(name, loaded.config, loaded.files)
