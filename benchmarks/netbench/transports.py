@@ -9,10 +9,10 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from unittest.mock import patch
 
-from servicebench.dockerswarm import DockerSwarm
 from servicebench.operations import NETWORK, make_network, must
 from storebench.figures import log
 from support.cluster import Cluster
+from support.docker_swarm import DockerSwarm
 from support.lab import Lab
 from traffic import PORT, Way, host_namespace, latency_us, throughput_gbps
 

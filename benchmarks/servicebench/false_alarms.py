@@ -8,9 +8,9 @@ from contextlib import contextmanager, suppress
 
 from storebench.figures import log
 from support.cluster import Cluster
+from support.docker_swarm import DockerSwarm
 from support.lab import Lab
 
-from servicebench.dockerswarm import DockerSwarm
 from servicebench.operations import create_service, make_network, must, poll, remove_service, spec_of
 from servicebench.systems import MANAGERS, Systems
 from servicebench.table import aligned

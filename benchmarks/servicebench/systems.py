@@ -6,9 +6,9 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 
 from support.cluster import Cluster
+from support.docker_swarm import DockerSwarm
 from support.lab import Lab
 
-from servicebench.dockerswarm import DockerSwarm
 from servicebench.operations import make_network
 
 MANAGERS = 3

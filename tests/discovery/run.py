@@ -15,8 +15,8 @@ from discovery.deployment import deploy, virtual_ips  # noqa: E402
 from discovery.differences import INTENDED, intended  # noqa: E402
 from discovery.external import external_name_server  # noqa: E402
 from discovery.matrix import Matrix, ask_all  # noqa: E402
-from servicebench.dockerswarm import DockerSwarm  # noqa: E402
 from support.cluster import Cluster  # noqa: E402
+from support.docker_swarm import DockerSwarm  # noqa: E402
 from support.env import wait_until  # noqa: E402
 from support.lab import UP_LIMIT_S, Lab  # noqa: E402
 from support.steps import step  # noqa: E402

@@ -34,14 +34,17 @@ class Command:
 
 
 def commands_of(text: str) -> Iterator[Command]:
-    """Yields a page's commands. In a block of code they begin with ``$``, and ``# on h2`` names their hosts."""
+    """Yields a page's commands. In a block of code they begin with ``$``, and ``# on h2`` names their hosts.
+    A backslash continues a line."""
     section = ""
     for number, part in enumerate(re.split(r"^ *```.*\n", text, flags=re.MULTILINE)):
         if number % 2 == 0:
             section = [section, *re.findall(r"^#+ (.+)$", part, re.MULTILINE)][-1]
             yield from (Command(" ".join(line.split())) for line in _INLINE.findall(part))
             continue
-        before, *entries = re.split(r"^\$ ", part, flags=re.MULTILINE)
+        if part.startswith("#!"):
+            continue  # a script, which a command runs
+        before, *entries = re.split(r"^\$ ", re.sub(r"\\\n *", "", part), flags=re.MULTILINE)
         assert not before, f"a block in {section} does not begin with '$ '"
         for entry in entries:
             typed, *output = entry.splitlines()
@@ -63,6 +66,8 @@ class Runbook:
 
     def __init__(self, name: str, lab: Lab, directory: Path) -> None:
         self.values = {"192.0.2.1": lab.ip("h1")}
+        #: Whether ``docker`` reaches a host's engine, as it does on real hosts, instead of its pyswarmd.
+        self.uses_engines = False
         self._lab, self._directory = lab, directory
         self._left = list(commands_of((RUNBOOKS_DIR / name).read_text()))
 
@@ -109,6 +114,8 @@ class Runbook:
         for example, value in self.values.items():
             line = line.replace(example, value)
         answer = "y" if any(each.endswith(_CONFIRMED) for each in command.output) else typed
+        if self.uses_engines:
+            line = f"export DOCKER_HOST=unix://{self._lab.engine(host)}; {line}"
         script = f"cd {shlex.quote(str(self._directory))}; exec 2>&1 <<< {shlex.quote(answer)}; {line}"
         done = self._lab.sh(
             host, "bash", "-o", "pipefail", "-c", script, check=False, timeout_s=_COMMAND_TIMEOUT_S

@@ -7,6 +7,7 @@ import json
 from pathlib import Path
 
 from lab import api
+
 from support.cluster import Cluster
 from support.env import wait_until
 
