@@ -19,6 +19,7 @@ from volumebench.backups import bench_backup  # noqa: E402
 from volumebench.changes import bench_bytes  # noqa: E402
 from volumebench.database import bench_downtime, bench_pgbench  # noqa: E402
 from volumebench.default_backups import bench_idle, bench_pause, bench_sets  # noqa: E402
+from volumebench.deployment import bench_deployment  # noqa: E402
 from volumebench.failover import bench_failover  # noqa: E402
 from volumebench.figure import Figure, table  # noqa: E402
 from volumebench.memory import bench_memory  # noqa: E402
@@ -30,6 +31,7 @@ PARTS: dict[str, Callable[[Rig], list[Figure]]] = {
     "backup": bench_backup,
     "pause": bench_pause,
     "sets": bench_sets,
+    "deployment": bench_deployment,
     "bytes": bench_bytes,
     "memory": bench_memory,
     "idle": bench_idle,

@@ -31,7 +31,7 @@ _INITIALISE = f"""
 {_BIN}/pgbench --host=/tmp --initialize --quiet --scale=$0
 {_BIN}/pg_ctl -D /template/pg stop
 """
-_SERVE = f"""
+SERVE = f"""
 [ -d /data/pg ] || cp -a /template/pg /data/
 if [ -d /wal ] && [ ! -L /data/pg/pg_wal ]; then mv /data/pg/pg_wal /wal/; ln -s /wal/pg_wal /data/pg/; fi
 exec {_AS_POSTGRES} {_BIN}/postgres -k /tmp -D /data/pg
@@ -74,7 +74,7 @@ def bench_downtime(rig: Rig) -> list[Figure]:
 
 
 @cache
-def _template(rig: Rig) -> Path:
+def template(rig: Rig) -> Path:
     """Gives the workers the image, and makes the database that each volume gets a copy of."""
     lab = rig.cluster.lab
     for host in WORKERS:
@@ -91,10 +91,10 @@ def _template(rig: Rig) -> Path:
 def start(rig: Rig, kind: str, *flags: str, name: str = "") -> RunningTask:
     """Starts a service, by default named like the kind of its volume. A volume at /wal gets the log."""
     name = name or kind
-    template = f"--mount=type=bind,source={_template(rig)},target=/template"
-    options = (template, "--stop-signal=SIGINT", f"--stop-grace-period={TIMEOUT_S:.0f}s", "--no-resolve-image")
+    mount = f"--mount=type=bind,source={template(rig)},target=/template"
+    options = (mount, "--stop-signal=SIGINT", f"--stop-grace-period={TIMEOUT_S:.0f}s", "--no-resolve-image")
     task = rig.start(
-        name, kind, 2 * rig.size_bytes + _WAL_BYTES, *flags, *options, debian_image.NAME, "sh", "-ec", _SERVE
+        name, kind, 2 * rig.size_bytes + _WAL_BYTES, *flags, *options, debian_image.NAME, "sh", "-ec", SERVE
     )
     wait_ready(rig, task)
     for directory in (rig.directory(name), rig.cluster.lab.datadir):
