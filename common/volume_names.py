@@ -7,7 +7,9 @@ def is_path(name: str) -> bool:
 
 
 def on_host(host: str, name: str) -> str:
-    """``HOST/NAME``, or ``HOST:/PATH``."""
+    """``HOST/NAME`` or ``HOST:/PATH``; without a host, the name alone."""
+    if not host:
+        return name
     return f"{host}:{name}" if is_path(name) else f"{host}/{name}"
 
 

@@ -22,6 +22,7 @@ from pyswarm.manager.nodes.streams.hub import StreamHub
 from pyswarm.manager.resources.allocator import Allocator
 from pyswarm.manager.resources.domains.loop import CertificateLoop
 from pyswarm.manager.resources.domains.metrics import DomainMetrics
+from pyswarm.manager.resources.volumes.path_loop import PathKeeper
 from pyswarm.manager.resources.volumes.presence import PresenceWatcher
 from pyswarm.manager.resources.volumes.rejoin import RejoinWatcher
 from pyswarm.manager.storage.backups.catalog import BackupCatalog
@@ -137,6 +138,7 @@ class Parts:
             ("orchestrator", Orchestrator(store, clock)),
             ("versions", VersionFollower(store, clock)),
             ("reaper", TaskReaper(store, clock)),
+            ("paths", PathKeeper(store, clock)),
             ("volume-presence", PresenceWatcher(store, clock, self.queries)),
             ("rejoin", RejoinWatcher(store, clock, self.queries)),
             ("images", self.image_loop),

@@ -62,7 +62,12 @@ def is_within(path: str, directory: str) -> bool:
 
 def source_of(mount: "Mount") -> str:
     """The host's path that a bind mount or a volume with ``o: bind`` shows; empty for any other mount."""
-    options = local_options(mount)
-    is_bound = "bind" in options.get("o", "").split(",")
-    path = mount.source if mount.type == "bind" else options.get("device", "") if is_bound else ""
-    return normalized(path) if path.startswith("/") else ""
+    if mount.type != "bind":
+        return bound_path(local_options(mount))
+    return normalized(mount.source) if mount.source.startswith("/") else ""
+
+
+def bound_path(options: Mapping[str, str]) -> str:
+    """The host's path that a volume with these options shows; empty unless they have ``o: bind``."""
+    device = options.get("device", "")
+    return normalized(device) if device.startswith("/") and "bind" in options.get("o", "").split(",") else ""

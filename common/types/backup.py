@@ -149,6 +149,8 @@ class BackupOrder(Object, frozen=True):
     max_pause_s: float = 0.0
     #: The node answers with a ``BackupResult`` in place of a ``Snapshot``.
     reports_pause: bool = False
+    #: Of a path: ``Volume.mount_point``.
+    mount_point: str = ""
 
 
 class BackupSetOrder(Object, frozen=True):
@@ -160,6 +162,8 @@ class BackupSetOrder(Object, frozen=True):
     fingerprints: dict[str, str] = {}
     #: The operation's previous job has copied the volumes, and only those copies may be stored.
     is_captured: bool = False
+    #: Of paths: ``Volume.mount_point``.
+    mount_points: dict[str, str] = {}
 
 
 class BackupSetResult(Object, frozen=True):

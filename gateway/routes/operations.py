@@ -6,6 +6,7 @@ import msgspec
 from aiohttp import web
 
 from pyswarm.common.types.operation import Operation, OperationStatus, Progress
+from pyswarm.common.volume_names import on_host
 from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -67,7 +68,7 @@ async def cancel(request: web.Request) -> web.Response:
 async def move_volume(request: web.Request) -> web.Response:
     """Begins to move the volume of that name, on ``node`` or on the only node that has it, ``to`` another node."""
     control = await request.app[BACKEND].control()
-    ref = f"{request.query.get('node', '')}/{request.match_info['name']}".removeprefix("/")
+    ref = on_host(request.query.get("node", ""), request.match_info["name"])
     wanted = pb.MoveVolumeRequest(ref=ref, target=request.query.get("to", ""))
     return operation_response(await control.call(calls.MOVE_VOLUME, wanted))
 

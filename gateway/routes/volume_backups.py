@@ -11,6 +11,7 @@ from pyswarm.common.errors import PyswarmError, Unavailable
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.operation import Operation, OperationStatus, StreamEnd
+from pyswarm.common.volume_names import on_host
 from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
 from pyswarm.gateway.docker_json.fields import convert, decode_json
 from pyswarm.gateway.routes.operations import operation_json
@@ -63,7 +64,7 @@ def _started(reply: pb.BackupOperation) -> web.Response:
 async def create(request: web.Request) -> web.Response:
     """Starts a backup of the volume of that name, on ``node`` or on the only node that has it."""
     query = request.query
-    ref = f"{query.get('node', '')}/{request.match_info['name']}".removeprefix("/")
+    ref = on_host(query.get("node", ""), request.match_info["name"])
     asked = pb.BackupVolumeRequest(ref=ref, store=query.get("store", ""), max_pause=query.get("max-pause", ""))
     return _started(await (await request.app[BACKEND].control()).call(calls.BACKUP_VOLUME, asked))
 

@@ -20,8 +20,10 @@ from msgspec.structs import replace
 from pyswarm.common.errors import InvalidArgument, Leaderless, NotAManager, NotFound, Unavailable
 from pyswarm.common.types import VolumeInfo
 from pyswarm.common.types.conversion import VolumeUpdated
+from pyswarm.common.types.hosts import PathsRecord
 from pyswarm.common.types.replication import FailoverPlan
 from pyswarm.common.types.volume import is_anonymous
+from pyswarm.common.volume_names import is_path, on_host
 from pyswarm.gateway.backend import ASKED, BACKEND, Backend, Route, flag, json_response
 from pyswarm.gateway.docker_json import filters
 from pyswarm.gateway.docker_json.fields import convert, decode_json, is_empty, not_supported
@@ -61,7 +63,9 @@ async def listing(request: web.Request, control: ControlClient, own: str) -> web
     if "node" in wanted:
         warnings: list[str] = []
         volumes = await control.list_volumes(wanted, warn=warnings.append)
-        return json_response({"Volumes": [_shown(volume, own) for volume in volumes], "Warnings": warnings})
+        return json_response(
+            {"Volumes": [_shown(v, own) for v in volumes if not is_path(v.name)], "Warnings": warnings}
+        )
     names = wanted.pop("name", [])
     here = await _of_host(control, own, wanted)
     if here is None:
@@ -80,7 +84,7 @@ async def _of_host(
         volumes = await control.list_volumes(wanted, own, name, missing.append)
     except Unavailable:
         return None
-    return None if missing else volumes
+    return None if missing else [volume for volume in volumes if not is_path(volume.name)]
 
 
 def _is_named(name: str, patterns: Sequence[str]) -> bool:
@@ -315,7 +319,7 @@ async def cluster_remove(request: web.Request) -> web.Response:
 async def cluster_update(request: web.Request) -> web.Response:
     """Changes the settings in the body, of the volume of that name on ``node`` or on the only node that has it."""
     settings = convert(decode_json(await request.read()), dict[str, str], "the volume's settings")
-    ref = f"{request.query.get('node', '')}/{request.match_info['name']}".removeprefix("/")
+    ref = on_host(request.query.get("node", ""), request.match_info["name"])
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.UPDATE_VOLUME, pb.UpdateVolumeRequest(ref=ref, settings=settings))
     begun = msgspec.msgpack.decode(reply.object, type=VolumeUpdated).operation
@@ -330,6 +334,14 @@ async def cluster_adopt(request: web.Request) -> web.Response:
     return json_response({"Warnings": await control.adopt_volume(request.match_info["name"], node, slot)})
 
 
+async def record_paths(request: web.Request) -> web.Response:
+    """Makes the ``Services`` keep the paths of their labels on the node ``NodeID``."""
+    record = convert(decode_json(await request.read()), PathsRecord, "the paths")
+    control = await request.app[BACKEND].control()
+    reply = await control.call(calls.RECORD_PATHS, pb.RecordPathsRequest(record=msgspec.msgpack.encode(record)))
+    return json_response({"Warnings": list(reply.warnings)})
+
+
 async def cluster_prune(request: web.Request) -> web.Response:
     """Removes the volumes, on all hosts or on ``node``, that no container uses and in which no service keeps
     data."""
@@ -337,12 +349,12 @@ async def cluster_prune(request: web.Request) -> web.Response:
     wanted = filters.parse(request.query.get("filters"), filters.VOLUMES_PRUNE)
     warnings: list[str] = []
     gone = await control.prune_volumes(wanted, request.query.get("node", ""), warnings.append)
-    names = [f"{volume.hostname}/{volume.name}" for volume in gone]
+    names = [on_host(volume.hostname, volume.name) for volume in gone]
     return json_response({**_pruned(gone, names), "Warnings": warnings})
 
 
 def _failover_request(request: web.Request) -> pb.FailoverRequest:
-    ref = f"{request.query.get('node', '')}/{request.match_info['name']}".removeprefix("/")
+    ref = on_host(request.query.get("node", ""), request.match_info["name"])
     return pb.FailoverRequest(ref=ref, token=request.query.get("token", ""))
 
 
@@ -368,6 +380,7 @@ ROUTES = (
     Route("DELETE", "/volumes/{ref:.+}", remove),
     Route("GET", "/pyswarm/volumes", cluster_listing, "operator"),
     Route("POST", "/pyswarm/volumes/prune", cluster_prune),
+    Route("POST", "/pyswarm/volumes/paths", record_paths, "operator"),
     Route("POST", "/pyswarm/volumes/{name}/update", cluster_update, "operator"),
     Route("POST", "/pyswarm/volumes/{name}/adopt", cluster_adopt),
     Route("DELETE", "/pyswarm/volumes/{name:.+}", cluster_remove),

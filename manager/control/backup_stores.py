@@ -16,6 +16,7 @@ from pyswarm.common.text import excerpt
 from pyswarm.common.types import Secret
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.backup_store import BackupStore, BackupStoreStatus
+from pyswarm.common.volume_names import on_host
 from pyswarm.manager.access.users.actions import present_cluster
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import list_reply
@@ -142,7 +143,7 @@ def _refuse_used(view: View, name: str, *, force: bool) -> None:
     for volume in view.volumes.values():
         if volume.settings.backup_to == name:
             raise InUse(
-                f"backup store {name} is in use by volume {hostname_of(view, volume)}/{volume.spec.name}: "
+                f"backup store {name} is in use by volume {on_host(hostname_of(view, volume), volume.spec.name)}: "
                 "change its --backup-to first"
             )
     if (count := len(_backups_in(view, name))) and not force:

@@ -42,7 +42,12 @@ class RecoveryControl:
         await self._stores_read("")
         facts = await self._losses.recovery_facts()
         return plan_recovery(
-            self._store.view, request.lost, request.node, facts.stray_ids, is_consistent=request.consistent
+            self._store.view,
+            request.lost,
+            request.node,
+            facts.stray_ids,
+            is_consistent=request.consistent,
+            path_infos=facts.path_infos,
         )
 
     @handles(calls.RECOVER_VOLUMES)

@@ -47,6 +47,7 @@ from pyswarm.manager.control.volumes.copies import VolumeCopies
 from pyswarm.manager.control.volumes.hosts import HostSearch
 from pyswarm.manager.control.volumes.listing_removal import VolumeControl
 from pyswarm.manager.control.volumes.mounted import MountedVolumes
+from pyswarm.manager.control.volumes.paths import PathRecords
 from pyswarm.manager.control.volumes.projects import ProjectDataControl
 from pyswarm.manager.control.volumes.update import VolumeUpdates
 from pyswarm.manager.control.why import WhyControl
@@ -134,6 +135,7 @@ class ControlServicer:
             NetworkCheckControl(store, raft, queries),
             NetworkControl(store, raft, clock),
             NetworkPaths(store, raft, queries, clock),
+            PathRecords(store, raft, queries),
             NodeFailoverControl(store, raft, clock, queries, status.losses, stores_read),
             OperationControl(store, raft, clock, volumes, progress),
             Reads(store, raft, nodes, self._trail, users, registries),

@@ -62,6 +62,7 @@ from pyswarm.manager.resources.fileversions.leaving import leave
 from pyswarm.manager.resources.fileversions.present import with_newest
 from pyswarm.manager.resources.volumes import release_service
 from pyswarm.manager.resources.volumes.managed import with_managed_mounts
+from pyswarm.manager.resources.volumes.paths import with_paths
 from pyswarm.manager.resources.volumes.pins import only_unpins
 from pyswarm.manager.resources.volumes.settings import check_mounts
 from pyswarm.manager.storage.synchronous.refusals import check_service
@@ -274,7 +275,7 @@ class ServiceChanges:
             if not is_rollback:
                 check_mounts(callers_view(tx.view), changed, service)
                 check_service(callers_view(tx.view), changed, service, tx.now)
-            changed = with_endpoint(tx.view, changed)
+            changed = with_paths(tx, with_endpoint(tx.view, changed))
             tx.update(changed)
             return changed
 
@@ -389,7 +390,7 @@ def add_service(tx: Transaction, spec: ServiceSpec, new: NewService) -> Service:
     service = with_managed_mounts(service, None, is_upgraded=new.is_upgraded)
     check_mounts(visible, service, None)
     check_service(visible, service, None, tx.now)
-    service = with_endpoint(tx.view, service)
+    service = with_paths(tx, with_endpoint(tx.view, service))
     tx.create(service)
     return service
 

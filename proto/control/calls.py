@@ -157,6 +157,9 @@ GET_HOST_REPORT = Call(
 )
 CHECK_STACK = Call("CheckStack", pb.CheckStackRequest, pb.CheckStackReply, READ, None)
 FIND_HOSTS = Call("FindHosts", pb.FindHostsRequest, pb.ListReply, READ, None, _ALL_NODES_TIMEOUT_S)
+RECORD_PATHS = Call(
+    "RecordPaths", pb.RecordPathsRequest, pb.WarningsReply, WRITE, "operator", _ALL_NODES_TIMEOUT_S
+)
 COMPARE_STACK = Call(
     "CompareStack", pb.CompareStackRequest, pb.CompareStackReply, READ, None, _ALL_NODES_TIMEOUT_S
 )

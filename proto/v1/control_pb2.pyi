@@ -262,6 +262,12 @@ class FindHostsRequest(_message.Message):
     query: bytes
     def __init__(self, query: _Optional[bytes] = ...) -> None: ...
 
+class RecordPathsRequest(_message.Message):
+    __slots__ = ("record",)
+    RECORD_FIELD_NUMBER: _ClassVar[int]
+    record: bytes
+    def __init__(self, record: _Optional[bytes] = ...) -> None: ...
+
 class CompareStackRequest(_message.Message):
     __slots__ = ("secrets", "configs", "services")
     SECRETS_FIELD_NUMBER: _ClassVar[int]

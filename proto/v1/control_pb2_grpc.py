@@ -313,6 +313,11 @@ class ControlStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.FindHostsRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.FromString,
                 _registered_method=True)
+        self.RecordPaths = channel.unary_unary(
+                '/pyswarm.v1.Control/RecordPaths',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RecordPathsRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.FromString,
+                _registered_method=True)
         self.CompareStack = channel.unary_unary(
                 '/pyswarm.v1.Control/CompareStack',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.CompareStackRequest.SerializeToString,
@@ -845,6 +850,13 @@ class ControlServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def RecordPaths(self, request, context):
+        """Keeps the paths that a Compose project writes to like volumes.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def CompareStack(self, request, context):
         """Which parts of a stack differ in what clients cannot read. Nothing is stored.
         """
@@ -1339,6 +1351,11 @@ def add_ControlServicer_to_server(servicer, server):
                     servicer.FindHosts,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.FindHostsRequest.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.SerializeToString,
+            ),
+            'RecordPaths': grpc.unary_unary_rpc_method_handler(
+                    servicer.RecordPaths,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RecordPathsRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.SerializeToString,
             ),
             'CompareStack': grpc.unary_unary_rpc_method_handler(
                     servicer.CompareStack,
@@ -2994,6 +3011,33 @@ class Control:
             '/pyswarm.v1.Control/FindHosts',
             pyswarm_dot_proto_dot_v1_dot_control__pb2.FindHostsRequest.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RecordPaths(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/RecordPaths',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.RecordPathsRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.FromString,
             options,
             channel_credentials,
             insecure,

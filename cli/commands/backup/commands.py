@@ -21,6 +21,7 @@ from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.common.sizes import human_bytes
 from pyswarm.common.text import escaped
 from pyswarm.common.volume_archive import HEADER_BYTES, read_header
+from pyswarm.common.volume_names import is_path, on_host, split_ref
 from pyswarm.common.volume_settings import BTRFS
 
 _COLUMNS = {
@@ -46,7 +47,7 @@ def create(client: Client, ref: str, store: str, max_pause: str, detach: bool) -
     A btrfs volume is read from a snapshot. For any other volume, the containers that write to it are paused while
     the last changes are copied.
     """
-    node, _, name = ref.rpartition("/")
+    node, name = split_ref(ref)
     path = _volume_path(name)
     found = client.get("/pyswarm/volumes", node=node, name=name)["Volumes"]
     if len(found) == 1 and found[0]["Pyswarm"].get("Usage", {}).get("FileSystem") != BTRFS and max_pause != "0":
@@ -77,7 +78,7 @@ def restore(client: Client, source: str, name: str, node: str, replace: bool, de
     With --replace, the volume's tasks are stopped for the swap. The replaced data becomes a volume, whose name is
     printed. Give that name in place of BACKUP to swap again.
     """
-    prefix, _, name = name.rpartition("/")
+    prefix, name = split_ref(name)
     if prefix and node not in ("", prefix):
         raise UsageError(f"two nodes are named: {prefix} and {node}")
     path = f"{_volume_path(name)}/restore"
@@ -105,7 +106,7 @@ def restore(client: Client, source: str, name: str, node: str, replace: bool, de
         notice = (
             f"The replaced data is kept as volume {result}.",
             f"  Bring it back: pyswarm volume restore --replace {result} {finished['Name']}",
-            f"  Remove it:     pyswarm volume rm {result}",
+            f"  Remove it:     pyswarm volume rm {result}" + (", and delete it there" if is_path(name) else ""),
         )
         print(*map(escaped, notice), sep="\n", file=sys.stderr)
     emit(result)
@@ -204,7 +205,7 @@ def _finish(client: Client, operation: Any, *, detach: bool) -> None:
 
 
 def _volume_of(backup: Any) -> str:
-    return f"{backup['Hostname']}/{backup['Volume']}"
+    return on_host(backup["Hostname"], backup["Volume"])
 
 
 def _volume_path(name: str) -> str:

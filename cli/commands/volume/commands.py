@@ -1,4 +1,5 @@
-"""``pyswarm volume``: the volumes of all nodes. ``NODE/NAME`` names one where several nodes have the name."""
+"""``pyswarm volume``: the volumes of all nodes. ``NODE/NAME`` names one where several nodes have the name, and
+``NODE:/PATH`` a path that a Compose project writes to."""
 
 from __future__ import annotations
 
@@ -19,7 +20,9 @@ from pyswarm.cli.shared.output import inspect as print_inspected
 from pyswarm.cli.shared.units import ago, go_duration, human_bytes, parse_time
 from pyswarm.cli.specs.backups import writable_paths
 from pyswarm.cli.tasks.progress.operation import follow
+from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths, normalized
 from pyswarm.common.text import escaped
+from pyswarm.common.volume_names import on_host, split_ref
 from pyswarm.common.volume_settings import SETTINGS
 
 if TYPE_CHECKING:
@@ -38,12 +41,6 @@ def _found(client: Client, **query: str) -> list[Volume]:
     answer = client.get("/pyswarm/volumes", **query)
     warn(answer)
     return list(answer["Volumes"])
-
-
-def _node_and_name(ref: str) -> tuple[str, str]:
-    """Splits ``NODE/NAME``; the node is empty for a plain ``NAME``."""
-    node, slash, name = ref.partition("/")
-    return (node, name) if slash else ("", ref)
 
 
 def _used_by(volume: Volume) -> str:
@@ -99,10 +96,11 @@ def _copy(volume: Volume) -> str:
 
 
 def _note_host_paths(client: Client) -> None:
-    """They are no volumes, but whoever looks for data without a copy looks here."""
+    """Those without a record are not listed, but whoever looks for data without a copy looks here."""
     with suppress(DaemonError):
         for service in client.listed("services", {}):
-            for path in writable_paths(service["Spec"]):
+            kept = decode_paths((service["Spec"].get("Labels") or {}).get(PATHS_LABEL, ""))
+            for path in (one for one in writable_paths(service["Spec"]) if normalized(one) not in kept):
                 what = f"the host path {path} of service {service['Spec']['Name']} has no copy on another host"
                 click.echo(escaped(f"NOTICE: {what}"), err=True)
 
@@ -127,7 +125,7 @@ def ls(client: Client, filters: tuple[str, ...], form: str | None, quiet: bool) 
     found.sort(key=lambda v: (natural(v["Pyswarm"]["Hostname"]), natural(v["Name"])))
     if quiet:
         for volume in found:
-            emit(f"{volume['Pyswarm']['Hostname']}/{volume['Name']}")
+            emit(on_host(volume["Pyswarm"]["Hostname"], volume["Name"]))
         return
     warn({"Warnings": [problem for v in found if (problem := v["Pyswarm"].get("Usage", {}).get("Problem"))]})
     warn({"Warnings": [text for v in found for text in v["Pyswarm"].get("Standby", {}).get("Warnings", ())]})
@@ -164,7 +162,7 @@ def inspect(client: Client, refs: tuple[str, ...], form: str | None) -> None:
     """Print the volumes with the given names."""
     matches: list[tuple[str, Volume | None]] = []
     for ref in refs:
-        node, name = _node_and_name(ref)
+        node, name = split_ref(ref)
         found = _found(client, node=node, name=name) if name else []
         matches += [(ref, volume) for volume in found] or [(ref, None)]
     volumes = {f"{number} {ref}": (ref, volume) for number, (ref, volume) in enumerate(matches)}
@@ -181,7 +179,7 @@ def inspect(client: Client, refs: tuple[str, ...], form: str | None) -> None:
 @command(
     "rm",
     "pyswarm volume rm h1/data\npyswarm volume rm --all-nodes cache",
-    help="Remove one or more volumes with their data.",
+    help="Remove one or more volumes with their data. A path is only forgotten: its files stay.",
 )
 @click.argument("refs", metavar="[NODE/]VOLUME [[NODE/]VOLUME...]", nargs=-1, required=True)
 @click.option("-f", "--force", is_flag=True, help="Ignore missing volumes; give up data on lost nodes")
@@ -192,7 +190,7 @@ def rm(client: Client, refs: tuple[str, ...], force: bool, all_nodes: bool) -> N
     flags = {name: "1" for name, given in (("force", force), ("all", all_nodes)) if given}
 
     def remove(ref: str) -> None:
-        node, name = _node_and_name(ref)
+        node, name = split_ref(ref)
         warn(client.delete(f"/pyswarm/volumes/{quote(name, safe='')}", node=node, warnings="1", **flags))
 
     each(refs, remove)
@@ -215,7 +213,7 @@ def update(client: Client, ref: str, detach: bool, **flags: str | None) -> None:
     A volume grows while it is in use. To give a plain volume a size, its tasks are stopped while it is copied. A
     synchronous standby restarts them once, and the command waits until it is current.
     """
-    node, name = _node_and_name(ref)
+    node, name = split_ref(ref)
     settings = {flag.replace("_", "-"): text for flag, text in flags.items() if text is not None}
     if not name or not settings:
         raise UsageError("a volume and a setting are needed, as in 'pyswarm volume update data --size 20G'")
@@ -237,7 +235,7 @@ def adopt(client: Client, ref: str, slot: str) -> None:
     Without a service, the volume takes the place of the missing one of its name. One that was made for an image's
     VOLUME returns to its service, or goes to the SERVICE that is about to replace it.
     """
-    node, name = _node_and_name(ref)
+    node, name = split_ref(ref)
     if not name:
         raise UsageError("a volume is needed, as in 'pyswarm volume adopt h3/data db.1'")
     warn(client.post(f"/pyswarm/volumes/{quote(name, safe='')}/adopt", None, node=node, slot=slot))

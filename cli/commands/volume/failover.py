@@ -12,6 +12,7 @@ from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.output import emit
 from pyswarm.cli.shared.units import go_duration
 from pyswarm.cli.tasks.progress.operation import follow
+from pyswarm.common.volume_names import split_ref
 
 
 @command("failover", "pyswarm volume failover data")
@@ -21,7 +22,7 @@ from pyswarm.cli.tasks.progress.operation import follow
 @pass_client
 def failover(client: Client, ref: str, force: bool, detach: bool) -> None:
     """Continue with a volume's standby, which may lack the latest writes."""
-    node, _, name = ref.rpartition("/")
+    node, name = split_ref(ref)
     if not name:
         raise UsageError("the volume's name is missing")
     path = f"/pyswarm/volumes/{quote(name, safe='')}/failover"

@@ -9,9 +9,10 @@ from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import UsageError
 from pyswarm.cli.shared.output import emit
 from pyswarm.cli.tasks.progress.operation import follow
+from pyswarm.common.volume_names import split_ref
 
 
-@command("move", "pyswarm volume move data h2\npyswarm volume move --detach h1/data h2")
+@command("move", "pyswarm volume move data h2\npyswarm volume move --detach h1:/srv/app/data h2")
 @click.argument("ref", metavar="[NODE/]VOLUME")
 @click.argument("target", metavar="NODE")
 @click.option("-d", "--detach", is_flag=True, help="Print the operation's ID instead of waiting for its end")
@@ -21,9 +22,9 @@ def move(client: Client, ref: str, target: str, detach: bool, quiet: bool) -> No
     """Move a volume and its tasks to another node.
 
     The data is copied while the tasks run. They are stopped for the last changes, and start on the other node.
-    Their other volumes move too. The old copy is removed after the new one is verified.
+    Their other volumes move too. The old copy is removed after the new one is verified, unless it is a path.
     """
-    node, _, name = ref.rpartition("/")
+    node, name = split_ref(ref)
     if not name or not target:
         raise UsageError("a volume and a node are needed, as in 'pyswarm volume move data h2'")
     begun = client.post(f"/pyswarm/volumes/{quote(name, safe='')}/move", None, node=node, to=target)

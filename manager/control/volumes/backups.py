@@ -3,8 +3,12 @@
 from collections import Counter
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from pyswarm.common import features
+from pyswarm.common.docker.host_paths import why_left_out
 from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.recorded_paths import FILE_LABEL, normalized
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound
 from pyswarm.common.node_formats import read_by
 from pyswarm.common.security.origin import ORIGIN
@@ -25,15 +29,18 @@ from pyswarm.common.types import (
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.volume import RestoreState, VolumeSettings
+from pyswarm.common.volume_names import is_path, on_host
 from pyswarm.common.volume_settings import VOLUME_NAME, parse_pause, with_options
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.allowance import require_allowance
+from pyswarm.manager.access.users.rights import require_bind
 from pyswarm.manager.access.users.volumes import require_own_volumes
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import encoded
 from pyswarm.manager.control.validate.labels import check_labels
 from pyswarm.manager.control.volumes.gateway_end import gateway_end
 from pyswarm.manager.control.volumes.listing_removal import VolumeControl
+from pyswarm.manager.resources.volumes.copies import remedies
 from pyswarm.manager.resources.volumes.image_mounts import with_former_mount
 from pyswarm.manager.resources.volumes.settings import check_settings
 from pyswarm.manager.resources.volumes.stranded import hostname_of
@@ -69,6 +76,8 @@ class VolumeBackups:
         def build(tx: Transaction) -> Operation:
             volume = tx.view.volumes.find(found.id)
             _require_working(tx.view.nodes.get(volume.node_id), hostname_of(tx.view, volume))
+            if is_path(volume.spec.name) and volume.is_missing:
+                raise FailedPrecondition(f"{request.ref} is missing: {remedies(tx.view, volume)}")
             return create.begin(tx, volume, max_pause_s=max_pause_s, store_name=store_name)
 
         return pb.BackupOperation(operation=encoded(await self._store.update(build, reason="volume backup")))
@@ -116,7 +125,9 @@ class VolumeBackups:
         """Starts a restore from a backup or, without one, from the archive that the gateway will send. Says which
         node gets the volume."""
         name = request.name
-        if len(name) < 2 or not VOLUME_NAME.fullmatch(name):
+        if is_path(name):
+            _check_path(request, require_caller(self._store.view, ORIGIN.get()))
+        elif len(name) < 2 or not VOLUME_NAME.fullmatch(name):
             raise InvalidArgument(
                 f'invalid volume name "{excerpt(name)}": it must have 2 to 255 of [a-zA-Z0-9][a-zA-Z0-9_.-]'
             )
@@ -124,6 +135,9 @@ class VolumeBackups:
         # An empty label must not take the volume out of its stack.
         labels = {key: value for key, value in request.labels.items() if value or key != STACK_LABEL}
         existing = await self._volumes.named(name)
+        if is_path(name) and not request.replace:
+            # The same path on another host is other data.
+            existing = [volume for volume in existing if request.node in (volume.hostname, volume.node_id)]
         real = [volume for volume in existing if not _is_only_a_failed_restore(volume)]
         caller = require_caller(self._store.view, ORIGIN.get())
         if caller is not None:
@@ -143,7 +157,7 @@ class VolumeBackups:
                 raise AlreadyExists(
                     f"volume {name} exists on {here.hostname}: choose another name, or add --replace"
                 )
-            was = backup.spec.settings if backup is not None else VolumeSettings()
+            was = backup.spec.settings if backup is not None and not is_path(name) else VolumeSettings()
             settings = with_options(
                 VolumeSettings(size_bytes=was.size_bytes, file_system=was.file_system), request.settings
             )
@@ -153,7 +167,9 @@ class VolumeBackups:
                 require_allowance(caller, view, settings.reserved_bytes)
             node = _named_node(view, request.node) or _node_for(view, backup)
             spec = VolumeSpec(name=name, labels={**_stack_label(view, name, caller, backup), **labels})
-            if backup is not None:
+            if backup is not None and is_path(name) and FILE_LABEL in backup.spec.labels:
+                spec = replace(spec, labels={**spec.labels, FILE_LABEL: "true"})
+            elif backup is not None and not is_path(name):
                 spec = with_former_mount(view.volumes.values(), spec, backup.spec)
             source = backup or gateway_end(view, context.entry_node_id)
             return restore.begin(tx, source, spec, settings, node), node.id
@@ -172,7 +188,7 @@ class VolumeBackups:
             )
         await self._store.require_readers(features.REPLACED_VOLUMES)
         is_its_node = any(request.node in (volume.hostname, volume.node_id) for volume in found)
-        target = await self._volumes.resolve(f"{request.node}/{request.name}" if is_its_node else request.name)
+        target = await self._volumes.resolve(on_host(request.node if is_its_node else "", request.name))
         other = await self._source_volume(request.backup)
 
         def build(tx: Transaction) -> tuple[Operation, str]:
@@ -198,6 +214,19 @@ class VolumeBackups:
             if ref.isalnum():
                 return None
             raise NotFound(f"there is no file, backup or volume {excerpt(ref)}") from None
+
+
+def _check_path(request: pb.RestoreVolumeRequest, caller: User | None) -> None:
+    path = request.name
+    require_bind(caller)
+    if path != normalized(path) or "\0" in path:
+        raise InvalidArgument(f'invalid path "{excerpt(path)}": write it without "." and ".."')
+    if reason := why_left_out(path):
+        raise InvalidArgument(f"nothing is restored to {excerpt(path)}, as it {reason}: choose another path")
+    if request.labels:
+        raise InvalidArgument("a path has no labels")
+    if not (request.node or request.replace):
+        raise InvalidArgument(f"name the host of the path, as in {on_host('NODE', excerpt(path))}")
 
 
 def _is_only_a_failed_restore(volume: VolumeInfo) -> bool:

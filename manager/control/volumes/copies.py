@@ -5,19 +5,26 @@ A copy is a volume of the same name on another node in which no slot keeps data.
 
 from collections.abc import Collection, Mapping
 
+from msgspec.structs import replace
+
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Node, Service, Volume, VolumeClaim, VolumeInfo, VolumeQuery
+from pyswarm.common.types.hosts import PathState
 from pyswarm.common.types.why import VolumeCopy
+from pyswarm.common.volume_names import is_path, on_host
 from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.volumes.found import adopt_found, adopt_renamed
 from pyswarm.manager.nodes.queries import Answers, QueryBroker
 from pyswarm.manager.resources.volumes import volume_id
+from pyswarm.manager.resources.volumes.claims import volumes_named
 from pyswarm.manager.resources.volumes.copies import newest_copy, node_failover_command, recovery_command
 from pyswarm.manager.resources.volumes.groups import group_of
 from pyswarm.manager.resources.volumes.mounts import follows
-from pyswarm.manager.resources.volumes.relocation import move_claims
+from pyswarm.manager.resources.volumes.outdated import forget_copy, outdated_on, with_own_copy
+from pyswarm.manager.resources.volumes.presence import inspect_paths
+from pyswarm.manager.resources.volumes.relocation import move_claims, with_other_data
 from pyswarm.manager.resources.volumes.stranded import (
     hostname_of,
     is_gone,
@@ -68,6 +75,10 @@ class VolumeCopies:
         await self._raft.read_barrier()
         nodes = asked_nodes(self._store.view, request.node)
         names, answers = await self._names_on(nodes)
+        if is_path(name) and not request.node:
+            raise InvalidArgument(f"name the host of the path, as in {on_host('NODE', excerpt(name))}")
+        for node_id in names:
+            names[node_id] |= await self._paths_on(node_id, name)
         holders = sorted(node_id for node_id, found in names.items() if name in found)
         if not holders:
             unheard = f" ({'; '.join(left_out(nodes, answers))})" if answers.failed else ""
@@ -76,6 +87,11 @@ class VolumeCopies:
             example = _volume_ref(self._store.view, holders[0], name)
             raise InvalidArgument(f"volume {name} is on {len(holders)} nodes: name one, as in {example}")
         (target,) = holders
+        if is_path(name) and not request.slot:
+            found = await self._store.update(
+                lambda tx: _adopt_path(tx, name, target, names[target]), reason="volume adopt"
+            )
+            return pb.WarningsReply(warnings=found)
         if not request.slot:
             listed = await self._queries.ask(target, LIST_VOLUMES, VolumeQuery(name=name))
             labels = next((each.labels for each in listed), {})
@@ -85,6 +101,13 @@ class VolumeCopies:
             lambda tx: _adopt(tx, request.slot, name, target, names[target]), reason="volume adopt"
         )
         return pb.WarningsReply(warnings=notes)
+
+    async def _paths_on(self, node_id: str, name: str) -> set[str]:
+        """The paths that the node has, of those that may be adopted together with ``name``."""
+        view = self._store.view
+        used = (each.spec.name for volume in volumes_named(view, name) for each in group_of(view, volume).volumes)
+        infos = await inspect_paths(self._queries, node_id, sorted(filter(is_path, {name, *used})))
+        return {path for path, info in infos.items() if info.state is not PathState.MISSING and not info.left_out}
 
     async def _names_on(
         self, nodes: Mapping[str, Node], timeout_s: float = float("inf")
@@ -100,7 +123,7 @@ def _volume_ref(view: View, node_id: str, name: str) -> str:
     node = view.nodes.get(node_id)
     hostname = node.description.hostname if node is not None else ""
     is_unique = [named.id for named in view.nodes.named(hostname)] == [node_id]
-    return f"{hostname if is_unique else node_id}/{name}"
+    return on_host(hostname if is_unique else node_id, name)
 
 
 def _claimed(view: View, service: Service) -> list[tuple[VolumeClaim, Volume]]:
@@ -133,7 +156,7 @@ def _with_copies(view: View, slot: str, volume: Volume, names: Mapping[str, Coll
         state = ""
     has_left = node is None or node.status.message == LEFT_MESSAGE
     # By the time the command is typed, the host name may mean the node that has the data.
-    hint = f"to start without this data: pyswarm volume rm --force {volume.node_id}/{name}"
+    hint = f"to start without this data: pyswarm volume rm --force {on_host(volume.node_id, name)}"
     new = rejoined_as(view, hostname_of(view, volume), last_seen_at(view, volume)) if state else None
     if new is not None and new.id in names and name not in names[new.id]:
         state, hint = "its host has joined again without it", _replacement(view, volume) or hint
@@ -176,34 +199,61 @@ def _replacement(view: View, volume: Volume) -> str:
 
 def _adopt(tx: Transaction, slot_ref: str, name: str, target: str, names: Collection[str]) -> list[str]:
     view = tx.view
-    node = view.nodes.find(target)
     stored = view.volumes.get(volume_id(target, name))
     mount = stored.spec.image_mount if stored is not None else None
     if stored is not None and mount is not None and not _is_slot(view, slot_ref):
         adopt_renamed(tx, stored, mount, slot_ref)
         return []
-    group = group_of(view, _volume_of_slot(view, slot_ref, name))
+    return _move_group(tx, _volume_of_slot(view, slot_ref, name), target, names)
+
+
+def _adopt_path(tx: Transaction, path: str, target: str, names: Collection[str]) -> list[str]:
+    """What the node has at the path counts from now on, also in place of the same path on another node."""
+    view, here = tx.view, tx.view.volumes.get(volume_id(target, path))
+    if here is not None:
+        require_idle(view, here.id)
+        if here.is_missing:
+            tx.update(replace(with_other_data(tx, here), is_missing=False, found_on=(), mount_point=""))
+        return []
+    others, copies = volumes_named(view, path), outdated_on(view, target, path)
+    if len(others := [volume for volume, _ in copies if volume.id] or others) > 1:
+        raise InvalidArgument(f"{len(others)} hosts have data in {path}: name the service that is to use this one")
+    if not (others or copies):
+        raise NotFound(f"the swarm keeps no {excerpt(path)}: 'pyswarm compose up' records the paths of a project")
+    for volume, copy in copies:
+        forget_copy(tx, volume.uid, copy)
+    return _move_group(tx, view.volumes.find(others[0].id), target, names) if others else []
+
+
+def _move_group(tx: Transaction, first: Volume, target: str, names: Collection[str]) -> list[str]:
+    view, name = tx.view, first.spec.name
+    node, group = view.nodes.find(target), group_of(view, first)
     volumes = [volume for volume in group.volumes if volume.node_id != target]
     for volume in volumes:
         own, hostname = volume.spec.name, node.description.hostname
         if own not in names:
             raise FailedPrecondition(
                 f"{hostname} has no volume {own}, which is used together with {name}: copy it there, or give it "
-                f"up with 'pyswarm volume rm --force {volume.node_id}/{own}'"
+                f"up with 'pyswarm volume rm --force {on_host(volume.node_id, own)}'"
             )
         if users := _users(view, target, own):
-            raise FailedPrecondition(f"{hostname}/{own} holds the data of {', '.join(users)}: choose another copy")
+            raise FailedPrecondition(
+                f"{on_host(hostname, own)} holds the data of {', '.join(users)}: choose another copy"
+            )
         require_open(group, node)
         require_idle(view, volume.id)
         require_idle(view, volume_id(target, own))
     notes = [
-        f"{hostname_of(view, volume)}/{volume.spec.name} is no longer used; 'pyswarm volume rm' deletes it"
+        f"{on_host(hostname_of(view, volume), volume.spec.name)} is no longer used; 'pyswarm volume rm' deletes it"
         for volume in volumes
-        if not is_gone(view, volume.node_id)
+        if not is_gone(view, volume.node_id) and not is_path(volume.spec.name)
     ]
     for volume in volumes:
         for service_id, slot in group.slots:
             replace_tasks(tx, service_id, slot, volume.node_id, VOLUME_ADOPTED)
+        if is_path(volume.spec.name):
+            outdated = tuple(copy for copy in with_own_copy(tx, volume) if copy.node_id != target)
+            volume = replace(volume, outdated=outdated)
         move_claims(tx, volume, target, is_same_data=False)
     return notes
 

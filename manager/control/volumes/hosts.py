@@ -15,6 +15,7 @@ from pyswarm.manager.access.users import require_bind, require_caller
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.control.requests import decoded
+from pyswarm.manager.control.volumes.paths import details_of
 from pyswarm.manager.nodes.queries import Answers, QueryBroker
 from pyswarm.manager.resources.volumes.groups import Group, Slot, slot_count
 from pyswarm.manager.resources.volumes.index import why_closed
@@ -26,7 +27,7 @@ from pyswarm.manager.tasks.images import ImageCopies
 from pyswarm.manager.tasks.scheduler import constraints
 from pyswarm.manager.tasks.scheduler.filters import is_platform
 from pyswarm.proto.control import calls
-from pyswarm.proto.queries import INSPECT_BINDS
+from pyswarm.proto.queries import INSPECT_BINDS, INSPECT_PATHS
 from pyswarm.proto.v1 import control_pb2 as pb
 
 MAX_ITEMS = 5_000
@@ -57,11 +58,18 @@ class HostSearch:
         await self._raft.read_barrier()
         view = self._store.view
         nodes = sorted(view.nodes.values(), key=lambda node: (node.created_at, node.id))
-        answers = None
+        answers, infos = None, {}
+        keeping = {
+            n.id
+            for n in nodes
+            if read_by(n.description) >= features.HOST_PATHS and self._store.can_store(features.HOST_PATHS)
+        }
         if query.paths:
             require_bind(require_caller(view, ORIGIN.get()))
             requests = {node.id: list(query.paths) for node in nodes}
             answers = await self._queries.ask_all(INSPECT_BINDS, requests)
+            requests = {node_id: requests[node_id] for node_id in keeping & answers.replies.keys()}
+            infos = (await self._queries.ask_all(INSPECT_PATHS, requests)).replies
         slices = Slices(self._clock)
         fits: dict[str, list[bool]] = {node.id: [] for node in nodes}
         for placement in query.placements:
@@ -75,6 +83,8 @@ class HostSearch:
         for node in nodes:
             await slices.pause()
             host = _host(node, fits[node.id], answers, len(query.paths))
+            details = details_of(view, node.id, query.paths, infos.get(node.id, ()))
+            host = replace(host, keeps_paths=node.id in keeping, path_details=tuple(details))
             has_room = tuple(not Capacity(view, [node]).obstacle(group, node.id) for group in groups)
             hosts.append(replace(host, has_room=has_room, keeps_groups=self._store.can_store(features.GROUPS)))
         return list_reply(hosts)

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from msgspec.structs import replace
 
 from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.recorded_paths import bound_path
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, PyswarmError, Unavailable
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock
@@ -24,6 +25,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.volume import RestoreState, VolumeUsage
+from pyswarm.common.volume_names import is_path, on_host, split_ref
 from pyswarm.common.volume_settings import BTRFS, MAX_SIZE_BYTES, MIN_SIZE_BYTES
 from pyswarm.manager.access.users import require_caller
 from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
@@ -31,12 +33,15 @@ from pyswarm.manager.control.filters import decode_filters
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.control.volumes.filters import check_filters, passes, prune_order
+from pyswarm.manager.control.volumes.paths import require_unused
 from pyswarm.manager.nodes.queries import Answers, QueryBroker
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
 from pyswarm.manager.resources.volumes import give_up_volume, release_volume, volume_id
 from pyswarm.manager.resources.volumes.copies import copies_of, remedies
 from pyswarm.manager.resources.volumes.index import restore_problem
 from pyswarm.manager.resources.volumes.losses import removal_notes
+from pyswarm.manager.resources.volumes.mounts import innermost
+from pyswarm.manager.resources.volumes.paths import paths_on
 from pyswarm.manager.resources.volumes.presence import is_substitute
 from pyswarm.manager.resources.volumes.stranded import hostname_of, stranded_volumes
 from pyswarm.manager.resources.volumes.successors import successor_uid
@@ -112,7 +117,7 @@ class VolumeControl:
                 known = (v for v in view.volumes.values() if v.node_id == node_id)
                 here: Iterable[VolumeInfo] = (_remembered(v) for v in known)
             else:
-                here = _with_lost(answers.replies[node_id], view, node_id)
+                here = _with_lost([v for v in answers.replies[node_id] if not is_path(v.name)], view, node_id)
             for volume in (v for v in here if name in ("", v.name)):
                 claims = _claims(view, node_id, volume.name)
                 stored = view.volumes.get(volume_id(node_id, volume.name))
@@ -131,7 +136,7 @@ class VolumeControl:
     async def resolve(self, ref: str) -> Volume:
         """The one volume that ``NAME`` or ``HOST/NAME`` means among those that the caller sees. It is stored, with
         a ``uid``, even if no service keeps data in it. Its node need not answer if it is stored already."""
-        node_ref, _, name = ref.rpartition("/")
+        node_ref, name = split_ref(ref)
         if not name:
             raise InvalidArgument("the volume's name is missing")
         found, nodes, answers = await self._ask(node_ref, name)
@@ -140,10 +145,14 @@ class VolumeControl:
         if len(found := _meant(found)) > 1:
             raise InvalidArgument(_ambiguous(found))
         (info,) = found
+        if path := innermost(paths_on(self._store.view, info.node_id), bound_path(info.options)):
+            return await self.resolve(on_host(info.node_id, path))
         if info.driver != "local" or "device" in info.options:
             raise InvalidArgument(f"the files of volume {name} are kept by its driver, not by {info.hostname}")
         if info.stored is not None and info.stored.restore.is_incomplete:
             raise FailedPrecondition(restore_problem(info.stored, info.hostname))
+        if info.stored is not None and is_path(name):
+            return info.stored
         uid = new_id()
 
         def build(tx: Transaction) -> Volume:
@@ -193,7 +202,7 @@ class VolumeControl:
         if has_standby and (is_lost or failed is not None) and not force:
             raise FailedPrecondition(
                 f"remove {volume.name}: its standby may be the last copy; continue with it by 'pyswarm volume "
-                f"failover {volume.hostname}/{volume.name}', or give the volume up with --force"
+                f"failover {on_host(volume.hostname, volume.name)}', or give the volume up with --force"
             )
         try:
             if failed is not None:
@@ -201,7 +210,10 @@ class VolumeControl:
             require_idle(self._store.view, volume_id(volume.node_id, volume.name))
             if not volume.used_by:
                 await preempt(self._store, self._clock, volume_id(volume.node_id, volume.name))
-            await self._queries.ask(volume.node_id, REMOVE_VOLUME, query, REMOVAL_EXTRA_S)
+            if volume.stored is not None and is_path(volume.name):
+                require_unused(self._store.view, volume.stored)
+            else:
+                await self._queries.ask(volume.node_id, REMOVE_VOLUME, query, REMOVAL_EXTRA_S)
         except NotFound:
             pass  # it is removed already, perhaps by an earlier try
         except NodeUnreachable as exc:
@@ -316,7 +328,7 @@ def _ambiguous(found: Sequence[VolumeInfo]) -> str:
     shown = ", ".join(hosts[:_MAX_SHOWN]) + (", ..." if len(hosts) > _MAX_SHOWN else "")
     return (
         f"volume {name} is on {len(hosts)} nodes ({shown}): "
-        f"name one as {hosts[0] if hosts.count(hosts[0]) == 1 else 'NODE_ID'}/{name}"
+        f"name one as {on_host(hosts[0] if hosts.count(hosts[0]) == 1 else 'NODE_ID', name)}"
     )
 
 
@@ -365,12 +377,14 @@ def _claims(view: View, node_id: str, name: str) -> tuple[VolumeClaim, ...]:
 
 
 def _with_lost(found: list[VolumeInfo], view: View, node_id: str) -> list[VolumeInfo]:
-    """Adds the volumes that the node should have and has not, so that they can be given up."""
+    """Adds the node's paths, and the volumes that it should have and has not, so that they can be given up."""
     shown = {volume.name: volume for volume in found}
     for volume in (volume for volume in view.volumes.values() if volume.node_id == node_id):
         name, listed = volume.spec.name, shown.get(volume.spec.name)
         is_expected = volume.has_data or volume.restore is RestoreState.FAILED
-        if is_expected and (listed is None or is_substitute(volume, listed)):
+        if is_path(name) and not volume.is_missing:
+            shown[name] = replace(_remembered(volume), mountpoint="" if volume.restore.is_incomplete else name)
+        elif is_expected and (listed is None or is_substitute(volume, listed)):
             advice = remedies(view, replace(volume, is_missing=True))
             problem = f"volume {name} is missing on {hostname_of(view, volume)}: {advice}"
             usage = VolumeUsage(problem=problem, is_damaged=True)

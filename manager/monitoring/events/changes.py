@@ -14,6 +14,7 @@ from pyswarm.common.types import ClusterEvent, Config, Network, Node, Secret, Se
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.sync_status import Condition
+from pyswarm.common.volume_names import on_host
 from pyswarm.manager.store.state.entry import Stored, kind_of
 
 #: The objects whose changes make events.
@@ -64,7 +65,7 @@ def _backup_changed(old: Stored | None, backup: Backup) -> ClusterEvent | None:
         return None
     if isinstance(old, Backup) and (old.is_removed or not backup.is_removed):
         return None
-    attributes = {"name": f"{backup.spec.hostname}/{backup.spec.name}"}
+    attributes = {"name": on_host(backup.spec.hostname, backup.spec.name)}
     shown = replace(backup, id=backup.original_id)
     return _event(shown, "create" if old is None else "remove", attributes, _ns(backup.updated_at))
 

@@ -6,6 +6,7 @@ from datetime import datetime
 from pyswarm.common.types.backup import Backup, BackupState
 from pyswarm.common.types.operation import OperationState
 from pyswarm.common.types.status import Problem, Severity
+from pyswarm.common.volume_names import on_host
 from pyswarm.manager.monitoring.status.wording import command, node_name, node_ref, sentence
 from pyswarm.manager.storage.backups import damage, records, redundancy
 from pyswarm.manager.storage.backups.schedule import latest_operations
@@ -73,7 +74,7 @@ def history_problems(view: View, now: datetime) -> Iterator[Problem]:
                 id=f"backup/{uid}/copy",
                 severity=Severity.WARNING,
                 kind="backup",
-                name=f"{spec.hostname}/{spec.name}",
+                name=on_host(spec.hostname, spec.name),
                 title=f"Backups of volume {spec.name} are on one host only",
                 since=attempt.updated_at,
                 cause=f"The {title(attempt)} has failed: {attempt.error.rstrip('.')}.",
@@ -97,7 +98,7 @@ def _damage_problem(view: View, uid: str, bad: Sequence[Backup], good: Sequence[
         name, hostname = volume.spec.name, node_name(node)
         if not node.status.is_away and not (good and good[-1].made_at >= newest.made_at):
             remedies.append("Make a new backup, which shares no data with them.")
-            commands.append(command("volume", "backup", f"{node_ref(view, node)}/{name}"))
+            commands.append(command("volume", "backup", on_host(node_ref(view, node), name)))
     intact |= {backup.original_id for backup in bad if backup.may_be_intact}
     if lost := list(dict.fromkeys(each.original_id[:12] for each in bad if each.original_id not in intact)):
         remedies.append("Check the store's disk, and remove the backups that are damaged or missing.")
@@ -114,7 +115,7 @@ def _damage_problem(view: View, uid: str, bad: Sequence[Backup], good: Sequence[
         id=f"backup/{uid}/damage",
         severity=Severity.WARNING,
         kind="backup",
-        name=f"{hostname}/{name}",
+        name=on_host(hostname, name),
         title=f"Backups of volume {name} {what}",
         since=min((backup.checked_at for backup in bad if backup.checked_at is not None), default=None),
         cause=f"Backups {where} do not count: {found}. {left}",

@@ -7,16 +7,19 @@ from contextlib import suppress
 
 from pyswarm.common import features
 from pyswarm.common.docker.templates import has_template
+from pyswarm.common.node_formats import read_by
 from pyswarm.common.public_addrs import known_addrs
-from pyswarm.common.types.hosts import PathState
+from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.volume import RestoreState, VolumeQuery
+from pyswarm.common.volume_names import is_path
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volumes.mounts import volume_id
 from pyswarm.manager.resources.volumes.outdated import outdated_copies
+from pyswarm.manager.resources.volumes.presence import by_volume_id
 from pyswarm.manager.storage.operations.steps import unfinished
 from pyswarm.manager.storage.recovery.host_loss import Facts, bind_sources, devices
 from pyswarm.manager.store.state import Store, View
-from pyswarm.proto.queries import INSPECT_BINDS, LIST_VOLUMES
+from pyswarm.proto.queries import INSPECT_BINDS, INSPECT_PATHS, LIST_VOLUMES
 
 #: Returns the addresses of a name; none if it has no record.
 Resolve = Callable[[str], Awaitable[frozenset[str]]]
@@ -54,6 +57,7 @@ class FactFinder:
         self._stored_images = stored_images
         self._missing_paths: dict[str, frozenset[str]] = {}
         self._stray_ids: dict[str, set[str]] = {}
+        self._path_infos: dict[str, PathInfo] = {}
         #: By name, the one that was asked for longest ago first.
         self._addresses: dict[str, frozenset[str]] = {}
 
@@ -72,6 +76,7 @@ class FactFinder:
             needs_upgrade=not self._store.can_store(features.OUTDATED_COPIES),
             stored_images=self._stored_images(),
             stray_ids=frozenset().union(*self._stray_ids.values()),
+            path_infos=self._path_infos,
         )
 
     async def refresh(self) -> None:
@@ -81,7 +86,18 @@ class FactFinder:
             await self._ask_names(self._resolve)
 
     async def ask_volumes(self) -> None:
-        """Asks again which volumes the nodes have under the names of the swarm's."""
+        """Asks again what the nodes have under the names of the swarm's volumes, and at its paths."""
+        await asyncio.gather(self._ask_strays(), self._ask_recorded_paths())
+
+    async def _ask_recorded_paths(self) -> None:
+        view = self._store.view
+        paths = sorted({volume.spec.name for volume in view.volumes.values() if is_path(volume.spec.name)})
+        nodes = (n for n in view.nodes.values() if read_by(n.description) >= features.HOST_PATHS)
+        requests = {node.id: paths for node in nodes if paths and not node.status.is_away}
+        answers = await self._queries.ask_all(INSPECT_PATHS, requests, at_most_s=_TIMEOUT_S)
+        self._path_infos = by_volume_id(requests, answers.replies)
+
+    async def _ask_strays(self) -> None:
         view = self._store.view
         if not view.volumes:
             self._stray_ids = {}

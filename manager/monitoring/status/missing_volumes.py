@@ -2,8 +2,11 @@
 
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
 from pyswarm.common.types import Node, Volume
 from pyswarm.common.types.status import Problem, Severity
+from pyswarm.common.volume_names import is_path, on_host
 from pyswarm.manager.monitoring.status.wording import sentence
 from pyswarm.manager.resources.volumes.claims import binds
 from pyswarm.manager.resources.volumes.copies import recoveries, removal_command
@@ -15,7 +18,27 @@ def missing_volumes(view: View) -> Iterator[tuple[Volume, Problem]]:
     """Each such volume with its problem. Those of a node that is gone are part of the node's."""
     for volume in view.volumes.values():
         if (volume.is_missing or _newer_node(view, volume) is not None) and not is_gone(view, volume.node_id):
-            yield volume, _problem(view, volume)
+            problem = _problem(view, volume)
+            yield volume, _of_path(view, volume, problem) if is_path(volume.spec.name) else problem
+
+
+def _of_path(view: View, volume: Volume, problem: Problem) -> Problem:
+    path, hostname = volume.spec.name, hostname_of(view, volume)
+    if volume.mount_point in ("", "/"):
+        cause, first = "It was deleted or renamed, or another file system hides it.", "Put it back"
+    else:
+        cause = f"It was on the file system at {volume.mount_point}, which is not mounted or no longer has it."
+        first = f"Mount {volume.mount_point} on {hostname}"
+    ways = [*recoveries(view, volume), ("start empty", removal_command(view, volume))]
+    return replace(
+        problem,
+        title=f"{path} is missing on {hostname}",
+        cause=f"{cause} Its tasks wait, rather than start without their data.",
+        remedy=" Or ".join(
+            [f"{first}, and its tasks start.", *(f"{what} with '{command}'." for what, command in ways)]
+        ),
+        commands=(),
+    )
 
 
 def _problem(view: View, volume: Volume) -> Problem:
@@ -31,7 +54,7 @@ def _problem(view: View, volume: Volume) -> Problem:
         id=f"volume/{volume.id}/missing",
         severity=Severity.ERROR if any(binds(view, claim) for claim in volume.claims) else Severity.WARNING,
         kind="volume",
-        name=f"{hostname}/{name}",
+        name=on_host(hostname, name),
         title=f"Volume {name} is {'missing' if volume.is_missing else 'outdated'} on {hostname}",
         cause=f"{_cause(view, volume)} Tasks that kept data in it wait, rather than start without that.",
         remedy=remedy,

@@ -10,6 +10,7 @@ from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.types.volume import Obstacle, Protection, VolumeUsage
+from pyswarm.common.volume_names import on_host
 from pyswarm.common.volume_settings import has_snapshots
 from pyswarm.manager.monitoring.status.wording import command, node_name, node_ref, sentence
 from pyswarm.manager.resources.volumes import volume_id
@@ -41,12 +42,12 @@ def space_problem(view: View, node: Node, volume: Volume, usages: Mapping[str, V
     size_bytes = space.sizes.get(name, 0) if space is not None else 0
     used = "Most" if usage is None else f"{usage.used_bytes / max(usage.size_bytes, 1):.0%}"
     is_full = usage is not None and usage.used_bytes >= usage.size_bytes * FULL_RATIO
-    ref = f"{node_ref(view, node)}/{name}"
+    ref = on_host(node_ref(view, node), name)
     return Problem(
         id=f"volume/{volume.id}",
         severity=Severity.ERROR if is_full else Severity.WARNING,
         kind="volume",
-        name=f"{node_name(node)}/{name}",
+        name=on_host(node_name(node), name),
         title=f"Volume {name} on {node_name(node)} is {'full' if is_full else 'nearly full'}",
         cause=f"{used} of its {human_bytes(size_bytes)} is used{', so writes fail' if is_full else ''}.",
         remedy="Grow the volume, which needs no restart, or delete files in it.",
@@ -103,7 +104,7 @@ def _has_failed(attempt: Operation, backups: Sequence[Backup]) -> bool:
 
 
 def _obstacle_problem(view: View, node: Node, volume: Volume, found: Protection) -> Problem:
-    update = partial(command, "volume", "update", f"{node_ref(view, node)}/{volume.spec.name}")
+    update = partial(command, "volume", "update", on_host(node_ref(view, node), volume.spec.name))
     pause = () if has_snapshots(volume.settings) else ("--backup-max-pause", "5m")
     if volume.unprotected is Obstacle.NO_ROOM:
         remedy = "Free some disk space, add a node, or add a store with 'pyswarm backup store add'."
@@ -118,7 +119,7 @@ def _obstacle_problem(view: View, node: Node, volume: Volume, found: Protection)
 
 
 def _daily_problem(view: View, node: Node, volume: Volume) -> Problem:
-    update = partial(command, "volume", "update", f"{node_ref(view, node)}/{volume.spec.name}")
+    update = partial(command, "volume", "update", on_host(node_ref(view, node), volume.spec.name))
     cause = (
         f"A copy needs a longer pause than {defaults.SHORT_PAUSE_S:g} s, "
         f"so its tasks are paused once a day for up to {defaults.LONG_PAUSE_S:g} s."
@@ -141,7 +142,7 @@ def _schedule_problem(
         id=f"backup/{volume.id}",
         severity=Severity.WARNING,
         kind="backup",
-        name=f"{node_name(node)}/{volume.spec.name}",
+        name=on_host(node_name(node), volume.spec.name),
         title=f"Volume {volume.spec.name} on {node_name(node)} {what}",
         cause=cause,
         remedy=remedy,
@@ -155,12 +156,12 @@ def _backup_problem(view: View, node: Node, volume: Volume, what: str, cause: st
         id=f"backup/{volume.id}",
         severity=Severity.WARNING,
         kind="backup",
-        name=f"{node_name(node)}/{name}",
+        name=on_host(node_name(node), name),
         title=f"The backup of volume {name} on {node_name(node)} {what}",
         since=since,
         cause=cause,
         remedy="Check the backup store and the node's free space, then make a backup.",
-        commands=(command("volume", "backup", f"{node_ref(view, node)}/{name}"),),
+        commands=(command("volume", "backup", on_host(node_ref(view, node), name)),),
     )
 
 
@@ -178,10 +179,10 @@ def _standby_problem(view: View, node: Node, volume: Volume, now: datetime) -> P
         id=f"volume/{volume.id}/standby",
         severity=Severity.WARNING,
         kind="volume",
-        name=f"{node_name(node)}/{name}",
+        name=on_host(node_name(node), name),
         title=title,
         since=state.copied_at,
         cause=f"The copy was not made: {cause}. {risk}",
         remedy="Make sure that another node is up, meets the service's constraints, and has space for the copy.",
-        commands=(command("volume", "inspect", f"{node_ref(view, node)}/{name}"),),
+        commands=(command("volume", "inspect", on_host(node_ref(view, node), name)),),
     )

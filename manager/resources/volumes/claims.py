@@ -18,6 +18,7 @@ from pyswarm.common.types.volume import (
     RestoreState,
     TaskVolume,
 )
+from pyswarm.common.volume_names import is_path
 from pyswarm.manager.resources.volumes.copies import copies_of
 from pyswarm.manager.resources.volumes.image_mounts import with_shadowing
 from pyswarm.manager.resources.volumes.locations import in_project, is_binding, is_per_node, locate, needs_data
@@ -89,7 +90,7 @@ def keep(tx: Transaction, task: Task, node_id: str) -> None:
     known = []
     for spec in named_volumes(task):
         stored = tx.view.volumes.find(volume_id(node_id, spec.name))
-        volume = without_former_cache(stored, spec)
+        volume = stored if is_path(spec.name) else without_former_cache(stored, spec)
         if spec.name in managed:
             volume = with_mount_settings(volume, managed[spec.name])
         if not volume.uid and (removed := predecessor_for(tx.view, task, spec.name)) is not None:
@@ -119,7 +120,7 @@ def may_be_made(view: View, task: Task, volume: Volume) -> bool:
 def _for_task(tx: Transaction, volume: Volume) -> TaskVolume:
     told = for_task(volume.spec.name, volume.settings, has_data=volume.has_data)
     if volume.has_data or not (volume.replication.epoch and tx.can_store(features.OUTDATED_COPIES)):
-        return replace(told, is_labelled=volume.is_labelled)
+        return replace(told, is_labelled=volume.is_labelled, mount_point=volume.mount_point)
     return replace(told, uid=volume.uid, epoch=volume.replication.epoch)
 
 

@@ -11,6 +11,7 @@ from pyswarm.common.node_formats import read_by
 from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.sync_status import Condition
+from pyswarm.common.volume_names import on_host
 from pyswarm.manager.resources.volumes.groups import group_of, left_behind
 from pyswarm.manager.resources.volumes.stranded import hostname_of, is_gone
 from pyswarm.manager.store.state import View
@@ -84,7 +85,7 @@ def volume_ref(view: View, volume: Volume) -> str:
     time that the command is typed."""
     hostname = hostname_of(view, volume)
     is_unique = not is_gone(view, volume.node_id) and len(view.nodes.named(hostname)) == 1
-    return f"{hostname if is_unique else volume.node_id}/{volume.spec.name}"
+    return on_host(hostname if is_unique else volume.node_id, volume.spec.name)
 
 
 def recovery_command(view: View, volume: Volume, copy: Copy) -> str:
@@ -123,7 +124,10 @@ def recoveries(view: View, volume: Volume) -> list[tuple[str, str]]:
     found = [each for each in volume.found_on if volume.is_missing and not is_gone(view, each)]
     others = (replace(volume, node_id=each, removed_node=None) for each in found if each != volume.node_id)
     ways = [
-        (f"if {hostname_of(view, other)}/{name} has its data, as after a move, use that", _adoption(view, other))
+        (
+            f"if {on_host(hostname_of(view, other), name)} has its data, as after a move, use that",
+            _adoption(view, other),
+        )
         for other in others
     ]
     if (copy := newest_copy(view, volume)) is not None:

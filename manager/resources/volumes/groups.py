@@ -82,6 +82,7 @@ def next_task(service: Service, slot: int, node_id: str = "") -> Task:
         ports=service.endpoint.ports,
         mesh_network_id=service.endpoint.mesh_network_id,
         build_architecture=service.spec.pyswarm.build_architecture,
+        paths=service.paths,
     )
 
 
@@ -224,7 +225,7 @@ class Groups:
             is_templated = any(map(has_template, sources))
             for number in range(1, max(slot_count(service), 1) + 1) if sources else ():
                 slot = Slot(service.id, number)
-                for name in self._mounted(slot) if is_templated else sources:
+                for name in self._mounted(slot) if is_templated or service.paths else sources:
                     found.setdefault(name, []).append(slot)
         return found
 

@@ -5,6 +5,7 @@ from typing import NamedTuple, TypeVar
 
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Service, Task, Volume, VolumeSpec
 from pyswarm.common.types.volume import RestoreState, TaskVolume
+from pyswarm.common.volume_names import on_host
 from pyswarm.manager.resources.volumes.locations import (
     follows_by_name,
     follows_data,
@@ -177,7 +178,7 @@ class VolumeIndex:
             if len(hosts := sorted(_host(each, find) for each in volumes if each.spec.name == name)) > 1:
                 return (
                     f"there is a volume {name} on each of {', '.join(hosts)}: remove those with the wrong data by "
-                    f"'pyswarm volume rm HOST/{name}'"
+                    f"'pyswarm volume rm {on_host('HOST', name)}'"
                 )
         if len({volume.node_id for volume in volumes}) > 1:
             where = ", ".join(f"{volume.spec.name} on {_host(volume, find)}" for volume in volumes)
@@ -203,7 +204,7 @@ class VolumeIndex:
         target = min(volumes, key=lambda v: (bool(why_closed(find(v.node_id))), bool(self._taken(v, volumes))))
         if (other := next((volume for volume in volumes if volume.node_id != target.node_id), None)) is None:
             return ""
-        move, host = f"pyswarm volume move {_host(other, find)}/{other.spec.name}", _host(target, find)
+        move, host = f"pyswarm volume move {on_host(_host(other, find), other.spec.name)}", _host(target, find)
         if name := self._taken(target, volumes):
             return f": {host} has another volume {name}, so bring them to a third node, first with '{move} NODE'"
         return f": bring them together with '{move} {host}'"
@@ -231,7 +232,7 @@ def restore_problem(volume: Volume, hostname: str) -> str:
         return f"volume {name} is being restored"
     return (
         f"the restore of volume {name} has failed: restore it again, or give it up with "
-        f"'pyswarm volume rm {hostname}/{name}'"
+        f"'pyswarm volume rm {on_host(hostname, name)}'"
     )
 
 

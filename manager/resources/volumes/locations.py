@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection
 from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.types import Service, Task, Volume, VolumeClaim
 from pyswarm.common.types.volume import RestoreState, VolumeSettings
+from pyswarm.common.volume_names import is_path
 from pyswarm.manager.resources.volumes.mounts import follows
 
 FindService = Callable[[str], Service | None]
@@ -69,6 +70,8 @@ def locate(task: Task, volumes: Collection[Volume], find: FindService) -> list[V
     slot = (task.service_id, task.slot)
     if own := [v for v in volumes if any((c.service_id, c.slot) == slot for c in v.claims)]:
         return own
+    if any(is_path(volume.spec.name) for volume in volumes):
+        return _path_for(task, volumes)
     restored = [v for v in volumes if v.restore is not RestoreState.NONE and v.removed_node is None]
     if not follows_by_name(find(task.service_id)):
         return _newest(restored) or (_of_slot(task, volumes) if in_project(task, find) else [])
@@ -83,6 +86,22 @@ def locate(task: Task, volumes: Collection[Volume], find: FindService) -> list[V
         or [v for v in known if v.claims]
         or known
     )
+
+
+def _path_for(task: Task, volumes: Collection[Volume]) -> list[Volume]:
+    """The same path on another host is other data, so only the task's own project leads it there."""
+    project = task.service_labels.get(PROJECT_LABEL, "")
+    return (
+        _of_slot(task, volumes)
+        or _of_service(task, volumes)
+        or [v for v in volumes if is_of_project(v, project)]
+        or _newest([v for v in volumes if v.restore is not RestoreState.NONE and not v.claims])
+    )
+
+
+def is_of_project(volume: Volume, project: str) -> bool:
+    """Whether a service that is named like those of the project has kept data in it."""
+    return any(claim.service_name.startswith(f"{project}_") for claim in volume.claims)
 
 
 def _newest(volumes: Collection[Volume]) -> list[Volume]:

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Volume
+from pyswarm.common.volume_names import is_path, on_host
 from pyswarm.manager.resources.volumes.claims import binds
 from pyswarm.manager.resources.volumes.copies import copies_of, is_lost, newest_copy, remedies
 from pyswarm.manager.resources.volumes.stranded import hostname_of
@@ -36,7 +37,7 @@ def remedies_of_node(view: View, node_id: str) -> list[str]:
 def last_copies_on(view: View, node_id: str, *, of_lost: bool) -> str:
     """The volumes of other nodes whose every standby and backup is on this one: the lost ones, or the others."""
     names = sorted(
-        f"{hostname_of(view, volume)}/{volume.spec.name}"
+        on_host(hostname_of(view, volume), volume.spec.name)
         for volume in view.volumes.values()
         if volume.node_id != node_id
         and is_lost(view, volume) is of_lost
@@ -48,9 +49,12 @@ def last_copies_on(view: View, node_id: str, *, of_lost: bool) -> str:
 
 def removal_notes(view: View, volume: Volume, *, keeps_standby: bool) -> Iterator[str]:
     """What the removal of a volume means for its services and its copies."""
-    name, ref = volume.spec.name, f"{hostname_of(view, volume)}/{volume.spec.name}"
+    name, ref = volume.spec.name, on_host(hostname_of(view, volume), volume.spec.name)
     users = sorted({claim.service_name for claim in volume.claims if claim.slot})
     copies = copies_of(view, volume)
+    if is_path(name):
+        yield f"the swarm no longer keeps {ref}; its files stay on that host"
+        return
     if not copies and not (users and volume.has_data):
         return
     fates = []

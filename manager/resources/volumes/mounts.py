@@ -2,6 +2,7 @@
 
 A named volume of the driver ``local`` is a directory of one host. Data on a file server is reached from every
 host, and data in memory is gone with the container, so tasks follow neither.
+``paths.py`` decides about bind mounts.
 """
 
 import hashlib
@@ -14,11 +15,12 @@ from pyswarm.common.docker.escaped_braces import unescaped
 from pyswarm.common.docker.image_volumes import added_volumes, keeps_image_volumes
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.name_templates import expand_names
+from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths, is_within, source_of
 from pyswarm.common.docker.templates import TemplateValues, has_template
 from pyswarm.common.docker.volume_drivers import lies_elsewhere
 from pyswarm.common.ids import ID_LENGTH, base36
-from pyswarm.common.types import ServiceExtras, ServiceSpec, Task, VolumeClaim, VolumeSpec
-from pyswarm.common.types.container import ContainerSpec, Mount
+from pyswarm.common.types import Service, ServiceExtras, ServiceSpec, Task, VolumeClaim, VolumeSpec
+from pyswarm.common.types.container import Mount
 
 #: A made-up slot, with which a volume's name is filled in to see which fields it uses.
 _SOMEWHERE = TemplateValues(service_id="s", service_name="s", task_slot="1")
@@ -33,10 +35,12 @@ def follows(extras: ServiceExtras) -> bool:
     return extras.volume_placement != FREE
 
 
-def keeps_data(extras: ServiceExtras, container: ContainerSpec) -> bool:
-    """Whether a slot's next task would find the data of such a container. The two must not run at the same
-    time."""
-    return follows(extras) and any(holds_data(mount) for mount in container.mounts)
+def keeps_data(service: Service) -> bool:
+    """Whether a slot's next task would find the data of its present one. The two must not run at the same time."""
+    mounts = service.spec.task_template.container_spec.mounts
+    return follows(service.spec.pyswarm) and any(
+        holds_data(m) or innermost(service.paths, source_of(m)) for m in mounts
+    )
 
 
 def finds_data(service: ServiceSpec, former: Task) -> bool:
@@ -62,16 +66,36 @@ def claim_of(task: Task) -> VolumeClaim:
 
 
 def named_volumes(task: Task) -> tuple[VolumeSpec, ...]:
-    """The named volumes of its host that a task mounts, each once, in the order of its mounts."""
+    """The named volumes of its host that a task mounts, each once, in the order of its mounts. Then its recorded
+    paths, which stand for the volumes that are bound to them."""
     mounts = task.spec.container_spec.mounts
     if not mounts:
         return ()
-    mounts = tuple(filter(holds_data, mounts))
+    paths = [innermost(task.paths, source_of(mount)) if task.paths else "" for mount in mounts]
+    mounts = tuple(mount for mount, path in zip(mounts, paths, strict=True) if not path and holds_data(mount))
     found: dict[str, VolumeSpec] = {}
     for mount, name in zip(mounts, _names(mounts, task), strict=True):
         if name is not None:
             found.setdefault(name, _volume_of(mount, name, task))
-    return tuple(found.values())
+    return (*found.values(), *(VolumeSpec(name=path) for path in dict.fromkeys(paths) if path))
+
+
+def unrecorded_binds(service: Service) -> list[Mount]:
+    """The bind mounts that show whatever the task's host has: neither a recorded path nor a known share."""
+    known = (*service.paths, *(path for path, _ in shares_in(service.spec.labels.get(PATHS_LABEL, ""))))
+    binds = (mount for mount in service.spec.task_template.container_spec.mounts if mount.type == "bind")
+    return [mount for mount in binds if not innermost(known, source_of(mount))]
+
+
+@lru_cache(maxsize=1024)
+def shares_in(label: str) -> tuple[tuple[str, str], ...]:
+    """The paths in a service's label that are on a network file system, each with its source."""
+    return tuple((path, use.share) for path, use in sorted(decode_paths(label).items()) if use.share)
+
+
+def innermost(records: Iterable[str], path: str) -> str:
+    """The one of the recorded paths that is ``path`` or the closest above it; empty if there is none."""
+    return max((record for record in records if path and is_within(path, record)), key=len, default="")
 
 
 def holds_data(mount: Mount) -> bool:

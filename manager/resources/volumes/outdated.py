@@ -9,6 +9,7 @@ from pyswarm.common.node_formats import read_by
 from pyswarm.common.types import Volume, VolumeClaim, VolumeSpec
 from pyswarm.common.types.volume import OutdatedCopy, RemovedVolume
 from pyswarm.common.volume_epochs import successor_epoch
+from pyswarm.common.volume_names import is_path
 from pyswarm.manager.resources.volumes.locations import is_per_node
 from pyswarm.manager.resources.volumes.mounts import volume_id
 from pyswarm.manager.resources.volumes.stranded import is_gone, last_seen_at
@@ -48,9 +49,15 @@ def outdated_copies(view: View) -> Iterator[tuple[Volume, OutdatedCopy]]:
     return ((volume, copy) for volume in (*view.volumes.values(), *removed) for copy in volume.outdated)
 
 
+def outdated_on(view: View, node_id: str, name: str) -> list[tuple[Volume, OutdatedCopy]]:
+    """Those that a node has under a name."""
+    return [(v, copy) for v, copy in outdated_copies(view) if (copy.node_id, v.spec.name) == (node_id, name)]
+
+
 def can_set_aside(view: View, volume: Volume, copy: OutdatedCopy) -> bool:
-    """Whether the node is up and knows the job, and the swarm has no other use for that name there."""
-    node = view.nodes.get(copy.node_id)
+    """Whether the node is up and knows the job, and the swarm has no other use for that name there. A path stays
+    as it is until its place is needed."""
+    node = None if is_path(volume.spec.name) else view.nodes.get(copy.node_id)
     if node is None or node.status.is_away or read_by(node.description) < features.OUTDATED_COPIES:
         return False
     return volume_id(node.id, volume.spec.name) not in view.volumes and volume.replication.newer_node_id != node.id

@@ -1,20 +1,24 @@
-"""The constraint that ``compose up`` of release 0.3 added to services that share a volume. Pure."""
+"""The constraint that ``compose up`` of earlier releases added for shared volumes and paths. Pure."""
 
 from msgspec.structs import replace
 
 from pyswarm.common.docker.labels import HOST_LABEL
+from pyswarm.common.docker.recorded_paths import PATHS_LABEL
 from pyswarm.common.types import ServiceSpec
 
 
 def only_unpins(spec: ServiceSpec, present: ServiceSpec) -> bool:
-    """Whether ``spec`` is the present one without that constraint. It stays if the user's file has it too."""
-    if (added := present.labels.get(HOST_LABEL)) is None:
+    """Whether ``spec`` is the present one without that constraint, or with its paths named. The constraint stays
+    if the user's file has it too."""
+    added, paths = present.labels.get(HOST_LABEL), spec.labels.get(PATHS_LABEL)
+    if added is None and (paths is None or PATHS_LABEL in present.labels):
         return False
     template, placement = present.task_template, present.task_template.placement
-    labels = {key: value for key, value in present.labels.items() if key != HOST_LABEL}
+    labels = {key: value for key, value in present.labels.items() if key != HOST_LABEL or key in spec.labels}
+    labels |= {PATHS_LABEL: paths} if paths is not None else {}
     kept = tuple(
         text for text in placement.constraints if text != added or text in spec.task_template.placement.constraints
     )
-    return spec == replace(
+    return spec != present and spec == replace(
         present, labels=labels, task_template=replace(template, placement=replace(placement, constraints=kept))
     )

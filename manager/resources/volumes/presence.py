@@ -2,15 +2,20 @@
 while no task runs, and the plain volumes of release 0.3 are known to have data. For a missing volume it notes
 which nodes have one of its name."""
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
 from pyswarm.common import features
 from pyswarm.common.docker.labels import VOLUME_LABEL
+from pyswarm.common.docker.recorded_paths import FILE_LABEL
+from pyswarm.common.errors import Unavailable
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.text import one_line
 from pyswarm.common.types import Node, Task, TaskState, Volume, VolumeInfo, VolumeQuery
+from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.volume import VolumeSettings
+from pyswarm.common.volume_names import is_path
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volumes.claims import volumes_named
 from pyswarm.manager.resources.volumes.copies import copies_of
@@ -18,13 +23,14 @@ from pyswarm.manager.resources.volumes.locations import is_per_node
 from pyswarm.manager.resources.volumes.mounts import volume_id
 from pyswarm.manager.resources.volumes.stranded import is_gone
 from pyswarm.manager.store.state import Event, Store, StoreLoop, Transaction, View
-from pyswarm.proto.queries import LIST_VOLUMES
+from pyswarm.proto.queries import INSPECT_PATHS, LIST_VOLUMES
 
 INTERVAL_S = 60.0
 #: For a node that did not answer or misses a volume, which a user may be putting back.
 RETRY_S = 5.0
 _TIMEOUT_S = 3.0
 _MAX_FOUND = 3
+_MAX_PATH_CHARS = 4096
 
 
 class PresenceWatcher(StoreLoop):
@@ -45,7 +51,9 @@ class PresenceWatcher(StoreLoop):
 
     def handle(self, event: Event) -> None:
         old, new = event.old, event.new
-        if isinstance(new, Volume) and (new.is_missing or not new.uid or _has_got_data(old, new)):
+        if isinstance(new, Volume) and (
+            new.is_missing or not new.uid or _has_got_data(old, new) or _is_new_path(new)
+        ):
             self._due.add(new.node_id)
         if isinstance(new, Volume) and new.is_missing and not (isinstance(old, Volume) and old.is_missing):
             self._due |= {node.id for node in self.store.view.nodes.values()}
@@ -76,8 +84,12 @@ class PresenceWatcher(StoreLoop):
         answers = await self._queries.ask_all(LIST_VOLUMES, requests, at_most_s=_TIMEOUT_S)
         listed = {node_id: _present(found) for node_id, found in answers.replies.items()}
         can_mark = self.store.can_store(features.MISSING_VOLUMES)
+        infos, silent = await self._inspect([volume for volume in volumes if is_path(volume.spec.name)])
 
         def changed(view: View, volume: Volume) -> Volume:
+            if is_path(volume.spec.name):
+                is_known = volume.id in infos and not (volume.mount_point and _is_busy(view, volume))
+                return as_inspected(volume, infos[volume.id]) if is_known else volume
             if volume.node_id in listed:
                 info = listed[volume.node_id].get(volume.spec.name)
                 is_there = info is not None and not is_substitute(volume, info)
@@ -96,10 +108,64 @@ class PresenceWatcher(StoreLoop):
         outdated = [volume for volume in known.values() if changed(self.store.view, volume) != volume]
         if outdated:
             await self.store.update_each(outdated, store, reason="volume presence")
-        if again := {*answers.failed, *(volume.node_id for volume in volumes if volume.is_missing)}:
+        if again := {*answers.failed, *silent, *(volume.node_id for volume in volumes if volume.is_missing)}:
             if not self._retried:
                 self._retry_at_s = self.clock.monotonic() + RETRY_S
             self._retried |= again
+
+    async def _inspect(self, volumes: Iterable[Volume]) -> tuple[dict[str, PathInfo], list[str]]:
+        """What the nodes have at these paths, by the records' ids; and the nodes that have not answered."""
+        requests: dict[str, list[str]] = {}
+        for volume in volumes:
+            requests.setdefault(volume.node_id, []).append(volume.spec.name)
+        answers = await self._queries.ask_all(INSPECT_PATHS, requests, at_most_s=_TIMEOUT_S)
+        return by_volume_id(requests, answers.replies), list(answers.failed)
+
+
+def by_volume_id(
+    asked: Mapping[str, Sequence[str]], replies: Mapping[str, Sequence[PathInfo]]
+) -> dict[str, PathInfo]:
+    """The nodes' answers about paths, by the id that a record of each has or would have."""
+    pairs = ((key, pair) for key, infos in replies.items() for pair in zip(asked[key], infos, strict=False))
+    return {volume_id(node_id, path): info for node_id, (path, info) in pairs}
+
+
+async def inspect_paths(queries: QueryBroker, node_id: str, paths: Sequence[str]) -> dict[str, PathInfo]:
+    """What one node has at each path."""
+    infos = await queries.ask(node_id, INSPECT_PATHS, list(paths)) if paths else []
+    if len(infos) != len(paths):
+        raise Unavailable(f"the response of node {node_id} about its paths is invalid")
+    return dict(zip(paths, infos, strict=True))
+
+
+def is_in_place(volume: Volume, info: PathInfo) -> bool:
+    """Whether a path exists, and not just as the directory that a disk would be mounted on."""
+    return info.state is not PathState.MISSING and volume.mount_point in ("", _mount_point(info))
+
+
+def _mount_point(info: PathInfo) -> str:
+    return one_line(info.mount_point, _MAX_PATH_CHARS)
+
+
+def as_inspected(volume: Volume, info: PathInfo) -> Volume:
+    """The record of a path after its node's report. One that did not answer there has no mount point."""
+    if volume.restore.is_incomplete or (info.state is not PathState.MISSING and not info.mount_point):
+        return volume
+    if not is_in_place(volume, info):
+        # Something else may be at the path, which only a user can judge.
+        found_on = (volume.node_id,) if volume.has_data and info.state is PathState.DATA else ()
+        return replace(volume, is_missing=volume.has_data, found_on=found_on)
+    labels = {key: text for key, text in volume.spec.labels.items() if key != FILE_LABEL}
+    spec = replace(volume.spec, labels=labels | {FILE_LABEL: "true"} if info.is_file else labels)
+    return replace(volume, spec=spec, has_data=True, is_missing=False, found_on=(), mount_point=_mount_point(info))
+
+
+def _is_new_path(volume: Volume) -> bool:
+    return is_path(volume.spec.name) and not volume.mount_point
+
+
+def _is_busy(view: View, volume: Volume) -> bool:
+    return any(volume.id in op.spec.volumes for op in view.operations.values() if not op.state.ended)
 
 
 def _has_got_data(old: object, new: Volume) -> bool:
@@ -137,9 +203,7 @@ def as_seen(view: View, volume: Volume, *, is_there: bool, can_mark: bool) -> Vo
         return replace(volume, uid=volume_id(volume.id, volume.created_at.isoformat()), has_data=has_data)
     if is_there or not volume.has_data:
         return replace(volume, is_missing=False)
-    if volume.is_missing or any(
-        volume.id in op.spec.volumes for op in view.operations.values() if not op.state.ended
-    ):
+    if volume.is_missing or _is_busy(view, volume):
         return volume
     is_plain = volume.settings == VolumeSettings() and not copies_of(view, volume)
     if "device" in volume.spec.options or (is_plain and is_per_node(volume, view.services.get)):

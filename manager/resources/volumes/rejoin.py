@@ -20,6 +20,8 @@ from pyswarm.manager.ca.rotation import all_roots
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volumes.mounts import volume_id
 from pyswarm.manager.resources.volumes.outdated import move_copies, outdated_copies
+from pyswarm.manager.resources.volumes.paths import paths_on
+from pyswarm.manager.resources.volumes.presence import inspect_paths, is_in_place
 from pyswarm.manager.resources.volumes.relocation import move_claims
 from pyswarm.manager.resources.volumes.stranded import LEAVE_TOLERANCE, is_gone, last_seen_at, stranded_volumes
 from pyswarm.manager.store.state import Event, Store, StoreLoop, Transaction, View
@@ -82,6 +84,9 @@ class RejoinWatcher(StoreLoop):
         """Moves the claims that the proof entitles the node to. Returns False if that has to be tried again."""
         try:
             names = {volume.name for volume in await self._queries.ask(node.id, LIST_VOLUMES, VolumeQuery())}
+            paths = paths_on(self.store.view, proof.node_id)
+            infos = await inspect_paths(self._queries, node.id, list(paths))
+            names |= {path for path, volume in paths.items() if is_in_place(volume, infos[path])}
             moved = await self.store.update(lambda tx: take_over(tx, node.id, proof, names), reason="host rejoins")
         except NotLeader:
             raise

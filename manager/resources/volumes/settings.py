@@ -8,6 +8,7 @@ from pyswarm.common.sizes import human_bytes
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Service, ServiceSpec, Volume
 from pyswarm.common.types.volume import VolumeSettings
+from pyswarm.common.volume_names import is_path
 from pyswarm.common.volume_settings import BTRFS, check_size, has_snapshots, own_options, with_options
 from pyswarm.manager.resources.volumes.managed import can_be_managed, changed_options, volumes_of_slot
 from pyswarm.manager.resources.volumes.stranded import hostname_of
@@ -16,6 +17,8 @@ from pyswarm.manager.store.state import View
 
 def check_settings(view: View, name: str, settings: VolumeSettings, present: VolumeSettings) -> None:
     """Raises InvalidArgument if the volume cannot go from the ``present`` settings to these."""
+    if is_path(name) and (settings.size_bytes or settings.standby or settings.file_system != BTRFS):
+        raise InvalidArgument(f"{name} is a path, which has no size, file system or standby: use a named volume")
     if settings.is_cache and (settings.standby or settings.backup_every_s):
         other = "standby" if settings.standby else "backup-every"
         raise InvalidArgument(f"volume {name} cannot be a cache and have copies: set {other} 0, or cache false")

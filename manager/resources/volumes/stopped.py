@@ -2,8 +2,9 @@
 
 from pyswarm.common.stop_reasons import HELD
 from pyswarm.common.types import Task, Volume, VolumeSpec
+from pyswarm.common.volume_names import is_path, on_host
 from pyswarm.manager.resources.volumes.copies import later_epoch_command
-from pyswarm.manager.resources.volumes.mounts import named_volumes
+from pyswarm.manager.resources.volumes.mounts import named_volumes, volume_id
 from pyswarm.manager.resources.volumes.outdated import can_set_aside, outdated_copies
 from pyswarm.manager.resources.volumes.stranded import is_gone
 from pyswarm.manager.store.state import View
@@ -28,6 +29,12 @@ def stopped_volumes(view: View) -> list[tuple[Volume, str]]:
     for volume, copy in outdated_copies(view):
         if can_set_aside(view, volume, copy):
             reason = f"{HELD}failover of volume {volume.spec.name}, until its outdated copy is set aside"
+            found.append((Volume(id="", spec=volume.spec, node_id=copy.node_id), reason))
+        elif is_path(path := volume.spec.name) and volume_id(copy.node_id, path) not in view.volumes:
+            adoption = f"pyswarm volume adopt {on_host(copy.node_id, path)}"
+            reason = (
+                f"{HELD}failover of {path}, which is outdated on its node: use what is there with '{adoption}'"
+            )
             found.append((Volume(id="", spec=volume.spec, node_id=copy.node_id), reason))
     for removed in view.cluster.removed_standbys if view.cluster is not None else ():
         if not is_gone(view, removed.node_id):

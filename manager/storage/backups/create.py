@@ -6,6 +6,8 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from pyswarm.common import features
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.node_formats import read_by
@@ -23,6 +25,7 @@ from pyswarm.common.types.backup import (
 )
 from pyswarm.common.types.backup_store import Repository, RepositoryAccess, RepositoryGrant
 from pyswarm.common.types.operation import Operation, OperationSpec
+from pyswarm.common.volume_names import on_host
 from pyswarm.manager.resources.volumes.mounts import volume_id
 from pyswarm.manager.resources.volumes.stranded import hostname_of
 from pyswarm.manager.storage.backups import defaults, records, sets
@@ -135,7 +138,7 @@ def _data_for(tx: Transaction, volume: Volume, max_pause_s: float) -> _Data:
     spec = BackupSpec(
         name=volume.spec.name,
         hostname=hostname_of(tx.view, volume),
-        labels=records.stack_label(volume.spec.labels),
+        labels={key: text for key, text in volume.spec.labels.items() if key in (STACK_LABEL, FILE_LABEL)},
         settings=volume.settings,
         image_mount=volume.spec.image_mount,
     )
@@ -159,7 +162,7 @@ def _spec_of(volumes: Sequence[Volume], data: _Data) -> OperationSpec:
     members = data.members
     return OperationSpec(
         kind=records.BACKUP,
-        name=f"{data.spec.hostname}/{abridged([each.spec.name for each in members], _MAX_NAMED)}",
+        name=on_host(data.spec.hostname, abridged([each.spec.name for each in members], _MAX_NAMED)),
         # Users who are limited to a stack must not learn of the volumes of another.
         labels=data.spec.labels if all(each.spec.labels == data.spec.labels for each in members) else {},
         volumes=tuple(volume.id for volume in volumes),
@@ -179,9 +182,15 @@ def next_step(view: View, op: Operation) -> Run | Wait:
         return grant(view, member.repository, data.node_id, RepositoryAccess.APPEND, op.id)
 
     max_pause_s = max(data.max_pause_s - _UNPAUSE_S, 0) if op.spec.is_preemptible else data.max_pause_s
+    stored = filter(None, (view.volumes.get(each.volume_id) for each in data.members))
+    mount_points = {volume.spec.name: volume.mount_point for volume in stored if volume.mount_point}
     if data.member_survey is None:
         order = BackupOrder(
-            volume=data.spec.name, grant=access(data), max_pause_s=max_pause_s, reports_pause=data.reports_pause
+            volume=data.spec.name,
+            grant=access(data),
+            max_pause_s=max_pause_s,
+            reports_pause=data.reports_pause,
+            mount_point=mount_points.get(data.spec.name, ""),
         )
         job = Order.of(data.node_id, actions.CREATE_BACKUP, order)
         return Run([job], lambda tx, results: _copied(tx, op, data, results[0]))
@@ -191,6 +200,7 @@ def next_step(view: View, op: Operation) -> Run | Wait:
         max_pause_s=max_pause_s,
         fingerprints={name: backup.fingerprint for name, backup in unchanged if backup and backup.is_good},
         is_captured=bool(op.result),
+        mount_points=mount_points,
     )
     if op.step == _CAPTURING:
         return Run(
@@ -264,7 +274,7 @@ def _failed(op: Operation, data: _Data, errors: dict[str, str]) -> Operation:
     """It counts as a failed attempt only for the volumes that got no backup."""
     reasons = [f"{name}: {one_line(error, _MAX_ERROR_CHARS)}" for name, error in errors.items()]
     spec = replace(op.spec, volumes=tuple(volume_id(data.node_id, name) for name in errors))
-    return steps.aborted(replace(op, spec=spec), f"{data.spec.hostname}/{abridged(reasons, _MAX_NAMED)}")
+    return steps.aborted(replace(op, spec=spec), on_host(data.spec.hostname, abridged(reasons, _MAX_NAMED)))
 
 
 def _copied(tx: Transaction, op: Operation, data: _Data, answer: bytes) -> Operation:

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import Backup, BackupResult
 from pyswarm.common.types.volume import ExceededPause, Obstacle
+from pyswarm.common.volume_names import is_path
 from pyswarm.common.volume_settings import has_snapshots
 from pyswarm.manager.storage.stores.choice import choose_repository, free_bytes
 from pyswarm.manager.store.state import View
@@ -41,6 +42,8 @@ def interval_s(view: View, volume: Volume, backups: Sequence[Backup]) -> int:
     if not applies(view, volume, backups):
         return 0 if volume.settings.is_cache else volume.settings.backup_every_s
     is_daily = max_pause_s(volume) == LONG_PAUSE_S or obstacle_of(volume) is Obstacle.BUSY
+    # A media library takes long to walk.
+    is_daily |= is_path(volume.spec.name) and volume.unprotected is Obstacle.TOO_LARGE
     return max(swarm_interval_s(view), DAY_S if is_daily else 0)
 
 

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from pyswarm.common.types.backup import Backup, PruneOrder
 from pyswarm.common.types.backup_store import RepositoryAccess
 from pyswarm.common.types.operation import Operation, OperationSpec
+from pyswarm.common.volume_names import on_host
 from pyswarm.manager.storage.backups import records
 from pyswarm.manager.storage.operations import steps
 from pyswarm.manager.storage.operations.steps import Order, Run
@@ -25,7 +26,7 @@ def begin(tx: Transaction, backups: Sequence[Backup], manager_id: str) -> Operat
     first = backups[0]
     spec = OperationSpec(
         kind=records.PRUNE,
-        name=f"{first.spec.hostname}/{first.spec.name}",
+        name=on_host(first.spec.hostname, first.spec.name),
         labels=first.spec.labels,
         volumes=(lock_of(first),),
     )

@@ -14,6 +14,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from pyswarm.common import features
+from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
 from pyswarm.common.stop_reasons import HELD
@@ -25,6 +26,7 @@ from pyswarm.common.types.operation import Operation, OperationSpec, OperationSt
 from pyswarm.common.types.replacement import KEPT_INFIX, STAGING_SUFFIX, FormerData, Swap
 from pyswarm.common.types.replication import ReplicaOrder, Replication
 from pyswarm.common.types.volume import Replacement, VolumeSettings
+from pyswarm.common.volume_names import is_path, on_host
 from pyswarm.manager.resources.volumes.claims import put_volume
 from pyswarm.manager.resources.volumes.copies import copies_of, removal_command
 from pyswarm.manager.resources.volumes.groups import group_of
@@ -35,6 +37,7 @@ from pyswarm.manager.resources.volumes.stranded import hostname_of, is_gone
 from pyswarm.manager.storage.backups import records, restore
 from pyswarm.manager.storage.operations import steps
 from pyswarm.manager.storage.operations.handover import hand_over
+from pyswarm.manager.storage.operations.path_targets import making_room, require_paths
 from pyswarm.manager.storage.operations.replicas import replica_order
 from pyswarm.manager.storage.operations.steps import Order, Run, Wait, advanced, result_of
 from pyswarm.manager.storage.operations.targets import Capacity, name_of_node, require_open
@@ -76,7 +79,13 @@ class _Data(records.RepositoryUser, frozen=True, kw_only=True):
 def begin(tx: Transaction, volume: Volume, source: Backup | StreamEnd | Volume, node: Node) -> Operation:
     """Starts a replacement on the node that ``node_for`` has chosen. The data comes from a backup, from the
     archive that a gateway sends, or from another volume, which then gets the replaced data."""
-    name, stem = volume.spec.name, volume.spec.name[:_MAX_STEM_CHARS]
+    name = volume.spec.name
+    stem = name if is_path(name) else name[:_MAX_STEM_CHARS]
+    require_paths(tx.view, node, [name])
+    if not isinstance(source, StreamEnd) and (FILE_LABEL in source.spec.labels) != (
+        FILE_LABEL in volume.spec.labels
+    ):
+        raise FailedPrecondition(f"only one of {name} and {source.spec.name} is a single file: choose other data")
     if volume.replication.newer_node_id:
         raise FailedPrecondition(
             f"another node has a newer copy of volume {name}: run 'pyswarm volume failover {name}' first"
@@ -106,7 +115,7 @@ def begin(tx: Transaction, volume: Volume, source: Backup | StreamEnd | Volume, 
         sender=source if isinstance(source, StreamEnd) else None,
     )
     locked = dict.fromkeys((volume.id, *(volume_id(node.id, each) for each in (name, incoming, kept))))
-    title = f"{name_of_node(tx.view, node.id)}/{name}"
+    title = on_host(name_of_node(tx.view, node.id), name)
     spec = OperationSpec(kind=records.REPLACE, name=title, labels=stack, volumes=tuple(locked))
     running = steps.running_on(tx.view, volume.id)
     # Whatever waits for the lost node cannot succeed. A failover or a recovery can.
@@ -160,6 +169,7 @@ def node_for(view: View, volume: Volume, named: Node | None) -> Node:
             if volume.is_on_drbd and volume.replication.any_standby_id == node.id:
                 raise FailedPrecondition(_standby_in_the_way(view, volume))
             _require_free(view, name, node.id)
+            require_paths(view, node, [name])
             require_open(group, node)
             return _upgraded(node)
         except FailedPrecondition as exc:
@@ -188,9 +198,11 @@ def _require_free(view: View, name: str, node_id: str) -> None:
 
 
 def _require_swappable(view: View, volume: Volume, other: Volume, node: Node) -> None:
-    ref, own, its = f"{hostname_of(view, other)}/{other.spec.name}", volume.settings, other.settings
+    ref, own, its = on_host(hostname_of(view, other), other.spec.name), volume.settings, other.settings
     if other.spec.name == volume.spec.name:
         raise FailedPrecondition(f"{ref} cannot replace a volume of its own name: use a backup of it")
+    if is_path(other.spec.name) != is_path(volume.spec.name):
+        raise FailedPrecondition(f"a path and a named volume cannot be swapped: use a backup of {ref}")
     if other.node_id != node.id:
         command = f"pyswarm volume move {ref} {node.description.hostname}"
         raise FailedPrecondition(f"{ref} is on another node: run '{command}' first")
@@ -252,7 +264,9 @@ def _staged(op: Operation, data: _Data) -> Operation:
     return advanced(op, STAGED) if op.spec.parent else _stopping(op, data)
 
 
-def _prepare(_view: View, op: Operation, data: _Data, _volume: Volume) -> Run:
+def _prepare(view: View, op: Operation, data: _Data, volume: Volume) -> Run:
+    if volume.node_id != data.node_id and (room := making_room(view, op, data.node_id, [data.swap.name])):
+        return room
     following = advanced(op, RESTORING) if data.swap.is_staged else _staged(op, data)
     return Run([_order(data, actions.PREPARE_REPLACEMENT)], lambda _tx, _results: following)
 
@@ -299,6 +313,7 @@ def _swapped(tx: Transaction, op: Operation, data: _Data, former: FormerData) ->
         before,
         has_data=True,
         is_missing=False,
+        mount_point="",
         replication=_without_standby(before, data, former),
         replacement=Replacement(at=tx.now, backup_id=data.backup.original_id if data.backup is not None else ""),
     )
@@ -311,7 +326,8 @@ def _swapped(tx: Transaction, op: Operation, data: _Data, former: FormerData) ->
         tx.update(volume)
     else:
         old = f"{hostname_of(tx.view, before)}/{name}-unsent"
-        warnings += (f"the replaced data stays on its host: if that returns, it keeps it as {old}",)
+        fate = "" if is_path(name) else f": if that returns, it keeps it as {old}"
+        warnings += (f"the replaced data stays on its host{fate}",)
         volume = replace(volume, outdated=with_own_copy(tx, before))
         volume = hand_over(tx, volume, data.node_id, volume.replication)
     _forget_obstacles(tx, volume)
@@ -330,7 +346,9 @@ def _swapped(tx: Transaction, op: Operation, data: _Data, former: FormerData) ->
         data,
         spec=replace(op.spec, volumes=tuple(dict.fromkeys(locked))),
         stops=(),
-        result="" if former is FormerData.MISSING else f"{name_of_node(tx.view, data.node_id)}/{data.swap.kept}",
+        result=""
+        if former is FormerData.MISSING
+        else on_host(name_of_node(tx.view, data.node_id), data.swap.kept),
         warnings=warnings,
     )
 
@@ -384,7 +402,7 @@ def _clear_standby(view: View, op: Operation, data: _Data, volume: Volume) -> Ru
 
     def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
         if data.is_standby_last_copy and (name := result_of(actions.RELEASE_REPLICA, results[0])):
-            ref = f"{name_of_node(tx.view, node_id)}/{one_line(name, _MAX_NAME_CHARS)}"
+            ref = on_host(name_of_node(tx.view, node_id), one_line(name, _MAX_NAME_CHARS))
             return replace(
                 following, warnings=(*op.warnings, f"the standby of the replaced data is kept as {ref}")
             )

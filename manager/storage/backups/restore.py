@@ -19,6 +19,7 @@ from pyswarm.common.types.operation import Operation, OperationSpec, StreamEnd
 from pyswarm.common.types.replication import ReplicaOrder, Replication
 from pyswarm.common.types.volume import RemovedVolume, Replacement, RestoreState, VolumeSettings
 from pyswarm.common.volume_epochs import epoch_label, successor_epoch
+from pyswarm.common.volume_names import on_host
 from pyswarm.manager.resources.volumes.claims import with_history
 from pyswarm.manager.resources.volumes.copies import copies_of
 from pyswarm.manager.resources.volumes.mounts import volume_id
@@ -27,13 +28,18 @@ from pyswarm.manager.resources.volumes.successors import as_restored
 from pyswarm.manager.storage.backups import records
 from pyswarm.manager.storage.operations import steps
 from pyswarm.manager.storage.operations.handover import hand_over
+from pyswarm.manager.storage.operations.path_targets import (
+    MAX_PATH_CHARS,
+    making_room,
+    note_inner_copies,
+    require_paths,
+)
 from pyswarm.manager.storage.operations.steps import Order, Run, Wait
 from pyswarm.manager.storage.stores import grant
 from pyswarm.manager.store.state import Transaction, View
 from pyswarm.proto import jobs as actions
 
 _SETTING_ASIDE, _RESTORING = "renaming data that was given up", "restoring"
-_MAX_NAME_CHARS = 255
 
 
 class _Data(records.RepositoryUser, frozen=True, kw_only=True):
@@ -57,7 +63,8 @@ def begin(
     ``replaces`` is the ID of a lost volume of the same name, whose slots and ``uid`` the new one gets.
     """
     steps.require_upgraded(node)
-    name = f"{node.description.hostname or node.id}/{spec.name}"
+    require_paths(tx.view, node, [spec.name])
+    name = on_host(node.description.hostname or node.id, spec.name)
     if (lost := tx.view.volumes.get(replaces)) is not None and tx.can_store(features.OUTDATED_COPIES):
         spec = replace(spec, labels=spec.labels | epoch_label(lost.uid, successor_epoch(lost), spec.name))
         node_ids = tuple(sorted({*lost.replication.restore_node_ids, node.id}))
@@ -102,6 +109,8 @@ def next_step(view: View, op: Operation) -> Run | Wait:
     volume = data.volume
     if op.step == _SETTING_ASIDE and (removed := given_up_on(view, volume.node_id, volume.spec.name)):
         return _set_aside(op, removed)
+    if (room := making_room(view, op, volume.node_id, [volume.spec.name])) is not None:
+        return room
     order = RestoreOrder(volume=volume.spec.name, settings=volume.settings, labels=volume.spec.labels)
     orders = [job(view, op, volume.node_id, order, data.backup or data.sender)]
     return records.wait_for_pruning(view, op) or Run(orders, lambda tx, _results: _restored(tx, op, data))
@@ -110,7 +119,7 @@ def next_step(view: View, op: Operation) -> Run | Wait:
 def _set_aside(op: Operation, removed: RemovedVolume) -> Run:
     def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
         forget_given_up(tx, removed)
-        name = one_line(steps.result_of(actions.SET_ASIDE_BY_NAME, results[0]), _MAX_NAME_CHARS)
+        name = one_line(steps.result_of(actions.SET_ASIDE_BY_NAME, results[0]), MAX_PATH_CHARS)
         note = f"the data that was given up in {op.spec.name} is kept there as {name}"
         return replace(steps.advanced(op, _RESTORING), warnings=(note,) if name else ())
 
@@ -151,6 +160,7 @@ def _restored(tx: Transaction, op: Operation, data: _Data) -> Operation:
         tx.update(replace(volume, uid=volume.uid or new_id(), has_data=True, restore=RestoreState.COMPLETE))
     else:
         outdated = with_passed_over_copies(tx, lost)
+        note_inner_copies(tx, lost, volume.node_id)
         volume = hand_over(tx, lost, volume.node_id, Replication(epoch=successor_epoch(lost)))
         if data.backup is not None and _passes_over_copy(tx, lost, data.backup):
             volume = replace(volume, replacement=Replacement(at=tx.now, backup_id=data.backup.original_id))

@@ -10,6 +10,7 @@ from pyswarm.common.text import one_line
 from pyswarm.common.types.backup import Backup, BackupState, CheckOrder, ReadOrder
 from pyswarm.common.types.backup_store import RepositoryAccess
 from pyswarm.common.types.operation import Operation, OperationSpec
+from pyswarm.common.volume_names import on_host
 from pyswarm.manager.storage.backups import damage, records
 from pyswarm.manager.storage.operations import steps
 from pyswarm.manager.storage.operations.steps import Order, Run, Wait
@@ -47,7 +48,7 @@ def begin_in_background(tx: Transaction, check: damage.Check, leader_id: str) ->
     backup, repository = check.backup, check.backup.repository
     spec = OperationSpec(
         kind=records.VERIFY,
-        name=f"{backup.spec.hostname}/{backup.spec.name}",
+        name=on_host(backup.spec.hostname, backup.spec.name),
         labels=backup.spec.labels,
         volumes=(damage.check_lock(repository),),
     )

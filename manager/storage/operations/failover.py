@@ -16,6 +16,7 @@ from pyswarm.common.types import Node, Volume
 from pyswarm.common.types.operation import Operation, OperationSpec
 from pyswarm.common.types.replication import FailoverPlan, FailoverVolume
 from pyswarm.common.types.synchronous import Intent
+from pyswarm.common.volume_names import on_host
 from pyswarm.manager.resources.volumes import volume_id
 from pyswarm.manager.resources.volumes.copies import has_current_standby, newest_copy, volume_ref
 from pyswarm.manager.resources.volumes.groups import Group, group_of, why_left_behind
@@ -101,7 +102,7 @@ def begin(tx: Transaction, object_id: str, token: str) -> Operation:
     ids = tuple(each.id for each in volumes)
     spec = OperationSpec(
         kind=KIND,
-        name=f"{found.source}/{volume.spec.name}",
+        name=on_host(found.source, volume.spec.name),
         labels=volume.spec.labels,
         volumes=(*ids, *(volume_id(target.id, each.spec.name) for each in volumes)),
     )
@@ -125,7 +126,9 @@ def _stay(tx: Transaction, volume: Volume) -> Operation:
     """Lets the volume's own host continue."""
     volumes, hostname = _waiting(tx.view, volume, tx.now), hostname_of(tx.view, volume)
     ids = tuple(each.id for each in volumes)
-    spec = OperationSpec(kind=KIND, name=f"{hostname}/{volume.spec.name}", labels=volume.spec.labels, volumes=ids)
+    spec = OperationSpec(
+        kind=KIND, name=on_host(hostname, volume.spec.name), labels=volume.spec.labels, volumes=ids
+    )
     for each in volumes:
         switchover.keep(tx, each)
     op = steps.begin(tx, spec, _Failover(volume.node_id, ()), f"continuing on {hostname}", preempt=True)
@@ -204,7 +207,7 @@ def _promoted(view: View, group: Group, volume: Volume) -> Sequence[Volume]:
 def _remedy(view: View, volume: Volume) -> str:
     if is_gone(view, volume.node_id) and (copy := newest_copy(view, volume)) and copy.backup:
         return f"'pyswarm node failover {volume.node_id}' restores its backup beside the standby"
-    ref = f"{hostname_of(view, volume)}/{volume.spec.name}"
+    ref = on_host(hostname_of(view, volume), volume.spec.name)
     return f"give it one, or give it up with 'pyswarm volume rm --force {ref}'"
 
 
@@ -219,7 +222,7 @@ def _require_movable(view: View, volume: Volume, target_id: str) -> None:
     ):
         hostname = hostname_of(view, other)
         raise FailedPrecondition(
-            f"{hostname} has a volume {name} already: run 'pyswarm volume rm {hostname}/{name}'"
+            f"{hostname} has a volume {name} already: run 'pyswarm volume rm {on_host(hostname, name)}'"
         )
 
 

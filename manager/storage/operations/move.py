@@ -15,13 +15,17 @@ from pyswarm.common.types import Node, Task, TaskState, Volume
 from pyswarm.common.types.move import MovedVolume, MoveRound
 from pyswarm.common.types.operation import Operation, OperationSpec
 from pyswarm.common.types.synchronous import Intent
+from pyswarm.common.volume_names import is_path, on_host
 from pyswarm.common.volume_settings import BTRFS
 from pyswarm.manager.resources.volumes import volume_id
 from pyswarm.manager.resources.volumes.groups import group_of
+from pyswarm.manager.resources.volumes.mounts import innermost
+from pyswarm.manager.resources.volumes.outdated import with_own_copy
 from pyswarm.manager.resources.volumes.relocation import move_record, relocated
 from pyswarm.manager.resources.volumes.stopped import tasks_using
 from pyswarm.manager.resources.volumes.stranded import is_gone
 from pyswarm.manager.storage.operations import replicas, steps, switchover
+from pyswarm.manager.storage.operations.path_targets import making_room, note_inner_copies
 from pyswarm.manager.storage.operations.steps import Order, Run, Wait, advanced, result_of
 from pyswarm.manager.storage.operations.targets import name_of_node, require_movable, require_open, require_target
 from pyswarm.manager.store.state import Transaction, View
@@ -59,11 +63,13 @@ class Move(msgspec.Struct, frozen=True, kw_only=True):
     epochs: dict[str, int] = {}
     #: The names of the volumes with a synchronous standby, which are not among ``volumes``.
     synchronous: tuple[str, ...] = ()
+    #: Likewise the paths that are copied as parts of others.
+    inner: tuple[str, ...] = ()
 
     @property
     def names(self) -> list[str]:
         """Of all its volumes."""
-        return [*(each.name for each in self.volumes), *self.synchronous]
+        return [*(each.name for each in self.volumes), *self.synchronous, *self.inner]
 
 
 def begin(tx: Transaction, volume: Volume, target: Node, parent: str = "") -> Operation:
@@ -79,21 +85,28 @@ def begin(tx: Transaction, volume: Volume, target: Node, parent: str = "") -> Op
     for each in copied:
         tx.update(replace(each, uid=each.uid or new_id()))
     switchover.aim_at(tx, synchronous, target.id)
-    names = [each.spec.name for each in volumes]
+    names, source = [each.spec.name for each in volumes], name_of_node(tx.view, volume.node_id)
     spec = OperationSpec(
         kind="move",
-        name=f"{name_of_node(tx.view, volume.node_id)}/{','.join(names)} to {name_of_node(tx.view, target.id)}",
+        name=f"{on_host(source, ','.join(names))} to {name_of_node(tx.view, target.id)}",
         labels=volume.spec.labels,
         volumes=tuple(volume_id(node_id, name) for node_id in (volume.node_id, target.id) for name in names),
         parent=parent,
     )
+    inner = tuple(name for name in names if is_path(name) and innermost(set(names) - {name}, name))
     move = Move(
         source_id=volume.node_id,
         target_id=target.id,
-        volumes=tuple(MovedVolume(name=each.spec.name) for each in copied),
+        volumes=tuple(_as_asked(each) for each in copied if each.spec.name not in inner),
+        inner=inner,
         synchronous=tuple(each.spec.name for each in synchronous),
     )
     return steps.begin(tx, spec, move, CATCHING_UP if synchronous else MEASURING)
+
+
+def _as_asked(volume: Volume) -> MovedVolume:
+    labels = volume.spec.labels if is_path(volume.spec.name) else {}
+    return MovedVolume(name=volume.spec.name, labels=labels, mount_point=volume.mount_point)
 
 
 def next_step(view: View, op: Operation) -> Run | Wait:
@@ -179,10 +192,15 @@ def _measure(_view: View, op: Operation, move: Move) -> Run:
         if [each.name for each in found] != [each.name for each in move.volumes]:
             raise FailedPrecondition("the source has described other volumes")
         # The source is not trusted with what decides about access: labels name the stack, options a device.
-        specs = [_source(tx.view, move, each.name).spec for each in found]
+        sources = [_source(tx.view, move, each.name) for each in found]
         volumes = tuple(
-            replace(each, labels=spec.labels, options={} if each.size_bytes else _quota(each))
-            for each, spec in zip(found, specs, strict=True)
+            replace(
+                each,
+                labels=v.spec.labels,
+                options={} if each.size_bytes else _quota(each),
+                mount_point=v.mount_point,
+            )
+            for each, v in zip(found, sources, strict=True)
         )
         for each in volumes:
             volume = _source(tx.view, move, each.name)
@@ -198,8 +216,8 @@ def _quota(moved: MovedVolume) -> dict[str, str]:
     return {key: value for key, value in moved.options.items() if key == "size"}
 
 
-def _prepare(_view: View, op: Operation, move: Move) -> Run:
-    return Run(
+def _prepare(view: View, op: Operation, move: Move) -> Run:
+    return making_room(view, op, move.target_id, move.names) or Run(
         [_about_all(move.target_id, actions.PREPARE_MOVE, move)], lambda _tx, _results: advanced(op, COPYING)
     )
 
@@ -263,8 +281,8 @@ def _install(view: View, op: Operation, move: Move) -> Run:
             epochs[moved.name] = result_of(actions.PROMOTE_REPLICA, results[0])
         if move.position + 1 < len(move.volumes):
             return advanced(op, SWITCHING, replace(move, position=move.position + 1, epochs=epochs))
-        for each in move.volumes:
-            _switch(tx, _source(tx.view, move, each.name), move.target_id, epochs.get(each.name, 0))
+        for name in (*move.inner, *(each.name for each in move.volumes)):
+            _switch(tx, _source(tx.view, move, name), move.target_id, epochs.get(name, 0))
         # Those that share only a network with the volumes' tasks have run until now.
         for slot in group_of(tx.view, tx.view.volumes.find(volume_id(move.target_id, moved.name))).slots:
             replace_tasks(tx, *slot, move.source_id, op.spec.kind + OF_ITS_VOLUME)
@@ -277,7 +295,11 @@ def _switch(tx: Transaction, volume: Volume, target_id: str, epoch: int) -> None
     if tasks_using(tx.view, volume):
         raise FailedPrecondition(f"a task has started on volume {volume.spec.name} after the last copy")
     replication = replicas.promoted(volume.replication, target_id, epoch) if epoch else volume.replication
-    move_record(tx, volume, replace(relocated(volume, target_id), has_data=True, replication=replication))
+    moved = replace(relocated(volume, target_id), has_data=True, replication=replication)
+    if is_path(volume.spec.name):
+        note_inner_copies(tx, volume, target_id)
+        moved = replace(moved, outdated=with_own_copy(tx, volume))
+    move_record(tx, volume, moved)
 
 
 def _await_tasks(view: View, op: Operation, move: Move) -> Run | Wait:
@@ -300,13 +322,14 @@ def _await_tasks(view: View, op: Operation, move: Move) -> Run | Wait:
         warnings.append(f"{name} does not run yet: {obstacle}; see 'pyswarm service why {tasks[0].service_name}'")
 
     def lost(reason: str) -> Operation:
-        old = f"{name_of_node(view, move.source_id)}/{move.volumes[0].name}"
+        old = on_host(name_of_node(view, move.source_id), move.volumes[0].name)
         return steps.aborted(op, f"the copy cannot be used ({reason}); {old} was kept, see 'pyswarm volume ls'")
 
     # A task that has started proves that the copies are still there. Without its target, the source stays anyway.
     needs_check = bool(move.volumes) and not has_started and not is_gone(view, move.target_id)
+    there = replace(move, volumes=tuple(replace(each, mount_point="") for each in move.volumes))
     return Run(
-        [_about_all(move.target_id, actions.MEASURE_MOVE, move)] if needs_check else (),
+        [_about_all(move.target_id, actions.MEASURE_MOVE, there)] if needs_check else (),
         lambda _tx, _results: advanced(op, REMOVING, warnings=(*op.warnings, *warnings)),
         on_error=lost,
     )
@@ -321,14 +344,18 @@ def _why(task: Task) -> str:
 
 
 def _remove_source(view: View, op: Operation, move: Move) -> Run:
-    names = [moved.name for moved in move.volumes]
     source, target = name_of_node(view, move.source_id), name_of_node(view, move.target_id)
-    done = steps.completed(op, f"{target}/{move.names[0]}")
+    removed = replace(move, volumes=tuple(each for each in move.volumes if not is_path(each.name)))
+    names = [moved.name for moved in removed.volumes]
+    left = (on_host(source, each.name) for each in move.volumes if is_path(each.name))
+    op = replace(op, warnings=(*op.warnings, *(f"{ref} is outdated now, and was not deleted" for ref in left)))
+    done = steps.completed(op, on_host(target, move.names[0]))
     if not names:
-        return Run((), lambda _tx, _results: done)
+        is_staged = bool(move.volumes) and not is_gone(view, move.target_id)
+        return Run(cleanup(view, op) if is_staged else (), lambda _tx, _results: done, lambda _reason: done)
 
     def kept(reason: str) -> Operation:
-        command = " ".join(["pyswarm volume rm", *(f"{source}/{name}" for name in names)])
+        command = " ".join(["pyswarm volume rm", *(on_host(source, name) for name in names)])
         return replace(done, warnings=(*op.warnings, f"the old copy stays ({reason}); remove it with '{command}'"))
 
     if is_gone(view, move.source_id) or is_gone(view, move.target_id):
@@ -337,7 +364,7 @@ def _remove_source(view: View, op: Operation, move: Move) -> Run:
     if any(volume_id(move.source_id, name) in view.volumes for name in names):
         return Run((), lambda _tx, _results: kept("another task uses it"))
     orders = [
-        _about_all(move.source_id, actions.REMOVE_MOVED, move),
+        _about_all(move.source_id, actions.REMOVE_MOVED, removed),
         _about_all(move.target_id, actions.DISCARD_MOVE, move),
     ]
     return Run(orders, lambda _tx, _results: done, on_error=kept)

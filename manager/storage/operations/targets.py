@@ -12,6 +12,7 @@ from pyswarm.common.types.node import NodeStatus
 from pyswarm.manager.resources.volumes import volume_id
 from pyswarm.manager.resources.volumes.groups import Group, Groups, why_left_behind
 from pyswarm.manager.resources.volumes.stranded import hostname_of, is_gone
+from pyswarm.manager.storage.operations.path_targets import require_paths
 from pyswarm.manager.storage.operations.steps import require_upgraded, running_on
 from pyswarm.manager.store.state import View
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
@@ -133,6 +134,7 @@ def require_target(view: View, group: Group, node: Node) -> None:
     for volume in group.beside_first:
         if volume_id(node.id, name := volume.spec.name) in view.volumes:
             raise AlreadyExists(f"{hostname} has a volume {name} already: remove it, or choose another node")
+    require_paths(view, node, (volume.spec.name for volume in group.beside_first))
     require_open(group, node)
     if obstacle := Capacity(view, [node]).obstacle(group, node.id):
         raise FailedPrecondition(obstacle)

@@ -3,6 +3,7 @@
 from msgspec.structs import replace
 
 from pyswarm.common.docker.databases import database_at, database_mounts
+from pyswarm.common.docker.recorded_paths import is_within, source_of
 from pyswarm.common.docker.templates import has_template
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Volume
@@ -25,8 +26,10 @@ def may_be_cache(volume: Volume, group: Group) -> bool:
     if volume.spec.image_mount is not None and database_at(volume.spec.image_mount.target):
         return False
     containers = (service.spec.task_template.container_spec for service in group.services.values())
-    sources = (mount.source for container in containers for mount, _ in database_mounts(container))
-    return not any(source == volume.spec.name or has_template(source) for source in sources)
+    sources = (
+        source_of(mount) or mount.source for container in containers for mount, _ in database_mounts(container)
+    )
+    return not any(is_within(source, volume.spec.name) or has_template(source) for source in sources)
 
 
 def start_empty(tx: Transaction, lost: Volume, node_id: str) -> None:

@@ -1,16 +1,20 @@
 """Decides from which copies, and on which node, the volumes of a lost node continue. Pure."""
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence, Set
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from contextlib import contextmanager
 from datetime import datetime
 
+from pyswarm.common.docker.path_labels import CACHE, path_label
+from pyswarm.common.docker.recorded_paths import source_of
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Node, NodeAvailability, Volume, VolumeSpec
 from pyswarm.common.types.host_loss import GroupPlan, Problem, VolumePlan
+from pyswarm.common.types.hosts import PathInfo
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.common.types.sync_status import Condition
-from pyswarm.common.types.volume import RestoreState
+from pyswarm.common.types.volume import Obstacle, RestoreState
+from pyswarm.common.volume_names import is_path, on_host
 from pyswarm.common.volume_settings import FILE_SYSTEM_PACKAGES
 from pyswarm.manager.resources.volumes.copies import CURRENT, Copy, copies_of, removal_command, volume_ref
 from pyswarm.manager.resources.volumes.groups import Group, Groups, why_left_behind
@@ -19,6 +23,7 @@ from pyswarm.manager.resources.volumes.outdated import given_up_on
 from pyswarm.manager.resources.volumes.stranded import hostname_of, is_gone
 from pyswarm.manager.storage.backups import records
 from pyswarm.manager.storage.operations import failover
+from pyswarm.manager.storage.operations.path_targets import require_paths, why_refused
 from pyswarm.manager.storage.operations.steps import require_upgraded, running_on
 from pyswarm.manager.storage.operations.switchover import status_of
 from pyswarm.manager.storage.operations.targets import Capacity, name_of_node, require_open
@@ -28,13 +33,14 @@ from pyswarm.manager.storage.stores.choice import stores_of
 from pyswarm.manager.storage.synchronous.hosts import failover_obstacle
 from pyswarm.manager.store.state import View
 
+_DAILY = "backup-every=1d backup-max-pause=5m"
 #: Why a node cannot run a group's services, for reasons that the scheduler does not know.
 Check = Callable[[Group, Node], Problem | None]
 
 
 class GroupPlanner:
     """Places groups on ``targets``, and remembers what it has placed. ``stray_ids`` are those of the volumes that
-    nodes have without the swarm using them."""
+    nodes have without the swarm using them. ``path_infos`` is what nodes have at recorded paths, by such ids."""
 
     def __init__(
         self,
@@ -44,7 +50,9 @@ class GroupPlanner:
         check: Check | None = None,
         *,
         is_consistent: bool = False,
+        path_infos: Mapping[str, PathInfo] | None = None,
     ) -> None:
+        self._path_infos = path_infos or {}
         self._stray_ids = stray_ids
         self.capacity = Capacity(view, targets)
         self.groups = Groups(view.services.values(), view.volumes.values())
@@ -208,7 +216,8 @@ class GroupPlanner:
             has_any = copies_of(view, volume, self._backups.get(volume.uid, ()))
             cause = f"volume {name} has no standby or backup{' outside the lost hosts' if has_any else ''}"
         ref = volume_ref(view, volume)
-        discard = f"discard its data with 'pyswarm volume update --cache true {ref}' (the label pyswarm.cache)"
+        label = _cache_label(name, group)
+        discard = f"discard its data with 'pyswarm volume update --cache true {ref}' (the label {label})"
         if is_gone(view, volume.node_id):
             empty = (
                 discard if may_be_cache(volume, group) else f"start empty with '{removal_command(view, volume)}'"
@@ -220,6 +229,8 @@ class GroupPlanner:
                 remedy="add a host with 'pyswarm node add', or a store with 'pyswarm backup store add'",
             )
         remedy = f"make one with 'pyswarm volume backup {ref}'"
+        if is_path(name) and volume.unprotected is Obstacle.TOO_LARGE and (target := _target_of(name, group)):
+            remedy += f", or give it a schedule with the label {path_label(target, _DAILY)}"
         if may_be_cache(volume, group):
             remedy += f", or let a failover {discard}"
         return Problem(cause=cause, remedy=remedy)
@@ -289,14 +300,19 @@ class GroupPlanner:
                 cause=f"{hostname} takes no new tasks",
                 remedy=f"run 'pyswarm node update --availability active {hostname}'",
             )
+        waiting = [volume for volume in lost if self._replacing(volume) is None]
         try:
             require_upgraded(node)
+            require_paths(self._view, node, (volume.spec.name for volume in waiting))
             require_open(group, node)
         except FailedPrecondition as exc:
             cause, _, remedy = str(exc).partition(": ")
             return Problem(cause=cause, remedy=remedy)
-        waiting = [volume for volume in lost if self._replacing(volume) is None]
         for volume in waiting:
+            if is_path(volume.spec.name):
+                if (problem := self._path_refusal(node, volume)) is not None:
+                    return problem
+                continue
             if any(copy.node_id == node.id for copy in volume.outdated):
                 name = volume.spec.name
                 return Problem(
@@ -311,6 +327,17 @@ class GroupPlanner:
             if self._standby_node(volume) and (cause := why_left_behind(self._view, volume)):
                 return Problem(cause=cause, remedy="remove its mount")
         return self._lack_of_space(node, waiting) or (self._check(group, node) if self._check else None)
+
+    def _path_refusal(self, node: Node, volume: Volume) -> Problem | None:
+        path = volume.spec.name
+        if self._is_taken(node, volume):
+            ref = on_host(node.description.hostname, path)
+            return Problem(cause=f"{ref} has other data, which the swarm keeps", remedy="add a node")
+        if (info := self._path_infos.get(volume_id(node.id, path))) is None:
+            return None
+        size_bytes = next((copy.backup.snapshot.size_bytes for copy in self.copies(volume) if copy.backup), 0)
+        refused = why_refused(self._view, node, path, info, size_bytes)
+        return None if refused is None else Problem(cause=refused[0], remedy=refused[1])
 
     def _is_taken(self, node: Node, volume: Volume) -> bool:
         if any(other.spec.name == volume.spec.name for other in self._placed.get(node.id, ())):
@@ -360,6 +387,16 @@ class GroupPlanner:
                 remedy="free some, or add a host with 'pyswarm node add'",
             )
         return None
+
+
+def _target_of(path: str, group: Group) -> str:
+    """Where one of the group's services mounts the path; empty if none does."""
+    specs = (service.spec.task_template.container_spec for service in group.services.values())
+    return next((mount.target for spec in specs for mount in spec.mounts if source_of(mount) == path), "")
+
+
+def _cache_label(name: str, group: Group) -> str:
+    return path_label(_target_of(name, group) or "TARGET", CACHE) if is_path(name) else "pyswarm.cache"
 
 
 def _loss_s(copy: Copy, seen_at: datetime) -> int:

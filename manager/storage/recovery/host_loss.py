@@ -11,15 +11,18 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.common.docker.host_paths import may_hold_data
-from pyswarm.common.docker.labels import HOST_LABEL, STACK_LABEL
+from pyswarm.common.docker.host_paths import may_hold_data, why_left_out
+from pyswarm.common.docker.labels import HOST_LABEL, PROJECT_LABEL, STACK_LABEL
+from pyswarm.common.docker.path_labels import INCLUDE, path_label
+from pyswarm.common.docker.recorded_paths import PATHS_LABEL, source_of
 from pyswarm.common.engine_support import needs_of, refusal
 from pyswarm.common.stop_reasons import NOT_RESTARTED
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Node, Service, Task, TaskState
 from pyswarm.common.types.host_loss import GroupPlan, HostLossPlan, Outcome, Problem, ServicePlan
+from pyswarm.common.types.hosts import PathInfo
 from pyswarm.manager.resources.volumes.groups import Group, Slot, left_behind, next_task
-from pyswarm.manager.resources.volumes.mounts import named_volumes
+from pyswarm.manager.resources.volumes.mounts import named_volumes, unrecorded_binds
 from pyswarm.manager.resources.volumes.sidecars import owner_name
 from pyswarm.manager.resources.volumes.stranded import down_since, is_gone
 from pyswarm.manager.storage.operations.targets import name_of_node
@@ -46,13 +49,25 @@ class Facts(NamedTuple):
     stored_images: frozenset[str] = frozenset()
     #: The ids of the volumes that nodes have, but not for the swarm.
     stray_ids: frozenset[str] = frozenset()
+    #: What nodes have at the paths that are recorded anywhere, by the id that a record would have there.
+    path_infos: Mapping[str, PathInfo] = {}
 
 
 def bind_sources(service: Service) -> list[str]:
     """The sources of bind mounts that a host needs for the service's tasks."""
-    mounts = service.spec.task_template.container_spec.mounts
-    binds = (m for m in mounts if m.type == "bind" and not (m.bind_options and m.bind_options.create_mountpoint))
-    return [mount.source for mount in binds]
+    return [
+        m.source for m in unrecorded_binds(service) if not (m.bind_options and m.bind_options.create_mountpoint)
+    ]
+
+
+def _inclusion(service: Service, sources: Sequence[str]) -> str:
+    """How a project has the swarm keep the first of these paths that it may; empty if there is no way."""
+    mounts = (m for m in unrecorded_binds(service) if m.source in sources and not why_left_out(source_of(m)))
+    if PROJECT_LABEL not in service.spec.labels or (mount := next(mounts, None)) is None:
+        return ""
+    if not mount.read_only and PATHS_LABEL not in service.spec.labels:
+        return f"run 'pyswarm compose up' again, so that the swarm keeps {mount.source}"
+    return f"have the swarm keep {mount.source} with the label {path_label(mount.target, INCLUDE)}"
 
 
 def devices(service: Service) -> list[str]:
@@ -85,7 +100,12 @@ class LossPlanner:
         self._facts = facts
         self._nodes = {node.id: node for node in view.nodes.values()}
         self._planner = GroupPlanner(
-            view, list(self._nodes.values()), facts.stray_ids, self._unfit_for_group, is_consistent=is_consistent
+            view,
+            list(self._nodes.values()),
+            facts.stray_ids,
+            self._unfit_for_group,
+            is_consistent=is_consistent,
+            path_infos=facts.path_infos,
         )
         self._lost_id = ""
         self._holders = holders(self._nodes.values())
@@ -260,9 +280,10 @@ class LossPlanner:
             remedy = "add a host of the same CPU architecture with 'pyswarm node add'"
             return Problem(cause="no other host has the platform of its image", remedy=remedy)
         if HOST_LABEL in service.spec.labels:
-            paths = abridged(bind_sources(service) or ["a path or tmpfs"])
+            paths = abridged([mount.source for mount in unrecorded_binds(service)] or ["a path or tmpfs"])
             cause = f"'pyswarm compose up' keeps it on this host for {paths}"
-            return Problem(cause=cause, remedy="use a named volume instead")
+            sources = [mount.source for mount in unrecorded_binds(service)]
+            return Problem(cause=cause, remedy=_inclusion(service, sources) or "use a named volume instead")
         return Problem(cause="no other host meets its constraints", remedy="change them, or label another host")
 
     def _unfit(self, service: Service, node_id: str) -> Problem | None:
@@ -276,7 +297,9 @@ class LossPlanner:
         missing = self._facts.missing_paths.get(node_id, ())
         for path in (path for path in bind_sources(service) if path in missing):
             cause = f"{name_of_node(self._view, node_id)} lacks {path}"
-            return Problem(cause=cause, remedy="create it there, or use a named volume")
+            return Problem(
+                cause=cause, remedy=f"create it there, or {_inclusion(service, [path]) or 'use a named volume'}"
+            )
         for path in (path for path in devices(service) if path in missing):
             cause = f"{name_of_node(self._view, node_id)} lacks the device {path}"
             return Problem(cause=cause, remedy="attach it there, or remove it from the service")
@@ -342,11 +365,9 @@ class LossPlanner:
             if awaited and (template.restart_policy.condition == "none" or template.restart_policy.max_attempts):
                 yield f"it starts before {abridged(awaited)} is back, and its restart policy may give up meanwhile"
         if not service.spec.mode.is_global:
-            mounts = template.container_spec.mounts
-            written = [
-                m.source for m in mounts if m.type == "bind" and not m.read_only and may_hold_data(m.source)
-            ]
-            if written:
+            if written := [
+                m.source for m in unrecorded_binds(service) if not m.read_only and may_hold_data(m.source)
+            ]:
                 yield f"the files in {abridged(written)} stay behind"
             if ports := [
                 str(p.published_port)

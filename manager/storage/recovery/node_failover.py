@@ -17,10 +17,12 @@ from pyswarm.common.text import abridged
 from pyswarm.common.types import Task
 from pyswarm.common.types.host_loss import GroupPlan, HostLossPlan, Outcome, VolumePlan
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
+from pyswarm.common.volume_names import on_host
 from pyswarm.manager.resources.volumes.mounts import named_volumes, volume_id
 from pyswarm.manager.resources.volumes.stranded import is_gone
 from pyswarm.manager.storage.backups import records, restore
 from pyswarm.manager.storage.operations import failover, steps
+from pyswarm.manager.storage.operations.path_targets import making_room
 from pyswarm.manager.storage.operations.steps import Order, Run, Wait
 from pyswarm.manager.storage.recovery.caches import start_empty
 from pyswarm.manager.store.state import MAX_CHANGES, Transaction, View
@@ -183,7 +185,8 @@ def _step_of(view: View, op: Operation, state: _State, group: _Group, *, may_res
         return _ends(without, part.error or f"the {steps.title(part)} was cancelled")
     volume = min(left, key=lambda volume: (not volume.backup_id, not volume.is_cache))
     if volume.is_cache:
-        return Run((), lambda tx, _results: _start_empty(tx, op, group, volume), on_error=without)
+        room = making_room(view, op, group.plan.node_id, [volume.name], without)
+        return room or Run((), lambda tx, _results: _start_empty(tx, op, group, volume), on_error=without)
     if volume.backup_id and not may_restore:
         return None
     return Run((), lambda tx, _results: _begin_part(tx, op, state, group, volume), on_error=without)
@@ -217,7 +220,7 @@ def _abandon(tx: Transaction, op: Operation, state: _State, group: _Group) -> Op
 
 def _start_empty(tx: Transaction, op: Operation, group: _Group, planned: VolumePlan) -> Operation:
     """A part that needs no job, but interrupts what else uses the volume."""
-    name = f"{op.spec.name}/{planned.name}"
+    name = on_host(op.spec.name, planned.name)
     spec = OperationSpec(kind=failover.KIND, name=name, volumes=(planned.volume_id,), parent=op.id)
     tx.update(steps.completed(steps.begin(tx, spec, planned, "starting empty", preempt=True)))
     start_empty(tx, tx.view.volumes.find(planned.volume_id), group.plan.node_id)

@@ -1,6 +1,6 @@
 """Decides from which backup, and on which node, each volume of a lost node is restored. Pure."""
 
-from collections.abc import Iterator, Sequence, Set
+from collections.abc import Iterator, Mapping, Sequence, Set
 
 from msgspec.structs import replace
 
@@ -9,7 +9,9 @@ from pyswarm.common.text import excerpt
 from pyswarm.common.types import Node, NodeState, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.host_loss import Problem
+from pyswarm.common.types.hosts import PathInfo
 from pyswarm.common.types.recovery import LostNode, PlannedRestore, RecoveryPlan
+from pyswarm.common.volume_names import on_host, split_ref
 from pyswarm.manager.resources.volumes.copies import recovery_command
 from pyswarm.manager.resources.volumes.groups import Group
 from pyswarm.manager.resources.volumes.stranded import hostname_of
@@ -26,6 +28,7 @@ def plan_recovery(
     stray_ids: Set[str] = frozenset(),
     *,
     is_consistent: bool = False,
+    path_infos: Mapping[str, PathInfo] | None = None,
 ) -> RecoveryPlan:
     """The plan for the lost nodes that ``refs`` name by ID or host name, or for all. A group's volumes go to one
     node: ``target_ref``, or among those with room for it the one with the lost host's name or the fewest volumes.
@@ -37,7 +40,11 @@ def plan_recovery(
             raise NotFound(f"{excerpt(ref)} is not a lost node: only one that is down can be recovered")
     ready = [node for node in view.nodes.values() if node.status.state is NodeState.READY]
     planner = GroupPlanner(
-        view, [_named(ready, target_ref)] if target_ref else ready, stray_ids, is_consistent=is_consistent
+        view,
+        [_named(ready, target_ref)] if target_ref else ready,
+        stray_ids,
+        is_consistent=is_consistent,
+        path_infos=path_infos,
     )
     restores: dict[str, PlannedRestore] = {}
     for node in chosen:
@@ -45,7 +52,7 @@ def plan_recovery(
             if group.volumes[0].id not in restores:
                 restores |= {planned.volume_id: planned for planned in _restores(view, planner, group)}
     return RecoveryPlan(
-        nodes=tuple(chosen), volumes=tuple(sorted(restores.values(), key=lambda each: each.name.split("/")[::-1]))
+        nodes=tuple(chosen), volumes=tuple(sorted(restores.values(), key=lambda each: split_ref(each.name)[::-1]))
     )
 
 
@@ -74,7 +81,7 @@ def _described(view: View, planner: GroupPlanner, volume: Volume) -> PlannedRest
     consistent = planner.chooser.consistent_copy(volume)
     return PlannedRestore(
         volume_id=volume.id,
-        name=f"{hostname_of(view, volume)}/{volume.spec.name}",
+        name=on_host(hostname_of(view, volume), volume.spec.name),
         is_mixed=planner.chooser.is_mixed(volume, {}),
         consistent_at=None if consistent is None else consistent.at,
     )

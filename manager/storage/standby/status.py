@@ -9,6 +9,7 @@ from pyswarm.common.types import Volume, VolumeInfo
 from pyswarm.common.types.replication import StandbyStatus
 from pyswarm.common.types.service import SECOND_NS
 from pyswarm.common.types.sync_status import Condition, SyncStatus
+from pyswarm.common.volume_names import is_path
 from pyswarm.manager.resources.volumes.copies import copies_of
 from pyswarm.manager.resources.volumes.groups import Groups
 from pyswarm.manager.resources.volumes.outdated import can_set_aside, is_overwritten
@@ -43,7 +44,7 @@ def _status(view: View, groups: Groups, volume: Volume, now: datetime, listed: s
         )
     if state.unsent in listed:
         warnings.append(f"{state.unsent} has the writes that volume {name} lost in its failover")
-    for copy in volume.outdated:
+    for copy in () if is_path(name) else volume.outdated:
         ref = f"{_hostname(view, copy.node_id)}/{name}"
         if ref in listed and not is_overwritten(view, volume, copy):
             when = "it is being" if can_set_aside(view, volume, copy) else "once its host is upgraded, it is"

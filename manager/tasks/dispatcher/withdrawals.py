@@ -87,7 +87,8 @@ def _told(task: Task) -> Task:
 
 
 def _max_awaited_s(task: Task) -> float:
-    return MAX_AWAITED_WITH_VOLUME_S if any(map(holds_data, task.spec.container_spec.mounts)) else MAX_AWAITED_S
+    has_data = task.paths or any(map(holds_data, task.spec.container_spec.mounts))
+    return MAX_AWAITED_WITH_VOLUME_S if has_data else MAX_AWAITED_S
 
 
 class Withdrawals:

@@ -193,6 +193,7 @@ def _new_task(tx: Transaction, service: Service, action: CreateTask) -> Task:
         restarts=action.restarts,
         image_key=extras.image_key if tx.can_store(features.REBUILDS) else "",
         build_architecture=extras.build_architecture,
+        paths=service.paths,
         replaces=action.replaces,
         history=(made,),
     )

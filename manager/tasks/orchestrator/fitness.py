@@ -160,7 +160,7 @@ def _why_not_start_first(service: Service) -> str:
         return f"a task of a {spec.mode.kind} service has no second"
     if any(p.publish_mode == "host" and p.published_port for p in service.endpoint.ports):
         return "its host port must be let go first"
-    if keeps_data(spec.pyswarm, spec.task_template.container_spec):
+    if keeps_data(service):
         return "its volume is on that node"
     return ""
 
@@ -175,7 +175,7 @@ def _may_fit_one_node_only(service: Service) -> bool:
         or bool(template.placement.constraints or template.placement.max_replicas)
         or reserved != _NOTHING
         or any(p.publish_mode == "host" and p.published_port for p in service.endpoint.ports)
-        or keeps_data(service.spec.pyswarm, template.container_spec)
+        or keeps_data(service)
     )
 
 

@@ -10,6 +10,7 @@ from pyswarm.common.node_formats import read_by
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Platform
 from pyswarm.common.types.cluster import Policy
 from pyswarm.common.volume_settings import FILE_SYSTEM_PACKAGES
+from pyswarm.manager.resources.volumes.mounts import innermost
 from pyswarm.manager.tasks.scheduler import constraints
 from pyswarm.manager.tasks.scheduler.nodes import NodeLoad
 from pyswarm.manager.tasks.scheduler.requirements import TaskRequirements
@@ -251,6 +252,27 @@ class VolumesFilter(Filter):
         return f"the volume data is on another node on {count(nodes)}"
 
 
+class ShareFilter(Filter):
+    """The node has mounted the network file systems that the task's paths are on."""
+
+    name = "network file systems"
+
+    @property
+    def applies(self) -> bool:
+        return bool(self.requirements.shares)
+
+    def check(self, load: NodeLoad) -> bool:
+        mounted = load.node.description.shares
+        for path, share in self.requirements.shares:
+            point = innermost(mounted, path)
+            if not point or share not in (mounted[point], mounted[point].rstrip("/") + path.removeprefix(point)):
+                return False
+        return True
+
+    def explain(self, nodes: int) -> str:
+        return f"network file system not mounted on {count(nodes)}"
+
+
 class FileSystemFilter(Filter):
     """The node has the programs that make the file systems of the task's new volumes."""
 
@@ -351,6 +373,7 @@ class NodeFilters:
                 MaxReplicasFilter(requirements),
             ),
             *(VolumesFilter(requirements), PolicyFilter(requirements, policy), OptionsFilter(requirements)),
+            ShareFilter(requirements),
             *(FileSystemFilter(requirements), DrbdFilter(requirements), VolumeSpaceFilter(requirements)),
         )
         self.in_order = tuple(f for f in every if f.applies)

@@ -9,6 +9,7 @@ from collections.abc import Container, Mapping
 import msgspec
 
 from pyswarm.common import features
+from pyswarm.common.docker.recorded_paths import PATHS_LABEL
 from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.engine_support import EngineNeeds, needs_of
 from pyswarm.common.node_formats import format_for
@@ -17,6 +18,7 @@ from pyswarm.common.types import NetworkTransport, Platform, Task
 from pyswarm.common.types.container import Driver, HostOptions, Privileges
 from pyswarm.common.types.service import TaskSpec
 from pyswarm.common.types.volume import TaskVolume
+from pyswarm.manager.resources.volumes.mounts import shares_in
 
 _NO_OPTIONS, _NO_PRIVILEGES = HostOptions(), Privileges()
 #: Drivers every engine has without a plugin.
@@ -49,6 +51,8 @@ class TaskRequirements(msgspec.Struct, frozen=True):
     #: Whether it is on an encrypted network.
     encrypted: bool = False
     engine: EngineNeeds = EngineNeeds()
+    #: Paths, each with the source of the network file system that it has to be on.
+    shares: tuple[tuple[str, str], ...] = ()
 
     def of_no_service(self) -> "TaskRequirements":
         """The same for a service that has no task yet."""
@@ -82,9 +86,10 @@ def requirements_of(
         _volume_drivers(spec) if spec.container_spec.mounts else (),
         _log_driver(spec.log_driver or task.log_driver),
         _permissions(spec),
-        format_for(spec, templated),
+        max(format_for(spec, templated), features.HOST_PATHS if task.paths else 1),
         data_nodes,
         engine=needs_of(spec),
+        shares=shares_in(task.service_labels.get(PATHS_LABEL, "")),
     )
 
 

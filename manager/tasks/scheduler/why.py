@@ -28,6 +28,7 @@ from pyswarm.manager.tasks.scheduler.filters import (
     PolicyFilter,
     ReadyFilter,
     ResourceFilter,
+    ShareFilter,
     VolumesFilter,
     VolumeSpaceFilter,
     count,
@@ -320,6 +321,11 @@ def _file_system_hint(condition: Filter, nodes: Sequence[NodeLoad], _: Snapshot)
     return f"install the package {condition.packages} on {_list([_name(load.node) for load in nodes])}"
 
 
+def _share_hint(condition: Filter, nodes: Sequence[NodeLoad], _: Snapshot) -> str:
+    shares = _list([f"{share} at {path}" for path, share in condition.requirements.shares])
+    return f"mount {shares} on {_list([_name(load.node) for load in nodes])}"
+
+
 def _drbd_hint(_: Filter, nodes: Sequence[NodeLoad], __: Snapshot) -> str:
     return f"{_name(nodes[0].node)}: {why_no_synchronous_volumes(nodes[0].node)}"
 
@@ -361,5 +367,6 @@ _HINTS: dict[type[Filter], Callable[[Filter, Sequence[NodeLoad], Snapshot], str]
     PolicyFilter: _policy_hint,
     FileSystemFilter: _file_system_hint,
     DrbdFilter: _drbd_hint,
+    ShareFilter: _share_hint,
     VolumeSpaceFilter: _volume_space_hint,
 }

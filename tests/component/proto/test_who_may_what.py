@@ -298,6 +298,7 @@ FOR_OPERATORS = (
     *("POST /networks/create", "DELETE /networks/{ref}"),
     *("POST /secrets/create", "POST /secrets/{ref}/update", "DELETE /secrets/{ref}"),
     *("POST /configs/create", "POST /configs/{ref}/update", "DELETE /configs/{ref}"),
+    "POST /pyswarm/volumes/paths",
     *("POST /pyswarm/stacks/check", "POST /pyswarm/stacks/hosts", "POST /pyswarm/stacks/compare"),
     "POST /pyswarm/stacks/foreign",
     *("POST /pyswarm/backups/{ref}/verify", "POST /pyswarm/backups/{ref}/download"),

@@ -74,6 +74,8 @@ class Network(QueryBroker):
         answers: dict[str, Callable[[Any], Any]] = {
             queries.LIST_VOLUMES.name: host.list_volumes,
             queries.REMOVE_VOLUME.name: host.remove_volume,
+            queries.INSPECT_PATHS.name: host.inspect_paths,
+            queries.INSPECT_BINDS.name: lambda paths: [host.path_state(path) for path in paths],
             queries.NODE_PROOFS.name: lambda _: list(host.proofs),
             queries.RUN_JOB.name: lambda order: self._run(host, order),
         }
@@ -225,7 +227,8 @@ def _refusal(host: Host, task: Task) -> str:
         return str(exc)
     lost = (volume.name for volume in task.volumes if volume.has_data and volume.name not in host.volumes)
     foreign = (v.name for v in task.volumes if v.is_labelled and host.volumes.get(v.name, Directory()).is_foreign)
-    return next((f"volume {name} is missing" for name in (*lost, *foreign)), "")
+    unmounted = (volume.name for volume in task.volumes if volume.mount_point not in ("", host.mount_point))
+    return next((f"volume {name} is missing" for name in (*lost, *foreign, *unmounted)), "")
 
 
 def _create(host: Host, task: Task) -> Container:

@@ -7,10 +7,13 @@ from typing import Any
 
 from pyswarm.common.docker.image_volumes import added_volumes
 from pyswarm.common.docker.labels import VOLUME_LABEL
+from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.errors import NotFound, VolumeInUse
 from pyswarm.common.types import Task, VolumeInfo, VolumeQuery
+from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.replication import ReplicaOrder
 from pyswarm.common.types.volume import VolumeUsage
+from pyswarm.common.volume_names import is_path
 
 #: The writes that a volume has had, by their numbers. Older data is a prefix of newer data.
 Data = tuple[int, ...]
@@ -24,7 +27,8 @@ def origin_of(snapshot_id: str) -> str:
 
 @dataclass
 class Directory:
-    """A volume that tasks can mount. ``uid`` and ``epoch`` are its record of replication."""
+    """A volume or a path that tasks can mount. Nested paths have none of each other's data.
+    ``uid`` and ``epoch`` are its record of replication."""
 
     data: Data = ()
     labels: dict[str, str] = field(default_factory=dict)
@@ -34,6 +38,7 @@ class Directory:
     is_unused: bool = False
     #: Made by somebody else on its engine.
     is_foreign: bool = False
+    used_bytes: int = 1
     #: Its data at the moment of the last set.
     snapshot: Data = ()
     inode: int = field(default_factory=lambda: next(_inodes))
@@ -99,6 +104,8 @@ class Host:
     containers: dict[str, Container] = field(default_factory=dict)
     #: Of the nodes that it was before.
     proofs: list[Any] = field(default_factory=list)
+    #: Where all its paths are.
+    mount_point: str = "/srv"
 
     def copies(self) -> Iterator[Data]:
         """All data on its disk that a user can get to."""
@@ -124,6 +131,7 @@ class Host:
             del self.containers[container.task.id]
 
     def delete(self, name: str) -> None:
+        assert not is_path(name), f"{self.name} was told to delete {name}"
         if (directory := self.volumes.pop(name, None)) is not None:
             self.on_deleted(self, directory.data, False)
 
@@ -139,7 +147,19 @@ class Host:
                 usage=VolumeUsage(size_bytes=each.size_bytes, file_system="btrfs") if each.size_bytes else None,
             )
             for name, each in self.volumes.items()
-            if query.name in ("", name)
+            if query.name in ("", name) and not is_path(name)
+        ]
+
+    def path_state(self, path: str) -> PathState:
+        below = [each for name, each in self.volumes.items() if is_within(name, path)]
+        if not below:
+            return PathState.MISSING
+        is_empty = len(below) == 1 and path in self.volumes and not below[0].data
+        return PathState.EMPTY if is_empty else PathState.DATA
+
+    def inspect_paths(self, paths: list[str]) -> list[PathInfo]:
+        return [
+            PathInfo(state=self.path_state(path), mount_point=self.mount_point, free_bytes=2**40) for path in paths
         ]
 
     def remove_volume(self, query: VolumeQuery) -> None:

@@ -37,6 +37,7 @@ from pyswarm.common.types.operation import JobOrder
 from pyswarm.common.types.replacement import FormerData, Swap
 from pyswarm.common.types.replication import Replica, ReplicaOrder
 from pyswarm.common.volume_epochs import restored_replica
+from pyswarm.common.volume_names import is_path
 from support.simulated.host import Data, Directory, Host, Standby, origin_of
 
 
@@ -66,7 +67,7 @@ class Job:
             raise VolumeInUse(f"a container uses volume {name}")
 
     def _require_absent(self, name: str) -> None:
-        if name in self._volumes:
+        if name in self._volumes and (self._volumes[name].data or not is_path(name)):
             raise AlreadyExists(f"a volume {name} exists already")
 
     def _free_name(self, stem: str) -> str:
@@ -241,7 +242,10 @@ class Job:
 
     def backup_survey(self, order: list[str]) -> dict[str, Survey]:
         found = {name: self._volumes[name] for name in order if name in self._volumes}
-        return {name: Survey(size_bytes=1, fingerprint=str(hash((d.inode, d.data)))) for name, d in found.items()}
+        return {
+            name: Survey(size_bytes=d.used_bytes, fingerprint=str(hash((d.inode, d.data))))
+            for name, d in found.items()
+        }
 
     def backup_create(self, order: BackupOrder) -> BackupResult:
         return self._store(order, None)
@@ -302,6 +306,11 @@ class Job:
         assert order.backup is not None
         data = self._snapshots(order.backup).get(order.backup.backup.snapshot.id)
         self.backup_discard(order.volume)
+        if (
+            order.volume in self._volumes
+            and self._volumes[order.volume].labels.get(RESTORE_LABEL) == self._order.key
+        ):
+            return
         self._require_absent(order.volume)
         if data is None:
             raise FailedPrecondition("the snapshot is missing")
@@ -309,7 +318,8 @@ class Job:
         self._volumes[order.volume] = Directory(data, labels, order.settings.size_bytes)
 
     def backup_discard(self, order: str) -> None:
-        if order in self._volumes and self._volumes[order].labels.get(RESTORE_LABEL) == self._order.key:
+        is_own = order in self._volumes and self._volumes[order].labels.get(RESTORE_LABEL) == self._order.key
+        if is_own and not is_path(order):
             self._host.remove_volume(VolumeQuery(name=order))
 
     # --- restore --replace ---

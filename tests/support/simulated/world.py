@@ -46,6 +46,7 @@ from pyswarm.manager.monitoring.status.collector import StatusCollector
 from pyswarm.manager.monitoring.usage.loop import UsageLoop
 from pyswarm.manager.nodes.enginelinks import EngineLinks, EngineSockets
 from pyswarm.manager.resources.allocator import Allocator
+from pyswarm.manager.resources.volumes.path_loop import PathKeeper
 from pyswarm.manager.resources.volumes.presence import PresenceWatcher
 from pyswarm.manager.resources.volumes.rejoin import RejoinWatcher
 from pyswarm.manager.storage.backups.catalog import BackupCatalog
@@ -163,6 +164,7 @@ class World:
             *(kind(store, clock) for kind in (Allocator, Scheduler, Orchestrator, VersionFollower, TaskReaper)),
             RedatingLoop(store, clock, dict),
             PresenceWatcher(store, clock, queries),
+            PathKeeper(store, clock),
             RejoinWatcher(store, clock, queries),
             operations,
             StandbyLoop(store, clock, jobs, collectors),

@@ -1,0 +1,159 @@
+"""Records the paths that a Compose project writes to, tells its client about them, and forgets them."""
+
+from collections.abc import Mapping, Sequence
+
+from msgspec.structs import replace
+
+from pyswarm.common import features
+from pyswarm.common.docker.recorded_paths import is_within
+from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PermissionDenied, VolumeInUse
+from pyswarm.common.security.origin import ORIGIN
+from pyswarm.common.text import abridged, excerpt
+from pyswarm.common.types import Node, User, Volume, VolumeSpec
+from pyswarm.common.types.hosts import PathDetails, PathInfo, PathsRecord, PathState
+from pyswarm.common.volume_names import is_path, on_host
+from pyswarm.manager.access.users import require_caller
+from pyswarm.manager.access.users.rights import require_bind, require_owner
+from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.requests import decoded
+from pyswarm.manager.nodes.queries import QueryBroker
+from pyswarm.manager.resources.volumes.copies import is_lost, volume_ref
+from pyswarm.manager.resources.volumes.groups import group_of
+from pyswarm.manager.resources.volumes.mounts import innermost
+from pyswarm.manager.resources.volumes.outdated import forget_copy, outdated_copies, outdated_on
+from pyswarm.manager.resources.volumes.paths import Uses, paths_on, record_paths, recordable, with_path_options
+from pyswarm.manager.resources.volumes.presence import as_inspected, inspect_paths
+from pyswarm.manager.resources.volumes.stopped import tasks_using
+from pyswarm.manager.storage.operations.steps import require_upgraded
+from pyswarm.manager.store.leading.leadership import RaftLeadership
+from pyswarm.manager.store.state import Store, Transaction, View
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2 as pb
+
+#: One transaction stores them all.
+MAX_PATHS = 150
+_MAX_NAME_CHARS = 63
+
+
+class PathRecords:
+    """Runs on the leader only; every method may raise NotLeader."""
+
+    def __init__(self, store: Store, raft: RaftLeadership, queries: QueryBroker) -> None:
+        self._store = store
+        self._raft = raft
+        self._queries = queries
+
+    @handles(calls.RECORD_PATHS)
+    async def record(self, request: pb.RecordPathsRequest, _context: Context) -> pb.WarningsReply:
+        """Makes services keep their paths on a node, also those that are yet to be created."""
+        asked = decoded(request.record, PathsRecord)
+        uses = {name: recordable(label) for name, label in asked.services.items()}
+        paths = sorted({path for own in uses.values() for path in own})
+        if max(len(paths), len(uses)) > MAX_PATHS or not all(0 < len(name) <= _MAX_NAME_CHARS for name in uses):
+            raise InvalidArgument(
+                f"at most {MAX_PATHS} paths and services, each with a valid name, can be recorded"
+            )
+        await self._raft.read_barrier()
+        view = self._store.view
+        _require_rights(view, require_caller(view, ORIGIN.get()), uses)
+        require_upgraded(node := view.nodes.find(asked.node_id), features.HOST_PATHS)
+        await self._store.require_readers(features.HOST_PATHS)
+        infos = await inspect_paths(self._queries, node.id, paths)
+        warnings = await self._store.update(lambda tx: _record(tx, node, uses, infos), reason="record paths")
+        return pb.WarningsReply(warnings=warnings)
+
+
+def _require_rights(view: View, caller: User | None, uses: Uses) -> None:
+    require_bind(caller)
+    for name in uses:
+        if caller is not None and not _may_see(caller, name):
+            raise PermissionDenied(f"user {caller.name} may not record paths for {excerpt(name)}")
+        if (service := view.services.by_name(name)) is not None:
+            require_owner(caller, service, view)
+
+
+def _may_see(caller: User | None, service_name: str) -> bool:
+    return caller is None or not caller.stacks or service_name.startswith(tuple(f"{s}_" for s in caller.stacks))
+
+
+def _record(tx: Transaction, node: Node, uses: Uses, infos: Mapping[str, PathInfo]) -> list[str]:
+    view, before = tx.view, paths_on(tx.view, node.id)
+    for name, own in uses.items():
+        for path, use in own.items():
+            _require_here(view, name, path, node)
+            if use.is_written and not innermost(before, path):
+                _require_usable(view, node, path, infos[path])
+            if use.options:
+                new = Volume(id="", spec=VolumeSpec(name=path))
+                with_path_options(view, before.get(path, new), use.options)
+    record_paths(tx, node.id, uses)
+    records = paths_on(view, node.id)
+    for path in records.keys() - before.keys():
+        tx.update(as_inspected(records[path], infos[path]))
+        for volume, copy in outdated_on(view, node.id, path):
+            forget_copy(tx, volume.uid, copy)
+    return [
+        f"the settings of {path} have no effect, as it is a part of {outer}"
+        for path in sorted({path for own in uses.values() for path, use in own.items() if use.options})
+        if (outer := innermost(records, path)) not in ("", path)
+    ]
+
+
+def _require_here(view: View, service_name: str, path: str, node: Node) -> None:
+    """A service must not leave its data behind."""
+    own = [v for v in view.volumes.values() if any(claim.service_name == service_name for claim in v.claims)]
+    record = innermost((volume.spec.name for volume in own), path)
+    if record and all(v.node_id != node.id for v in own if v.spec.name == record):
+        ref, hostname = volume_ref(view, next(v for v in own if v.spec.name == record)), node.description.hostname
+        raise FailedPrecondition(
+            f"{service_name} keeps its data in {ref}: move that with 'pyswarm volume move {ref} {hostname}', or "
+            f"use what {hostname} has with 'pyswarm volume adopt {on_host(hostname, record)}'"
+        )
+
+
+def _require_usable(view: View, node: Node, path: str, info: PathInfo) -> None:
+    ref = on_host(node.description.hostname, path)
+    if info.left_out:
+        raise InvalidArgument(f"{ref} cannot be kept like a volume, as it {excerpt(info.left_out)}")
+    if info.state is PathState.DATA and _is_outdated(view, node.id, path):
+        raise FailedPrecondition(
+            f"{ref} has data from before a move or a failover: rename it there, or continue with it after "
+            f"'pyswarm volume adopt {ref}'"
+        )
+
+
+def _is_outdated(view: View, node_id: str, path: str) -> bool:
+    """Whether the path lies in an outdated copy or contains one, unless the swarm uses it there."""
+    record = innermost(paths_on(view, node_id), path)
+    names = (v.spec.name for v, copy in outdated_copies(view) if copy.node_id == node_id and is_path(v.spec.name))
+    return any(
+        len(name) > len(record) if is_within(path, name) else not record and is_within(name, path)
+        for name in names
+    )
+
+
+def details_of(view: View, node_id: str, paths: Sequence[str], infos: Sequence[PathInfo]) -> list[PathDetails]:
+    """What the caller may know of a node's paths. ``infos`` is empty if the node has not answered."""
+    records, caller, found = paths_on(view, node_id), require_caller(view, ORIGIN.get()), []
+    for path, info in zip(paths, infos if len(infos) == len(paths) else [None] * len(paths), strict=True):
+        near = (v for name, v in records.items() if name == innermost(records, path) or is_within(name, path))
+        names = {claim.service_name for volume in near for claim in volume.claims}
+        details = PathDetails(
+            record=innermost(records, path),
+            services=tuple(sorted(name for name in names if _may_see(caller, name))),
+            is_outdated=(info is None or info.state is PathState.DATA) and _is_outdated(view, node_id, path),
+        )
+        found.append(details if info is None else replace(details, left_out=info.left_out, share=info.share))
+    return found
+
+
+def require_unused(view: View, volume: Volume) -> None:
+    """Raises VolumeInUse if a service would start elsewhere without the record, although its data is there."""
+    if is_lost(view, volume):
+        return
+    services = group_of(view, volume).services.values()
+    names = {service.spec.name for service in services if volume.spec.name in service.paths}
+    if names := names | {task.service_name for task in tasks_using(view, volume)}:
+        raise VolumeInUse(
+            f"remove {volume.spec.name}: it is in use by {abridged(sorted(names))}; run 'pyswarm compose down'"
+        )

@@ -1,0 +1,309 @@
+"""On a simulated swarm: the paths that a Compose project writes to are kept like volumes, and stay the user's."""
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+from support.simulated.host import Container, Data, Directory, Host
+from support.simulated.world import World, simulated_swarm
+
+from pyswarm.common.docker.labels import HOST_LABEL
+from pyswarm.common.types import Volume
+from pyswarm.common.types.volume import Obstacle
+
+DATA = "/srv/app/data"
+
+
+class User:
+    """Notes the data on which tasks start in ``DATA``."""
+
+    world: World
+
+    def __init__(self) -> None:
+        self.started_on: list[Data] = []
+
+    def started(self, host: Host, container: Container) -> None:
+        if DATA in container.volumes:
+            self.started_on.append(host.volumes[DATA].data)
+
+    def stopping(self, host: Host, container: Container) -> None: ...
+    def deleted(self, host: Host, data: Data, is_backup: bool) -> None: ...
+
+    def run(self, command: str, *, is_ok: bool = True) -> str:
+        outcome = self.world.pyswarm(*command.split())
+        assert outcome.is_ok is is_ok, outcome.output
+        self.world.wait(5)
+        return outcome.output
+
+    def up(self, project: str = "app", labels: dict[str, str] | None = None, **mounts: list[str]) -> str:
+        services: dict[str, Any] = {
+            name: {"image": "db", "pull_policy": "never", "volumes": own, "labels": labels or {}}
+            for name, own in (mounts or {"db": [f"{DATA}:/data"]}).items()
+        }
+        self.world.write_project(services, {})
+        return self.run(f"compose -p {project} up -d")
+
+    def home(self, path: str = DATA) -> Host:
+        (host,) = (h for h in self.world.hosts if h.is_up and any(each.is_running for each in h.users(path)))
+        return host
+
+    def write(self, *data: int) -> Host:
+        self.home().volumes[DATA].data = data
+        return self.home()
+
+    def back_up(self) -> str:
+        self.run(f"volume backup {DATA}")
+        return self.run("backup ls -q").split()[0]
+
+    def lose(self, host: Host) -> None:
+        self.world.run(self.world.lose(host))
+        self.world.wait(15)
+
+    def bring_back(self, host: Host) -> None:
+        self.world.bring_back(host)
+        self.world.wait(70)
+
+    def others(self, host: Host) -> list[Host]:
+        return [each for each in self.world.hosts[1:] if each is not host]
+
+    @property
+    def records(self) -> dict[str, Volume]:
+        return {volume.spec.name: volume for volume in self.world.store.view.volumes.values()}
+
+    def users_of(self, path: str) -> set[str]:
+        return {claim.service_name for claim in self.records[path].claims}
+
+
+@pytest.fixture
+def user(tmp_path: Path) -> Iterator[User]:
+    user = User()
+    with simulated_swarm(tmp_path, 0, user, workers=2) as user.world:
+        yield user
+
+
+def test_a_record_replaces_the_constraint_and_commands_take_the_path(user: User) -> None:
+    user.up()
+    host = user.write(1)
+    (service,) = user.world.store.view.services.values()
+    assert HOST_LABEL not in service.spec.labels
+    assert user.run("volume ls -q").split() == [f"{host.name}:{DATA}"]
+    assert "NOTICE" not in user.run("volume ls")
+    assert user.run(f"volume inspect --format {{{{.Mountpoint}}}} {host.name}:{DATA}/").strip() == DATA
+    user.run(f"volume backup {DATA}")
+    assert f"{host.name}:{DATA}" in user.run(f"backup ls {DATA}")
+    user.run(f"volume update --backup-keep 3 {host.name}:{DATA}")
+    assert "is a path" in user.run(f"volume update --size 1G {DATA}", is_ok=False)
+
+
+def test_three_failovers_in_a_row_rename_only_what_is_in_the_way(user: User) -> None:
+    user.up()
+    for count in range(1, 4):
+        data = tuple(range(1, count + 1))
+        user.write(*data)
+        user.run(f"volume backup {DATA}")
+        lost = user.write(*data, 9)
+        user.lose(lost)
+        user.run(f"node failover --force {lost.name}")
+        assert user.started_on[-1] == data
+        user.bring_back(lost)
+        assert lost.volumes[DATA].data == (*data, 9)
+        assert not lost.containers
+    kept = sorted(d.data for host in user.world.hosts for name, d in host.volumes.items() if name != DATA)
+    assert kept == [(1, 2, 9), (1, 9)]
+
+
+@pytest.mark.parametrize("forgets", [False, True])
+def test_an_outdated_copy_is_not_chosen_after_down_and_up(user: User, forgets: bool) -> None:
+    user.up()
+    former = user.write(1)
+    (target,) = user.others(former)
+    assert "was not deleted" in user.run(f"volume move {DATA} {target.name}")
+    user.write(1, 2)
+    user.run("compose down -v")
+    if forgets:
+        assert "its files stay" in user.run(f"volume rm {DATA}")
+    user.run("volume prune --all --force")
+    user.up()
+    assert (user.home(), user.started_on[-1], former.volumes[DATA].data) == (target, (1, 2), (1,))
+
+
+def test_an_outdated_copy_can_be_adopted_and_the_other_one_is_outdated_then(user: User) -> None:
+    user.up()
+    former = user.write(1)
+    (target,) = user.others(former)
+    user.run(f"volume move {DATA} {target.name}")
+    user.write(1, 2)
+    user.run(f"volume adopt {former.name}:{DATA}")
+    assert (user.home(), user.started_on[-1]) == (former, (1,))
+    assert [copy.node_id for copy in user.records[DATA].outdated] == [target.node_id]
+
+
+def test_a_drain_takes_the_path_along_and_back(user: User) -> None:
+    user.up()
+    for data in ((1,), (1, 2)):
+        host = user.write(*data)
+        user.run(f"node update --availability drain --move-data {host.name}")
+        assert (user.home(), user.started_on[-1]) == (*user.others(host), data)
+        user.run(f"node update --availability active {host.name}")
+
+
+def test_a_recovery_passes_over_a_host_with_other_data(user: User) -> None:
+    user.up()
+    lost = user.write(1)
+    user.run(f"volume backup {DATA}")
+    (other,) = user.others(lost)
+    other.volumes[DATA] = Directory((7,))
+    user.lose(lost)
+    assert f"{other.name}:{DATA} has other data" in user.run(f"node failover --force {lost.name}", is_ok=False)
+    new = user.world.add_host()
+    user.run(f"node failover --force {lost.name}")
+    assert (user.home(), other.volumes[DATA].data) == (new, (7,))
+
+
+def test_no_recovery_writes_where_the_policy_allows_no_bind_mount(user: User) -> None:
+    user.up()
+    lost = user.write(1)
+    user.run(f"volume backup {DATA}")
+    user.run("compose down")
+    cluster = user.world.store.view.cluster
+    assert cluster is not None
+    policy = replace(cluster.spec.pyswarm.policy, nodes={"bind": (f"node.hostname=={lost.name}",)})
+    spec = replace(cluster.spec, pyswarm=replace(cluster.spec.pyswarm, policy=policy))
+    user.world.run(user.world.store.update(lambda tx: tx.update(replace(cluster, spec=spec))))
+    user.lose(lost)
+    assert "policy allows no bind mount" in user.run(f"backup recover --force {lost.name}", is_ok=False)
+
+
+def test_replaced_data_is_kept_beside_the_path_and_can_be_brought_back(user: User) -> None:
+    user.up()
+    host = user.write(1)
+    backup_id = user.back_up()
+    user.write(1, 2)
+    kept = user.run(f"volume restore --replace {backup_id} {DATA}").partition("--replace ")[2].split()[0]
+    assert kept.startswith(f"{host.name}:{DATA}-replaced-")
+    user.run(f"volume restore --replace {kept} {host.name}:{DATA}")
+    assert user.started_on[-2:] == [(1,), (1, 2)]
+
+
+@pytest.mark.parametrize(
+    ("target", "refusal"),
+    [
+        ("h1:/etc/cron.d", "belongs to the system"),
+        ("/srv/new", "name the host"),
+        ("h1:/srv/../etc", "invalid path"),
+    ],
+)
+def test_a_restore_refuses_other_paths(user: User, target: str, refusal: str) -> None:
+    user.up()
+    backup_id = user.back_up()
+    assert refusal in user.run(f"volume restore {backup_id} {target}", is_ok=False)
+
+
+def test_a_path_in_use_is_not_forgotten(user: User) -> None:
+    user.up()
+    user.run("compose stop")
+    assert "in use by app_db" in user.run(f"volume rm --force {DATA}", is_ok=False)
+
+
+def test_the_task_waits_for_a_disk_that_is_not_mounted(user: User) -> None:
+    user.run("swarm update --volume-backup-every 60s")
+    user.up()
+    host = user.write(1)
+    user.world.wait(130)
+    backups = len(user.world.store.view.backups)
+    user.lose(host)
+    disk, host.volumes[DATA], host.mount_point = host.volumes[DATA], Directory(), "/"
+    host.containers.clear()
+    user.bring_back(host)
+    user.world.wait(130)
+    said = user.world.pyswarm("status").output
+    assert f"{DATA} is missing on {host.name}" in said
+    assert f"Mount /srv on {host.name}" in said
+    assert "is missing" in user.run(f"volume backup {DATA}", is_ok=False)
+    assert (user.started_on, len(user.world.store.view.backups)) == ([()], backups)
+    host.volumes[DATA], host.mount_point = disk, "/srv"
+    user.world.wait(20)
+    assert user.started_on == [(), (1,)]
+
+
+def test_a_host_that_joins_again_gets_its_path_back(user: User) -> None:
+    user.up()
+    host = user.write(1)
+    user.lose(host)
+    user.run(f"node rm --force {host.name}")
+    user.bring_back(host)
+    assert (user.home(), user.started_on[-1]) == (host, (1,))
+
+
+def test_projects_that_write_to_one_path_move_together(user: User) -> None:
+    user.up()
+    host = user.write(1)
+    user.up("other", tool=[f"{DATA}:/data", "/srv/other:/own"])
+    (target,) = user.others(host)
+    user.run(f"volume move /srv/other {target.name}")
+    assert {each.task.service_name for each in target.containers.values()} == {"app_db", "other_tool"}
+
+
+def test_nested_paths_share_a_record_until_the_outer_one_is_too_large(user: User) -> None:
+    user.run("swarm update --volume-backup-every 60s")
+    user.up(db=[f"{DATA}:/data"], files=["/srv/app:/files"], reader=[f"{DATA}/logs:/logs:ro"])
+    assert user.records.keys() == {"/srv/app"}
+    assert user.users_of("/srv/app") == {"app_db", "app_files", "app_reader"}
+    user.write(1).volumes["/srv/app"].used_bytes = 10**12
+    user.world.wait(200)
+    assert user.records["/srv/app"].unprotected is Obstacle.TOO_LARGE
+    assert (user.users_of("/srv/app"), user.users_of(DATA)) == ({"app_files"}, {"app_db", "app_reader"})
+    assert DATA in {backup.spec.name for backup in user.world.store.view.backups.values()}
+    assert len(user.started_on) == 1
+    lost = user.home()
+    user.lose(lost)
+    said = user.run(f"node failover --force {lost.name}", is_ok=False)
+    assert "app_files cannot continue" in said
+    assert user.started_on[1:] == [(1,)]
+
+
+def test_a_later_parent_takes_over_once_it_has_a_backup(user: User) -> None:
+    user.run("swarm update --volume-backup-every 60s")
+    user.up()
+    user.write(1).volumes["/srv/app"] = Directory()
+    user.up("other", files=["/srv/app:/files"])
+    assert user.records.keys() == {"/srv/app", DATA}
+    user.world.wait(200)
+    assert user.records.keys() == {"/srv/app"}
+    assert user.users_of("/srv/app") == {"app_db", "other_files"}
+    assert len(user.started_on) == 1
+
+
+def test_a_label_gives_settings_or_leaves_a_path_out(user: User) -> None:
+    user.up(labels={"pyswarm.path./data": "backup-every=6h backup-max-pause=30s"})
+    assert user.records[DATA].settings.backup_every_s == 6 * 3600
+    user.up(labels={"pyswarm.path./data": "exclude"})
+    assert not user.records
+
+
+def test_a_cache_starts_empty_also_where_it_was_before(user: User) -> None:
+    user.up(labels={"pyswarm.path./data": "cache=true"})
+    for _ in range(2):
+        lost = user.write(1)
+        user.lose(lost)
+        user.run(f"node failover --force {lost.name}")
+        user.bring_back(lost)
+    assert user.started_on == [(), (), ()]
+
+
+def test_a_running_service_gains_its_record_without_a_restart(user: User) -> None:
+    user.up(labels={"pyswarm.path./data": "exclude"})
+    host = user.write(1)
+    user.up()
+    assert len(user.started_on) == 1
+    (target,) = user.others(host)
+    user.run(f"volume move {DATA} {target.name}")
+    assert (user.home(), user.started_on[-1], host.containers) == (target, (1,), {})
+
+
+def test_a_plain_service_keeps_dockers_meaning(user: User) -> None:
+    mount = f"type=bind,source={DATA},target=/data"
+    user.run(f"service create -d --no-resolve-image --name db --mount {mount} db")
+    assert not user.records
