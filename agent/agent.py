@@ -143,7 +143,7 @@ class Agent:
             Path(data_dir) / IMAGES,
         )
         self._logs = LogFeed(engine, clock)
-        self._volumes = HostVolumes(engine, volumes)
+        self._volumes = HostVolumes(engine, volumes, own_dirs=(str(data_dir), str(run_dir)))
         self._volume_monitor = VolumeMonitor(self._volumes, clock, collectors, self._description_changed)
         self._worker = Worker(
             node_id=identity.node_id,

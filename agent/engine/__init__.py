@@ -11,6 +11,7 @@ from pyswarm.agent.engine.api import (
     ExecProcess,
     FileMount,
     LogQuery,
+    PathUser,
 )
 from pyswarm.agent.engine.docker import DockerEngine
 from pyswarm.agent.engine.errors import (
@@ -47,4 +48,5 @@ __all__ = [
     "NetworkBusy",
     "NoSuchContainer",
     "NoSuchImage",
+    "PathUser",
 ]

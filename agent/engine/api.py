@@ -43,6 +43,17 @@ class ContainerMount(msgspec.Struct, frozen=True):
     source: str = ""
 
 
+class PathUser(msgspec.Struct, frozen=True, kw_only=True):
+    """A running container and a path of the host that it has, by a bind mount or a volume with ``o: bind``."""
+
+    container_id: str
+    container_name: str
+    path: str
+    is_writable: bool = True
+    is_task: bool = False
+    is_paused: bool = False
+
+
 class ContainerInfo(msgspec.Struct, frozen=True, kw_only=True):
     """A container as the engine last knew it. ``started``: its process has run, or was tried, at least once.
 
@@ -248,6 +259,10 @@ class Engine(Protocol):
 
     async def remove_volume(self, name: str, *, force: bool) -> None:
         """Removes a volume with its data. Raises NotFound, unless ``force``, and VolumeInUse."""
+        ...
+
+    async def path_users(self) -> Sequence[PathUser]:
+        """Which running containers have which paths of the host."""
         ...
 
     async def volume_sizes(self) -> Mapping[str, int]:

@@ -27,6 +27,7 @@ from pyswarm.agent.engine.api import (
     ExecProcess,
     FileMount,
     LogQuery,
+    PathUser,
 )
 from pyswarm.agent.engine.client import EngineClient, EngineRefusal, Observe
 from pyswarm.agent.engine.config import container_config
@@ -442,6 +443,10 @@ class DockerEngine:
     def pauses(self, records: Path) -> EnginePauses:
         """Pauses this engine's containers for backups, with a file in ``records`` for each pause."""
         return EnginePauses(self._client, records, self._paused_for_backup)
+
+    async def path_users(self) -> Sequence[PathUser]:
+        """Which running containers have which paths of the host."""
+        return await self._volumes.path_users()
 
     async def volume_sizes(self) -> Mapping[str, int]:
         """Bytes in each volume, by name."""

@@ -14,10 +14,14 @@ from typing import cast
 
 from pyswarm.agent.engine import pause_guard
 from pyswarm.agent.engine.client import EngineClient
+from pyswarm.agent.engine.volumes import EngineVolumes
+from pyswarm.common.docker.host_paths import why_left_out
+from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.durations import go_duration
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
 from pyswarm.common.text import abridged, one_line
+from pyswarm.common.volume_names import is_path
 
 _MAX_ERROR_CHARS = 200
 
@@ -39,10 +43,16 @@ class EnginePauses:
         self._one_at_a_time = asyncio.Lock()
 
     async def writers(self, volumes: Set[str]) -> dict[str, bool]:
-        """The running containers that mount any of the volumes writable, by ID, and whether each is paused."""
+        """The running containers that can write to these volumes or paths, by ID, and whether each is paused."""
         async with self._client.call("container_list"):
             containers = await self._client.docker.containers.list()
+        paths = list(filter(is_path, volumes))
+        users = await EngineVolumes(self._client).path_users() if paths else ()
         return {
+            user.container_id: user.is_paused
+            for user in users
+            if user.is_writable and any(_reaches(user.path, path) for path in paths)
+        } | {
             container.id: container["State"] == "paused"
             for container in containers
             if any(mount.get("Name") in volumes and mount.get("RW") for mount in container["Mounts"] or ())
@@ -54,9 +64,11 @@ class EnginePauses:
 
         Raises FailedPrecondition if a volume may have been written to during the block.
         """
+        or_else = (
+            "" if any(map(is_path, volumes)) else ", or give the volume a size, which makes pauses unnecessary"
+        )
         too_long = PauseTooShort(
-            f"the copy needs a longer pause than {go_duration(int(max_s * 10**9))}; "
-            "allow a longer one, or give the volume a size, which makes pauses unnecessary"
+            f"the copy needs a longer pause than {go_duration(int(max_s * 10**9))}; allow a longer one{or_else}"
         )
         names = abridged(sorted(volumes))
         async with self._one_at_a_time:
@@ -112,3 +124,8 @@ class EnginePauses:
         return await asyncio.create_subprocess_exec(
             *argv, stdin=PIPE if max_s else DEVNULL, stdout=PIPE, stderr=PIPE, start_new_session=True
         )
+
+
+def _reaches(mounted: str, path: str) -> bool:
+    """A container that mounts the host's root, as monitoring does, keeps no data there."""
+    return is_within(mounted, path) or (is_within(path, mounted) and not why_left_out(mounted))

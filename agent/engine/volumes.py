@@ -6,8 +6,10 @@ from urllib.parse import quote
 
 from aiodocker.volumes import DockerVolume
 
+from pyswarm.agent.engine.api import TASK_LABEL, PathUser
 from pyswarm.agent.engine.client import EngineClient, EngineRefusal
 from pyswarm.common.docker.labels import VOLUME_LABEL
+from pyswarm.common.docker.recorded_paths import bound_path, normalized
 from pyswarm.common.errors import NotFound, VolumeInUse
 from pyswarm.common.types import VolumeInfo
 
@@ -41,6 +43,25 @@ class EngineVolumes:
                 if mount.get("Type") == "volume":
                     used.setdefault(str(mount.get("Name", "")), []).append(container.id)
         return used
+
+    async def path_users(self) -> Sequence[PathUser]:
+        """Which running containers have which paths of the host."""
+        devices = {volume.name: bound_path(volume.options) for volume in await self.all()}
+        async with self._client.call("container_list"):
+            containers = await self._client.docker.containers.list()
+        return [
+            PathUser(
+                container_id=container.id,
+                container_name=min(container["Names"] or [""], key=len).lstrip("/"),
+                path=normalized(path),
+                is_writable=bool(mount.get("RW")),
+                is_task=TASK_LABEL in (container["Labels"] or ()),
+                is_paused=container["State"] == "paused",
+            )
+            for container in containers
+            for mount in container["Mounts"] or ()
+            if (path := mount.get("Source") if mount.get("Type") == "bind" else devices.get(mount.get("Name")))
+        ]
 
     async def create(self, name: str, options: Mapping[str, str], labels: Mapping[str, str]) -> VolumeInfo:
         """Creates a volume of the driver ``local``, unless one has the name, and returns it."""

@@ -18,6 +18,8 @@ from pyswarm.common.runtime.asyncio_tasks import until_first_ends, wait_at_most
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.interfaces import links
+from pyswarm.common.system.mount_table import read_mounts
+from pyswarm.common.text import escaped
 from pyswarm.common.types import HostRoute, NodeDescription, Platform
 from pyswarm.common.types.node import MAX_ROUTES
 from pyswarm.overlay.api import host_routes, overlay_mtu
@@ -28,6 +30,9 @@ log = get_logger("agent")
 POLL_INTERVAL_S = 2.0
 #: The MTU, the public addresses and what is installed hardly ever change.
 SLOW_POLL_INTERVAL_S = 30.0
+#: The kernel's table of mounts grows with the number of containers.
+_SHARES_INTERVAL_S = 10.0
+_MAX_SHARES = 64
 
 T = TypeVar("T")
 
@@ -71,7 +76,7 @@ class WatchedFact(Generic[T]):
 
 class HostFacts:
     """The host's listening ports, its routes, its MTU, which is at most ``mtu`` unless that is 0, its public
-    addresses, unless ``public_addrs`` names them, its CPUs, and what it has of DRBD.
+    addresses, unless ``public_addrs`` names them, its CPUs, its network file systems, and what it has of DRBD.
 
     ``host_ports`` are the ports, as (protocol, number), that tasks of this node have;
     ``on_change`` is called when the managers should hear something new."""
@@ -106,6 +111,9 @@ class HostFacts:
         )
         self._drbd = WatchedFact(clock, "whether this host has DRBD", find_drbd, DrbdSupport(), on_change)
         self._cpus = WatchedFact(clock, "this host's CPUs", lambda: asyncio.to_thread(cpuset_cpus), "", on_change)
+        self._shares = WatchedFact[dict[str, str]](
+            clock, "this host's network file systems", lambda: asyncio.to_thread(_shares_now), {}, on_change
+        )
 
     @property
     def public_addrs(self) -> tuple[str, ...]:
@@ -129,18 +137,31 @@ class HostFacts:
             self._public_addrs.run(SLOW_POLL_INTERVAL_S),
             self._drbd.run(SLOW_POLL_INTERVAL_S),
             self._cpus.run(SLOW_POLL_INTERVAL_S),
+            self._shares.run(_SHARES_INTERVAL_S),
         )
 
     async def refresh(self) -> None:
         """Reads all facts once."""
-        for watch in (self._ports, self._routes, self._mtu, self._public_addrs, self._drbd, self._cpus):
+        for watch in (
+            self._ports,
+            self._routes,
+            self._mtu,
+            self._public_addrs,
+            self._drbd,
+            self._cpus,
+            self._shares,
+        ):
             await watch.refresh()
 
     def added_to(self, description: NodeDescription) -> NodeDescription:
         """``description`` with the facts seen last."""
         description = with_cpuset(with_drbd_support(description, self._drbd.seen), self._cpus.seen)
         return msgspec.structs.replace(
-            description, listening=self._ports.seen, routes=self._routes.seen, mtu=self._mtu.seen
+            description,
+            listening=self._ports.seen,
+            routes=self._routes.seen,
+            mtu=self._mtu.seen,
+            shares=self._shares.seen,
         )
 
 
@@ -161,3 +182,9 @@ async def routes_now() -> tuple[HostRoute, ...]:
 
 async def _public_addrs_now() -> tuple[str, ...]:
     return public_candidates(await asyncio.to_thread(links))
+
+
+def _shares_now() -> dict[str, str]:
+    """Without those that the engine mounts for its volumes, which come and go with tasks."""
+    shares = [mount for mount in read_mounts() if mount.is_network and not mount.point.endswith("/_data")]
+    return {escaped(mount.point): escaped(mount.source) for mount in shares[:_MAX_SHARES]}

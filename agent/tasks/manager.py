@@ -312,6 +312,7 @@ class TaskManager(TaskDriver):
         await self._bring_up(task)
         task = await self.image_volumes.mounted(task, providing.result())
         filled = with_swarm_socket(expanded(task, context.describe()), context.swarm_socket)
+        await context.volumes.require_paths(task)
         await context.binds.require(filled.spec.container_spec.mounts)
         mounts = await context.files.place(task, context.describe())
         async with context.volumes.provided(filled) as with_volumes:

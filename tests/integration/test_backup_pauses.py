@@ -21,6 +21,7 @@ from pyswarm.agent.volumes.backups.copies import RsyncCopy
 from pyswarm.agent.volumes.backups.survey import is_unchanged, survey
 from pyswarm.agent.volumes.backups.together import Pause, copy_together
 from pyswarm.agent.volumes.local.directories import flush
+from pyswarm.agent.volumes.paths.inspection import Files
 from pyswarm.common.errors import FailedPrecondition
 
 pytestmark = pytest.mark.integration_docker
@@ -91,6 +92,23 @@ async def test_the_writers_of_several_volumes_share_a_pause(pauses: EnginePauses
     dockerd.docker("volume", "rm", "log")
 
 
+@pytest.mark.long
+async def test_the_writers_of_a_path_and_of_those_below_it_are_paused(
+    pauses: EnginePauses, dockerd: Dockerd, tmp_path: Path
+) -> None:
+    (tmp_path / "app" / "db").mkdir(parents=True)
+    dockerd.docker(
+        "volume", "create", "-o", "type=none", "-o", "o=bind", "-o", f"device={tmp_path}/app/db", "bound"
+    )
+    mounts = {"own": f"{tmp_path}/app:/a", "nested": f"{tmp_path}/app/db/:/a", "through-volume": "bound:/a"}
+    for name, mount in (mounts | {"reader": f"{tmp_path}/app:/a:ro", "beside": f"{tmp_path}/apple:/a"}).items():
+        _run(dockerd, name, mount)
+    async with pauses.paused({f"{tmp_path}/app"}, 600):
+        assert _paused(dockerd) == mounts.keys()
+    dockerd.clean()
+    dockerd.docker("volume", "rm", "bound")
+
+
 async def test_a_pause_begins_between_two_health_checks(pauses: EnginePauses, dockerd: Dockerd) -> None:
     options = ("--network=none", "--volume=data:/data", "--health-cmd=sleep 2", "--health-interval=2s")
     dockerd.docker("run", "-d", "--name=checked", *options, "busybox:latest", "sleep", "600")
@@ -134,7 +152,7 @@ async def test_a_pause_ends_when_the_daemon_dies(
 
 
 async def _copy(rsync: str, source: Path, target: Path, pause: Pause) -> None:
-    assert await copy_together({"data": RsyncCopy(rsync, source, target, lambda work: work())}, pause, {})
+    assert await copy_together({"data": RsyncCopy(rsync, Files(source), target, lambda work: work())}, pause, {})
 
 
 def _rsync_then(tmp_path: Path, script: str) -> str:
@@ -189,12 +207,12 @@ async def test_a_survey_notices_writes_that_leave_size_and_time(tmp_path: Path) 
     os.link(path, tmp_path / "link")
     with path.open("r+b") as file, mmap.mmap(file.fileno(), 0) as mapped:
         mapped[:1] = b"a"
-        before, status = await survey(tmp_path), path.stat()
+        before, status = await survey(Files(tmp_path)), path.stat()
         await flush(tmp_path)
         assert 65536 <= before.size_bytes < 2 * 65536
-        assert await is_unchanged(tmp_path, before)
+        assert await is_unchanged(Files(tmp_path), before)
         mapped[:1] = b"b"
-        assert not await is_unchanged(tmp_path, before)
-    before = await survey(tmp_path)
+        assert not await is_unchanged(Files(tmp_path), before)
+    before = await survey(Files(tmp_path))
     os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns))
-    assert not await is_unchanged(tmp_path, before)
+    assert not await is_unchanged(Files(tmp_path), before)

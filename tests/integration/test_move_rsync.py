@@ -6,12 +6,14 @@ import os
 import random
 import subprocess
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from pyswarm.agent.volumes.moves import changed, rsync
 from pyswarm.agent.volumes.moves.changed import Baseline
+from pyswarm.agent.volumes.paths.inspection import Files
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, Unavailable
 from pyswarm.common.system.programs import run_program
 from pyswarm.proto.streams import ByteStream, Frame, failure_frame
@@ -49,7 +51,7 @@ async def connected(sender: End, receiver: End) -> int:
 
 async def copy(source: Path, target: Path, *, is_last: bool = False, baseline: Baseline | None = None) -> int:
     return await connected(
-        lambda stream: rsync.send(stream, source, 0, is_last=is_last, baseline=baseline),
+        lambda stream: rsync.send(stream, Files(source), 0, is_last=is_last, baseline=baseline),
         lambda stream: rsync.receive(stream, target, is_last=is_last),
     )
 
@@ -210,3 +212,17 @@ async def test_garbage_is_no_copy(target: Path) -> None:
             lambda stream: rsync.receive(stream, target, is_last=False),
         )
     assert not list(target.iterdir())
+
+
+async def test_a_single_file_is_sent_without_its_neighbours(source: Path, tmp_path: Path) -> None:
+    file, copied = source / "db", tmp_path / "copied"
+    copied.mkdir()
+    (source / "other").touch()
+    for text, is_last in (("old", False), ("new", True)):
+        file.write_text(text)
+        os.utime(file, (0, 0))
+        await connected(
+            partial(rsync.send, files=Files(file, is_file=True), used_bytes=0, is_last=is_last),
+            partial(rsync.receive, directory=copied, is_last=is_last),
+        )
+    assert {each.name: each.read_text() for each in copied.iterdir()} == {"db": "new"}

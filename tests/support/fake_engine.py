@@ -21,6 +21,7 @@ from pyswarm.agent.engine import (
     NameConflict,
     NoSuchContainer,
     NoSuchImage,
+    PathUser,
 )
 from pyswarm.agent.engine.api import NO_AUTH
 from pyswarm.agent.engine.imagestore import LocalImage, Otherwise
@@ -58,6 +59,7 @@ class FakeEngine:
         self.attachments: dict[str, Sequence[Attachment]] = {}
         self.egress: dict[str, bool] = {}
         self.mounts: dict[str, Sequence[FileMount]] = {}
+        self.bound: list[PathUser] = []
         #: Containers that users made, by network and address.
         self.places: dict[tuple[str, str], str] = {}
         #: What a container gets when it runs: its address on the egress network, and its ports on the host.
@@ -402,6 +404,10 @@ class FakeEngine:
         if volume.used_by:
             raise VolumeInUse(f"remove {name}: volume is in use - [{', '.join(volume.used_by)}]")
         del self.stored[name]
+
+    async def path_users(self) -> Sequence[PathUser]:
+        """Returns ``bound``."""
+        return self.bound
 
     async def volume_sizes(self) -> Mapping[str, int]:
         """Returns ``sizes``."""

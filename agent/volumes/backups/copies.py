@@ -10,9 +10,10 @@ from pathlib import Path
 from typing import Any
 
 from pyswarm.agent.volumes.backups.blocks import update_copy
-from pyswarm.agent.volumes.backups.survey import CLOCK_MARGIN_S, is_unchanged, survey
+from pyswarm.agent.volumes.backups.survey import CLOCK_MARGIN_S, as_pattern, is_unchanged, survey
 from pyswarm.agent.volumes.local.directories import flush
 from pyswarm.agent.volumes.local.host import HostVolumes
+from pyswarm.agent.volumes.paths.inspection import Files
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.system.programs import ProgramFailed, output_of, started
 from pyswarm.common.text import excerpt
@@ -32,13 +33,21 @@ _NESTED_SUBVOLUME_INODE = "2"
 
 
 class RsyncCopy:
-    """Copies everything while the writers run. Whatever they have changed is copied while they are paused."""
+    """Copies everything while the writers run. Whatever they have changed is copied while they are paused. The
+    copy of a single file is a directory with that file."""
 
-    def __init__(self, rsync: str, source: Path, target: Path, guard: Guard) -> None:
+    def __init__(self, rsync: str, source: Files, target: Path, guard: Guard) -> None:
         self.target = target
         self._source = source
         self._guard = guard
-        self._argv = [rsync, *_RSYNC_OPTIONS, f"{source}/", f"{target}/"]
+        excluded = [f"--exclude=/{_rsync_pattern(str(path.relative_to(source.path)))}" for path in source.excluded]
+        self._argv = [
+            rsync,
+            *_RSYNC_OPTIONS,
+            *excluded,
+            f"{source.path}{'' if source.is_file else '/'}",
+            f"{target}/",
+        ]
         self._before = Survey()
         self._began_s = 0
         self._large: list[str] = []
@@ -48,7 +57,7 @@ class RsyncCopy:
         self._before = await survey(self._source)
         self._began_s = int(time.time()) - CLOCK_MARGIN_S
         # A write through a memory mapping changes the file's time only if its page is clean.
-        await flush(self._source)
+        await flush(self._source.path)
         try:
             await self._guard(partial(self._update, []))
         except ProgramFailed as exc:
@@ -73,9 +82,10 @@ class RsyncCopy:
         await self._guard(partial(self._update, self._large))
 
     async def _update(self, large: list[str]) -> None:
-        resolved = await asyncio.to_thread(self._source.resolve)
+        resolved = await asyncio.to_thread(self._source.path.resolve)
+        directory = resolved.parent if self._source.is_file else resolved
         for name in large:
-            await update_copy(resolved / name, self.target / name, self._began_s)
+            await update_copy(directory / name, self.target / name, self._began_s)
         await output_of(self._argv)
 
 
@@ -89,7 +99,7 @@ class ReflinkCopy:
 
     async def first_pass(self) -> None:
         """Copies what it finds."""
-        before = await survey(self._source)
+        before = await survey(Files(self._source))
         await flush(self._source)
         with suppress(ProgramFailed):
             await self.last_pass()
@@ -97,7 +107,7 @@ class ReflinkCopy:
 
     async def is_current(self) -> bool:
         """Whether nothing has changed since the first pass began."""
-        return await is_unchanged(self._source, self._before)
+        return await is_unchanged(Files(self._source), self._before)
 
     async def before_pause(self) -> None:
         """Removes the first copy."""
@@ -133,6 +143,11 @@ class SnapshotCopy:
 
 
 Copy = RsyncCopy | ReflinkCopy | SnapshotCopy
+
+
+def _rsync_pattern(path: str) -> str:
+    """rsync takes a backslash as an escape only in a pattern with a wildcard."""
+    return as_pattern(path) if set(path) & set("*?[") else path
 
 
 async def remove_tree(directory: Path) -> None:

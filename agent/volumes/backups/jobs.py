@@ -37,7 +37,9 @@ from pyswarm.common.types.backup import (
 )
 from pyswarm.common.types.backup_store import RepositoryGrant
 from pyswarm.common.types.operation import StreamEnd
+from pyswarm.common.types.replacement import STAGING_SUFFIX
 from pyswarm.common.volume_archive import ArchivedVolume, Checksum, header
+from pyswarm.common.volume_names import is_path
 from pyswarm.proto import jobs as actions
 from pyswarm.proto.streams import ByteStream, connect_peer
 
@@ -92,7 +94,11 @@ class BackupJobs:
     async def _create(self, job: Job[BackupOrder]) -> bytes:
         order = job.request
         errors: Errors = {}
-        alone = BackupSetOrder(grants={order.volume: order.grant}, max_pause_s=order.max_pause_s)
+        alone = BackupSetOrder(
+            grants={order.volume: order.grant},
+            max_pause_s=order.max_pause_s,
+            mount_points={order.volume: order.mount_point},
+        )
         made, _ = await self._back_up(job, alone, errors)
         for error in errors.values():
             if not (order.reports_pause and isinstance(error, PauseTooShort)):
@@ -153,7 +159,8 @@ class BackupJobs:
         for name, grant in order.grants.items():
             with noting(errors, name):
                 await self._with_restic(grant, VolumeRepository.ensure_created)
-        opening = self._sources.frozen(order.grants.keys() - errors.keys(), order.max_pause_s, order.fingerprints)
+        names = order.grants.keys() - errors.keys()
+        opening = self._sources.frozen(names, order.max_pause_s, order.fingerprints, order.mount_points)
         frozen = await job.held.enter_async_context(opening)
         return frozen._replace(errors=errors | frozen.errors)
 
@@ -212,6 +219,9 @@ class BackupJobs:
             await self._create_volume(job, order, partial(unpack, pieces()))
 
     async def _create_volume(self, job: Job[Any], order: RestoreOrder, fill: _Fill) -> None:
+        if is_path(order.volume):
+            await self._fill_path(order, job.operation_id, fill)
+            return
         await self._remove_restored(order.volume, job.operation_id)
         labels = {**order.labels, RESTORE_LABEL: job.operation_id}
         directory = await self._volumes.create(order.volume, order.settings, labels)
@@ -222,8 +232,23 @@ class BackupJobs:
             await self._floor.guard(directory, f"volume {order.volume}", lambda: fill(directory))
             await flush(directory)
 
+    async def _fill_path(self, order: RestoreOrder, operation_id: str, fill: _Fill) -> None:
+        """The data for a replacement is installed later, by the swap."""
+        paths, path = self._volumes.paths, order.volume.removesuffix(STAGING_SUFFIX)
+        replaces = path != order.volume
+        if not paths.is_filled_by(path, operation_id):
+            await paths.begin(path, order.labels, replaces=replaces)
+            with paths.staged(path) as directory:
+                await self._floor.guard(directory, path, lambda: fill(directory))
+                await flush(directory)
+        if not replaces:
+            await paths.install(path, order.labels, operation_id)
+
     async def _discard(self, job: Job[str]) -> None:
-        await self._remove_restored(job.request, job.operation_id)
+        if is_path(job.request):
+            await self._volumes.paths.discard(job.request)
+        else:
+            await self._remove_restored(job.request, job.operation_id)
 
     async def _remove_restored(self, name: str, operation_id: str) -> None:
         store = self._volumes.store

@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-import re
 import shutil
 import sys
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
@@ -15,6 +14,7 @@ import aiohttp
 import msgspec
 
 from pyswarm.agent.volumes.backups import altered, chroot, holes
+from pyswarm.agent.volumes.backups.survey import as_pattern
 from pyswarm.common.backupstores.requests import listed_names
 from pyswarm.common.backupstores.rest import LIST_TYPE
 from pyswarm.common.backupstores.restic import Restic
@@ -96,7 +96,7 @@ class VolumeRepository:
         """Stores a directory that does not change meanwhile."""
         # Named from its parent, as "restic backup ." loses the owner and mode of the directory itself.
         arguments = ["backup", "--json", "--host", "pyswarm", "--tag", tag, source.name]
-        arguments += ["--exclude=" + _pattern(str(path)) for path in excluded]
+        arguments += ["--exclude=" + as_pattern(str(path)) for path in excluded]
 
         async def attempt() -> _Message:
             summary = _Message()
@@ -245,11 +245,6 @@ class VolumeRepository:
         return listed_names(await self._get("snapshots/") or b"[]")
 
 
-def _pattern(path: str) -> str:
-    """The pattern of restic that matches only this path, and what is below it."""
-    return re.sub(r"([\\*?\[])", r"\\\1", path)
-
-
 def _is_in(snapshot_path: str, path: str) -> bool:
     """Whether a file of a snapshot is the volume's ``path`` or below it. The snapshot has one directory on top."""
     return PurePosixPath(*PurePosixPath(snapshot_path).parts[2:]).is_relative_to(path)
@@ -258,8 +253,8 @@ def _is_in(snapshot_path: str, path: str) -> bool:
 def _selection(path: str, without: Sequence[str]) -> list[str]:
     """The options that restore ``path``, or everything. restic does not take both kinds at once."""
     if not path:
-        return [f"--exclude={_pattern(each)}" for each in without]
-    return [f"--include=/*/{_pattern(path)}", *(f"--include=!{_pattern(each)}" for each in without)]
+        return [f"--exclude={as_pattern(each)}" for each in without]
+    return [f"--include=/*/{as_pattern(path)}", *(f"--include=!{as_pattern(each)}" for each in without)]
 
 
 def _move_up(root: Path, target: Path) -> None:

@@ -15,6 +15,7 @@ from pyswarm.agent.volumes.local.directories import used_bytes
 from pyswarm.agent.volumes.local.floor import Floor
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.replicas import NotPrimary
+from pyswarm.agent.volumes.paths.inspection import Files
 from pyswarm.common.errors import FailedPrecondition, NotFound, PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock
@@ -22,12 +23,15 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.threads import run_in_own_thread
 from pyswarm.common.system.programs import require_program
 from pyswarm.common.types.backup import Survey
-from pyswarm.common.volume_settings import BTRFS
+from pyswarm.common.volume_names import is_path
+from pyswarm.common.volume_settings import BTRFS, MAX_DEFAULT_BACKUP_BYTES
 
 log = get_logger("backups")
 
 #: The name of the snapshot or copy, and so of the one directory in each restic snapshot.
 SOURCE_NAME = "backup"
+#: A walk of a media library wakes its disks, and its size hardly ever falls.
+_OVERSIZED_FOR_S = 24 * 3600
 
 
 class Frozen(NamedTuple):
@@ -52,6 +56,8 @@ class Sources:
         self._scratch = volumes.store.directory / "backup-tmp"
         self._is_clean = False
         self._cleaning = asyncio.Lock()
+        #: The paths above the limit of default backups, each with its survey and the time of the next one.
+        self._oversized: dict[str, tuple[Survey, float]] = {}
 
     async def remove_leftovers(self) -> None:
         """Undoes what a killed daemon has left. Only the first call has an effect."""
@@ -95,21 +101,31 @@ class Sources:
         found = {}
         for name in names:
             with suppress(NotFound, FailedPrecondition, NotPrimary):
-                found[name] = await survey(await self._volumes.directory(name))
+                found[name] = await self._survey(name)
+        return found
+
+    async def _survey(self, name: str) -> Survey:
+        now_s = self._clock.monotonic()
+        self._oversized = {path: each for path, each in self._oversized.items() if now_s < each[1]}
+        if name in self._oversized:
+            return self._oversized[name][0]
+        found = await survey(await self._volumes.files(name), MAX_DEFAULT_BACKUP_BYTES if is_path(name) else None)
+        if is_path(name) and found.size_bytes > MAX_DEFAULT_BACKUP_BYTES:
+            self._oversized[name] = found, now_s + _OVERSIZED_FOR_S
         return found
 
     @asynccontextmanager
     async def frozen(
-        self, names: Set[str], max_pause_s: float, fingerprints: Mapping[str, str]
+        self, names: Set[str], max_pause_s: float, fingerprints: Mapping[str, str], mount_points: Mapping[str, str]
     ) -> AsyncIterator[Frozen]:
         """The volumes as they are now, which stay so during the block. One that has its fingerprint before and
-        after the others are copied needs no copy."""
+        after the others are copied needs no copy. ``mount_points`` are those on which paths have to be."""
         unchanged = await self._unchanged(names & fingerprints.keys(), fingerprints)
-        async with self._copied(names - unchanged, max_pause_s) as frozen:
+        async with self._copied(names - unchanged, max_pause_s, mount_points) as frozen:
             if not frozen.directories or await self._unchanged(unchanged, fingerprints) == unchanged:
                 yield frozen._replace(unchanged=unchanged)
                 return
-        async with self._copied(names, max_pause_s) as frozen:
+        async with self._copied(names, max_pause_s, mount_points) as frozen:
             yield frozen
 
     async def _unchanged(self, names: Iterable[str], fingerprints: Mapping[str, str]) -> set[str]:
@@ -117,13 +133,17 @@ class Sources:
         return {name for name, each in found.items() if each.fingerprint == fingerprints[name] != ""}
 
     @asynccontextmanager
-    async def _copied(self, names: Set[str], max_pause_s: float) -> AsyncIterator[Frozen]:
+    async def _copied(
+        self, names: Set[str], max_pause_s: float, mount_points: Mapping[str, str]
+    ) -> AsyncIterator[Frozen]:
         pause_s = 0.0
+        #: Containers may have a path as it was given, or by where its links lead.
+        aliases: dict[str, set[str]] = {}
 
         @asynccontextmanager
         async def pause(volumes: Set[str]) -> AsyncIterator[None]:
             nonlocal pause_s
-            async with self._pauses.paused(volumes, max_pause_s):
+            async with self._pauses.paused({each for name in volumes for each in aliases[name]}, max_pause_s):
                 began_s = self._clock.monotonic()
                 yield
             pause_s = self._clock.monotonic() - began_s
@@ -136,22 +156,28 @@ class Sources:
             begun = {}
             for name in sorted(names):
                 with noting(errors, name):
-                    begun[name] = await self._copy_of(name, cleanup)
+                    path = await self._volumes.path_of(name)
+                    files = await self._volumes.files(name, mount_points.get(name, ""))
+                    aliases[name] = {name, path, str(files.path)} if path else {name}
+                    begun[name] = await self._copy_of(name, files, cleanup)
             made = await copy_together(begun, pause, errors)
             for name in made:
-                if isinstance(begun[name], copies.SnapshotCopy):
-                    with noting(errors, name):
+                with noting(errors, name):
+                    if isinstance(begun[name], copies.SnapshotCopy):
                         await copies.require_no_subvolumes(begun[name].target)
+                    elif is_path(name):
+                        # Its disk may have been unmounted during the copy.
+                        await self._volumes.files(name, mount_points.get(name, ""))
             yield Frozen({name: begun[name].target for name in made - errors.keys()}, set(), errors, pause_s)
 
-    async def _copy_of(self, name: str, cleanup: AsyncExitStack) -> copies.Copy:
-        live = await self._volumes.directory(name)
+    async def _copy_of(self, name: str, files: Files, cleanup: AsyncExitStack) -> copies.Copy:
+        live = files.path
         if not self._store.has(name):
             rsync, purpose = require_program("rsync"), f"a temporary copy of volume {name}"
-            self.floor.require(self._scratch, purpose, await used_bytes(live))
+            self.floor.require(self._scratch, purpose, await used_bytes(live, files.excluded))
             scratch = await cleanup.enter_async_context(self.scratch())
             guard = partial(self.floor.guard, scratch, purpose)
-            return copies.RsyncCopy(rsync, live, scratch / SOURCE_NAME, guard)
+            return copies.RsyncCopy(rsync, files, scratch / SOURCE_NAME, guard)
         cleanup.push_async_callback(self._remove_source, name)
         if self._store.get(name).file_system == BTRFS:
             await cleanup.enter_async_context(self._volumes.snapshots.held(name))

@@ -2,9 +2,10 @@
 
 import asyncio
 import hashlib
+import re
 import time
-from pathlib import Path
 
+from pyswarm.agent.volumes.paths.inspection import Files
 from pyswarm.common.system.programs import PIECE_BYTES, ProgramFailed, started
 from pyswarm.common.types.backup import Survey
 
@@ -13,12 +14,17 @@ CLOCK_MARGIN_S = 1
 _BLOCK_BYTES = 512
 
 
-async def survey(directory: Path) -> Survey:
+class _OverLimit(Exception):
+    """Ends the walk."""
+
+
+async def survey(files: Files, limit_bytes: int | None = None) -> Survey:
     """Any change after the return gives another fingerprint, as no program can set a file's change time. A write
-    through a memory mapping does so only after the next flush."""
+    through a memory mapping does so only after the next flush. The walk ends once it is above ``limit_bytes``."""
+    pruned = [word for path in files.excluded for word in ("-path", as_pattern(str(path)), "-prune", "-o")]
     digest, size_bytes, changed_s, rest, is_whole = hashlib.sha256(), 0, 0.0, b"", True
     try:
-        async with started(["find", directory, "-printf", r"%y %b %n %C@ %i %s %P\0"]) as find:
+        async with started(["find", files.path, *pruned, "-printf", r"%y %b %n %C@ %i %s %P\0"]) as find:
             while data := await find.stdout.read(PIECE_BYTES):
                 *entries, rest = (rest + data).split(b"\0")
                 for entry in entries:
@@ -27,6 +33,10 @@ async def survey(directory: Path) -> Survey:
                     digest.update(identity + b"\0")
                     size_bytes += int(blocks) * _BLOCK_BYTES // (1 if kind == b"d" else max(int(links), 1))
                     changed_s = max(changed_s, float(identity.partition(b" ")[0]))
+                if limit_bytes is not None and size_bytes > limit_bytes:
+                    raise _OverLimit
+    except _OverLimit:
+        return Survey(size_bytes=size_bytes)
     except ProgramFailed:
         is_whole = False  # files have vanished meanwhile
     # A further change within the same tick would leave the time as it is.
@@ -34,6 +44,11 @@ async def survey(directory: Path) -> Survey:
     return Survey(size_bytes=size_bytes, fingerprint=digest.hexdigest() if is_whole else "")
 
 
-async def is_unchanged(directory: Path, before: Survey) -> bool:
+async def is_unchanged(files: Files, before: Survey) -> bool:
     """Whether no file has changed since an earlier survey."""
-    return bool(before.fingerprint) and (await survey(directory)).fingerprint == before.fingerprint
+    return bool(before.fingerprint) and (await survey(files)).fingerprint == before.fingerprint
+
+
+def as_pattern(path: str) -> str:
+    """The pattern of find or restic that matches only this path."""
+    return re.sub(r"([\\*?\[])", r"\\\1", path)

@@ -5,17 +5,20 @@ To the engine, a volume with a size is a volume of the driver ``local`` that bin
 
 import itertools
 import os
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from msgspec.structs import replace
 
-from pyswarm.agent.engine import Engine
+from pyswarm.agent.engine import DockerEngine, Engine
 from pyswarm.agent.queryhandlers import QueryHandlers
 from pyswarm.agent.volumes.local.snapshots import Snapshots
 from pyswarm.agent.volumes.local.space import is_nearly_full
 from pyswarm.agent.volumes.local.store import SizedVolume, VolumeDamaged, VolumeStore
+from pyswarm.agent.volumes.paths.host import HostPaths
+from pyswarm.agent.volumes.paths.inspection import Files, Inspector
 from pyswarm.common.docker.labels import has_label
+from pyswarm.common.docker.recorded_paths import bound_path
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, PyswarmError
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.text import excerpt
@@ -23,6 +26,7 @@ from pyswarm.common.types import VolumeInfo, VolumePrune
 from pyswarm.common.types.move import STAGING_PREFIX
 from pyswarm.common.types.replacement import KEPT_INFIX, STAGING_SUFFIX
 from pyswarm.common.types.volume import VolumeSettings, VolumeUsage, is_anonymous
+from pyswarm.common.volume_names import is_path
 from pyswarm.common.volume_settings import MIB
 from pyswarm.proto import queries
 
@@ -34,12 +38,16 @@ _MAX_STEM_CHARS = 230
 
 
 class HostVolumes:
-    """All volumes of this host. Its methods take the volume's lock themselves."""
+    """All volumes of this host. Its methods take the volume's lock themselves. ``own_dirs`` are the daemon's
+    directories, which no path may be or contain."""
 
-    def __init__(self, engine: Engine, store: VolumeStore) -> None:
+    def __init__(self, engine: Engine, store: VolumeStore, own_dirs: Sequence[str] = ()) -> None:
         self._engine = engine
         self.store = store
         self.snapshots = Snapshots(store)
+        own = (*own_dirs, str(store.directory))
+        inspector = Inspector(own=lambda: (*own, engine.root_dir if isinstance(engine, DockerEngine) else ""))
+        self.paths = HostPaths(engine, inspector, store.directory / "paths", store.free_and_floor_bytes)
         #: By volume, why it could not be mounted the last time.
         self._mount_errors: dict[str, str] = {}
 
@@ -50,6 +58,7 @@ class HostVolumes:
         handlers.register(queries.GROW_VOLUME, lambda order: self.grow(order.name, order.size_bytes))
         handlers.register(queries.REMOVE_VOLUME, lambda query: self.remove(query.name, force=query.force))
         handlers.register(queries.PRUNE_VOLUMES, self.prune)
+        handlers.register(queries.INSPECT_PATHS, self.paths.inspect)
 
     def bind_options(self, name: str) -> dict[str, str]:
         """The options with which the engine mounts a volume with a size."""
@@ -152,6 +161,18 @@ class HostVolumes:
         if found[0].driver != "local" or "device" in found[0].options:
             raise FailedPrecondition(f"the files of volume {name} are kept by its driver, not by the engine")
         return Path(found[0].mountpoint)
+
+    async def path_of(self, name: str) -> str:
+        """The user's path that a name stands for, also that of a volume with ``o: bind``; otherwise empty."""
+        if is_path(name):
+            return name
+        found = (v for v in await self._engine.volumes(name) if v.driver == "local" and not self.is_bind(v))
+        return next((bound_path(volume.options) for volume in found), "")
+
+    async def files(self, name: str, mount_point: str = "") -> Files:
+        """Like ``directory``, but also for a path, which has to be on ``mount_point`` unless that is empty."""
+        path = await self.path_of(name)
+        return await self.paths.files(path, mount_point) if path else Files(await self.directory(name))
 
     async def create(self, name: str, settings: VolumeSettings, labels: Mapping[str, str]) -> Path:
         """Makes an empty volume of either kind and returns its directory. One with a size is incomplete until

@@ -17,6 +17,7 @@ from pyswarm.common.types import Task
 from pyswarm.common.types.container import Driver, Mount, VolumeOptions
 from pyswarm.common.types.volume import TaskVolume
 from pyswarm.common.volume_epochs import epoch_label
+from pyswarm.common.volume_names import is_path
 from pyswarm.common.volume_settings import engine_options
 
 log = get_logger("agent")
@@ -44,8 +45,15 @@ class TaskVolumes:
                 await self._remove(created)
             raise
 
+    async def require_paths(self, task: Task) -> None:
+        """Raises FailedPrecondition if the task would start without the data of a recorded path."""
+        for volume in task.volumes:
+            if is_path(volume.name):
+                await self._host.paths.require_for_task(volume)
+
     async def mount(self, task: Task) -> None:
         """Mounts the task's volumes again, as the host may have restarted since its container was created."""
+        await self.require_paths(task)
         for volume in task.volumes:
             if self._store.has(volume.name):
                 await self._host.mount(volume.name, is_synchronous=volume.is_synchronous)

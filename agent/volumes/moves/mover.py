@@ -1,13 +1,14 @@
 """The jobs of a move (``manager.storage.operations.move``).
 
 No task can mount a copy before it is installed. That of a plain volume is a volume of the engine under another
-name, whose directory is renamed in the end; that of an xfs volume is marked as incomplete.
+name, whose directory is renamed in the end; that of an xfs volume is marked as incomplete. That of a path is in
+a hidden directory.
 """
 
 import asyncio
 import hashlib
 import os
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
 
@@ -18,13 +19,16 @@ from pyswarm.agent.volumes.local.floor import Floor
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.moves import rsync
 from pyswarm.agent.volumes.moves.changed import Baseline
+from pyswarm.agent.volumes.paths.inspection import Files
 from pyswarm.common.docker.labels import VOLUME_LABEL
+from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.system.durable import rename_durably
 from pyswarm.common.system.programs import require_program
 from pyswarm.common.types import VolumeInfo
 from pyswarm.common.types.move import STAGING_PREFIX, MovedVolume, MoveRound
+from pyswarm.common.volume_names import is_path
 from pyswarm.common.volume_settings import BTRFS
 from pyswarm.proto import jobs as actions
 from pyswarm.proto.jobs import MovedVolumes
@@ -47,6 +51,7 @@ class Mover:
         self._engine = engine
         self._volumes = volumes
         self._store = volumes.store
+        self._paths = volumes.paths
         self._floor = Floor(volumes.store, clock)
         #: By the volume's name. Without one, as after a restart, the last round reads all files.
         self._baselines: dict[str, Baseline] = {}
@@ -64,7 +69,30 @@ class Mover:
     # --- the source ---
 
     async def _measure(self, job: Job[MovedVolumes]) -> MovedVolumes:
-        return tuple([await self._measured(moved.name) for moved in job.request])
+        return tuple(
+            [await (self._measured_path(m) if is_path(m.name) else self._measured(m.name)) for m in job.request]
+        )
+
+    async def _measured_path(self, moved: MovedVolume) -> MovedVolume:
+        require_program("rsync")
+        files = await self._source_files(moved, tasks_may_run=True)
+        self._baselines.pop(moved.name, None)
+        if not files.is_file:
+            self._keep_baseline(moved.name, await Baseline.of(files.path))
+        return MovedVolume(name=moved.name, mount_point=moved.mount_point, used_bytes=await used_bytes(files.path))
+
+    async def _source_files(self, moved: MovedVolume, *, tasks_may_run: bool) -> Files:
+        if not is_path(moved.name):
+            directory = await self._volumes.directory(moved.name)
+            await self._require_unused(await self._found(moved.name), tasks_may_run=tasks_may_run)
+            return Files(directory)
+        files = await self._paths.files(moved.name, moved.mount_point)
+        if files.excluded:
+            raise FailedPrecondition(
+                f"{moved.name} contains the network file system {files.excluded[0]}: unmount it"
+            )
+        await self._paths.require_unused(moved.name, tasks_may_run=tasks_may_run, readers_may_run=True)
+        return files
 
     async def _measured(self, name: str) -> MovedVolume:
         directory, info = await self._volumes.directory(name), await self._found(name)
@@ -110,10 +138,11 @@ class Mover:
         # A round that fails loses it: the target may have lost power with a file half written.
         baseline = self._baselines.pop(name, None)
         async with job.stream() as stream:
-            directory = await self._volumes.directory(name)
+            files = await self._source_files(order.volume, tasks_may_run=not order.is_last)
+            if is_path(name) and files.is_file != (FILE_LABEL in order.volume.labels):
+                raise FailedPrecondition(f"{name} has changed between file and directory: try again in a minute")
             job.progress(0, order.volume.used_bytes if order.is_first else 0)
-            await self._require_unused(await self._found(name), tasks_may_run=not order.is_last)
-            await rsync.send(stream, directory, order.volume.used_bytes, is_last=order.is_last, baseline=baseline)
+            await rsync.send(stream, files, order.volume.used_bytes, is_last=order.is_last, baseline=baseline)
         if baseline is not None and not order.is_last:
             self._keep_baseline(name, baseline)
         return stream.sent_bytes
@@ -132,13 +161,19 @@ class Mover:
     async def _prepare(self, job: Job[MovedVolumes]) -> None:
         volumes = job.request
         for moved in volumes:
-            if await self._volumes.all(moved.name):
+            if is_path(moved.name):
+                await self._paths.require_writable(moved.name)
+            elif await self._volumes.all(moved.name):
                 raise _taken(moved.name)
             require_program("btrfs" if moved.file_system == BTRFS else "rsync")
         await self._discard(job)
         needed_bytes = 0
         for moved in volumes:
-            if not moved.size_bytes:
+            if is_path(moved.name):
+                needed_bytes += moved.used_bytes
+                self._floor.require(Path(moved.name), "the copy", needed_bytes)
+                await self._paths.begin(moved.name, moved.labels)
+            elif not moved.size_bytes:
                 copy = await self._engine.create_volume(staging_name(moved.name), moved.options, moved.labels)
                 needed_bytes += moved.used_bytes
                 self._floor.require(Path(copy.mountpoint), "the copy", needed_bytes)
@@ -161,15 +196,24 @@ class Mover:
     async def _receive(self, job: Job[MoveRound]) -> None:
         order = job.request
         moved = order.volume
-        async with job.stream() as stream:
-            directory = await self._copy_directory(moved)
+        async with job.stream() as stream, AsyncExitStack() as opened:
+            if is_path(moved.name):
+                directory = opened.enter_context(self._paths.staged(moved.name))
+            else:
+                directory = await self._copy_directory(moved)
             receive = partial(rsync.receive, stream, directory, is_last=order.is_last)
             # Nothing but the floor limits what a sender writes into a plain volume.
             await (receive() if moved.size_bytes else self._floor.guard(directory, "the copy", receive))
             await flush(directory)
+        # Here, as its failure still lets the tasks go on at the source.
+        if is_path(moved.name) and order.is_last:
+            await self._paths.require_writable(moved.name)
 
     async def _install(self, job: Job[MovedVolume]) -> None:
         moved = job.request
+        if is_path(moved.name):
+            await self._paths.install(moved.name, moved.labels, job.operation_id)
+            return
         async with self._store.lock(moved.name):
             if moved.size_bytes:
                 if any(not self._volumes.is_bind(info) for info in await self._engine.volumes(moved.name)):
@@ -187,7 +231,9 @@ class Mover:
 
     async def _discard(self, job: Job[MovedVolumes]) -> None:
         for moved in job.request:
-            if not moved.size_bytes:
+            if is_path(moved.name):
+                await self._paths.discard(moved.name)
+            elif not moved.size_bytes:
                 await self._engine.remove_volume(staging_name(moved.name), force=True)
             elif self._is_incomplete(moved.name):
                 async with self._store.lock(moved.name):

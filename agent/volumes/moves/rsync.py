@@ -5,6 +5,7 @@ write-only, without a network, and with only the capabilities that owners, modes
 """
 
 import asyncio
+import os
 import socket
 import tempfile
 from asyncio.subprocess import DEVNULL
@@ -13,6 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from pyswarm.agent.volumes.moves.changed import Baseline, receive_changed
+from pyswarm.agent.volumes.paths.inspection import Files
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.system.programs import (
@@ -59,16 +61,27 @@ _NO_ROOM = ("No space left on device", "Disk quota exceeded")
 
 
 async def send(
-    stream: ByteStream, directory: Path, used_bytes: int, *, is_last: bool, baseline: Baseline | None = None
+    stream: ByteStream, files: Files, used_bytes: int, *, is_last: bool, baseline: Baseline | None = None
 ) -> None:
     """Makes the receiver's directory the same as this one. A round goes by size and time, and leaves files that
     change meanwhile to the next. The last one also compares the contents of all files that have changed since the
-    ``baseline``, or without one of all files."""
-    if is_last:
+    ``baseline``, or without one of all files. A single file arrives in that directory."""
+    directory, name = (files.path.parent, files.path.name) if files.is_file else (files.path, "")
+    if is_last and files.is_file:
+        await stream.write(os.fsencode(name) + b"\0\0")
+    elif is_last:
         await (baseline or Baseline(directory)).send_changed(stream)
     options = list(_OPTIONS)
     options += [f"--block-size={_BLOCK_BYTES}"] if used_bytes <= _SMALL_BLOCKS_UP_TO_BYTES else []
-    argv = [*_WITH_SOCKET, require_program("rsync"), *options, "--rsh", _REMOTE_SHELL, "./", "target::volume/"]
+    argv = [
+        *_WITH_SOCKET,
+        require_program("rsync"),
+        *options,
+        "--rsh",
+        _REMOTE_SHELL,
+        f"./{name}",
+        "target::volume/",
+    ]
     exit_code, stderr = await _run(stream, argv, directory, to_socket=False)
     if exit_code and (is_last or exit_code not in _INCOMPLETE):
         if "rsync: " not in stderr:

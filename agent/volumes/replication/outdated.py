@@ -13,6 +13,7 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.durable import rename_durably
 from pyswarm.common.types import VolumeInfo
 from pyswarm.common.types.replication import ReplicaOrder
+from pyswarm.common.volume_names import is_path
 
 log = get_logger("volumes")
 
@@ -37,6 +38,8 @@ class Outdated:
 
     async def set_aside_by_name(self, order: ReplicaOrder) -> str:
         """For any volume, as the swarm knows that this host's is outdated. Only a record can overrule that."""
+        if is_path(order.name):
+            return await self._volumes.paths.set_aside(order.name, _SUFFIX)
         if self._records.live(order.uid, order.name) is not None:
             return await self.set_aside(order)
         return await self._rename(order) if await self._volumes.all(order.name) else ""

@@ -9,12 +9,11 @@ from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import Backup, BackupResult
 from pyswarm.common.types.volume import ExceededPause, Obstacle
 from pyswarm.common.volume_names import is_path
-from pyswarm.common.volume_settings import has_snapshots
+from pyswarm.common.volume_settings import MAX_DEFAULT_BACKUP_BYTES, has_snapshots
 from pyswarm.manager.storage.stores.choice import choose_repository, free_bytes
 from pyswarm.manager.store.state import View
 
 SHORT_PAUSE_S, LONG_PAUSE_S = 5.0, 30.0
-MAX_SIZE_BYTES = 20 * 10**9
 DAY_S = 24 * 3600
 
 
@@ -65,7 +64,7 @@ def after_survey(view: View, volume: Volume, size_bytes: int, previous: Backup |
     longer known to be in vain."""
     if size_bytes < volume.exceeded_pause.size_bytes / 2:
         volume = replace(volume, exceeded_pause=ExceededPause(), unprotected=Obstacle.NONE)
-    if size_bytes > MAX_SIZE_BYTES:
+    if size_bytes > MAX_DEFAULT_BACKUP_BYTES:
         return replace(volume, unprotected=Obstacle.TOO_LARGE)
     if not _fits(view, volume, size_bytes, previous):
         return replace(volume, unprotected=Obstacle.NO_ROOM)

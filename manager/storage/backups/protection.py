@@ -9,6 +9,7 @@ from pyswarm.common.node_formats import read_by
 from pyswarm.common.types import Volume, VolumeInfo
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.volume import Obstacle, Protection
+from pyswarm.common.volume_settings import MAX_DEFAULT_BACKUP_BYTES
 from pyswarm.manager.resources.volumes.stranded import is_gone
 from pyswarm.manager.storage.backups import defaults, records
 from pyswarm.manager.storage.stores.choice import has_other_host, is_elsewhere, stores_of
@@ -20,7 +21,7 @@ NO_OTHER_HOST = "there is no other host or backup store"
 NOT_UPGRADED = "its host runs an earlier release, which makes no default backups"
 OBSTACLES = {
     Obstacle.BUSY: f"a copy needs a longer pause than the {defaults.LONG_PAUSE_S:g} s of default backups",
-    Obstacle.TOO_LARGE: f"it is larger than the {defaults.MAX_SIZE_BYTES // 10**9} GB of default backups",
+    Obstacle.TOO_LARGE: f"it is larger than the {MAX_DEFAULT_BACKUP_BYTES // 10**9} GB of default backups",
     Obstacle.NO_ROOM: "no other host has room for its backup, or its own has none for the temporary copy",
 }
 

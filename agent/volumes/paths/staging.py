@@ -1,0 +1,153 @@
+"""Puts new data at a path, once all of it has arrived in a hidden directory on the same file system.
+
+That directory is all that is ever deleted. The directories on the way may belong to a user or a container, who
+could replace one by a link at any time. So each is opened without following links, and then used by its
+descriptor. All calls block.
+"""
+
+import errno
+import hashlib
+import os
+import shutil
+import stat
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+from pyswarm.agent.volumes.paths.inspection import LOST_AND_FOUND, STAGING_PREFIX
+from pyswarm.common.errors import FailedPrecondition, NotFound
+from pyswarm.common.system.durable import rename_durably
+
+_DATA = "data"
+_PRIVILEGES = stat.S_ISUID | stat.S_ISGID
+
+
+def key_of(path: str) -> str:
+    """Stands for the path in the names of files."""
+    return hashlib.sha256(path.encode()).hexdigest()[:16]
+
+
+@contextmanager
+def opened(directory: Path, *, creates: bool = False) -> Iterator[Path]:
+    """A name for the directory that no rename changes, also for child processes. Raises OSError for a link."""
+    with ExitStack() as descriptors:
+        descriptor = None
+        for name in directory.parts:
+            if creates and descriptor is not None:
+                with suppress(FileExistsError):
+                    os.mkdir(name, 0o755, dir_fd=descriptor)
+            descriptor = os.open(name, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=descriptor)
+            descriptors.callback(os.close, descriptor)
+        yield Path(f"/proc/{os.getpid()}/fd/{descriptor}")
+
+
+class Staging:
+    """The hidden directory of one path, which is inside or beside it."""
+
+    def __init__(self, path: str) -> None:
+        self._path = Path(path)
+        self.name = STAGING_PREFIX + key_of(path)
+
+    @contextmanager
+    def holder(self) -> Iterator[Path | None]:
+        """The directory in which it is; None if there is none."""
+        for directory in (self._path, self._path.parent):
+            with ExitStack() as stack:
+                try:
+                    found = stack.enter_context(opened(directory))
+                except (FileNotFoundError, NotADirectoryError):
+                    continue
+                if os.path.lexists(found / self.name):
+                    yield found
+                    return
+        yield None
+
+    def create(self, *, is_inside: bool) -> None:
+        """Makes it, and the directories above the path as Docker would."""
+        with opened(self._path if is_inside else self._path.parent, creates=True) as holder:
+            (holder / self.name).mkdir(mode=0o700)
+        with self.data() as data:
+            data.mkdir()
+
+    @contextmanager
+    def data(self) -> Iterator[Path]:
+        """The directory for the new files, or for the one new file. It is gone once they are installed."""
+        with self.holder() as holder:
+            if holder is None:
+                raise NotFound(f"the new data for {self._path} was removed")
+            descriptor = os.open(holder / self.name, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW)
+        try:
+            status = os.fstat(descriptor)
+            if status.st_uid != os.geteuid() or status.st_mode & 0o077:
+                raise FailedPrecondition(f"others can change the new data for {self._path}: try again")
+            yield Path(f"/proc/{os.getpid()}/fd/{descriptor}/{_DATA}")
+        finally:
+            os.close(descriptor)
+
+    def seal(self, *, is_file: bool) -> None:
+        """Takes from the new files what would give the users of this host other privileges."""
+        with self.data() as data:
+            if is_file and [entry.is_file(follow_symlinks=False) for entry in os.scandir(data)] != [True]:
+                raise FailedPrecondition(f"{self._path} is a file, but the new data is not a single file")
+            waiting = [str(data)]
+            while waiting:
+                with os.scandir(waiting.pop()) as entries:
+                    for entry in entries:
+                        if entry.is_dir(follow_symlinks=False):
+                            waiting.append(entry.path)
+                        elif entry.is_file(follow_symlinks=False):
+                            _drop_privileges(entry)
+
+    def install(self, *, is_file: bool) -> None:
+        """Gives the path the new data, or what an interrupted call has left of it. Overwrites no data."""
+        with suppress(NotFound), self.data() as data, opened(self._path.parent) as parent:
+            target = parent / self._path.name
+            if not data.exists():
+                return
+            if is_file:
+                for file in data.iterdir():
+                    _remove_if_empty(target)
+                    self._rename(file, target)
+            elif os.path.lexists(target):
+                self._fill(data)
+            else:
+                self._rename(data, target)
+
+    def _fill(self, data: Path) -> None:
+        """The directory stays, as it may be a mount point, or be mounted in a container."""
+        with opened(self._path) as target:
+            for name in os.listdir(data):
+                if name != LOST_AND_FOUND:
+                    self._require_free(target / name)
+                os.rename(data / name, target / name)
+            status = data.stat()
+            os.chown(target, status.st_uid, status.st_gid)
+            shutil.copystat(data, target)
+
+    def _rename(self, source: Path, target: Path) -> None:
+        self._require_free(target)
+        rename_durably(source, target)
+
+    def _require_free(self, target: Path) -> None:
+        if os.path.lexists(target):
+            raise FailedPrecondition(f"something else has written to {self._path} meanwhile: move it away")
+
+
+def _remove_if_empty(target: Path) -> None:
+    """Docker makes a directory where a file is missing."""
+    with suppress(FileNotFoundError):
+        status = target.lstat()
+        if stat.S_ISDIR(status.st_mode):
+            target.rmdir()
+        elif stat.S_ISREG(status.st_mode) and not status.st_size:
+            target.unlink()
+
+
+def _drop_privileges(file: os.DirEntry[str]) -> None:
+    if (mode := file.stat(follow_symlinks=False).st_mode) & _PRIVILEGES:
+        os.chmod(file, stat.S_IMODE(mode) & ~_PRIVILEGES)
+    try:
+        os.removexattr(file, "security.capability")
+    except OSError as exc:
+        if exc.errno not in (errno.ENODATA, errno.ENOTSUP):
+            raise

@@ -1,0 +1,57 @@
+"""Reads this host's mounts from the kernel's table and from fstab. Unlike ``stat``, that works for a failed file
+system."""
+
+import os
+import posixpath
+import re
+from pathlib import Path
+from typing import NamedTuple
+
+MOUNTINFO, FSTAB = Path("/proc/self/mountinfo"), Path("/etc/fstab")
+#: Those whose source means the same files on every host.
+_NETWORK_TYPES = frozenset(
+    {"afs", "ceph", "cifs", "glusterfs", "lustre", "nfs", "nfs4", "smb3", "smbfs", "sshfs"}
+    | {f"fuse.{name}" for name in ("glusterfs", "juicefs", "rclone", "sshfs")}
+)
+
+
+class MountEntry(NamedTuple):
+    """``device`` is ``MAJOR:MINOR``, which fstab does not have."""
+
+    point: str
+    type: str
+    source: str
+    options: tuple[str, ...] = ()
+    device: str = ""
+
+    @property
+    def is_network(self) -> bool:
+        """Whether its files are on a server."""
+        return self.type in _NETWORK_TYPES
+
+
+def read_mounts(table: Path = MOUNTINFO) -> list[MountEntry]:
+    """What is mounted, the latest last. See proc_pid_mountinfo(5)."""
+    found = []
+    for line in table.read_bytes().splitlines():
+        row = [_unescaped(field) for field in line.split(b" ")]
+        kind, source = row[row.index("-", 6) + 1 :][:2]
+        found.append(MountEntry(row[4], kind, source, tuple(row[5].split(",")), row[2]))
+    return found
+
+
+def read_fstab(table: Path = FSTAB) -> list[MountEntry]:
+    """The entries that have a mount point. See fstab(5)."""
+    try:
+        rows = [[_unescaped(field) for field in line.split()] for line in table.read_bytes().splitlines()]
+    except FileNotFoundError:
+        return []
+    return [
+        MountEntry(posixpath.normpath(row[1]), row[2], row[0], tuple("".join(row[3:4]).split(",")))
+        for row in rows
+        if len(row) >= 3 and not row[0].startswith("#") and row[1].startswith("/") and row[2] != "swap"
+    ]
+
+
+def _unescaped(field: bytes) -> str:
+    return os.fsdecode(re.sub(rb"\\([0-3][0-7]{2})", lambda escape: bytes([int(escape[1], 8)]), field))

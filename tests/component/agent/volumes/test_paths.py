@@ -1,0 +1,196 @@
+"""What a node checks before it reads, fills or renames a path, whatever the leader orders."""
+
+import os
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+from support.path_host import PathHost
+
+from pyswarm.agent.engine import PathUser
+from pyswarm.agent.volumes.backups import sources
+from pyswarm.common.docker.recorded_paths import FILE_LABEL
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.types.hosts import PathState
+from pyswarm.common.types.move import MovedVolume
+from pyswarm.common.types.replacement import STAGING_SUFFIX, Swap
+from pyswarm.common.types.replication import ReplicaOrder
+from pyswarm.common.types.volume import TaskVolume
+from pyswarm.proto import jobs as actions
+
+
+@pytest.fixture
+async def host(tmp_path: Path) -> AsyncIterator[PathHost]:
+    made = PathHost(tmp_path)
+    yield made
+    await made.jobs.stop()
+
+
+def filled(directory: Path, text: str = "old") -> Path:
+    directory.mkdir(parents=True, exist_ok=True)
+    (directory / "rows").write_text(text)
+    return directory
+
+
+def tree(directory: Path) -> dict[str, str]:
+    return {str(p.relative_to(directory)): p.read_text() if p.is_file() else "" for p in directory.rglob("*")}
+
+
+async def received(host: PathHost, path: Path, **labels: str) -> MovedVolume:
+    moved = MovedVolume(name=str(path), labels=labels)
+    await host.do(actions.PREPARE_MOVE, (moved,))
+    with host.paths.staged(str(path)) as directory:
+        filled(directory, "new")
+    return moved
+
+
+async def refusal(host: PathHost, path: Path, used_bytes: int = 0) -> str:
+    before = tree(host.root)
+    status = await host.run(actions.PREPARE_MOVE, (MovedVolume(name=str(path), used_bytes=used_bytes),))
+    assert tree(host.root) == before
+    return status.error
+
+
+async def test_a_node_reports_what_it_has_at_a_path(host: PathHost) -> None:
+    (host.srv / "disk" / "lost+found").mkdir(parents=True)
+    (host.srv / "link").symlink_to(filled(host.root / "etc"))
+    os.mkfifo(host.srv / "pipe")
+    host.set_mounts((host.srv / "disk", "ext4", "/dev/sdb"), (host.srv / "nas", "nfs4", "nas:/export"))
+    disk, file = await host.info(host.srv / "disk"), await host.info(filled(host.srv / "app") / "rows")
+    assert (disk.state, disk.mount_point, disk.refusal) == (PathState.EMPTY, str(host.srv / "disk"), "")
+    assert (file.state, file.is_file, file.mount_point, file.share) == (PathState.DATA, True, "/", "")
+    assert file.free_bytes > 0
+    assert (await host.info(host.srv / "nas" / "films")).share == "nas:/export"
+    assert (await host.info(host.srv / "link")).left_out.endswith("/etc, which belongs to the system")
+    assert (await host.info(host.srv / "pipe")).left_out == "is a device or a pipe"
+
+
+async def test_nothing_is_written_where_it_must_not_be(host: PathHost) -> None:
+    (host.srv / "link").symlink_to(filled(host.srv / "app"))
+    (host.srv / "dangling").symlink_to(host.srv / "nothing")
+    (host.srv / "disk").mkdir()
+    host.fstab.write_text(f"# a comment\nUUID=1 {host.srv}/disk/ ext4 nofail 0 2\n/swap none swap sw 0 0\n")
+    assert "belongs to the system" in await refusal(host, host.root / "etc" / "cron.d")
+    assert "belongs to Docker Engine" in await refusal(host, host.root / "engine" / "new")
+    assert "user's account" in await refusal(host, host.root / "root" / ".ssh")
+    assert "is not empty" in await refusal(host, host.srv / "app")
+    assert "below the symbolic link" in await refusal(host, host.srv / "link" / "new")
+    assert "is a symbolic link" in await refusal(host, host.srv / "dangling")
+    assert "not a directory" in await refusal(host, host.srv / "app" / "rows" / "new")
+    assert "listed in fstab, but not mounted" in await refusal(host, host.srv / "disk" / "new")
+    assert "there is no room" in await refusal(host, host.srv / "new", used_bytes=2**59)
+
+
+@pytest.mark.parametrize("before", ["missing", "empty", "mount point"])
+async def test_new_data_keeps_its_modes_but_gives_no_privileges(host: PathHost, before: str) -> None:
+    path = host.srv / "app" / "data"
+    if before != "missing":
+        path.mkdir(parents=True)
+        inode = path.stat().st_ino
+    if before == "mount point":
+        host.set_mounts((path, "ext4", "/dev/sdb"))
+    moved = await received(host, path)
+    assert (await host.info(path)).state is not PathState.DATA
+    with host.paths.staged(str(path)) as directory:
+        (directory / "rows").chmod(0o6750)
+        directory.chmod(0o2770)
+    for action, request in [(actions.INSTALL_MOVE, moved)] * 2 + [(actions.DISCARD_MOVE, (moved,))]:
+        await host.do(action, request)
+    assert tree(host.srv / "app") == {"data": "", "data/rows": "new"}
+    assert [each.stat().st_mode & 0o7777 for each in (path, path / "rows")] == [0o2770, 0o750]
+    assert before == "missing" or path.stat().st_ino == inode
+
+
+async def test_a_file_takes_the_place_of_the_directory_that_docker_has_made(host: PathHost) -> None:
+    (host.srv / "db").mkdir()
+    await host.do(actions.INSTALL_MOVE, await received(host, host.srv / "db", **{FILE_LABEL: ""}))
+    assert tree(host.srv) == {"db": "new"}
+
+
+async def test_data_that_appears_during_a_copy_stays(host: PathHost) -> None:
+    moved = await received(host, host.srv / "app")
+    filled(host.srv / "app")
+    assert "is not empty" in (await host.run(actions.INSTALL_MOVE, moved)).error
+    await host.do(actions.DISCARD_MOVE, (moved,))
+    await host.do(actions.DISCARD_RESTORE, moved.name)
+    assert tree(host.srv) == {"app": "", "app/rows": "old"}
+
+
+async def test_a_link_that_appears_during_a_copy_is_not_followed(host: PathHost) -> None:
+    moved = await received(host, host.srv / "app" / "data")
+    (host.srv / "app").rename(host.srv / "other")
+    (host.srv / "app").symlink_to("other")
+    assert (await host.run(actions.INSTALL_MOVE, moved)).error
+    assert not (host.srv / "other" / "data").exists()
+
+
+async def staged_swap(host: PathHost) -> Swap:
+    name = str(filled(host.srv / "app"))
+    swap = Swap(name=name, incoming=name + STAGING_SUFFIX, kept=f"{name}-replaced")
+    await host.do(actions.PREPARE_REPLACEMENT, swap)
+    await host.paths.begin(name, {}, replaces=True)
+    with host.paths.staged(name) as directory:
+        filled(directory, "new")
+    return swap
+
+
+async def test_replaced_data_is_renamed_once_its_users_have_stopped(host: PathHost) -> None:
+    swap = await staged_swap(host)
+    host.engine.bound = [PathUser(container_id="c", container_name="web", path=f"{swap.name}/logs", is_task=True)]
+    assert "container web uses" in (await host.run(actions.SWAP_REPLACEMENT, swap)).error
+    host.engine.bound = []
+    assert [await host.do(actions.SWAP_REPLACEMENT, swap) for _ in range(2)] == ["intact"] * 2
+    await host.do(actions.DISCARD_REPLACEMENT, swap)
+    assert tree(host.srv) == {"app": "", "app/rows": "new", "app-replaced": "", "app-replaced/rows": "old"}
+
+
+async def test_a_swap_that_is_given_up_halfway_puts_the_data_back(host: PathHost) -> None:
+    swap = await staged_swap(host)
+    os.rename(swap.name, swap.kept)
+    await host.do(actions.DISCARD_REPLACEMENT, swap)
+    assert tree(host.srv) == {"app": "", "app/rows": "old"}
+
+
+async def test_outdated_copies_are_renamed_and_never_overwritten(host: PathHost) -> None:
+    order = ReplicaOrder(name=str(host.srv / "app"))
+    for text, kept in (("first", "app-unsent"), ("second", "app-unsent-2")):
+        filled(host.srv / "app", text)
+        assert await host.do(actions.SET_ASIDE_BY_NAME, order) == str(host.srv / kept)
+        assert (host.srv / kept / "rows").read_text() == text
+    assert await host.do(actions.SET_ASIDE_BY_NAME, order) == ""
+
+
+@pytest.mark.parametrize("mounted", ["app", "app/disk"])
+async def test_a_mount_point_is_never_renamed(host: PathHost, mounted: str) -> None:
+    name = str(filled(host.srv / "app"))
+    host.set_mounts((host.srv / mounted, "ext4", "/dev/sdb"))
+    assert "mount point" in (await host.run(actions.SET_ASIDE_BY_NAME, ReplicaOrder(name=name))).error
+    assert "mount point" in (await host.run(actions.PREPARE_REPLACEMENT, Swap(name=name, kept=f"{name}-x"))).error
+
+
+async def test_a_task_does_not_start_without_the_data_of_its_path(host: PathHost) -> None:
+    disk = host.srv / "disk"
+    disk.mkdir()
+    recorded = TaskVolume(name=str(disk), has_data=True, mount_point=str(disk))
+    with pytest.raises(FailedPrecondition, match="is no longer on the file system at"):
+        await host.paths.require_for_task(recorded)
+    with pytest.raises(FailedPrecondition, match="is missing"):
+        await host.paths.require_for_task(TaskVolume(name=str(disk / "app"), has_data=True))
+    await host.paths.require_for_task(TaskVolume(name=str(disk / "new")))
+    host.fstab.write_text(f"/dev/sdb {disk} ext4 defaults\n")
+    for volume in (TaskVolume(name=str(disk / "new")), TaskVolume(name=str(host.srv), has_data=True)):
+        with pytest.raises(FailedPrecondition, match="listed in fstab, but not mounted"):
+            await host.paths.require_for_task(volume)
+    host.set_mounts((disk, "ext4", "/dev/sdb"))
+    await host.paths.require_for_task(recorded)
+
+
+async def test_a_large_library_is_not_walked_again(host: PathHost, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sources, "MAX_DEFAULT_BACKUP_BYTES", 100_000)
+    media, database = str(filled(host.srv / "media", "x" * 200_000)), str(filled(host.srv / "media" / "db"))
+    first = await host.sources.surveys([media, database, str(host.srv / "missing")])
+    assert (first.keys(), first[media].size_bytes > 100_000) == ({media, database}, True)
+    filled(host.srv / "media", "x" * 900_000)
+    filled(host.srv / "media" / "db", "new")
+    second = await host.sources.surveys([media, database])
+    assert (second[media], second[database] != first[database]) == (first[media], True)
