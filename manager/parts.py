@@ -45,6 +45,7 @@ from pyswarm.manager.store.raft import (
     RaftNode,
 )
 from pyswarm.manager.store.state import Store
+from pyswarm.manager.tasks.deployments.loop import DeploymentLoop
 from pyswarm.manager.tasks.dispatcher import Dispatcher
 from pyswarm.manager.tasks.dispatcher.withdrawals import Withdrawals
 from pyswarm.manager.tasks.images import ImageLoop, ImageSupply, LayerCache
@@ -137,6 +138,7 @@ class Parts:
             ("scheduler", Scheduler(store, clock)),
             ("orchestrator", Orchestrator(store, clock)),
             ("versions", VersionFollower(store, clock)),
+            ("deployments", DeploymentLoop(store, clock)),
             ("reaper", TaskReaper(store, clock)),
             ("paths", PathKeeper(store, clock)),
             ("volume-presence", PresenceWatcher(store, clock, self.queries)),

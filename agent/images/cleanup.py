@@ -17,6 +17,12 @@ CACHE_CHECK_INTERVAL_S = 300.0
 CACHE_AGES_H = (7 * 24, 24, 1)
 
 
+async def is_low_on_space(store: ImageStore) -> bool:
+    """Whether the engine's disk is known to be nearly full."""
+    space = await store.space()
+    return space is not None and space.free_bytes < space.total_bytes * LOW_SPACE_SHARE
+
+
 class ImageCleanup:
     """The leader decides which images no service needs, so a host that is cut off removes none."""
 
@@ -52,8 +58,7 @@ class ImageCleanup:
     async def trim_build_cache(self) -> None:
         """Removes the oldest build cache until there is enough space."""
         for age_h in CACHE_AGES_H:
-            space = await self._store.space()
-            if space is None or space.free_bytes >= space.total_bytes * LOW_SPACE_SHARE:
+            if not await is_low_on_space(self._store):
                 return
             if freed_bytes := await self._store.prune_build_cache(age_h):
                 log.info("removed old build cache, as space is low", freed_bytes=freed_bytes)

@@ -7,6 +7,7 @@ from contextlib import nullcontext
 from msgspec.structs import replace
 
 from pyswarm.agent.engine import Engine, NoSuchImage
+from pyswarm.agent.images.cleanup import is_low_on_space
 from pyswarm.agent.images.owned import superseded
 from pyswarm.agent.images.transfer import MOST_REMEMBERED, Progress, SwarmImages
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
@@ -48,10 +49,12 @@ class NodeImages:
         images = await self._engine.image_store.every()
         owned.forget(known - {image.id for image in images})
         owned.add_known(images, self._images.brought)
+        old = tuple(image.id for image in superseded(images, owned.names))
         return ImageInventory(
             images=tuple(replace(image, labels={}, parent="") for image in images),
-            superseded=tuple(image.id for image in superseded(images, owned.names)),
+            superseded=old,
             arrivals=arrivals,
+            is_low_on_space=bool(old) and await is_low_on_space(self._engine.image_store),
         )
 
     def fetch(self, images: Sequence[WantedImage]) -> None:

@@ -43,6 +43,8 @@ _NOT_THE_SWARMS = ("/containers/", "/exec/", "/pyswarm/exec/", "/pyswarm/contain
 _TAR = "application/x-tar"
 #: Posts to these only ask about a stack.
 _QUESTIONS = "/pyswarm/stacks/"
+#: A lock of one of these is no change that an interruption could leave behind.
+_PROJECTS = "/pyswarm/projects/"
 #: These make a host the only manager of a swarm.
 _NEW_SWARM = ("/swarm/init", "/pyswarm/swarm/restore")
 #: After these errors, another manager may be able to answer.
@@ -119,7 +121,7 @@ class Client:
         self._make_sure()
         if not path.startswith(_NOT_THE_SWARMS):
             self.host.announce()
-        if path.startswith(_QUESTIONS):
+        if path.startswith(_QUESTIONS) or (path.startswith(_PROJECTS) and path.endswith("/lock")):
             return self._decoded(*self._exchange(method, url, data, headers))
         CHANGES.began()
         try:

@@ -30,6 +30,7 @@ PASSED_ON = (
     "GET /pyswarm/domains",
     "GET /pyswarm/domains/ca",
     "GET /pyswarm/networks/paths",
+    "GET /pyswarm/projects/{name}/deployments",
     "POST /pyswarm/volumes/{name}/backup",
     "POST /pyswarm/domains/renew",
 )

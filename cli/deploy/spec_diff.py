@@ -43,6 +43,14 @@ def differences(present: Mapping[str, Any], wanted: Spec, network_names: Mapping
     ]
 
 
+def difference_line(difference: Difference) -> str:
+    """The line for it below that of its service."""
+    path, present, wanted = difference
+    if present is None or wanted is None:
+        return f"    + {path}: {wanted}" if present is None else f"    - {path}: {present}"
+    return f"    ~ {path}: {present} -> {wanted}"
+
+
 def _shown(path: tuple[str, ...]) -> list[str]:
     if path[:3] == ("TaskTemplate", "ContainerSpec", "Labels"):
         return ["ContainerLabels", *path[3:]]

@@ -2,7 +2,21 @@
 
 #: Commands that change nothing, and can be stopped without a message. ``config`` is that of ``stack``.
 _READING = frozenset(
-    {"capture", "config", "diff", "inspect", "list", "logs", "ls", "ps", "services", "stats", "top", "why"}
+    {
+        "capture",
+        "config",
+        "diff",
+        "history",
+        "inspect",
+        "list",
+        "logs",
+        "ls",
+        "ps",
+        "services",
+        "stats",
+        "top",
+        "why",
+    }
 )
 _READING_ALONE = frozenset({"events", "info", "status", "version"})
 _FLAGS_WITH_VALUE = frozenset({"-H", "--host", "-c", "--context", "--tlscacert", "--tlscert", "--tlskey"})

@@ -9,12 +9,17 @@ from pyswarm.common.types.files import ConfigSpec, SecretSpec
 from pyswarm.common.types.network import NetworkSpec
 from pyswarm.common.types.service import ServiceSpec
 
+#: A lock ends this long after its last renewal.
+LOCK_TIMEOUT_S = 15.0
+
 
 class DeploymentState(enum.Enum):
     """How far a deployment has got."""
 
     #: Its client is changing the project, or was interrupted. It has no specs.
     APPLYING = "applying"
+    #: An error has left it half done.
+    INCOMPLETE = "incomplete"
     STARTING = "starting"
     HEALTHY = "healthy"
     FAILED = "failed"
@@ -36,7 +41,7 @@ class DeploymentSpec(Object, frozen=True):
 class DeploymentNote(Object, frozen=True):
     """What the client says of a deployment."""
 
-    #: The account and machine of the client, such as ``ann@laptop``.
+    #: The machine on which the command ran.
     client: str = ""
     commit: str = ""
     changes: tuple[str, ...] = ()
@@ -79,14 +84,83 @@ class DeploymentFile(Object, frozen=True):
     secret: SecretSpec | None = None
     config: ConfigSpec | None = None
 
+    @property
+    def content(self) -> SecretSpec | ConfigSpec:
+        """The one of the two that is set."""
+        return self.secret or self.config or ConfigSpec()
+
 
 class ProjectLock(Object, frozen=True):
-    """Who is changing the project ``id``. It is stored for the next leader; renewals are not."""
+    """Who is changing the project ``id``."""
 
     id: str
     version: Version = Version()
     created_at: datetime = EPOCH
     updated_at: datetime = EPOCH
     token: Annotated[str, Since(5)] = ""
-    #: For those who wait, such as ``'compose up' of ann@laptop``.
+    #: For those who wait, such as ``'compose up' of ann on laptop``.
     holder: str = ""
+    expires_at: datetime = EPOCH
+
+
+class DeploymentInfo(Object, frozen=True):
+    """A deployment as the history lists it. Not stored."""
+
+    number: int = 0
+    created_at: datetime = EPOCH
+    user: str = ""
+    #: A ``DeploymentState``, ``interrupted``, or ``replaced`` if the next one began while it was starting.
+    state: str = ""
+    note: DeploymentNote = DeploymentNote()
+    is_rollback_target: bool = False
+    #: Those that exist, and the time of the newest.
+    backups: tuple[str, ...] = ()
+    backed_up_at: datetime | None = None
+    missing_images: tuple[str, ...] = ()
+
+
+class FileStep(Object, frozen=True):
+    """A secret or config that gets the content of the ``DeploymentFile`` with ``copy_id``."""
+
+    kind: str = ""
+    name: str = ""
+    is_new: bool = False
+    copy_id: str = ""
+
+
+class ServiceStep(Object, frozen=True):
+    """A service that a rollback creates or updates. The specs have the form of ``DeploymentSpec``, and ``reasons``
+    are those that they do not show."""
+
+    wanted: ServiceSpec = ServiceSpec()
+    present: ServiceSpec | None = None
+    reasons: tuple[str, ...] = ()
+
+    @property
+    def is_created(self) -> bool:
+        """Whether it does not exist, or has to be removed first because its mode differs."""
+        return self.present is None or self.present.mode.kind != self.wanted.mode.kind
+
+    @property
+    def has_other_image(self) -> bool:
+        """Whether the service has another image now, or another build of it."""
+        old, new = self.present or ServiceSpec(), self.wanted
+        return (old.image, old.pyswarm.image_key) != (new.image, new.pyswarm.image_key)
+
+
+class RollbackPlan(Object, frozen=True):
+    """The return to the deployment ``number``. Not stored."""
+
+    number: int = 0
+    commit: str = ""
+    backups: tuple[str, ...] = ()
+    networks: tuple[NetworkSpec, ...] = ()
+    files: tuple[FileStep, ...] = ()
+    services: tuple[ServiceStep, ...] = ()
+    #: The services that were added since: those whose ports, domains or volumes others need, and the rest.
+    removed_first: tuple[str, ...] = ()
+    removed_last: tuple[str, ...] = ()
+    #: The services that are to run afterwards.
+    running: tuple[str, ...] = ()
+    #: What is not undone.
+    notes: tuple[str, ...] = ()

@@ -104,6 +104,8 @@ class ImageInventory(Object, frozen=True):
     images: tuple[ImageInfo, ...] = ()
     superseded: tuple[str, ...] = ()
     arrivals: tuple[ImageArrival, ...] = ()
+    #: Only a node with superseded images looks.
+    is_low_on_space: bool = False
 
 
 class ImageFilter(Object, frozen=True):

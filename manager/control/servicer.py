@@ -29,6 +29,9 @@ from pyswarm.manager.control.networks import NetworkControl
 from pyswarm.manager.control.node_failover import NodeFailoverControl
 from pyswarm.manager.control.nodes import Managers, NodeControl
 from pyswarm.manager.control.operations import OperationControl
+from pyswarm.manager.control.projects.history import ProjectHistory
+from pyswarm.manager.control.projects.locks import ProjectLocks
+from pyswarm.manager.control.projects.rollback import ProjectRollback
 from pyswarm.manager.control.reads import Reads
 from pyswarm.manager.control.rebalance import RebalanceControl
 from pyswarm.manager.control.recovery import RecoveryControl
@@ -117,9 +120,12 @@ class ControlServicer:
         domains = DomainControl(store, raft, clock, queries)
         users = UserActions(store, clock)
         registries = RegistryControl(store)
+        locks, check = ProjectLocks(store, clock), StackCheck(store, raft, clock, mounted)
         controls = (
             backup_stores,
+            check,
             domains,
+            locks,
             nodes,
             registries,
             volume_copies,
@@ -138,12 +144,15 @@ class ControlServicer:
             PathRecords(store, raft, queries),
             NodeFailoverControl(store, raft, clock, queries, status.losses, stores_read),
             OperationControl(store, raft, clock, volumes, progress),
+            ProjectHistory(store, raft, locks),
+            ProjectRollback(
+                store, raft, clock, locks=locks, check=check, copies=image_copies, auditor=self.auditor
+            ),
             Reads(store, raft, nodes, self._trail, users, registries),
             RebalanceControl(store, raft, clock),
             RecoveryControl(store, raft, nodes, status.losses, stores_read),
             ServiceControl(store, clock, queries, mounted, image_copies),
             ServiceLifecycle(store, queries),
-            StackCheck(store, raft, clock, mounted),
             StackComparison(store, raft, image_copies),
             StatusControl(store, raft, self._leader, status, queries),
             UsageControl(store, clock, usage, status.losses),

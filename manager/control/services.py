@@ -1,6 +1,5 @@
 """Creates, changes and removes services, on the leader. The orchestrator then changes their tasks."""
 
-import secrets
 from collections.abc import Callable, Sequence
 from datetime import datetime
 from functools import partial
@@ -37,6 +36,7 @@ from pyswarm.manager.control.order import in_order_of
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.control.secrets_configs import require_files
+from pyswarm.manager.control.service_names import new_name
 from pyswarm.manager.control.validate import cluster as cluster_checks
 from pyswarm.manager.control.validate import specs
 from pyswarm.manager.control.validate.domains import (
@@ -71,7 +71,7 @@ from pyswarm.manager.store.state import Store, Transaction, View
 from pyswarm.manager.tasks.images import ImageCopies
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_aside, replaced_spec, rolling_back, updated
 from pyswarm.manager.tasks.orchestrator.plan_stopped import started
-from pyswarm.manager.tasks.orchestrator.schedule import first_status, next_iteration, updated_status
+from pyswarm.manager.tasks.orchestrator.schedule import first_status, next_iteration, not_started, updated_status
 from pyswarm.manager.tasks.orchestrator.trial import is_on_trial
 from pyswarm.manager.tasks.orchestrator.version_watch import continues_watch
 from pyswarm.proto.control import calls
@@ -82,18 +82,6 @@ MAX_AUTH_CHARS = 64 * 1024
 #: How long a new service waits for names of containers, which users may just have removed.
 REMOVED_TIMEOUT_S = 1.5
 REMOVED_POLL_S = 0.25
-#: For the names of services that are created without one, as in Docker.
-_MOODS = (
-    "able", "amber", "bold", "brave", "bright", "calm", "clear", "clever", "cosy", "eager", "fair", "fond",
-    "frank", "gentle", "glad", "happy", "jolly", "keen", "kind", "lively", "lucid", "merry", "mild", "neat",
-    "nimble", "patient", "quick", "quiet", "sharp", "steady", "sunny", "swift", "upbeat", "vivid", "warm", "wise",
-)  # fmt: skip
-_NAMES = (
-    "babbage", "bell", "curie", "darwin", "diffie", "dijkstra", "einstein", "euler", "faraday", "fermat", "floyd",
-    "gauss", "goodall", "hamilton", "hopper", "hypatia", "kepler", "knuth", "lamport", "liskov", "lovelace",
-    "meitner", "newton", "noether", "pascal", "perlman", "ramanujan", "ritchie", "shannon", "tesla", "turing",
-)  # fmt: skip
-_NAME_TRIES = 20
 
 
 class StoredService(NamedTuple):
@@ -166,11 +154,11 @@ class ServiceChanges:
     def _is_upgraded(self) -> bool:
         return self._store.can_store(features.MANAGED_VOLUMES)
 
-    async def create(self, spec: ServiceSpec, registry_auth: str = "") -> StoredService:
-        """Stores a new service. One without a name gets one."""
+    async def create(self, spec: ServiceSpec, registry_auth: str = "", *, starts: bool = True) -> StoredService:
+        """Stores a new service. One without a name gets one. Unless it ``starts``, a job does not run."""
         if not spec.name:
             services = self._store.view.services
-            spec = replace(spec, name=_new_name(lambda name: services.by_name(name) is not None))
+            spec = replace(spec, name=new_name(lambda name: services.by_name(name) is not None))
         await run_check(specs.check_service, spec)
         auth = _auth(registry_auth)
         service_id, ingress_id = new_id(), new_id()
@@ -178,18 +166,31 @@ class ServiceChanges:
 
         def build(tx: Transaction) -> Service:
             own = _own_auth(tx.view, auth or "")
-            return add_service(tx, spec, NewService(service_id, ingress_id, now, own, self._is_upgraded))
+            service = add_service(tx, spec, NewService(service_id, ingress_id, now, own, self._is_upgraded))
+            if not starts:
+                tx.update(service := not_started(service, None, now))
+            return service
 
         return await self._store_service(build, "service create")
 
     async def update(
-        self, ref: str, version: int, spec: ServiceSpec, registry_auth: str = "", auth_from: str = ""
+        self,
+        ref: str,
+        version: int,
+        spec: ServiceSpec,
+        registry_auth: str = "",
+        auth_from: str = "",
+        *,
+        starts: bool = True,
     ) -> StoredService:
-        """Gives a service a new spec. Its present one becomes the previous one."""
+        """Gives a service a new spec. Its present one becomes the previous one. Unless it ``starts``, a job does
+        not run and a stopped service stays so."""
         present = callers_view(self._store.view).services.find(ref)
         await run_check(specs.check_service, spec, present.spec)
 
-        return await self._change(ref, version, partial(changed_spec, spec), _auth(registry_auth), auth_from)
+        return await self._change(
+            ref, version, partial(changed_spec, spec), _auth(registry_auth), auth_from, starts=starts
+        )
 
     async def restart(self, ref: str, version: int) -> StoredService:
         """Replaces the tasks as a forced update does, but keeps the build of the image, and the previous spec."""
@@ -240,6 +241,7 @@ class ServiceChanges:
         *,
         is_rollback: bool = False,
         is_restart: bool = False,
+        starts: bool = True,
     ) -> StoredService:
         if auth_from not in ("", "spec", "previous-spec"):
             raise InvalidArgument(f"invalid registryAuthFrom '{excerpt(auth_from)}'")
@@ -267,7 +269,7 @@ class ServiceChanges:
                 pulled_image=service.pulled_image if spec.image == service.spec.image else "",
             )
             # Clients wait for the tasks of an update, and Docker's has no other way to start a service.
-            changed = started(changed, tx.view.services.by_name)
+            changed = started(changed, tx.view.services.by_name) if starts else not_started(changed, service, now)
             if is_rollback and not spec.mode.is_job:
                 leave(tx, service, spec.task_template)
                 changed = replace(changed, update_status=rolling_back(tx.now))
@@ -488,13 +490,3 @@ def _stored_spec(view: View, spec: ServiceSpec) -> ServiceSpec:
 
 def _reply(stored: StoredService, warnings: Sequence[str] = ()) -> pb.ObjectReply:
     return object_reply(stored.service, [*stored.warnings, *warnings])
-
-
-def _new_name(is_taken: Callable[[str], bool]) -> str:
-    """A name like ``keen_hopper``. It gets a number if several tries find no free one."""
-    name = ""
-    for _ in range(_NAME_TRIES):
-        name = f"{secrets.choice(_MOODS)}_{secrets.choice(_NAMES)}"
-        if not is_taken(name):
-            return name
-    return f"{name}{secrets.randbelow(10**9)}"

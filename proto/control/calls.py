@@ -28,6 +28,8 @@ _STORE_TIMEOUT_S = 30.0
 _COMPARE_TIMEOUT_S = 180.0
 #: A node that does not answer is waited for until it is down.
 _SILENCE_TIMEOUT_S = 60.0
+#: A project has up to hundreds of services and secrets.
+_PROJECT_TIMEOUT_S = 60.0
 #: A host runs its doctor.
 _REPORT_TIMEOUT_S = 60.0
 
@@ -162,6 +164,22 @@ RECORD_PATHS = Call(
 )
 COMPARE_STACK = Call(
     "CompareStack", pb.CompareStackRequest, pb.CompareStackReply, READ, None, _ALL_NODES_TIMEOUT_S
+)
+LOCK_PROJECT = Call("LockProject", pb.LockProjectRequest, pb.LockProjectReply, IDEMPOTENT, None)
+UNLOCK_PROJECT = Call("UnlockProject", pb.LockProjectRequest, pb.Empty, IDEMPOTENT, None)
+LIST_DEPLOYMENTS = Call("ListDeployments", pb.DeploymentRequest, pb.ListReply, READ, None)
+CREATE_DEPLOYMENT = Call(
+    "CreateDeployment", pb.DeploymentRequest, pb.Empty, IDEMPOTENT, "operator", _PROJECT_TIMEOUT_S
+)
+UPDATE_DEPLOYMENT = Call(
+    "UpdateDeployment", pb.DeploymentRequest, pb.Empty, IDEMPOTENT, "operator", _PROJECT_TIMEOUT_S
+)
+REMOVE_DEPLOYMENT = Call("RemoveDeployment", pb.DeploymentRequest, pb.Empty, IDEMPOTENT, "admin")
+PLAN_ROLLBACK = Call(
+    "PlanRollback", pb.RollbackRequest, pb.ObjectReply, READ, None, _PROJECT_TIMEOUT_S, large_reply=True
+)
+ROLLBACK_PROJECT = Call(
+    "RollbackProject", pb.RollbackRequest, pb.WarningsReply, IDEMPOTENT, "operator", _PROJECT_TIMEOUT_S
 )
 CREATE_USER = Call("CreateUser", pb.UserRequest, pb.ObjectReply, WRITE, "admin")
 UPDATE_USER = Call("UpdateUser", pb.UserRequest, pb.ObjectReply, WRITE, "admin")

@@ -382,6 +382,54 @@ class ReadVolumeBackupRequest(_message.Message):
     path: str
     def __init__(self, ref: _Optional[str] = ..., node: _Optional[str] = ..., path: _Optional[str] = ...) -> None: ...
 
+class LockProjectRequest(_message.Message):
+    __slots__ = ("name", "token", "command", "client", "store")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    COMMAND_FIELD_NUMBER: _ClassVar[int]
+    CLIENT_FIELD_NUMBER: _ClassVar[int]
+    STORE_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    token: str
+    command: str
+    client: str
+    store: bool
+    def __init__(self, name: _Optional[str] = ..., token: _Optional[str] = ..., command: _Optional[str] = ..., client: _Optional[str] = ..., store: _Optional[bool] = ...) -> None: ...
+
+class LockProjectReply(_message.Message):
+    __slots__ = ("holder",)
+    HOLDER_FIELD_NUMBER: _ClassVar[int]
+    holder: str
+    def __init__(self, holder: _Optional[str] = ...) -> None: ...
+
+class DeploymentRequest(_message.Message):
+    __slots__ = ("name", "token", "note", "backups", "state")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    NOTE_FIELD_NUMBER: _ClassVar[int]
+    BACKUPS_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    token: str
+    note: bytes
+    backups: _containers.RepeatedScalarFieldContainer[str]
+    state: str
+    def __init__(self, name: _Optional[str] = ..., token: _Optional[str] = ..., note: _Optional[bytes] = ..., backups: _Optional[_Iterable[str]] = ..., state: _Optional[str] = ...) -> None: ...
+
+class RollbackRequest(_message.Message):
+    __slots__ = ("name", "token", "number", "with_data", "prune")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    WITH_DATA_FIELD_NUMBER: _ClassVar[int]
+    PRUNE_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    token: str
+    number: int
+    with_data: bool
+    prune: bool
+    def __init__(self, name: _Optional[str] = ..., token: _Optional[str] = ..., number: _Optional[int] = ..., with_data: _Optional[bool] = ..., prune: _Optional[bool] = ...) -> None: ...
+
 class BaselineRequest(_message.Message):
     __slots__ = ("name", "version", "content")
     NAME_FIELD_NUMBER: _ClassVar[int]

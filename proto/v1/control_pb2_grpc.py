@@ -268,6 +268,46 @@ class ControlStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.BaselineRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.BackupOperation.FromString,
                 _registered_method=True)
+        self.LockProject = channel.unary_unary(
+                '/pyswarm.v1.Control/LockProject',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.LockProjectRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.LockProjectReply.FromString,
+                _registered_method=True)
+        self.UnlockProject = channel.unary_unary(
+                '/pyswarm.v1.Control/UnlockProject',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.LockProjectRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+                _registered_method=True)
+        self.ListDeployments = channel.unary_unary(
+                '/pyswarm.v1.Control/ListDeployments',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.DeploymentRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.FromString,
+                _registered_method=True)
+        self.CreateDeployment = channel.unary_unary(
+                '/pyswarm.v1.Control/CreateDeployment',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.DeploymentRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+                _registered_method=True)
+        self.UpdateDeployment = channel.unary_unary(
+                '/pyswarm.v1.Control/UpdateDeployment',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.DeploymentRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+                _registered_method=True)
+        self.RemoveDeployment = channel.unary_unary(
+                '/pyswarm.v1.Control/RemoveDeployment',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.DeploymentRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+                _registered_method=True)
+        self.PlanRollback = channel.unary_unary(
+                '/pyswarm.v1.Control/PlanRollback',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RollbackRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+                _registered_method=True)
+        self.RollbackProject = channel.unary_unary(
+                '/pyswarm.v1.Control/RollbackProject',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RollbackRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.FromString,
+                _registered_method=True)
         self.ListOperations = channel.unary_unary(
                 '/pyswarm.v1.Control/ListOperations',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.OperationRequest.SerializeToString,
@@ -784,6 +824,55 @@ class ControlServicer:
         raise NotImplementedError('Method not implemented!')
 
     def SyncVolume(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def LockProject(self, request, context):
+        """For a Compose project: the lock of the command that changes it, and the history of its deployments.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def UnlockProject(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListDeployments(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def CreateDeployment(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def UpdateDeployment(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RemoveDeployment(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def PlanRollback(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RollbackProject(self, request, context):
         """Missing associated documentation comment in .proto file."""
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -1306,6 +1395,46 @@ def add_ControlServicer_to_server(servicer, server):
                     servicer.SyncVolume,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.BaselineRequest.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.BackupOperation.SerializeToString,
+            ),
+            'LockProject': grpc.unary_unary_rpc_method_handler(
+                    servicer.LockProject,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.LockProjectRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.LockProjectReply.SerializeToString,
+            ),
+            'UnlockProject': grpc.unary_unary_rpc_method_handler(
+                    servicer.UnlockProject,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.LockProjectRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+            ),
+            'ListDeployments': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListDeployments,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.DeploymentRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.SerializeToString,
+            ),
+            'CreateDeployment': grpc.unary_unary_rpc_method_handler(
+                    servicer.CreateDeployment,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.DeploymentRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+            ),
+            'UpdateDeployment': grpc.unary_unary_rpc_method_handler(
+                    servicer.UpdateDeployment,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.DeploymentRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+            ),
+            'RemoveDeployment': grpc.unary_unary_rpc_method_handler(
+                    servicer.RemoveDeployment,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.DeploymentRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+            ),
+            'PlanRollback': grpc.unary_unary_rpc_method_handler(
+                    servicer.PlanRollback,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RollbackRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.SerializeToString,
+            ),
+            'RollbackProject': grpc.unary_unary_rpc_method_handler(
+                    servicer.RollbackProject,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RollbackRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.SerializeToString,
             ),
             'ListOperations': grpc.unary_unary_rpc_method_handler(
                     servicer.ListOperations,
@@ -2768,6 +2897,222 @@ class Control:
             '/pyswarm.v1.Control/SyncVolume',
             pyswarm_dot_proto_dot_v1_dot_control__pb2.BaselineRequest.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_control__pb2.BackupOperation.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def LockProject(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/LockProject',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.LockProjectRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.LockProjectReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def UnlockProject(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/UnlockProject',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.LockProjectRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListDeployments(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/ListDeployments',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.DeploymentRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CreateDeployment(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/CreateDeployment',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.DeploymentRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def UpdateDeployment(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/UpdateDeployment',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.DeploymentRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RemoveDeployment(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/RemoveDeployment',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.DeploymentRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PlanRollback(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/PlanRollback',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.RollbackRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RollbackProject(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/RollbackProject',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.RollbackRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.FromString,
             options,
             channel_credentials,
             insecure,

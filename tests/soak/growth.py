@@ -33,6 +33,9 @@ RULES = (
     Rule("etcd database, MiB", bound=512),
     Rule("data/etcd, MiB", bound=512 + 4 * 64),
     Rule("stored: operations", bound=200 + 20),  # those that have ended, and those that run
+    # The shop's five, its last healthy one and one under way, and that of a project which is about to be removed.
+    Rule("stored: deployments", bound=5 + 2 + 1),
+    Rule("stored: deployment-files", bound=10),  # the secrets and configs of both, which do not change
     Rule("volumes/volumes, MiB", bound=2 * 1024),  # the shop's volume or its standby, and a project's
     Rule("data/manager/images, MiB", bound=20 * 1024),
     Rule("data/manager/images files", noise=15),  # a layer of each build of the last 15 minutes

@@ -160,7 +160,7 @@ def _network(cluster: Cluster, host: str) -> Figures:
 def _metrics(cluster: Cluster, host: str) -> Figures:
     text = cluster.metrics(host)
     yield "metric series", len(re.findall(r"^\w", text, re.M))
-    for kind, count in re.findall(r'^pyswarm_store_objects\{.*kind="(\w+)".*\} (\S+)', text, re.M):
+    for kind, count in re.findall(r'^pyswarm_store_objects\{.*kind="([\w-]+)".*\} (\S+)', text, re.M):
         yield f"stored: {kind}s", float(count)
 
 

@@ -4,6 +4,7 @@ import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.project import project_name
+from pyswarm.cli.deploy.history.lock import project_lock
 from pyswarm.cli.deploy.project_data.requests import ask, newest_backup, operation
 from pyswarm.cli.deploy.project_data.restore import plan_restore, run, show
 from pyswarm.cli.deploy.snapshot import take_snapshot
@@ -66,6 +67,7 @@ def restore(client: Client, at: str | None, replaced: str, force: bool) -> None:
     if at and replaced:
         raise UsageError("--at and --replaced are incompatible")
     project = project_name()
+    click.get_current_context().with_resource(project_lock(client, project, "compose restore"))
     plan = plan_restore(client, project, at=at or "", replaced=replaced)
     show(plan)
     if not (force or plan.running_id or is_confirmed(client)):

@@ -17,6 +17,7 @@ from pyswarm.cli.commands.compose.targets import timeout_option
 from pyswarm.cli.commands.stack.rm import remove_stack, wait_for_tasks
 from pyswarm.cli.composefile.cluster.mounts.storage import SOURCE_LABEL
 from pyswarm.cli.deploy.deployed import deployed_services
+from pyswarm.cli.deploy.history.lock import project_lock, project_path
 from pyswarm.cli.deploy.stopping import stop_before_removal
 from pyswarm.cli.parsing.base import command, pass_client, refused
 from pyswarm.cli.shared.errors import CliError, DaemonError, UsageError
@@ -49,6 +50,7 @@ def down(client: Client, services: tuple[str, ...], timeout: int | None, volumes
     if services and volumes:
         raise UsageError("--volumes is for the whole project; remove single volumes with 'pyswarm volume rm'")
     name = project_name()
+    lock = click.get_current_context().with_resource(project_lock(client, name, "compose down"))
     present = {service["Spec"]["Name"]: service for service in listed(client, "services", name)}
     if is_foreign(present):
         raise CliError(f"the stack {name} was not made by 'compose up': remove it with 'pyswarm stack rm {name}'")
@@ -63,6 +65,8 @@ def down(client: Client, services: tuple[str, ...], timeout: int | None, volumes
         raise CliError("only an admin can remove volumes: run 'compose down' without --volumes")
     remove_project(client, name, timeout)
     if volumes:
+        if lock.token:
+            client.delete(project_path(name, "deployments"))
         fail_with(remove_volumes(client, name))
 
 

@@ -16,6 +16,7 @@ _COMMANDS = {
     "down": Entry("commands.compose.down", "down", "Remove the project's services, networks, secrets and configs"),
     "events": Entry("commands.compose.containers.events", "events", "Show the events of the project's tasks"),
     "exec": Entry("commands.compose.exec", "run", "Execute a command in a running task"),
+    "history": Entry("commands.compose.history", "history", "List the project's last deployments"),
     "images": Entry("commands.compose.containers.images", "images", "List the images of the project's tasks"),
     "kill": Entry("commands.compose.lifecycle.stop", "kill", "Kill services, or send them a signal"),
     "logs": Entry("commands.compose.logs", "logs", "Show the output of the services"),
@@ -26,6 +27,7 @@ _COMMANDS = {
     "restart": Entry("commands.compose.lifecycle.start", "restart", "Replace the tasks of services"),
     "restore": Entry("commands.compose.data", "restore", "Put backups in place of all data of the project"),
     "rm": Entry("commands.compose.lifecycle.rm", "rm", "Remove stopped services"),
+    "rollback": Entry("commands.compose.history", "rollback", "Return to an earlier deployment"),
     "run": Entry("commands.compose.run", "run", "Run a one-off command as a job"),
     "start": Entry("commands.compose.lifecycle.start", "start", "Start stopped services"),
     "stats": Entry(

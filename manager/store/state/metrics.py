@@ -25,7 +25,14 @@ class StoreMetrics(Collector):
         """Counts everything once."""
         view = self._store.view
         objects = GaugeMetricFamily("pyswarm_store_objects", "Objects in the store", labels=["kind"])
-        for table in (view.nodes, view.services, view.tasks, view.networks):
+        for table in (
+            view.nodes,
+            view.services,
+            view.tasks,
+            view.networks,
+            view.deployments,
+            view.deployment_files,
+        ):
             objects.add_metric([table.kind], len(table))
         yield objects
         yield GaugeMetricFamily("pyswarm_store_index", "Index of the last log entry applied", value=view.index)

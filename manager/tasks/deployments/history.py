@@ -29,7 +29,7 @@ def last_healthy(history: Sequence[Deployment]) -> Deployment | None:
 def rollback_target(history: Sequence[Deployment]) -> Deployment | None:
     """Where a rollback without a number leads. One that has not succeeded is repeated: the last healthy deployment
     may be the very one that it was to undo."""
-    if history and history[-1].state in (DeploymentState.APPLYING, DeploymentState.FAILED):
+    if history and history[-1].state not in (DeploymentState.STARTING, DeploymentState.HEALTHY):
         for each in history:
             if each.number == history[-1].note.rollback_to and each.state is DeploymentState.HEALTHY:
                 return each

@@ -10,7 +10,8 @@ from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import ImageInfo, timestamp
 from pyswarm.manager.store.state import Store, View
-from pyswarm.manager.tasks.images.holders import needs_reserve
+from pyswarm.manager.tasks.deployments.history import protected_specs
+from pyswarm.manager.tasks.images.holders import is_local, needs_reserve
 from pyswarm.manager.tasks.images.placement import needed_as
 from pyswarm.manager.tasks.orchestrator.trial import is_on_trial
 
@@ -21,7 +22,8 @@ LIST_TIMEOUT_S = 20.0
 
 
 def needs_in(view: View, now: datetime) -> Iterator[Need]:
-    """The images without a registry's digest that services have, or would go back to if their update failed."""
+    """The images without a registry's digest that services have, or would go back to if their update failed or
+    their project was rolled back."""
     for service in view.services.values():
         specs = [service.spec]
         tasks = view.tasks.by_service(service.id)
@@ -30,11 +32,15 @@ def needs_in(view: View, now: datetime) -> Iterator[Need]:
         for spec in specs:
             if "@" not in spec.image:
                 yield Need(service.spec.name, with_tag(spec.image), spec.pyswarm.image_key)
+    # By the key alone, as the name may be that of a later build.
+    yield from (Need(spec.name, "", spec.pyswarm.image_key) for spec in filter(is_local, protected_specs(view)))
 
 
 def reserves_in(view: View) -> Iterator[Need]:
     """The registries' images of which managers keep a copy. One that was pruned would be pulled again."""
-    for spec in filter(needs_reserve, (service.spec for service in view.services.values())):
+    for spec in filter(
+        needs_reserve, (*(service.spec for service in view.services.values()), *protected_specs(view))
+    ):
         yield from (Need(spec.name, name, "") for name in needed_as(spec.image, ""))
 
 

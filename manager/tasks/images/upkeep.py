@@ -12,12 +12,14 @@ from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.node_formats import read_by
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import ImageArrival, Node, NodeState, RegistryAuth, Service, Task, TaskState, Volume
+from pyswarm.common.types.deployment import Deployment
 from pyswarm.common.types.image import COMING, ImageInventory, WantedImage
 from pyswarm.common.types.node import NodeImage
 from pyswarm.manager.access.registries import login_for
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volumes.groups import Groups
 from pyswarm.manager.store.state import Event, Store, StoreLoop, Transaction, View
+from pyswarm.manager.tasks.deployments.history import protected_specs, recorded_specs
 from pyswarm.manager.tasks.images.builds import unmarked_builds
 from pyswarm.manager.tasks.images.holders import is_local, needs_reserve, source_tags
 from pyswarm.manager.tasks.images.placement import (
@@ -94,17 +96,25 @@ class ImageUpkeep:
         """Orders the copies that the services lack; without names, all services."""
         view = self._store.view
         nodes = {node.id: node for node in view.nodes.values()}
-        demands = (d for d in _demands(view) if service_names is None or d.spec.name in service_names)
+        demands = [d for d in _demands(view) if service_names is None or d.spec.name in service_names]
+        demands += _for_rollbacks(view, demands) if service_names is None else ()
         plan = plan_copies(demands, nodes, {n: each for n, each in inventories.items() if n in nodes})
         await self._queries.ask_all(FETCH_IMAGES, plan.orders)
         return plan
 
     async def remove_superseded(self, inventories: Mapping[str, ImageInventory]) -> None:
-        """Has nodes remove the superseded images that no service, rollback or task needs, on whichever node."""
+        """Has nodes remove the superseded images that no service, rollback or task needs, on whichever node.
+        Those of older deployments go only where space is low."""
         if not any(inventory.superseded for inventory in inventories.values()):
             return
         needed = set[str]().union(*(needed_as(name, key) for name, key in set(_in_use(self._store.view))))
-        orders = {node_id: ids for node_id, each in inventories.items() if (ids := removable(each, needed))}
+        recorded = (needed_as(spec.image, spec.pyswarm.image_key) for spec in recorded_specs(self._store.view))
+        wanted = needed.union(*recorded)
+        orders = {
+            node_id: ids
+            for node_id, each in inventories.items()
+            if (ids := removable(each, needed if each.is_low_on_space else wanted))
+        }
         await self._queries.ask_all(REMOVE_IMAGES, orders, _REMOVE_EXTRA_S)
 
 
@@ -150,6 +160,8 @@ def _concern(obj: object) -> object:
     """What of an object decides where images are, or should be."""
     if isinstance(obj, Service):
         return obj.spec_version, obj.spec.pyswarm.image_key
+    if isinstance(obj, Deployment):
+        return obj.state
     if isinstance(obj, Task):
         is_copied = obj.image_key or PROJECT_LABEL in obj.service_labels
         return (is_copied and obj.status.state.rank >= TaskState.READY.rank) or None
@@ -163,7 +175,8 @@ def _can_be_asked(node: Node) -> bool:
 
 
 def _local_keys(view: View) -> set[str]:
-    return {service.spec.pyswarm.image_key for service in view.services.values() if is_local(service.spec)}
+    specs = (*(service.spec for service in view.services.values()), *recorded_specs(view))
+    return {spec.pyswarm.image_key for spec in specs if is_local(spec)}
 
 
 def _demands(view: View) -> Iterator[Demand]:
@@ -185,6 +198,22 @@ def _demands(view: View) -> Iterator[Demand]:
         yield Demand(image, spec, task_nodes, standbys.get(service.id, ()))
 
 
+def _for_rollbacks(view: View, demands: Collection[Demand]) -> list[Demand]:
+    """The further images of the deployments that always stay."""
+    known = {demand.image.key or demand.image.name for demand in demands}
+    found = []
+    for spec in protected_specs(view):
+        if is_local(spec):
+            image = WantedImage(name=with_tag(spec.image), key=spec.pyswarm.image_key)
+        elif needs_reserve(spec):
+            image = WantedImage(name=spec.image, auth=login_for(view.cluster, spec.image))
+        else:
+            continue
+        if (image.key or image.name) not in known:
+            found.append(Demand(image, spec))
+    return found
+
+
 def _in_use(view: View) -> Iterator[tuple[str, str]]:
     """The names and keys of the images that services may still start, also stopped ones and jobs."""
     for service in view.services.values():
@@ -192,5 +221,6 @@ def _in_use(view: View) -> Iterator[tuple[str, str]]:
             yield spec.image, spec.pyswarm.image_key
         if service.pulled_image:
             yield service.pulled_image, ""
+    yield from ((spec.image, spec.pyswarm.image_key) for spec in protected_specs(view))
     # After a paused update, tasks may be older than the previous spec.
     yield from ((t.spec.container_spec.image, t.image_key) for t in view.tasks.values() if t.is_wanted)

@@ -8,6 +8,7 @@ prepares the update.
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from pyswarm.common.types import Dependency, Service, Task, TaskState
+from pyswarm.common.types.service import ScheduleStatus
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_active, is_going_back
 
 #: Returns the service of a name with all its tasks on record; None if there is none.
@@ -34,6 +35,12 @@ def waits_for(service: Service, find: Find) -> str:
     owner = service.spec.task_template.pyswarm.network_service
     missing = [text for text in (_missing(d, find) for d in dependencies if d.service != owner) if text]
     return f"waiting for {', '.join(missing)}" if missing else ""
+
+
+def is_met(dependency: Dependency, service: Service, tasks: Sequence[Task]) -> bool:
+    """Whether the service, with all its tasks on record, has reached the condition."""
+    there, wanted = _count(dependency, service, tasks)
+    return there >= wanted
 
 
 def _runs_again(service: Service) -> Iterator[Dependency]:
@@ -63,6 +70,8 @@ def _count(dependency: Dependency, service: Service, tasks: Sequence[Task]) -> t
     iteration = service.job_status.job_iteration.index if service.job_status is not None else None
     if service.spec.mode.is_job:
         tasks = [t for t in tasks if t.job_iteration == iteration]
+        if not tasks and service.schedule == ScheduleStatus():
+            return 0, 0  # no run is to come, as after a rollback of its project
     if dependency.condition == "completed":
         there = _slots(t for t in tasks if t.status.state is TaskState.COMPLETE)
     elif dependency.condition == "healthy":

@@ -57,3 +57,15 @@ def resumed(service: Service, now: datetime) -> Service:
         return service
     schedule = ScheduleStatus(next_run_of(service.spec, now))
     return replace(service, job_status=replace(service.job_status, schedule=schedule))
+
+
+def not_started(service: Service, present: Service | None, now: datetime) -> Service:
+    """A service with a new spec, for which nothing is to start: it stays stopped, and a job runs only once it is
+    due or updated. An unfinished run ends, unless it is a scheduled one."""
+    if present is not None and present.stopped is not None:
+        service = replace(service, stopped=present.stopped)
+    next_run = next_run_of(service.spec, now)
+    if service.job_status is None or (next_run is not None and (present is None or present.schedule is not None)):
+        return service
+    former = present.job_status if present is not None and present.job_status is not None else JobStatus()
+    return replace(service, job_status=next_iteration(former, former.last_execution, ScheduleStatus(next_run)))

@@ -284,6 +284,7 @@ FOR_VIEWERS = (
     "GET /pyswarm/networks/paths",
     "GET /pyswarm/backups",
     "GET /pyswarm/whoami",
+    "GET /pyswarm/projects/{name}/deployments",
     *("GET /pyswarm/usage", "GET /pyswarm/usage/history", "GET /pyswarm/metrics"),
     *("GET /pyswarm/operations", "GET /pyswarm/operations/{ref}"),
     *("GET /containers/{ref}/json", "GET /containers/{ref}/stats"),
@@ -307,6 +308,11 @@ FOR_OPERATORS = (
     *(f"{method} /pyswarm/operations/{{ref}}/archive" for method in ("GET", "PUT")),
     *(f"POST /pyswarm/volumes/{{name}}/{verb}" for verb in ("baseline", "compare", "sync")),
     "GET /pyswarm/volumes/{name}/baseline",
+    *(
+        f"POST /pyswarm/projects/{{name}}/{rest}"
+        for rest in ("lock", "deployments", "deployments/finish", "rollback")
+    ),
+    *("DELETE /pyswarm/projects/{name}/lock", "GET /pyswarm/projects/{name}/rollback"),
     "DELETE /pyswarm/backups/{ref}",
     "POST /pyswarm/operations/{ref}/cancel",
     *("POST /pyswarm/domains/renew", "POST /pyswarm/domains/release"),

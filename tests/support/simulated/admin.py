@@ -11,6 +11,7 @@ from contextlib import contextmanager
 
 from pyswarm.common.types import EPOCH, Task, Volume
 from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.deployment import Deployment
 from pyswarm.manager.storage.backups import records
 from pyswarm.manager.storage.backups.sets import key_of
 from support.simulated.agents import DOWN_AFTER_S
@@ -90,6 +91,23 @@ class Admin:
             self._superseded = (self._superseded | earlier) - {origin_of(backup.snapshot.id)}
             if includes(expected.current, before) and before != data:
                 expected.current, expected.is_given_up = data, False
+        return is_ok
+
+    def roll_back(self, target: Deployment, *, with_data: bool) -> bool:
+        """Only ``--data`` asks for older data. Once that has succeeded, the replaced data is wrong."""
+        argv = ("compose", "-p", target.spec.name, "rollback", str(target.number))
+        if not with_data:
+            return self.run(*argv)
+        self._world.wait(DOWN_AFTER_S)
+        backups = [each for each in self.backups() if each.original_id in target.backups]
+        asked = {each.spec.name: self._ask_for(each) for each in backups}
+        earlier = {origin_of(each.snapshot.id) for each in self.backups() if each.spec.name in asked}
+        is_ok = self.run(*argv, "--data", "--force")
+        if is_ok and "stays as it is" not in self.output:
+            self._superseded = (self._superseded | earlier) - {origin_of(each.snapshot.id) for each in backups}
+            for name, data in asked.items():
+                if sum(each.spec.name == name for each in self.volumes()) == 1:
+                    self._model.expected_in(name).current = data
         return is_ok
 
     def fail_over(self, volume: Volume) -> bool:

@@ -12,6 +12,7 @@ from pyswarm.manager.resources.volumes.copies import is_lost
 from pyswarm.manager.storage.operations.steps import unfinished
 from pyswarm.manager.storage.standby import rounds
 from pyswarm.manager.store.leading import redating
+from pyswarm.manager.tasks.deployments.history import history_of
 from support.simulated.admin import Admin, problems_in
 from support.simulated.agents import DOWN_AFTER_S, IMAGE_WITH_VOLUME
 from support.simulated.host import Data, Directory, Host
@@ -89,6 +90,19 @@ OUTAGE_CHAINS = (
     ("turn_backups_off", "pass_time", "lose_host", "follow_plan", "bring_back"),
     ("protect", "pass_time", "lose_host", "change_mounts", "follow_plan"),
     ("pass_time", "back_up", "destroy_host", "recover"),
+)
+#: Yet others undo deployments.
+ROLLBACK_WEIGHTS = {
+    **{step: weight / 4 for step, weight in WEIGHTS.items()},
+    **dict.fromkeys(("update", "change_mounts", "rename", "roll_back", "roll_back_data", "pass_time"), 2),
+}
+ROLLBACK_CHAINS = (
+    ("update", "pass_time", "roll_back_data", "up"),
+    ("change_mounts", "pass_time", "roll_back", "pass_time", "roll_back"),
+    ("rename", "pass_time", "roll_back", "up"),
+    ("update", "down", "roll_back"),
+    ("update", "move", "roll_back_data", "destroy_host", "recover"),
+    ("update", "elect_soon", "roll_back_data"),
 )
 
 
@@ -216,6 +230,13 @@ class Walk:
     def rename(self) -> None:
         self._services[f"web{self._rng.randrange(100)}"] = self._services.pop(max(self._services))
         self.up()
+
+    def roll_back(self) -> None:
+        self.admin.roll_back(self._choose(history_of(self.world.store.view, PROJECT)[:-1]), with_data=False)
+
+    def roll_back_data(self) -> None:
+        history = history_of(self.world.store.view, PROJECT)
+        self.admin.roll_back(self._choose([each for each in history if each.backups]), with_data=True)
 
     def pin(self) -> None:
         host = self._choose([host for host in self._workers(is_up=True) if host.users(self._favorite)])
@@ -424,6 +445,10 @@ class Walk:
 
     def elect(self) -> None:
         self.world.run(self._elect())
+
+    def elect_soon(self) -> None:
+        """Mostly during the next step."""
+        self.world.later(self._rng.uniform(2 * DOWN_AFTER_S, 4 * DOWN_AFTER_S), self._elect)
 
     async def _elect(self) -> None:
         self.log.append("another manager leads")

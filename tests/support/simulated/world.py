@@ -60,6 +60,7 @@ from pyswarm.manager.storage.standby.loop import StandbyLoop
 from pyswarm.manager.storage.stores.buckets import Buckets
 from pyswarm.manager.storage.synchronous.loop import SynchronousLoop
 from pyswarm.manager.store.leading.redating import RedatingLoop
+from pyswarm.manager.tasks.deployments.loop import DeploymentLoop
 from pyswarm.manager.tasks.orchestrator import Orchestrator, TaskReaper, VersionFollower
 from pyswarm.manager.tasks.scheduler import Scheduler
 from pyswarm.proto.control.client import ControlClient
@@ -162,6 +163,7 @@ class World:
         self._leader = self._tasks()
         for loop in (
             *(kind(store, clock) for kind in (Allocator, Scheduler, Orchestrator, VersionFollower, TaskReaper)),
+            DeploymentLoop(store, clock),
             RedatingLoop(store, clock, dict),
             PresenceWatcher(store, clock, queries),
             PathKeeper(store, clock),
@@ -241,6 +243,8 @@ class World:
         with (
             chdir(self._folder),
             mock.patch("time.sleep", sleep),
+            # Its thread must not use the loop.
+            mock.patch("pyswarm.cli.deploy.history.lock.RENEWAL_INTERVAL_S", 86_400),
             mock.patch.object(watch, "datetime", mock.Mock(now=lambda _zone: timestamp(self.loop.now()))),
             mock.patch.object(UnixTransport, "open", connect),
         ):

@@ -12,7 +12,7 @@ const MIN_PAUSE_MS = 250;
 /** After a request, the page pauses this many times as long, so that a large list cannot keep a manager busy. */
 const PAUSE_FACTOR = 4;
 /** Without a quorum, requests for these would wait for a leader, and hold up the others. */
-const NEEDS_LEADER = /^\/(audit|tasks\/|pyswarm\/(usage|operations|networks))/;
+const NEEDS_LEADER = /^\/(audit|tasks\/|pyswarm\/(usage|operations|networks|projects))/;
 const ROLES = ["viewer", "operator", "admin"];
 
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));

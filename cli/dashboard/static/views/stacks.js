@@ -1,5 +1,6 @@
 // The list of stacks, and one stack. A stack is the services that have its label.
 
+import { History } from "../components/history.js";
 import { Card, Empty, Loaded, Page } from "../components/page.js";
 import { UsagePlots } from "../components/plot.js";
 import { Problems, useProblems } from "../components/problems.js";
@@ -48,6 +49,7 @@ export function StackDetails({ params: { name } }) {
         : html`
           <${Problems} problems=${problems} />
           <${Card} title="Services" flush><${ServiceTable} services=${services} /><//>
+          <${History} project=${name} />
           <${UsagePlots} of=${{ stack: name }} />`}
       <//>
     <//>`;

@@ -13,6 +13,7 @@ from pyswarm.agent.engine.imagestore import DiskSpace
 from pyswarm.common.formats import format_of
 from pyswarm.common.node_formats import with_format
 from pyswarm.common.types import ImageArrival, Node, NodeState, Service
+from pyswarm.common.types.deployment import Deployment, DeploymentSpec, DeploymentState
 from pyswarm.common.types.image import COMING, FAILED
 from pyswarm.common.types.node import NodeImage
 from pyswarm.manager.store.state import Transaction, entry
@@ -123,3 +124,22 @@ def test_the_images_of_a_node_are_stored_in_format_4() -> None:
     node, golden = Node(id="n", images=(NodeImage(key="k", source_tags=("t",)),)), GOLDEN.read_text().strip()
     assert (bytes(entry.encode_object(node)).hex(), format_of(node)) == (golden, 4)
     assert entry.decode_object(entry.kind_of(node), msgspec.Raw(bytes.fromhex(golden))) == node
+
+
+async def test_only_the_last_healthy_deployment_keeps_its_image_when_space_is_low(tmp_path: Path) -> None:
+    async with swarm(tmp_path, workers=1) as (hosts, upkeep):
+        store, worker = hosts.cluster.store, hosts["w1"].store
+        keys = [hosts["m1"].store.add(APP, BASE)]
+        service, _ = await hosts.service(name="web")
+        for number in range(1, 5):
+            await settled(upkeep)
+            spec = DeploymentSpec(name="app", services=(store.view.services.find(service.id).spec,))
+            state = DeploymentState.HEALTHY if number == 1 else DeploymentState.FAILED
+            new = Deployment(id=f"app/{number}", number=number, spec=spec, state=state)
+            await store.update(lambda tx, new=new: tx.create(new))
+            keys.append(await rebuilt(hosts, service, bytes([number]) * 100))
+        await settled(upkeep)
+        for disk, left in ((worker.disk, keys), (FULL, [keys[0], *keys[3:]])):
+            worker.disk = disk
+            await upkeep.remove_superseded(await upkeep.inventories())
+            assert {image.key for image in await worker.every()} == set(left)

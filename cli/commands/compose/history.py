@@ -1,0 +1,124 @@
+"""``pyswarm compose history`` and ``rollback``."""
+
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.commands.compose.project import project_name
+from pyswarm.cli.deploy.history.lock import project_lock
+from pyswarm.cli.deploy.history.record import Recorder, deployments
+from pyswarm.cli.parsing.base import command, is_confirmed, pass_client
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.output import Row, emit, emit_lines, list_rows, note, truncated_id, warn
+from pyswarm.cli.shared.units import ago
+from pyswarm.common.text import abridged, escaped
+
+if TYPE_CHECKING:
+    from pyswarm.cli.deploy.project_data.restore import RestorePlan
+    from pyswarm.common.types.deployment import RollbackPlan
+
+_COLUMNS = {
+    "Number": "NUMBER", "Created": "CREATED", "CreatedAt": "CREATED AT", "User": "USER", "Commit": "COMMIT",
+    "Status": "STATUS", "Backup": "BACKUP", "Changes": "CHANGES",
+}  # fmt: skip
+_COMMIT_CHARS = 8
+_MAX_CHANGES = 4
+
+
+@command("history", "pyswarm compose history\npyswarm compose -p shop history --format json")
+@click.option("--format", "form", metavar="FORMAT", help='"table", "json" or a Go template')
+@click.option("--no-trunc", is_flag=True, help="Do not truncate output")
+@pass_client
+def history(client: Client, form: str | None, no_trunc: bool) -> None:
+    """List the project's last five deployments, and the last healthy one.
+
+    A deployment's backup is the one that was taken on leaving it.
+    """
+    project, now = project_name(), datetime.now(UTC)
+    rows = [_row(each, now, in_full=no_trunc or form == "json") for each in deployments(client, project)]
+    list_rows(rows, _COLUMNS, form, [name for name in _COLUMNS if name != "CreatedAt"])
+    if not rows:
+        note(f"Project {project} has no history: it begins with the next 'compose up' that changes it.")
+
+
+def _row(deployment: Any, now: datetime, *, in_full: bool) -> Row:
+    said, missing = deployment["Note"], deployment["MissingImages"]
+    backups = [truncated_id(backup_id, in_full) for backup_id in deployment["Backups"]]
+    return {
+        "Number": deployment["Number"],
+        "Created": ago(deployment["CreatedAt"], now),
+        "CreatedAt": deployment["CreatedAt"],
+        "User": " on ".join(filter(None, (deployment["User"], said["Client"]))),
+        "Commit": said["Commit"] if in_full else _short(said["Commit"]),
+        "Status": deployment["State"] + (f", image gone: {', '.join(missing)}" if missing else ""),
+        "Backup": abridged(backups, len(backups) if in_full else 1),
+        "Changes": abridged(said["Changes"], len(said["Changes"]) if in_full else _MAX_CHANGES),
+    }
+
+
+def _short(commit: str) -> str:
+    digits, dash, rest = commit.partition("-")
+    return digits[:_COMMIT_CHARS] + dash + rest
+
+
+@command("rollback", "pyswarm compose rollback\npyswarm compose -p shop rollback --data 12")
+@click.argument("number", metavar="[NUMBER]", type=click.IntRange(1, 10**9 - 1), required=False)
+@click.option("--data", is_flag=True, help="Also restore the backup that was taken on leaving that deployment")
+@click.option("--dry-run", is_flag=True, help="Only show what would change")
+@click.option("-f", "--force", is_flag=True, help="Do not prompt for confirmation of --data")
+@pass_client
+def rollback(client: Client, number: int | None, data: bool, dry_run: bool, force: bool) -> None:
+    """Return to the last healthy deployment before the present one, or to NUMBER, as a rolling update.
+
+    It needs no files, build or registry. No job runs, and services that were added since are removed.
+    """
+    project = project_name()
+    if dry_run:
+        _show(client, project, number or 0, with_data=data)
+        return
+    from pyswarm.cli.deploy.history.rollback import apply, remove_added
+    from pyswarm.cli.deploy.project_data import restore
+    from pyswarm.cli.deploy.snapshot import poll_snapshot
+    from pyswarm.cli.deploy.waiting.watch import wait_until_up
+
+    with project_lock(client, project, "compose rollback") as lock:
+        plan, restoring = _show(client, project, number or 0, with_data=data)
+        if data and not (force or is_confirmed(client)):
+            raise CliError("nothing was rolled back")
+        recorder, change = Recorder(client, lock), f"rollback to {plan.number}{' with data' if data else ''}"
+        recorder.begin({"Commit": plan.commit, "Changes": [change], "RollbackTo": plan.number, "WithData": data})
+        with recorder.applying():
+            if restoring is not None:
+                restore.run(client, restoring, stay_stopped=True)
+            before = poll_snapshot(client, project)
+            apply(client, lock, plan, with_data=data)
+        with recorder.waiting():
+            wait_until_up(client, project, list(plan.running), before, is_changed=True)
+            remove_added(client, lock, plan)
+    emit(f"Project {project} is back at deployment {plan.number}")
+
+
+def _show(
+    client: Client, project: str, number: int, *, with_data: bool
+) -> "tuple[RollbackPlan, RestorePlan | None]":
+    """Prints and returns the plans for the code and the data."""
+    from pyswarm.cli.deploy.history.rollback import plan_lines, plan_rollback
+    from pyswarm.cli.deploy.project_data import restore
+
+    plan, restoring = plan_rollback(client, project, number, with_data=with_data), None
+    if with_data and not plan.backups:
+        raise CliError(
+            f"no backup was taken on leaving deployment {plan.number}: roll back without --data, and choose "
+            f"another backup with 'pyswarm compose -p {project} restore --at TIME'"
+        )
+    if with_data:
+        restoring = restore.plan_restore(client, project, backup_ids=plan.backups)
+    commit = f" (commit {_short(plan.commit)})" if plan.commit else ""
+    emit_lines([f"Rollback of {project} to deployment {plan.number}{commit}:"])
+    emit_lines(list(plan_lines(plan)) or ["No service, secret or config differs."])
+    warn(None, [escaped(text) for text in plan.notes])
+    if restoring is not None:
+        restore.show(restoring)
+    return plan, restoring

@@ -1,0 +1,39 @@
+// The last deployments of a Compose project.
+
+import { useApi } from "../lib/api.js";
+import { command } from "../lib/format.js";
+import { html } from "../lib/ui.js";
+import { Card } from "./page.js";
+import { Ago, Badge, Command } from "./parts.js";
+import { Table } from "./table.js";
+
+/** A deployment's state changes without an event. */
+const INTERVAL_MS = 5000;
+const TONES = { healthy: "ok", applying: "busy", starting: "busy", failed: "error", incomplete: "error", interrupted: "warning" };
+
+const COLUMNS = [
+  { title: "Number", numeric: true, cell: (each) => each.Number },
+  { title: "Created", cell: (each) => html`<${Ago} time=${each.CreatedAt} />` },
+  { title: "User", wide: true, cell: (each) => [each.User, each.Note.Client].filter(Boolean).join(" on ") || "–" },
+  { title: "Commit", wide: true, cell: ({ Note }) => (Note.Commit ? html`<code>${Note.Commit.replace(/^(\w{8})\w*/, "$1")}</code>` : "–") },
+  {
+    title: "Status",
+    cell: ({ State, MissingImages }) => html`
+      <${Badge} tone=${TONES[State]}>${State}<//>
+      ${MissingImages.length > 0 && html`<br /><span class="muted">Image gone: ${MissingImages.join(", ")}</span>`}`,
+  },
+  { title: "Backup", wide: true, cell: (each) => html`<${Ago} time=${each.BackedUpAt} />` },
+  { title: "Changes", cell: ({ Note }) => html`<span class="long">${Note.Changes.join(", ")}</span>` },
+];
+
+/** Shows nothing for a stack without a history. */
+export function History({ project }) {
+  const { data } = useApi(`/pyswarm/projects/${encodeURIComponent(project)}/deployments`, { everyMs: INTERVAL_MS });
+  if (!data?.length) return null;
+  const target = data.find((each) => each.IsRollbackTarget);
+  const back = target && html`<${Command} text=${command("pyswarm", "compose", "-p", project, "rollback", target.Number)} />`;
+  return html`
+    <${Card} title="History" actions=${back} flush>
+      <${Table} label="History" rows=${data.toReversed()} rowKey=${(each) => each.Number} columns=${COLUMNS} />
+    <//>`;
+}

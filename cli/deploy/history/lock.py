@@ -1,0 +1,97 @@
+"""Keeps the commands that change a project from interleaving. The leader ends a lock that is not renewed."""
+
+import os
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
+from typing import NamedTuple
+from urllib.parse import quote
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.outages import asked_again
+from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.cli.shared.output import note
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.ids import new_id
+
+#: A fifth of ``LOCK_TIMEOUT_S``, so that a lock outlasts an election.
+RENEWAL_INTERVAL_S = 3.0
+_POLL_S = 0.5
+_REQUEST_TIMEOUT_S = 5.0
+
+
+class Lock(NamedTuple):
+    """``token`` is empty if the managers have a release without locks and histories."""
+
+    project: str
+    token: str
+
+
+def project_path(project: str, rest: str) -> str:
+    """The path of one of a project's endpoints."""
+    return f"/pyswarm/projects/{quote(project, safe='')}/{rest}"
+
+
+def is_unsupported(error: DaemonError) -> bool:
+    """Whether the manager, or the leader, does not know the request."""
+    return (error.status == 404 and not error.code) or error.code == FailedPrecondition.code
+
+
+def machine_name() -> str:
+    """What tells this client from others that use the same account."""
+    return os.uname().nodename.partition(".")[0]
+
+
+@contextmanager
+def project_lock(
+    client: Client, project: str, command: str, *, may_change_nothing: bool = False
+) -> Iterator[Lock]:
+    """Waits for the lock, and holds it. With ``may_change_nothing``, it is stored only once it is renewed or a
+    deployment begins."""
+    path = project_path(project, "lock")
+    query = {"token": new_id(), "command": command, "client": machine_name()}
+    if not _acquire(client, path, {**query, "store": str(int(not may_change_nothing))}):
+        yield Lock(project, "")
+        return
+    ended = threading.Event()
+    renewal = threading.Thread(target=_renew, args=(client, path, query, ended), name="lock", daemon=True)
+    renewal.start()
+    releasing = Client(client.host, _REQUEST_TIMEOUT_S)
+    try:
+        yield Lock(project, query["token"])
+        # After an error, its connection may be in the middle of a request, or to a host that is gone.
+        releasing = client
+    finally:
+        ended.set()
+        renewal.join(_REQUEST_TIMEOUT_S)
+        with suppress(CliError):
+            releasing.delete(path, token=query["token"])
+        if releasing is not client:
+            releasing.close()
+
+
+def _acquire(client: Client, path: str, query: dict[str, str]) -> bool:
+    def ask() -> str:
+        return str(client.request("POST", path, query)["Holder"])
+
+    try:
+        holder, shown = ask(), ""
+    except DaemonError as exc:
+        if is_unsupported(exc):
+            return False
+        raise
+    while holder:
+        if holder != shown:
+            note(f"Waiting for {holder}")
+        time.sleep(_POLL_S)
+        holder, shown = asked_again(ask, lambda text: note(f"manager: {text}")), holder
+    return True
+
+
+def _renew(client: Client, path: str, query: dict[str, str], ended: threading.Event) -> None:
+    """If another command has taken the lock, the leader refuses this one's next step."""
+    with closing(Client(client.host, _REQUEST_TIMEOUT_S)) as own:
+        while not ended.wait(RENEWAL_INTERVAL_S):
+            with suppress(CliError):
+                own.request("POST", path, {**query, "store": "1"})

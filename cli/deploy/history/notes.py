@@ -1,0 +1,67 @@
+"""What the history says of an ``up``."""
+
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+from pyswarm.cli.deploy.plan import Plan, ServiceChange
+from pyswarm.cli.deploy.storage.data_guard import Rename
+from pyswarm.cli.specs.mode import is_job, mode_of
+from pyswarm.cli.specs.schedule import has_schedule
+from pyswarm.common.text import abridged
+
+_GIT_TIMEOUT_S = 5.0
+_MAX_KEYS = 3
+
+
+def describe(project: str, directory: Path, plan: Plan, renames: Sequence[Rename]) -> dict[str, Any]:
+    """The fields of a ``DeploymentNote``. They name what has changed, but have no values."""
+    return {
+        "Commit": _commit(directory),
+        "Changes": list(_changes(f"{project}_", plan, renames)),
+        "DataChanges": list(_data_changes(plan)),
+        "Renamed": [rename.old for rename in renames],
+    }
+
+
+def _changes(prefix: str, plan: Plan, renames: Sequence[Rename]) -> Iterator[str]:
+    for name, change in sorted(plan.services.items()):
+        yield ("+{}" if change.action == "create" else "{} ({})").format(name.removeprefix(prefix), _keys(change))
+    gone = {service["Spec"]["Name"] for service in plan.steps.gone} | {rename.old for rename in renames}
+    yield from (f"-{name.removeprefix(prefix)}" for name in sorted(gone - plan.services.keys()))
+    yield from (f"{file.kind} {file.spec['Name'].removeprefix(prefix)}" for file in plan.steps.present_files)
+    yield from (f"volume {change.volume['Name'].removeprefix(prefix)}" for change in plan.volumes)
+    yield from (f"files in {edits.directory.portable}" for edits in plan.edits if edits.decision.sent)
+
+
+def _keys(change: ServiceChange) -> str:
+    keys = {each.path.partition(".")[0].lower() for each in change.differences if not each.path.endswith(".image")}
+    others = ["files"] if any(reason.startswith("new content") for reason in change.reasons) else []
+    found = [*(["image"] if change.has_new_image else []), *sorted(keys - {"image"}), *others]
+    return abridged(found, _MAX_KEYS) or "restart"
+
+
+def _data_changes(plan: Plan) -> Iterator[str]:
+    for name, change in sorted(plan.services.items()):
+        if is_job(mode_of(change.request.spec)) and not has_schedule(change.request.spec):
+            yield f"what the job {name} has done stays"
+    for edits in plan.edits:
+        if edits.decision.sent:
+            yield f"the edits that were sent to {edits.directory.portable} stay"
+
+
+def _commit(directory: Path) -> str:
+    """The commit that is checked out, with ``-dirty`` if tracked files differ; empty outside a repository."""
+    import subprocess
+
+    def git(*words: str) -> str:
+        argv = ["git", "--no-optional-locks", "-C", str(directory), *words]
+        done = subprocess.run(
+            argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=_GIT_TIMEOUT_S, check=True
+        )
+        return done.stdout.decode(errors="replace").strip()
+
+    try:
+        return git("rev-parse", "HEAD") + ("-dirty" if git("status", "--porcelain", "-uno", ".") else "")
+    except (OSError, subprocess.SubprocessError):
+        return ""

@@ -1,0 +1,94 @@
+"""Tells the managers when a deployment begins and how it ends. They record what it has deployed."""
+
+import shlex
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from typing import Any, TypeVar
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.outages import asked_again
+from pyswarm.cli.deploy.history.lock import Lock, machine_name, project_path
+from pyswarm.cli.shared.errors import CliError, ReportedError
+from pyswarm.cli.shared.output import note, warn
+
+T = TypeVar("T")
+
+
+def repeated(send: Callable[[], T]) -> T:
+    """For a request that may be sent twice: it outlasts an election."""
+    return asked_again(send, lambda text: note(f"manager: {text}"))
+
+
+def deployments(client: Client, project: str) -> list[Any]:
+    """The project's history, the oldest first."""
+    return list(client.get(project_path(project, "deployments")))
+
+
+class Recorder:
+    """For the one deployment that is made under a lock."""
+
+    def __init__(self, client: Client, lock: Lock) -> None:
+        self._client = client
+        self._lock = lock
+        self._has_begun = False
+
+    def begin(self, described: dict[str, Any], backups: Sequence[str] = ()) -> None:
+        """Comes before the first change. ``described`` has fields of ``DeploymentNote``."""
+        if self._lock.token:
+            path = project_path(self._lock.project, "deployments")
+            body = {"Note": {**described, "Client": machine_name()}, "Backups": list(backups)}
+            repeated(lambda: self._client.post(path, body, token=self._lock.token))
+            self._has_begun = True
+
+    @contextmanager
+    def applying(self) -> Iterator[None]:
+        """Around the changes."""
+        try:
+            yield
+        except CliError:
+            self._fail("incomplete")
+            raise
+        self._finish("starting")
+
+    @contextmanager
+    def waiting(self) -> Iterator[None]:
+        """Around the wait for the services. Without it, the managers decide whether they became healthy."""
+        try:
+            yield
+        except ReportedError:
+            self._fail("failed")
+            raise
+        self._finish("healthy")
+
+    def _finish(self, state: str) -> None:
+        if self._has_begun:
+            try:
+                repeated(lambda: self._send(state))
+            except CliError as exc:
+                warn(None, [f"the history does not show how this deployment has ended: {exc}"])
+
+    def _send(self, state: str) -> None:
+        path = project_path(self._lock.project, "deployments/finish")
+        self._client.post(path, token=self._lock.token, state=state)
+
+    def _fail(self, state: str) -> None:
+        """The error at hand matters more than one of these requests."""
+        if self._has_begun:
+            with suppress(CliError):
+                self._send(state)
+                for line in _ways_back(self._lock.project, deployments(self._client, self._lock.project)):
+                    note(line)
+
+
+def _ways_back(project: str, history: list[Any]) -> Iterator[str]:
+    """Nothing if the failure has left the project as it was."""
+    if not history or history[-1]["State"] == "healthy":
+        return
+    compose, present = shlex.join(["pyswarm", "compose", "-p", project]), history[-1]["Note"]
+    for target in (each for each in history if each["IsRollbackTarget"]):
+        if present["RollbackTo"] == target["Number"]:
+            yield f"To try again: {compose} rollback{' --data' if present['WithData'] else ''} {target['Number']}"
+            return
+        yield f"To return to deployment {target['Number']}: {compose} rollback"
+        if target["Backups"]:
+            yield f"To return to its data too: {compose} rollback --data"

@@ -1,0 +1,71 @@
+"""Shows the plan of a rollback, and has the leader carry it out."""
+
+from collections.abc import Iterator
+
+import msgspec
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.deploy.history.lock import Lock, project_path
+from pyswarm.cli.deploy.history.record import repeated
+from pyswarm.cli.deploy.snapshot import poll_snapshot
+from pyswarm.cli.deploy.spec_diff import Difference, difference_line, differences
+from pyswarm.cli.deploy.stopping import start_services
+from pyswarm.cli.shared.output import emit_lines, warn
+from pyswarm.cli.tasks.states import is_stopped
+from pyswarm.common.types import ServiceSpec
+from pyswarm.common.types.deployment import RollbackPlan, ServiceStep
+
+
+def plan_rollback(client: Client, project: str, number: int, *, with_data: bool) -> RollbackPlan:
+    """Raises CliError for a rollback that would be refused. ``number`` 0 is the last healthy deployment."""
+    answer = client.get(project_path(project, "rollback"), number=str(number), data=str(int(with_data)))
+    return msgspec.convert(answer, RollbackPlan)
+
+
+def plan_lines(plan: RollbackPlan) -> Iterator[str]:
+    """What changes, in the form of ``compose diff``."""
+    yield from (f"+ network {spec.name}" for spec in plan.networks)
+    yield from (f"{'+' if file.is_new else '~'} {file.kind} {file.name}" for file in plan.files)
+    yield from (f"- service {name}" for name in sorted((*plan.removed_first, *plan.removed_last)))
+    for step in sorted(plan.services, key=lambda step: step.wanted.name):
+        remarks = ["remove and create, as a mode cannot be changed"] if step.is_created and step.present else []
+        remarks += ["the job does not run"] if step.wanted.mode.is_job else []
+        remark = f": {'; '.join(remarks)}" if remarks else ""
+        yield f"{'+' if step.present is None else '~'} service {step.wanted.name}{remark}"
+        yield from map(difference_line, _differences(step))
+        is_rebuilt = step.present is not None and step.present.image == step.wanted.image and step.has_other_image
+        reasons = [*step.reasons, *([f"earlier build of {step.wanted.image}"] if is_rebuilt else [])]
+        yield from (f"    ~ {reason}" for reason in reasons)
+
+
+def _differences(step: ServiceStep) -> list[Difference]:
+    def shown(spec: ServiceSpec) -> dict[str, object]:
+        extras = msgspec.structs.replace(spec.pyswarm, image_key="", build_architecture="")
+        return dict(msgspec.to_builtins(msgspec.structs.replace(spec, pyswarm=extras)))
+
+    return [] if step.present is None else differences(shown(step.present), shown(step.wanted), {})
+
+
+def apply(client: Client, lock: Lock, plan: RollbackPlan, *, with_data: bool) -> None:
+    """Gives the services their earlier specs, and starts those that are stopped. Does not wait for tasks."""
+    emit_lines(f"Removing service {name}" for name in plan.removed_first)
+    emit_lines(f"{'Creating' if s.is_created else 'Updating'} service {s.wanted.name}" for s in plan.services)
+    _send(client, lock, number=str(plan.number), data=str(int(with_data)))
+
+    def start() -> None:
+        now = poll_snapshot(client, lock.project)
+        start_services(client, now, [n for n in plan.running if n in now.services and is_stopped(now.services[n])])
+
+    repeated(start)
+
+
+def remove_added(client: Client, lock: Lock, plan: RollbackPlan) -> None:
+    """Removes the services that were added since. The code that was rolled back may have needed them until now."""
+    if plan.removed_last:
+        emit_lines(f"Removing service {name}" for name in plan.removed_last)
+        _send(client, lock, number=str(plan.number), prune="1")
+
+
+def _send(client: Client, lock: Lock, **query: str) -> None:
+    path = project_path(lock.project, "rollback")
+    warn(repeated(lambda: client.request("POST", path, {"token": lock.token, **query})))

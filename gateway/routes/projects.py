@@ -1,0 +1,111 @@
+"""``/pyswarm/projects``: the lock, the history and the rollback of a Compose project."""
+
+import msgspec
+from aiohttp import web
+
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.formats import encode_spec
+from pyswarm.common.text import excerpt, is_number
+from pyswarm.common.types import Object
+from pyswarm.common.types.deployment import DeploymentInfo, DeploymentNote, RollbackPlan
+from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
+from pyswarm.gateway.docker_json.fields import convert, decode_json
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2 as pb
+
+_MAX_NUMBER_CHARS = 9
+
+
+class _NewDeployment(Object, frozen=True):
+    note: DeploymentNote = DeploymentNote()
+    backups: tuple[str, ...] = ()
+
+
+def _named(request: web.Request) -> tuple[str, str]:
+    """The project, and the token of its lock."""
+    return request.match_info["name"], request.query.get("token", "")
+
+
+async def lock(request: web.Request) -> web.Response:
+    """Takes or renews the lock. If another command has it, ``Holder`` says which."""
+    (name, token), query = _named(request), request.query
+    asked = pb.LockProjectRequest(name=name, token=token, store=flag(request, "store"))
+    asked.command, asked.client = query.get("command", ""), query.get("client", "")
+    reply = await (await request.app[BACKEND].control()).call(calls.LOCK_PROJECT, asked)
+    return json_response({"Holder": reply.holder})
+
+
+async def unlock(request: web.Request) -> web.Response:
+    """Ends the lock that has the token."""
+    name, token = _named(request)
+    control = await request.app[BACKEND].control()
+    await control.call(calls.UNLOCK_PROJECT, pb.LockProjectRequest(name=name, token=token))
+    return web.Response(status=204)
+
+
+async def history(request: web.Request) -> web.Response:
+    """Lists the deployments, the oldest first."""
+    control = await request.app[BACKEND].control()
+    reply = await control.call(calls.LIST_DEPLOYMENTS, pb.DeploymentRequest(name=request.match_info["name"]))
+    found = (msgspec.msgpack.decode(each, type=DeploymentInfo) for each in reply.objects)
+    return json_response([_in_full(info) | {"Note": _in_full(info.note)} for info in found])
+
+
+def _in_full(obj: Object) -> dict[str, object]:
+    """Also with the fields that have their default values."""
+    return dict(zip(obj.__struct_encode_fields__, msgspec.structs.astuple(obj), strict=True))
+
+
+async def begin(request: web.Request) -> web.Response:
+    """Adds a deployment. The body has its ``Note``, and the ``Backups`` that were taken before it."""
+    (name, token), new = _named(request), convert(decode_json(await request.read()), _NewDeployment, "deployment")
+    asked = pb.DeploymentRequest(name=name, token=token, note=encode_spec(new.note), backups=new.backups)
+    await (await request.app[BACKEND].control()).call(calls.CREATE_DEPLOYMENT, asked)
+    return web.Response(status=204)
+
+
+async def finish(request: web.Request) -> web.Response:
+    """Records the project as the present deployment has left it, and that deployment's ``state``."""
+    name, token = _named(request)
+    asked = pb.DeploymentRequest(name=name, token=token, state=request.query.get("state", ""))
+    await (await request.app[BACKEND].control()).call(calls.UPDATE_DEPLOYMENT, asked)
+    return web.Response(status=204)
+
+
+async def remove(request: web.Request) -> web.Response:
+    """Deletes the history."""
+    control = await request.app[BACKEND].control()
+    await control.call(calls.REMOVE_DEPLOYMENT, pb.DeploymentRequest(name=request.match_info["name"]))
+    return web.Response(status=204)
+
+
+def _rollback(request: web.Request) -> pb.RollbackRequest:
+    (name, token), number = _named(request), request.query.get("number", "0")
+    if not is_number(number) or len(number) > _MAX_NUMBER_CHARS:
+        raise InvalidArgument(f"invalid number of a deployment: '{excerpt(number)}'")
+    with_data, prune = flag(request, "data"), flag(request, "prune")
+    return pb.RollbackRequest(name=name, token=token, number=int(number), with_data=with_data, prune=prune)
+
+
+async def plan(request: web.Request) -> web.Response:
+    """What a rollback would change."""
+    reply = await (await request.app[BACKEND].control()).call(calls.PLAN_ROLLBACK, _rollback(request))
+    return json_response(msgspec.msgpack.decode(reply.object, type=RollbackPlan))
+
+
+async def roll_back(request: web.Request) -> web.Response:
+    """Gives the services, secrets and configs what they had. It does not touch the data."""
+    reply = await (await request.app[BACKEND].control()).call(calls.ROLLBACK_PROJECT, _rollback(request))
+    return json_response({"Warnings": [*reply.warnings]})
+
+
+ROUTES = (
+    Route("POST", "/pyswarm/projects/{name}/lock", lock, "operator"),
+    Route("DELETE", "/pyswarm/projects/{name}/lock", unlock, "operator"),
+    Route("GET", "/pyswarm/projects/{name}/deployments", history, "viewer"),
+    Route("POST", "/pyswarm/projects/{name}/deployments", begin, "operator"),
+    Route("POST", "/pyswarm/projects/{name}/deployments/finish", finish, "operator"),
+    Route("DELETE", "/pyswarm/projects/{name}/deployments", remove),
+    Route("GET", "/pyswarm/projects/{name}/rollback", plan, "operator"),
+    Route("POST", "/pyswarm/projects/{name}/rollback", roll_back, "operator"),
+)

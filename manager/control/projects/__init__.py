@@ -1,0 +1,1 @@
+"""The calls about whole Compose projects: their locks, their history and rollbacks."""

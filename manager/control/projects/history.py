@@ -1,0 +1,171 @@
+"""Records the deployments of projects, and lists them."""
+
+from collections.abc import Iterable, Sequence
+
+from msgspec.structs import replace
+
+from pyswarm.common import features
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.text import excerpt, one_line
+from pyswarm.common.types.deployment import (
+    Deployment,
+    DeploymentFile,
+    DeploymentInfo,
+    DeploymentNote,
+    DeploymentState,
+)
+from pyswarm.manager.access.users import callers_view
+from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.projects.locks import MAX_TEXT_CHARS, ProjectLocks, callers_name, require_project
+from pyswarm.manager.control.replies import list_reply
+from pyswarm.manager.control.requests import decoded
+from pyswarm.manager.store.leading.leadership import RaftLeadership
+from pyswarm.manager.store.state import Store, Transaction, View
+from pyswarm.manager.store.state.transaction import ChangeTooLarge
+from pyswarm.manager.tasks.deployments import records
+from pyswarm.manager.tasks.deployments.history import history_of, rollback_target
+from pyswarm.manager.tasks.deployments.snapshot import Snapshot, take_snapshot
+from pyswarm.manager.tasks.images.holders import holders, is_local
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2 as pb
+
+log = get_logger("deployments")
+
+_MAX_LINES = 100
+_MAX_BACKUPS = 1000
+
+
+class ProjectHistory:
+    """Runs on the leader only; every method may raise NotLeader."""
+
+    def __init__(self, store: Store, raft: RaftLeadership, locks: ProjectLocks) -> None:
+        self._store = store
+        self._raft = raft
+        self._locks = locks
+
+    @handles(calls.LIST_DEPLOYMENTS)
+    async def listed(self, request: pb.DeploymentRequest, _context: Context) -> pb.ListReply:
+        """The project's deployments without their specs, the oldest first."""
+        await self._raft.read_barrier()
+        view, lock = callers_view(self._store.view), self._locks.held(request.name)
+        history = history_of(view, request.name)
+        return list_reply(_info(view, history, each, lock.token if lock else None) for each in history)
+
+    @handles(calls.CREATE_DEPLOYMENT)
+    async def begin(self, request: pb.DeploymentRequest, _context: Context) -> pb.Empty:
+        """Adds a deployment that is about to change the project. Does nothing until all managers can store it."""
+        await self._locks.require(request.name, request.token)
+        if len(request.backups) > _MAX_BACKUPS:
+            raise InvalidArgument(f"a deployment can have at most {_MAX_BACKUPS} backups")
+        if self._store.can_store(features.DEPLOYMENTS):
+            note, backups = _bounded(decoded(request.note, DeploymentNote)), _lines(request.backups, _MAX_BACKUPS)
+            new = Deployment(id="", user=callers_name(self._store.view), token=request.token, note=note)
+            now = await self._snapshot(request.name)
+            try:
+                await self._store.update(lambda tx: records.begin(tx, now, new, backups), reason="deployment")
+            except ChangeTooLarge as exc:
+                log.warning("a project is too large for its history", project=request.name, reason=str(exc))
+        return pb.Empty()
+
+    @handles(calls.UPDATE_DEPLOYMENT)
+    async def finish(self, request: pb.DeploymentRequest, _context: Context) -> pb.Empty:
+        """Records the project as the caller's deployment has left it, once, and notes its state."""
+        await self._locks.require(request.name, request.token)
+        if request.state not in ("starting", "incomplete", "healthy", "failed"):
+            raise InvalidArgument(f"invalid state of a deployment: '{excerpt(request.state)}'")
+        state = DeploymentState(request.state)
+
+        def is_applying(view: View) -> bool:
+            present = history_of(view, request.name)[-1:]
+            return any(each.state is DeploymentState.APPLYING and each.token == request.token for each in present)
+
+        view = self._store.view
+        now = await self._snapshot(request.name, _returned_to(view, request.name)) if is_applying(view) else None
+
+        def build(tx: Transaction) -> None:
+            if now is not None and is_applying(tx.view):
+                records.record(tx, now, state if state is DeploymentState.INCOMPLETE else DeploymentState.STARTING)
+            if state in (DeploymentState.HEALTHY, DeploymentState.FAILED):
+                records.judge(tx, request.name, is_up=state is DeploymentState.HEALTHY)
+            _delete_unused_files(tx, request.name)
+
+        await self._store.update(build, reason="deployment")
+        return pb.Empty()
+
+    @handles(calls.REMOVE_DEPLOYMENT)
+    async def remove(self, request: pb.DeploymentRequest, _context: Context) -> pb.Empty:
+        """Deletes the project's history. Its backups then expire like any others."""
+        require_project(self._store.view, request.name)
+
+        def build(tx: Transaction) -> None:
+            for each in history_of(tx.view, request.name):
+                tx.delete(each)
+            _delete_unused_files(tx, request.name)
+
+        await self._store.update(build, reason="history remove")
+        return pb.Empty()
+
+    async def _snapshot(self, project: str, only: set[str] | None = None) -> Snapshot:
+        """Stores its files first, as together they may not fit into one transaction."""
+
+        def add(tx: Transaction, file: DeploymentFile) -> bool:
+            if file.id not in tx.view.deployment_files:
+                tx.create(file)
+            return True
+
+        await self._raft.read_barrier()
+        now = take_snapshot(self._store.view, project, only)
+        await self._store.update_each(now.files, add, reason="files of a deployment")
+        return now
+
+
+def _returned_to(view: View, project: str) -> set[str] | None:
+    """The services that the present deployment keeps, if it is a rollback. It removes the others last."""
+    history = history_of(view, project)
+    targets = (each for each in history if each.number == history[-1].note.rollback_to)
+    return next(({spec.name for spec in each.spec.services} for each in targets), None)
+
+
+def _delete_unused_files(tx: Transaction, project: str) -> None:
+    for file in filter(None, map(tx.view.deployment_files.get, records.unused_files(tx.view, project))):
+        tx.delete(file)
+
+
+def _info(view: View, history: Sequence[Deployment], deployment: Deployment, token: str | None) -> DeploymentInfo:
+    state = deployment.state.value
+    if deployment.state is DeploymentState.APPLYING and deployment.token != token:
+        state = "interrupted"
+    elif deployment.state is DeploymentState.STARTING and deployment is not history[-1]:
+        state = "replaced"
+    # Nodes report the images of services only after some seconds.
+    in_use = (spec for service in view.services.values() for spec in (service.spec, service.previous_spec))
+    known = holders(view.nodes.values()).keys() | {spec.pyswarm.image_key for spec in in_use if spec is not None}
+    local = filter(is_local, deployment.spec.services)
+    backups = [b for b in view.backups.values() if b.original_id in deployment.backups and b.may_be_intact]
+    return DeploymentInfo(
+        number=deployment.number,
+        created_at=deployment.created_at,
+        user=deployment.user,
+        state=state,
+        note=deployment.note,
+        is_rollback_target=deployment is rollback_target(history),
+        backups=tuple(sorted({backup.original_id for backup in backups})),
+        backed_up_at=max((backup.unchanged_at or backup.made_at for backup in backups), default=None),
+        missing_images=tuple(sorted({spec.image for spec in local if spec.pyswarm.image_key not in known})),
+    )
+
+
+def _bounded(note: DeploymentNote) -> DeploymentNote:
+    return replace(
+        note,
+        client=one_line(note.client, MAX_TEXT_CHARS),
+        commit=one_line(note.commit, MAX_TEXT_CHARS),
+        changes=_lines(note.changes),
+        data_changes=_lines(note.data_changes),
+        renamed=_lines(note.renamed),
+    )
+
+
+def _lines(texts: Iterable[str], limit: int = _MAX_LINES) -> tuple[str, ...]:
+    return tuple(one_line(text, MAX_TEXT_CHARS) for text in texts)[:limit]

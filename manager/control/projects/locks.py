@@ -1,0 +1,119 @@
+"""Lets one command at a time change a project.
+
+A lock is a lease that its client renews. The first lease may be in the leader's memory alone, so that an ``up``
+that finds nothing to do writes nothing.
+"""
+
+from datetime import datetime, timedelta
+
+from msgspec.structs import replace
+
+from pyswarm.common import features
+from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PermissionDenied
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.security.origin import ORIGIN
+from pyswarm.common.text import excerpt, one_line
+from pyswarm.common.types import timestamp
+from pyswarm.common.types.deployment import LOCK_TIMEOUT_S, ProjectLock
+from pyswarm.manager.access.users import require_caller
+from pyswarm.manager.access.users.visibility import stacks_in_words
+from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.store.state import Store, Transaction, View
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2 as pb
+
+MAX_TEXT_CHARS = 200
+_TIMEOUT = timedelta(seconds=LOCK_TIMEOUT_S)
+
+
+def require_project(view: View, name: str) -> None:
+    """Raises PermissionDenied if the caller is limited to other stacks."""
+    caller = require_caller(view, ORIGIN.get())
+    if caller is not None and caller.stacks and name not in caller.stacks:
+        raise PermissionDenied(f"user {caller.name} is limited to {stacks_in_words(caller)}")
+    if not 0 < len(name) <= MAX_TEXT_CHARS:
+        raise InvalidArgument(f"invalid project name '{excerpt(name)}'")
+
+
+def callers_name(view: View) -> str:
+    """The user of the swarm, or the account on the manager's host."""
+    origin = ORIGIN.get()
+    if (caller := require_caller(view, origin)) is not None:
+        return caller.name
+    return "" if origin is None else origin.who.rpartition("(")[2].removesuffix(")")
+
+
+class ProjectLocks:
+    """Runs on the leader only; every method may raise NotLeader."""
+
+    def __init__(self, store: Store, clock: Clock) -> None:
+        self._store = store
+        self._clock = clock
+        self._granted: dict[str, ProjectLock] = {}
+
+    @handles(calls.LOCK_PROJECT)
+    async def lock(self, request: pb.LockProjectRequest, _context: Context) -> pb.LockProjectReply:
+        """Grants or renews the lock, or names who has it."""
+        view = self._store.view
+        require_project(view, request.name)
+        if not 0 < len(request.token) <= MAX_TEXT_CHARS:
+            raise InvalidArgument(f"a lock needs a token of 1 to {MAX_TEXT_CHARS} characters")
+        if (held := self.held(request.name)) is not None and held.token != request.token:
+            return pb.LockProjectReply(holder=held.holder)
+        who = " on ".join(filter(None, (callers_name(view), request.client)))
+        await self._grant(request.name, request.token, f"'{request.command}' of {who}", store=request.store)
+        return pb.LockProjectReply()
+
+    @handles(calls.UNLOCK_PROJECT)
+    async def unlock(self, request: pb.LockProjectRequest, _context: Context) -> pb.Empty:
+        """Ends the lock if it has the token."""
+        require_project(self._store.view, request.name)
+
+        def build(tx: Transaction) -> None:
+            if (stored := tx.view.project_locks.get(request.name)) is not None and stored.token == request.token:
+                tx.delete(stored)
+
+        if (granted := self._granted.get(request.name)) is not None and granted.token == request.token:
+            del self._granted[request.name]
+        await self._store.update(build, reason="project unlock")
+        return pb.Empty()
+
+    def held(self, project: str) -> ProjectLock | None:
+        """The project's lock, unless it has expired."""
+        now = timestamp(self._clock.now())
+        found = (self._store.view.project_locks.get(project), self._granted.get(project))
+        return next((lock for lock in found if lock is not None and _is_valid(lock, now)), None)
+
+    async def require(self, project: str, token: str) -> None:
+        """Raises unless the caller may change the project, and no other command has taken its lock."""
+        require_project(self._store.view, project)
+        held = self.held(project)
+        if held is not None and held.token != token:
+            raise FailedPrecondition(f"{held.holder} has locked the project {project}: try again")
+        if held is not None and project not in self._store.view.project_locks:
+            await self._grant(project, token, held.holder, store=True)
+
+    async def _grant(self, project: str, token: str, holder: str, *, store: bool) -> None:
+        now = timestamp(self._clock.now())
+        lock = ProjectLock(
+            id=project, token=token, holder=one_line(holder, MAX_TEXT_CHARS), expires_at=now + _TIMEOUT
+        )
+        self._granted = {name: each for name, each in self._granted.items() if _is_valid(each, now)}
+        self._granted[project] = lock
+
+        def build(tx: Transaction) -> None:
+            for other in [each for each in tx.view.project_locks.values() if each.id != project]:
+                if not _is_valid(other, now):
+                    tx.delete(other)
+            if (stored := tx.view.project_locks.get(project)) is None:
+                tx.create(lock)
+            else:
+                tx.update(replace(lock, version=stored.version))
+
+        if store and self._store.can_store(features.DEPLOYMENTS):
+            await self._store.update(build, reason="project lock")
+
+
+def _is_valid(lock: ProjectLock, now: datetime) -> bool:
+    """One from a clock that was ahead would last too long."""
+    return now < lock.expires_at <= now + 2 * _TIMEOUT

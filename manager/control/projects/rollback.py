@@ -1,0 +1,146 @@
+"""Returns a project to an earlier deployment.
+
+The leader does this, as only it has the contents of secrets and the keys of images. Each step is checked and
+audited as if the user had asked for it alone.
+"""
+
+from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
+from typing import TypeVar
+
+from pyswarm.common.docker.secret_versions import file_of, split_name
+from pyswarm.common.docker.secrets_configs import FileKind
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.ids import new_id
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.types import NetworkSpec
+from pyswarm.common.types.deployment import FileStep, RollbackPlan
+from pyswarm.manager.access.audit import Auditor
+from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.networks import add_network
+from pyswarm.manager.control.projects.locks import ProjectLocks, require_project
+from pyswarm.manager.control.replies import object_reply
+from pyswarm.manager.control.secrets_configs import FileControl
+from pyswarm.manager.control.services import ServiceChanges
+from pyswarm.manager.control.stack_check import StackCheck
+from pyswarm.manager.resources.fileversions.deployed import makes_version
+from pyswarm.manager.resources.fileversions.present import find_file
+from pyswarm.manager.store.leading.leadership import RaftLeadership
+from pyswarm.manager.store.state import Store, View
+from pyswarm.manager.tasks.deployments.rollback import plan_rollback, to_store
+from pyswarm.manager.tasks.deployments.snapshot import files_of, newest_named
+from pyswarm.manager.tasks.images import ImageCopies
+from pyswarm.manager.tasks.images.holders import is_local
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2 as pb
+
+T = TypeVar("T")
+
+
+class ProjectRollback:
+    """Runs on the leader only; every method may raise NotLeader."""
+
+    def __init__(
+        self,
+        store: Store,
+        raft: RaftLeadership,
+        clock: Clock,
+        *,
+        locks: ProjectLocks,
+        check: StackCheck,
+        copies: ImageCopies,
+        auditor: Auditor,
+    ) -> None:
+        self._store = store
+        self._raft = raft
+        self._locks = locks
+        self._check = check
+        self._copies = copies
+        self._auditor = auditor
+        self._services = ServiceChanges(store, clock)
+        self._files = FileControl(store, clock)
+
+    @handles(calls.PLAN_ROLLBACK)
+    async def plan(self, request: pb.RollbackRequest, _context: Context) -> pb.ObjectReply:
+        """What a rollback would change. Raises what would stop it."""
+        require_project(self._store.view, request.name)
+        plan = await self._checked(request)
+        builds = (step.wanted for step in plan.services if step.has_other_image and not step.wanted.mode.is_job)
+        for image, key in sorted({(spec.image, spec.pyswarm.image_key) for spec in builds if is_local(spec)}):
+            if all(copy.key != key for copy in await self._copies.find(image, key)):
+                raise FailedPrecondition(
+                    f"no host that is up has the image {image} of deployment {plan.number}: "
+                    "run 'pyswarm compose up' with its sources"
+                )
+        return object_reply(plan)
+
+    @handles(calls.ROLLBACK_PROJECT)
+    async def roll_back(self, request: pb.RollbackRequest, context: Context) -> pb.WarningsReply:
+        """Carries out what is left of the plan, or with ``prune`` only removes the services that the later code
+        may have called until now. No job runs, and stopped services stay so."""
+        await self._locks.require(request.name, request.token)
+        plan, warnings = await self._checked(request), list[str]()
+        if request.prune:
+            plan = RollbackPlan(removed_first=plan.removed_last)
+
+        def step(method: str, name: str, act: Callable[[], Awaitable[T]]) -> Awaitable[T]:
+            named, entered = pb.RemoveRequest(ref=name), context.forwarded_by
+            return self._auditor.run(method, named, context.grpc, act, entered=entered, role="operator")
+
+        for network in plan.networks:
+            await step(calls.CREATE_NETWORK.name, network.name, partial(self._create_network, network))
+        for file in plan.files:
+            method = f"{'Create' if file.is_new else 'Update'}{file.kind.capitalize()}"
+            await step(method, file.name, partial(self._put_file, request.name, file))
+        for name in _in_the_way(plan):
+            warnings += await step(calls.REMOVE_SERVICE.name, name, partial(self._services.remove, name))
+        for change in plan.services:
+            view, name = self._store.view, change.wanted.name
+            spec = to_store(view, change)
+            if change.is_created:
+                call, put = calls.CREATE_SERVICE.name, partial(self._services.create, spec, starts=False)
+            else:
+                version = view.services.find(name).version.index
+                call = calls.UPDATE_SERVICE.name
+                put = partial(self._services.update, name, version, spec, starts=False)
+            warnings += (await step(call, name, put)).warnings
+        return pb.WarningsReply(warnings=warnings)
+
+    async def _checked(self, request: pb.RollbackRequest) -> RollbackPlan:
+        await self._raft.read_barrier()
+        view = self._store.view
+        plan = plan_rollback(view, request.name, request.number, with_data=request.with_data)
+        specs = [to_store(view, step) for step in plan.services]
+        _require_files(view, plan)
+        if refusal := await self._check.check(_in_the_way(plan), plan.networks, specs):
+            raise FailedPrecondition(f"cannot roll back {refusal.kind} {refusal.name}: {refusal.error}")
+        return plan
+
+    async def _create_network(self, spec: NetworkSpec) -> None:
+        network_id = new_id()
+        await self._store.update(lambda tx: add_network(tx, spec, network_id), reason="network create")
+
+    async def _put_file(self, project: str, step: FileStep) -> None:
+        view = self._store.view
+        content = view.deployment_files.find(step.copy_id).content
+        if step.is_new:
+            await self._files.create(content)
+            return
+        kind: FileKind = "secret" if step.kind == "secret" else "config"
+        found = find_file(view, kind, step.name)
+        # A deployment that sends the same content as the last one would leave an update by hand in place.
+        stack = project if makes_version(view, kind, file_of(found.id), project, content) else ""
+        await self._files.update(kind, found.id, found.version.index, content, stack)
+
+
+def _in_the_way(plan: RollbackPlan) -> Iterable[str]:
+    """The services to remove first. A service's mode cannot be updated."""
+    return (*plan.removed_first, *(s.wanted.name for s in plan.services if s.is_created and s.present is not None))
+
+
+def _require_files(view: View, plan: RollbackPlan) -> None:
+    """The check of a stack takes every secret and config that does not exist for one that is still to be made."""
+    made, specs = {(file.kind, file.name) for file in plan.files}, [step.wanted for step in plan.services]
+    for kind, name in sorted(files_of(specs) - made):
+        if newest_named(view, (kind, split_name(name)[0])) is None:
+            raise FailedPrecondition(f"deployment {plan.number} needs the external {kind} {name}: create it first")

@@ -1,0 +1,69 @@
+"""Decides whether the present deployment of a project has become healthy. Pure."""
+
+from datetime import datetime
+
+from pyswarm.common.types import Dependency, Service, ServiceSpec, Task, TaskState
+from pyswarm.common.types.deployment import Deployment, DeploymentState
+from pyswarm.manager.store.state import View
+from pyswarm.manager.tasks.deployments.snapshot import as_recorded
+from pyswarm.manager.tasks.orchestrator.dirty import is_clean
+from pyswarm.manager.tasks.orchestrator.plan_dependencies import is_met
+from pyswarm.manager.tasks.orchestrator.plan_rollback import COMPLETED, UPDATING, is_active, is_halted
+
+
+def is_open(deployment: Deployment) -> bool:
+    """Whether it may still become healthy. One that has failed does once its cause is gone."""
+    return deployment.state in (DeploymentState.STARTING, DeploymentState.FAILED)
+
+
+def state_of(view: View, deployment: Deployment, now: datetime, stable_s: float) -> DeploymentState:
+    """It is healthy once all its services are up with its specs, and their tasks have run for ``stable_s``."""
+    if not is_open(deployment):
+        return deployment.state
+    specs = [spec for spec in deployment.spec.services if spec.name not in deployment.spec.stopped]
+    services = [view.services.by_name(spec.name) for spec in specs]
+    if any(service is not None and _has_failed(service, deployment.created_at) for service in services):
+        return DeploymentState.FAILED
+    is_up = all(
+        service is not None and _has_spec(view, service, spec) and _is_up(view, service, now, stable_s)
+        for service, spec in zip(services, specs, strict=True)
+    )
+    return DeploymentState.HEALTHY if specs and is_up else deployment.state
+
+
+def has_completed(view: View, job: Service) -> bool:
+    """Whether nobody has to wait for the job."""
+    return job.schedule is not None or is_met(
+        Dependency(condition="completed"), job, view.tasks.by_service(job.id)
+    )
+
+
+def _has_failed(service: Service, since: datetime) -> bool:
+    status = service.update_status
+    if status is None or status.state in (UPDATING, COMPLETED):
+        return False
+    return is_halted(service) or (status.started_at is not None and status.started_at >= since)
+
+
+def _has_spec(view: View, service: Service, spec: ServiceSpec) -> bool:
+    present = as_recorded(view, service.spec)
+    return (present.task_template, present.pyswarm.image_key) == (spec.task_template, spec.pyswarm.image_key)
+
+
+def _is_up(view: View, service: Service, now: datetime, stable_s: float) -> bool:
+    if service.stopped is not None or is_active(service):
+        return False
+    if service.spec.mode.is_job:
+        return has_completed(view, service)
+
+    def is_good(task: Task) -> bool:
+        if task.status.state is TaskState.COMPLETE:
+            return task.spec.restart_policy.condition != "any"
+        since = task.status.running_since
+        return task.is_serving and (not stable_s or since is None or (now - since).total_seconds() >= stable_s)
+
+    tasks = view.tasks.by_service(service.id)
+    good = {t.slot_key for t in tasks if is_good(t) and is_clean(service, t, view.nodes.get(t.node_id))}
+    if service.spec.mode.is_global:
+        return bool(good) and all(task.slot_key in good for task in tasks if task.is_wanted)
+    return len(good) >= service.spec.replicas

@@ -1,0 +1,110 @@
+"""What a service keeps of its present spec in a rollback of its project. Pure."""
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
+
+from msgspec.structs import replace
+
+from pyswarm.common.docker.host_paths import why_left_out
+from pyswarm.common.docker.labels import HOST_LABEL, IMAGE_VOLUMES_LABEL
+from pyswarm.common.docker.recorded_paths import PATHS_LABEL, normalized
+from pyswarm.common.docker.secrets_configs import file_uses
+from pyswarm.common.domains import protection_of
+from pyswarm.common.types import Mount, ServiceSpec
+from pyswarm.manager.tasks.deployments.snapshot import is_credential
+
+
+def with_protection(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
+    """With the passwords and allowed networks of ``present``. Those that only ``spec`` has stay too: a rollback
+    never lets in more clients."""
+    kept = {
+        label: value for label, value in protection_of(present).items() if protection_of(spec).get(label) != value
+    }
+    own, others = spec.task_template.container_spec.labels, present.task_template.container_spec.labels
+    # Where the present spec has them, as a change of a container's labels replaces its task.
+    inner = {label: others[label] for label in kept if label in others}
+    outer = {label: value for label, value in kept.items() if label in present.labels or label in spec.labels}
+    return _with_container(replace(spec, labels=spec.labels | outer), labels=own | inner)
+
+
+def with_credentials(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
+    """With the secrets that have replaced others at their paths, as a rotation by name does."""
+    old, new = spec.task_template.container_spec, present.task_template.container_spec
+    paths = {use.path for use in file_uses(old) if is_credential(use)}
+    names = {use.path: use.name for use in file_uses(new) if is_credential(use) and use.path in paths}
+    uses = zip(old.secrets, file_uses(old), strict=False)
+    return _with_container(spec, secrets=tuple(replace(r, secret_name=names.get(u.path, u.name)) for r, u in uses))
+
+
+def with_data(spec: ServiceSpec, present: ServiceSpec, *, goes_back: bool) -> ServiceSpec:
+    """With the data that the service has now, unless that ``goes_back``. Data that both specs mount is put where
+    the earlier image looks for it, and keeps its present settings."""
+    old, new = data_mounts(spec), data_mounts(present)
+    mounts: list[Mount] = []
+    for mount in spec.task_template.container_spec.mounts:
+        same = [each for each in new if _source(each) == _source(mount)]
+        if mount in old and same:
+            mounts.append(replace(mount, volume_options=same[0].volume_options))
+        elif mount not in old or goes_back:
+            mounts.append(mount)
+    if not goes_back:
+        added = [each for each in new if _source(each) not in set(map(_source, old))]
+        mounts = [each for each in mounts if all(each.target != one.target for one in added)] + added
+    in_order = present.task_template.container_spec.mounts
+    spec = _with_container(spec, mounts=in_order if _by_target(mounts) == _by_target(in_order) else tuple(mounts))
+    is_same = set(map(_source, data_mounts(spec))) == set(map(_source, new))
+    return _with_place(spec, present) if is_same else spec
+
+
+def data_mounts(spec: ServiceSpec) -> list[Mount]:
+    """Named volumes, and written paths of the host that are not the system's."""
+    return [
+        mount
+        for mount in spec.task_template.container_spec.mounts
+        if (mount.type == "volume" and mount.source)
+        or (mount.type == "bind" and not mount.read_only and not why_left_out(normalized(mount.source)))
+    ]
+
+
+def kept_mounts(recorded: ServiceSpec, wanted: ServiceSpec) -> Iterator[str]:
+    """A line for each path at which a service does not get the data back that it had."""
+    old, new = ({mount.target: mount.source for mount in data_mounts(spec)} for spec in (recorded, wanted))
+    for path in sorted(old.keys() | new.keys()):
+        if old.get(path) != new.get(path):
+            kept, former = new.get(path, "no volume"), old.get(path, "none")
+            yield f"{wanted.name} keeps {kept} at {path}, where it had {former}"
+
+
+def _with_place(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
+    """With all that says where the data is now, and that it is to be kept."""
+    placement, pin = spec.task_template.placement, present.labels.get(HOST_LABEL)
+    if (former := spec.labels.get(HOST_LABEL)) != pin:
+        constraints = [text for text in placement.constraints if text not in (former, pin)]
+        placement = replace(placement, constraints=(*constraints, *filter(None, [pin])))
+    inner = (each.task_template.container_spec.labels for each in (spec, present))
+    return replace(
+        _with_container(
+            replace(spec, task_template=replace(spec.task_template, placement=placement)),
+            labels=_taken(*inner, names=[IMAGE_VOLUMES_LABEL]),
+        ),
+        labels=_taken(spec.labels, present.labels, names=[HOST_LABEL, PATHS_LABEL, IMAGE_VOLUMES_LABEL]),
+        pyswarm=replace(spec.pyswarm, volume_placement=present.pyswarm.volume_placement),
+    )
+
+
+def _taken(labels: Mapping[str, str], present: Mapping[str, str], *, names: list[str]) -> dict[str, str]:
+    others = {name: value for name, value in labels.items() if name not in names}
+    return others | {name: present[name] for name in names if name in present}
+
+
+def _source(mount: Mount) -> tuple[str, str]:
+    return mount.type, mount.source
+
+
+def _by_target(mounts: Iterable[Mount]) -> dict[str, Mount]:
+    return {mount.target: mount for mount in mounts}
+
+
+def _with_container(spec: ServiceSpec, **changes: Any) -> ServiceSpec:
+    container = replace(spec.task_template.container_spec, **changes)
+    return replace(spec, task_template=replace(spec.task_template, container_spec=container))

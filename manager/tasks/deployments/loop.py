@@ -1,0 +1,45 @@
+"""The leader's loop that notes when deployments become healthy, as no client waits after ``compose up -d``."""
+
+from msgspec.structs import replace
+
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.types.deployment import Deployment, DeploymentState
+from pyswarm.manager.store.state import Event, Store, StoreLoop, Transaction, View
+from pyswarm.manager.tasks.deployments.health import is_open, state_of
+from pyswarm.manager.tasks.deployments.history import histories
+
+INTERVAL_S = 3.0
+#: How long tasks must have run. That is longer than a client watches them, whose verdict is to come first.
+STABLE_S, STABLE_AFTER_FAILURE_S = 10.0, 60.0
+
+
+class DeploymentLoop(StoreLoop):
+    """Sleeps while the present deployment of each project is healthy."""
+
+    name = "deployments"
+
+    def __init__(self, store: Store, clock: Clock) -> None:
+        super().__init__(store, clock)
+        self._due_s: float | None = None
+
+    async def begin(self, view: View) -> None:
+        self._due_s = self.clock.monotonic()
+
+    def handle(self, event: Event) -> None:
+        if self._due_s is None and isinstance(event.new or event.old, Deployment):
+            self._due_s = self.clock.monotonic() + INTERVAL_S
+
+    async def tick(self) -> None:
+        if self._due_s is not None and self.clock.monotonic() >= self._due_s:
+            watched = [history[-1].id for history in histories(self.store.view) if is_open(history[-1])]
+            self._due_s = self.clock.monotonic() + INTERVAL_S if watched else None
+            await self.store.update_each(watched, _judge, reason="health of deployments")
+        if self._due_s is not None:
+            self.wake_in(self._due_s - self.clock.monotonic())
+
+
+def _judge(tx: Transaction, deployment_id: str) -> bool:
+    if (deployment := tx.view.deployments.get(deployment_id)) is not None:
+        stable_s = STABLE_AFTER_FAILURE_S if deployment.state is DeploymentState.FAILED else STABLE_S
+        tx.update(replace(deployment, state=state_of(tx.view, deployment, tx.now, stable_s)))
+    return True

@@ -1,0 +1,84 @@
+"""The transactions that write a project's history. Pure.
+
+A deployment is stored before its client changes anything, so that the backups on leaving the previous one are
+known even if the client is killed. It gets its specs afterwards.
+"""
+
+from collections.abc import Iterable, Sequence
+
+from msgspec.structs import replace
+
+from pyswarm.common.types.deployment import Deployment, DeploymentNote, DeploymentSpec, DeploymentState
+from pyswarm.manager.store.state import Transaction, View
+from pyswarm.manager.tasks.deployments.health import state_of
+from pyswarm.manager.tasks.deployments.history import expired, history_of
+from pyswarm.manager.tasks.deployments.snapshot import Snapshot, credentials_of, name_of
+
+#: How long the tasks of a deployment must have run when the next one begins.
+_STABLE_S = 5.0
+
+
+def begin(tx: Transaction, now: Snapshot, new: Deployment, backups: Sequence[str]) -> None:
+    """Adds ``new`` with the next number. A project that is older than its history first gets an entry as it is
+    ``now``, whose files must be stored."""
+    project = now.spec.name
+    history = history_of(tx.view, project)
+    if history and history[-1].token == new.token:
+        return  # the answer was lost
+    if not history and now.spec.services:
+        note = DeploymentNote(changes=("deployed before the history began",))
+        tx.create(_numbered(Deployment(id="", spec=now.spec, state=DeploymentState.STARTING, note=note), 1))
+        history = history_of(tx.view, project)
+    if history:
+        left = history[-1]
+        state, files = state_of(tx.view, left, tx.now, _STABLE_S), _with_rotated(tx.view, left, now)
+        spec = replace(left.spec, files=files)
+        tx.update(replace(left, spec=spec, state=state, backups=tuple(backups) or left.backups))
+    _delete(tx, (each for each in expired(history) if each.number != new.note.rollback_to))
+    tx.create(_numbered(replace(new, spec=DeploymentSpec(name=project)), history[-1].number + 1 if history else 1))
+
+
+def record(tx: Transaction, now: Snapshot, state: DeploymentState) -> None:
+    """Gives the present deployment its specs. If it has changed nothing but tasks, the one before it goes on."""
+    *earlier, present = history_of(tx.view, now.spec.name)
+    is_same = not now.spec.services or any(each.spec == now.spec for each in earlier[-1:])
+    if not is_same or present.note.data_changes or present.note.with_data:
+        tx.update(replace(present, spec=now.spec, state=state))
+    else:
+        tx.delete(present)
+        if earlier and earlier[-1].state is not DeploymentState.HEALTHY and state is DeploymentState.STARTING:
+            tx.update(replace(earlier[-1], state=state))
+    _delete(tx, expired(history_of(tx.view, now.spec.name)))
+
+
+def judge(tx: Transaction, project: str, *, is_up: bool) -> None:
+    """Takes the verdict of a client that has waited. It may have selected only some services, so all are looked at
+    before the deployment counts as healthy."""
+    for present in history_of(tx.view, project)[-1:]:
+        if is_up:
+            tx.update(replace(present, state=state_of(tx.view, present, tx.now, 0.0)))
+        elif present.state is DeploymentState.STARTING:
+            tx.update(replace(present, state=DeploymentState.FAILED))
+
+
+def unused_files(view: View, project: str) -> list[str]:
+    """The ids of the project's copies that none of its deployments has."""
+    used = {file_id for each in history_of(view, project) for file_id in each.spec.files}
+    return [file.id for file in view.deployment_files.values() if file.project == project and file.id not in used]
+
+
+def _with_rotated(view: View, left: Deployment, now: Snapshot) -> tuple[str, ...]:
+    """The files of a deployment that is left, with the credentials that its data has by now."""
+    credentials = credentials_of(left.spec.services)
+    rotated = {name_of(file): file.id for file in now.files if name_of(file) in credentials}
+    files = filter(None, map(view.deployment_files.get, left.spec.files))
+    return tuple(sorted(rotated.get(name_of(file), file.id) for file in files))
+
+
+def _numbered(deployment: Deployment, number: int) -> Deployment:
+    return replace(deployment, id=f"{deployment.spec.name}/{number}", number=number)
+
+
+def _delete(tx: Transaction, deployments: Iterable[Deployment]) -> None:
+    for each in deployments:
+        tx.delete(each)

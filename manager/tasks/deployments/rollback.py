@@ -1,0 +1,207 @@
+"""Plans the return of a project to an earlier deployment. Pure.
+
+The plan is made from the present state alone, so an interrupted rollback continues with what is left.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from pyswarm.common.docker.secret_versions import split_name, version_id
+from pyswarm.common.docker.secrets_configs import FileKind, file_uses
+from pyswarm.common.domains import PROXY_PORTS, read_spec
+from pyswarm.common.errors import FailedPrecondition, NotFound
+from pyswarm.common.types import Service, ServiceSpec
+from pyswarm.common.types.deployment import Deployment, DeploymentFile, FileStep, RollbackPlan, ServiceStep
+from pyswarm.manager.access.users.visibility import stack_of
+from pyswarm.manager.resources.fileversions.deployed import has_same_content
+from pyswarm.manager.store.state import View
+from pyswarm.manager.store.state.references import file_content
+from pyswarm.manager.tasks.deployments import kept
+from pyswarm.manager.tasks.deployments.health import has_completed
+from pyswarm.manager.tasks.deployments.history import history_of, rollback_target
+from pyswarm.manager.tasks.deployments.snapshot import (
+    FileName,
+    as_recorded,
+    credentials_of,
+    domain_secrets,
+    files_of,
+    name_of,
+    newest_named,
+    services_of,
+)
+from pyswarm.manager.tasks.orchestrator.plan_rollback import is_halted
+
+
+def plan_rollback(view: View, project: str, number: int, *, with_data: bool) -> RollbackPlan:
+    """``number`` 0 stands for the last healthy deployment. Raises NotFound and FailedPrecondition."""
+    history = history_of(view, project)
+    target = _target(history, project, number)
+    later = [each for each in history if each.number > target.number]
+    present = services_of(view, project)
+    now = {name: as_recorded(view, service.spec) for name, service in present.items()}
+    added = [now[name] for name in sorted(now.keys() - {spec.name for spec in target.spec.services})]
+    wanted = [_wanted(spec, now.get(spec.name), added, with_data=with_data) for spec in target.spec.services]
+    _require_free(view, [spec.name for spec in wanted if spec.name not in now], () if with_data else later)
+    copies = {name_of(file): file for file in filter(None, map(view.deployment_files.get, target.spec.files))}
+    staying = domain_secrets([*wanted, *now.values()]) | (set() if with_data else credentials_of(wanted))
+    used = files_of(wanted)
+    files, rotated = _file_steps(view, {name: copies[name] for name in sorted(used & copies.keys())}, staying)
+    returning = {name: copy for name, copy in copies.items() if name not in staying}
+    steps = [step for spec in wanted if (step := _service_step(view, spec, present.get(spec.name), returning))]
+    taken = {claim for step in steps for claim in _claims(step.wanted) - _claims(step.present)}
+    rotated |= {name for _, name in credentials_of(target.spec.services) - credentials_of(wanted)}
+    notes = [
+        *(f"secret {name} was rotated, and keeps its present content" for name in sorted(rotated)),
+        *(line for pair in zip(target.spec.services, wanted, strict=True) for line in kept.kept_mounts(*pair)),
+        *(() if with_data else _data_changes(later)),
+    ]
+    running = [spec.name for spec in wanted if spec.name not in target.spec.stopped]
+    return RollbackPlan(
+        number=target.number,
+        commit=target.note.commit,
+        backups=target.backups,
+        networks=tuple(spec for spec in target.spec.networks if view.networks.by_name(spec.name) is None),
+        files=tuple(files),
+        services=tuple(sorted(steps, key=_order)),
+        removed_first=tuple(spec.name for spec in added if _claims(spec) & taken),
+        removed_last=tuple(spec.name for spec in added if not _claims(spec) & taken),
+        running=tuple(running),
+        notes=tuple(notes),
+    )
+
+
+def to_store(view: View, step: ServiceStep) -> ServiceSpec:
+    """The spec of a step with ids. A secret or config that does not exist yet gets a placeholder."""
+
+    def file_id(kind: FileKind, name: str) -> str:
+        base, number = split_name(name)
+        found = (view.secrets if kind == "secret" else view.configs).by_name(base)
+        return f"new-{kind}-{name}" if found is None else version_id(found.id, number or 1)
+
+    spec, container = step.wanted, step.wanted.task_template.container_spec
+    container = replace(
+        container,
+        secrets=tuple(replace(each, secret_id=file_id("secret", each.secret_name)) for each in container.secrets),
+        configs=tuple(replace(each, config_id=file_id("config", each.config_name)) for each in container.configs),
+    )
+    spec = replace(spec, task_template=replace(spec.task_template, container_spec=container))
+    if step.is_created or (service := view.services.by_name(spec.name)) is None:
+        return spec
+    extras, template = service.spec.pyswarm, service.spec.task_template
+    is_other_build = spec.image == service.spec.image and spec.pyswarm.image_key != extras.image_key
+    return replace(
+        spec,
+        task_template=replace(spec.task_template, force_update=template.force_update),
+        pyswarm=replace(spec.pyswarm, image_rebuilt=extras.image_rebuilt or is_other_build),
+    )
+
+
+def _target(history: Sequence[Deployment], project: str, number: int) -> Deployment:
+    if not history:
+        raise NotFound(f"project {project} has no history: it begins with the next 'compose up' that changes it")
+    listed = f"'pyswarm compose -p {project} history' lists the deployments"
+    found = next((each for each in history if each.number == number), None) if number else rollback_target(history)
+    if found is None and number:
+        raise NotFound(f"project {project} has no deployment {number}: {listed}")
+    if found is None:
+        raise FailedPrecondition(f"no earlier deployment of {project} was healthy, so give a number: {listed}")
+    if not found.spec.services:
+        raise FailedPrecondition(f"deployment {found.number} was interrupted before it was recorded: {listed}")
+    return found
+
+
+def _wanted(
+    spec: ServiceSpec, present: ServiceSpec | None, added: Sequence[ServiceSpec], *, with_data: bool
+) -> ServiceSpec:
+    # A renamed service has its predecessor's domains and ports.
+    for other in added:
+        if _entrances(other) & _entrances(spec):
+            spec = kept.with_protection(spec, other)
+    if present is None:
+        return spec
+    spec = kept.with_data(kept.with_protection(spec, present), present, goes_back=with_data)
+    return spec if with_data else kept.with_credentials(spec, present)
+
+
+def _require_free(view: View, created: Sequence[str], later: Sequence[Deployment]) -> None:
+    for name in created:
+        if view.services.by_name(name) is not None:
+            raise FailedPrecondition(f"the service {name} exists outside the project: remove it first")
+        for each in (each for each in later if name in each.note.renamed):
+            raise FailedPrecondition(
+                f"{name} would start without its data, which deployment {each.number} gave to a service of "
+                "another name: run 'pyswarm compose up --keep-data' with the earlier files"
+            )
+
+
+def _file_steps(
+    view: View, copies: Mapping[FileName, DeploymentFile], staying: set[FileName]
+) -> tuple[list[FileStep], set[str]]:
+    """Also returns the names of the secrets that keep another content than they had."""
+    steps, rotated = [], set()
+    for (kind, name), copy in copies.items():
+        newest = newest_named(view, (kind, name))
+        if newest is not None and has_same_content(newest.spec, copy.content):
+            continue
+        if newest is not None and (kind, name) in staying:
+            rotated.add(name)
+        elif newest is not None and stack_of(newest, view) != copy.project:
+            raise FailedPrecondition(f"the {kind} {name} exists outside the project: remove it first")
+        else:
+            steps.append(FileStep(kind=kind, name=name, is_new=newest is None, copy_id=copy.id))
+    return steps, rotated
+
+
+def _service_step(
+    view: View, spec: ServiceSpec, service: Service | None, returning: Mapping[FileName, DeploymentFile]
+) -> ServiceStep | None:
+    if service is None:
+        return ServiceStep(wanted=spec)
+    present = as_recorded(view, service.spec)
+    reasons = [
+        f"earlier content of {use.kind} {use.name}"
+        for use in file_uses(service.spec.task_template.container_spec)
+        if (copy := returning.get((use.kind, use.name))) and (file := file_content(view, use.kind, use.id))
+        if not has_same_content(file.spec, copy.content)
+    ]
+    if is_halted(service):
+        reasons.append("its paused update ends")
+    if spec.mode.is_job and present.mode.is_job and not has_completed(view, service):
+        reasons.append("its unfinished run ends")
+    return (
+        ServiceStep(wanted=spec, present=present, reasons=tuple(reasons)) if reasons or spec != present else None
+    )
+
+
+def _data_changes(later: Sequence[Deployment]) -> Iterator[str]:
+    """Those that no rollback of the data has undone."""
+    left: list[Deployment] = []
+    for each in later:
+        left = [one for one in left if not each.note.with_data or one.number <= each.note.rollback_to] + [each]
+    return (f"{text} (deployment {each.number})" for each in left for text in each.note.data_changes)
+
+
+def _order(step: ServiceStep) -> tuple[bool, bool]:
+    """An update would wait for an unfinished job. A port is free, and a dependency makes no cycle, only once the
+    other service has given it up."""
+    before = step.present or step.wanted
+    gives_up = _claims(before) - _claims(step.wanted) or {*before.pyswarm.depends_on} - {
+        *step.wanted.pyswarm.depends_on
+    }
+    return not step.wanted.mode.is_job, not gives_up
+
+
+def _entrances(spec: ServiceSpec) -> set[str]:
+    """The service's domains and published ports."""
+    ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
+    published = (f"{port.published_port}/{port.protocol}" for port in ports if port.published_port)
+    return {*published, *map(str, read_spec(spec).domains)}
+
+
+def _claims(spec: ServiceSpec | None) -> set[str]:
+    """What two services should not have at once. A domain takes the ports of the proxy."""
+    if spec is None:
+        return set()
+    written = (mount.source for mount in kept.data_mounts(spec) if not mount.read_only)
+    return {*_entrances(spec), *written, *(f"{port}/tcp" for port in PROXY_PORTS if read_spec(spec).domains)}

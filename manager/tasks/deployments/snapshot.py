@@ -1,0 +1,128 @@
+"""What is recorded of a project. Pure."""
+
+import re
+from collections.abc import Container, Iterable, Iterator, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from pyswarm.common.docker.file_limits import SECRETS_FOLDER
+from pyswarm.common.docker.labels import DOMAIN_SECRET_LABELS, ONE_OFF_LABEL, PROJECT_LABEL, STACK_LABEL
+from pyswarm.common.docker.secret_versions import split_name
+from pyswarm.common.docker.secrets_configs import FileKind, FileUse, file_uses, key_of
+from pyswarm.common.domains import labels_of
+from pyswarm.common.types import Config, Secret, Service, ServiceSpec
+from pyswarm.common.types.deployment import DeploymentFile, DeploymentSpec
+from pyswarm.manager.access.users.visibility import stack_of
+from pyswarm.manager.resources.fileversions.present import newest_of
+from pyswarm.manager.store.state import View
+from pyswarm.manager.store.state.references import file_content
+
+#: The kind and name of a secret or config.
+FileName = tuple[FileKind, str]
+#: How the names end that ``compose up`` gives to mounted files, and to the parts of mounted directories.
+_MOUNTED = re.compile(r"-[0-9a-f]{8}(?P<part>\.\d+\.\d+)?\Z")
+
+
+class Snapshot(NamedTuple):
+    """A project as it is now, with the files that ``spec`` names."""
+
+    spec: DeploymentSpec
+    files: list[DeploymentFile]
+
+
+def services_of(view: View, project: str) -> dict[str, Service]:
+    """The services that ``compose up`` has made for the project, by name."""
+    return {
+        service.spec.name: service
+        for service in view.services.values()
+        if (labels := service.spec.labels).get(STACK_LABEL) == project
+        if PROJECT_LABEL in labels and ONE_OFF_LABEL not in labels
+    }
+
+
+def take_snapshot(view: View, project: str, only: Container[str] | None = None) -> Snapshot:
+    """Of all services, or ``only`` of those with these names. External networks, secrets and configs are not the
+    project's to keep."""
+    services = [each for name, each in sorted(services_of(view, project).items()) if only is None or name in only]
+    targets = {each.target for service in services for each in service.spec.task_template.networks}
+    networks = (network for network in map(view.networks.get, targets) if network is not None)
+    owned = (file for file in _used_files(view, services) if stack_of(file, view) == project)
+    # A job keeps the version of its last run.
+    copies = (_copy(project, file) for file in sorted(owned, key=lambda file: file.number))
+    files = sorted({name_of(copy): copy for copy in copies}.values(), key=lambda copy: copy.id)
+    spec = DeploymentSpec(
+        name=project,
+        services=tuple(as_recorded(view, service.spec) for service in services),
+        stopped=tuple(service.spec.name for service in services if service.stopped is not None),
+        networks=tuple(sorted((n.spec for n in networks if stack_of(n, view) == project), key=lambda n: n.name)),
+        files=tuple(file.id for file in files),
+    )
+    return Snapshot(spec, files)
+
+
+def as_recorded(view: View, spec: ServiceSpec) -> ServiceSpec:
+    """A stored spec with names instead of ids, and without what only tells of earlier updates."""
+    template, container = spec.task_template, spec.task_template.container_spec
+    networks = tuple(
+        each if (network := view.networks.get(each.target)) is None else replace(each, target=network.spec.name)
+        for each in template.networks
+    )
+    container = replace(
+        container,
+        secrets=tuple(replace(each, secret_id="") for each in container.secrets),
+        configs=tuple(replace(each, config_id="") for each in container.configs),
+    )
+    template = replace(template, container_spec=container, networks=networks, force_update=0)
+    return replace(spec, task_template=template, pyswarm=replace(spec.pyswarm, image_rebuilt=False))
+
+
+def name_of(file: DeploymentFile) -> FileName:
+    """Of which secret or config it is a copy."""
+    return "config" if file.secret is None else "secret", file.content.name
+
+
+def is_credential(use: FileUse) -> bool:
+    """Whether a secret is one in the user's eyes. The others carry mounted files, which are part of the code."""
+    mounted = _MOUNTED.search(use.name)
+    is_in_folder = use.path.startswith(f"{SECRETS_FOLDER}/")
+    return use.kind == "secret" and (mounted is None or (is_in_folder and not mounted["part"]))
+
+
+def credentials_of(specs: Iterable[ServiceSpec]) -> set[FileName]:
+    """The secrets of these services that are credentials."""
+    uses = (use for spec in specs for use in file_uses(spec.task_template.container_spec))
+    return {(use.kind, use.name) for use in uses if is_credential(use)}
+
+
+def domain_secrets(specs: Iterable[ServiceSpec]) -> set[FileName]:
+    """The secrets with the certificates and passwords of these services' domains."""
+    names = (labels_of(spec).get(label, "").strip() for spec in specs for label in DOMAIN_SECRET_LABELS)
+    return {("secret", name) for name in names if name}
+
+
+def files_of(specs: Sequence[ServiceSpec]) -> set[FileName]:
+    """All secrets and configs that these services need."""
+    uses = (use for spec in specs for use in file_uses(spec.task_template.container_spec))
+    return domain_secrets(specs) | {(use.kind, use.name) for use in uses}
+
+
+def newest_named(view: View, name: FileName) -> Secret | Config | None:
+    """The newest version of the secret or config with this name."""
+    found = (view.secrets if name[0] == "secret" else view.configs).by_name(name[1])
+    return None if found is None else newest_of(view, name[0], found.id)
+
+
+def _used_files(view: View, services: list[Service]) -> Iterator[Secret | Config]:
+    specs = [service.spec for service in services]
+    uses = (use for spec in specs for use in file_uses(spec.task_template.container_spec))
+    yield from filter(None, (file_content(view, use.kind, use.id) for use in uses if not split_name(use.name)[1]))
+    yield from filter(None, (newest_named(view, name) for name in domain_secrets(specs)))
+
+
+def _copy(project: str, file: Secret | Config) -> DeploymentFile:
+    """The content of a version never changes, so deployments share its copy."""
+    copy, name = DeploymentFile(id="/".join((project, *key_of(file))), project=project), file.spec.name
+    if isinstance(file, Secret):
+        return replace(copy, secret=replace(file.spec, name=split_name(name)[0]))
+    return replace(copy, config=replace(file.spec, name=split_name(name)[0]))

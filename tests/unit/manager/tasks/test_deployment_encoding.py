@@ -1,0 +1,43 @@
+"""How the history of a project is stored."""
+
+from datetime import UTC, datetime
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from pyswarm.common.formats import format_of
+from pyswarm.common.types import NetworkSpec, SecretSpec, ServiceSpec
+from pyswarm.common.types.deployment import (
+    Deployment,
+    DeploymentFile,
+    DeploymentNote,
+    DeploymentSpec,
+    DeploymentState,
+    ProjectLock,
+)
+from pyswarm.manager.store.state import Stored, entry
+
+GOLDEN = Path(__file__).parents[3] / "golden" / "state"
+OBJECTS = (
+    Deployment(
+        id="shop/2",
+        number=2,
+        spec=DeploymentSpec("shop", (ServiceSpec(name="web"),), ("web",), (NetworkSpec(name="net"),), ("file",)),
+        state=DeploymentState.HEALTHY,
+        user="ann",
+        token="t",
+        note=DeploymentNote("laptop", "4be1", ("+web",), ("edits",), ("old",), 1, with_data=True),
+        backups=("b",),
+    ),
+    DeploymentFile(id="file", project="shop", secret=SecretSpec(name="key", data=b"x")),
+    ProjectLock(id="shop", token="t", holder="ann", expires_at=datetime(2026, 1, 1, tzinfo=UTC)),
+)
+
+
+@pytest.mark.parametrize("obj", OBJECTS, ids=entry.kind_of)
+def test_the_encoding_has_not_changed(obj: Stored) -> None:
+    kind = entry.kind_of(obj)
+    stored = bytes.fromhex((GOLDEN / f"{kind.replace('-', '_')}_v5.hex").read_text())
+    assert entry.decode_object(kind, msgspec.Raw(stored)) == obj
+    assert format_of(obj) == 5
