@@ -137,6 +137,7 @@ _DOMAIN = {
     "ls": Entry("commands.domain", "ls", "List domains and their certificates", "list"),
     "release": Entry("commands.domain", "release", "Open protected paths that have lost their service"),
     "renew": Entry("commands.domain", "renew", "Renew the certificate of one or more domains now"),
+    "zone": Entry("commands.zone", "zone", "Manage the DNS zones of domains"),
 }
 _IMAGE = {
     "ls": Entry("commands.image", "ls", "List images of all nodes", "list"),

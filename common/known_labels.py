@@ -12,6 +12,7 @@ from typing import Final
 
 from pyswarm.common.docker.engine_socket import KEEP_LABEL
 from pyswarm.common.docker.labels import (
+    DNS_LABEL,
     DOMAIN_ALLOW_LABEL,
     DOMAIN_AUTH_LABEL,
     DOMAIN_LABEL,
@@ -34,7 +35,7 @@ KNOWN_LABELS: Final[dict[str, tuple[str, ...]]] = {
     "service": (*_OF_CONTAINERS, *SCHEDULE_LABELS, PREFER_LOCAL_LABEL),
     "container": _OF_CONTAINERS,
     "volume": tuple(setting.label for setting in SETTINGS),
-    "node": (PROXY_LABEL, PUBLIC_ADDR_LABEL, SSH_LABEL),
+    "node": (DNS_LABEL, PROXY_LABEL, PUBLIC_ADDR_LABEL, SSH_LABEL),
     "network": (),
     "secret": (),
     "config": (),

@@ -43,6 +43,7 @@ from pyswarm.gateway.routes import (
     users,
     volume_backups,
     volumes,
+    zones,
 )
 from pyswarm.gateway.users import user_containers
 from pyswarm.gateway.users.refusals import audit_refusal
@@ -95,6 +96,7 @@ ROUTES = (
     stacks,
     volume_backups,
     volumes,
+    zones,
     operations,
     images,
     users,

@@ -25,6 +25,7 @@ from pyswarm.manager.resources.domains.metrics import DomainMetrics
 from pyswarm.manager.resources.volumes.path_loop import PathKeeper
 from pyswarm.manager.resources.volumes.presence import PresenceWatcher
 from pyswarm.manager.resources.volumes.rejoin import RejoinWatcher
+from pyswarm.manager.resources.zones.loop import ZoneLoop
 from pyswarm.manager.storage.backups.catalog import BackupCatalog
 from pyswarm.manager.storage.backups.copy_loop import CopyLoop
 from pyswarm.manager.storage.backups.loop import BackupLoop
@@ -152,6 +153,7 @@ class Parts:
             ("backup-copies", CopyLoop(store, clock, self.catalog.wait_until_read)),
             ("backups", BackupLoop(store, clock, self.jobs, self._identity.node_id)),
             ("backupstores", self.store_sync),
+            ("zones", ZoneLoop(store, clock)),
             ("certificates", CertificateLoop(store, clock)),
             ("etcd", self.etcd),
             ("roles", RoleReconciler(store, self.group, clock)),

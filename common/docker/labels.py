@@ -43,6 +43,8 @@ NETWORK_LABEL = "com.pyswarm.network.id"
 EGRESS_LABEL = "com.pyswarm.egress"
 #: On a node: the addresses at which clients reach it, separated by commas.
 PUBLIC_ADDR_LABEL = "pyswarm.public-addr"
+#: When ``false``, a node is kept out of the records of DNS zones, while its proxy goes on.
+DNS_LABEL = "pyswarm.dns"
 #: On a node: the SSH destination with which it was added or last upgraded.
 SSH_LABEL = "pyswarm.ssh"
 #: On a service or its containers: its domains as ``NAME[:PORT][/PATH]``, separated by commas.

@@ -13,8 +13,9 @@ from pyswarm.common.domains import labels_of, names_of
 from pyswarm.common.errors import AlreadyExists, InUse, InvalidArgument, NotFound, UpdateOutOfSequence
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import Config, ConfigSpec, Secret, SecretSpec, Service, ServiceSpec, Version
-from pyswarm.manager.access.users import callers_view
+from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.isolation import isolated_stacks
 from pyswarm.manager.access.users.visibility import stack_of
 from pyswarm.manager.control.handler_table import COMMIT_RESERVE_S, Context, handles
@@ -25,6 +26,7 @@ from pyswarm.manager.control.validate.secrets_configs import check_file_spec, ch
 from pyswarm.manager.resources.domains.protection import password_warnings
 from pyswarm.manager.resources.fileversions.deployed import has_same_content, last_deployed, makes_version
 from pyswarm.manager.resources.fileversions.present import find_file, newest_of
+from pyswarm.manager.resources.zones.secrets import check_new_credentials, require_no_zone
 from pyswarm.manager.store.state import Store, Transaction, View
 from pyswarm.manager.store.state.references import (
     certificate_users,
@@ -78,8 +80,9 @@ def _needing_for_domains(view: View, file: Secret | Config) -> list[Service]:
 
 
 def _check_for_domains(view: View, file: Secret | Config, data: bytes, stack: str) -> None:
-    """Raises InvalidArgument if domains have their certificate or passwords from the secret, and ``data`` cannot
-    serve them. A deployment changes its services' names only afterwards."""
+    """Raises InvalidArgument if domains have their certificate, passwords or DNS credentials from the secret, and
+    ``data`` cannot serve them. A deployment changes its services' names only afterwards."""
+    check_new_credentials(view, file, data, require_caller(view, ORIGIN.get()))
     if protected_by(view, file):
         check_passwords(file.spec.name, data)
     if users := certificate_users(view, file):
@@ -220,6 +223,7 @@ class FileControl:
                 with self._keeping_deployed(tx, kind, file_of(found.id)):
                     _remove_version(tx, found, number)
                 return
+            require_no_zone(tx.view, found)
             _require_unused(tx.view, found, users_of(tx.view, found))
             _require_unused(tx.view, found, certificate_users(tx.view, found), ", as the certificate of domains")
             _require_unused(tx.view, found, protected_by(tx.view, found), ", for the passwords of domains")

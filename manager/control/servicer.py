@@ -54,6 +54,7 @@ from pyswarm.manager.control.volumes.paths import PathRecords
 from pyswarm.manager.control.volumes.projects import ProjectDataControl
 from pyswarm.manager.control.volumes.update import VolumeUpdates
 from pyswarm.manager.control.why import WhyControl
+from pyswarm.manager.control.zones import ZoneControl
 from pyswarm.manager.monitoring.status.collector import StatusCollector
 from pyswarm.manager.monitoring.usage.loop import UsageLoop
 from pyswarm.manager.nodes.enginelinks import EngineSockets
@@ -160,6 +161,7 @@ class ControlServicer:
             VolumeBackups(store, volumes),
             VolumeUpdates(store, clock, queries, volumes),
             WhyControl(store, raft, clock, volume_copies, domains, status.losses),
+            ZoneControl(store, raft, clock),
         )
         self._owners = {call: HANDLERS[call].owner_among(controls) for call in CALLS}
         self._methods = {

@@ -65,6 +65,7 @@ from pyswarm.manager.resources.volumes.managed import with_managed_mounts
 from pyswarm.manager.resources.volumes.paths import with_paths
 from pyswarm.manager.resources.volumes.pins import only_unpins
 from pyswarm.manager.resources.volumes.settings import check_mounts
+from pyswarm.manager.resources.zones.secrets import require_no_zone_secret
 from pyswarm.manager.storage.synchronous.refusals import check_service
 from pyswarm.manager.storage.synchronous.warnings import kept_standbys
 from pyswarm.manager.store.state import Store, Transaction, View
@@ -292,6 +293,7 @@ class ServiceChanges:
             stored = self._store.view.services.get(service.id)
             require_certificate(tx.view, service, stored)
             require_passwords(tx.view, service, stored)
+            require_no_zone_secret(tx.view, service)
             update_closed_paths(tx, stored, service)
             return service, stored
 

@@ -22,7 +22,7 @@ _DEFAULT_TIMEOUT_S = 10.0
 _REMOVE_TIMEOUT_S = 30.0
 #: All nodes are asked, and some may be slow.
 _ALL_NODES_TIMEOUT_S = 30.0
-#: A new backup store is tested.
+#: A new backup store or DNS zone is tested.
 _STORE_TIMEOUT_S = 30.0
 #: A node reads up to gigabytes.
 _COMPARE_TIMEOUT_S = 180.0
@@ -213,5 +213,8 @@ LIST_DOMAINS = Call("ListDomains", pb.ListDomainsRequest, pb.ListReply, READ, No
 GET_DOMAIN_CA = Call("GetDomainCA", pb.Empty, pb.DomainCA, IDEMPOTENT, None, always_fail_over=True)
 RENEW_DOMAIN = Call("RenewDomain", pb.RenewDomainRequest, pb.WarningsReply, WRITE, "operator")
 RELEASE_DOMAIN = Call("ReleaseDomain", pb.ReleaseDomainRequest, pb.Empty, WRITE, "operator")
+LIST_ZONES = Call("ListZones", pb.ListDomainsRequest, pb.ListReply, READ, None, large_reply=True)
+ADD_ZONE = Call("AddZone", pb.AddZoneRequest, pb.Empty, IDEMPOTENT, "admin", _STORE_TIMEOUT_S)
+REMOVE_ZONE = Call("RemoveZone", pb.RemoveRequest, pb.Empty, WRITE, "admin")
 
 CALLS = tuple(value for value in list(globals().values()) if isinstance(value, Call))

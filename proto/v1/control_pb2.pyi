@@ -136,6 +136,18 @@ class RenewDomainRequest(_message.Message):
     name: str
     def __init__(self, name: _Optional[str] = ...) -> None: ...
 
+class AddZoneRequest(_message.Message):
+    __slots__ = ("ref", "provider", "secret", "server")
+    REF_FIELD_NUMBER: _ClassVar[int]
+    PROVIDER_FIELD_NUMBER: _ClassVar[int]
+    SECRET_FIELD_NUMBER: _ClassVar[int]
+    SERVER_FIELD_NUMBER: _ClassVar[int]
+    ref: str
+    provider: str
+    secret: str
+    server: str
+    def __init__(self, ref: _Optional[str] = ..., provider: _Optional[str] = ..., secret: _Optional[str] = ..., server: _Optional[str] = ...) -> None: ...
+
 class ReleaseDomainRequest(_message.Message):
     __slots__ = ("name",)
     NAME_FIELD_NUMBER: _ClassVar[int]

@@ -518,6 +518,21 @@ class ControlStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ReleaseDomainRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
                 _registered_method=True)
+        self.ListZones = channel.unary_unary(
+                '/pyswarm.v1.Control/ListZones',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ListDomainsRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.FromString,
+                _registered_method=True)
+        self.AddZone = channel.unary_unary(
+                '/pyswarm.v1.Control/AddZone',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.AddZoneRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+                _registered_method=True)
+        self.RemoveZone = channel.unary_unary(
+                '/pyswarm.v1.Control/RemoveZone',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RemoveRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+                _registered_method=True)
         self.Session = channel.stream_stream(
                 '/pyswarm.v1.Control/Session',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_calls__pb2.Calls.SerializeToString,
@@ -1156,6 +1171,25 @@ class ControlServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListZones(self, request, context):
+        """The DNS zones in which the leader keeps the records of domains.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def AddZone(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RemoveZone(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def Session(self, request_iterator, context):
         """Any of the calls above, many of them on one stream.
         """
@@ -1644,6 +1678,21 @@ def add_ControlServicer_to_server(servicer, server):
             'ReleaseDomain': grpc.unary_unary_rpc_method_handler(
                     servicer.ReleaseDomain,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ReleaseDomainRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+            ),
+            'ListZones': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListZones,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ListDomainsRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.SerializeToString,
+            ),
+            'AddZone': grpc.unary_unary_rpc_method_handler(
+                    servicer.AddZone,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.AddZoneRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+            ),
+            'RemoveZone': grpc.unary_unary_rpc_method_handler(
+                    servicer.RemoveZone,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RemoveRequest.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
             ),
             'Session': grpc.stream_stream_rpc_method_handler(
@@ -4246,6 +4295,87 @@ class Control:
             target,
             '/pyswarm.v1.Control/ReleaseDomain',
             pyswarm_dot_proto_dot_v1_dot_control__pb2.ReleaseDomainRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListZones(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/ListZones',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ListDomainsRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AddZone(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/AddZone',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.AddZoneRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RemoveZone(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/RemoveZone',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.RemoveRequest.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
             options,
             channel_credentials,

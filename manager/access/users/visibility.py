@@ -16,6 +16,7 @@ from pyswarm.common.types import ClusterEvent, Config, Network, Secret, Service,
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.deployment import Deployment
 from pyswarm.common.types.operation import Operation
+from pyswarm.common.types.zone import Zone
 from pyswarm.manager.access.users.isolation import find_dependency
 from pyswarm.manager.store.state import Stored, View
 from pyswarm.manager.store.state.references import file_versions
@@ -164,6 +165,8 @@ class _LimitedView(View):
         self.domain_certificates = whole.domain_certificates
         # Likewise by the volumes.
         self.baselines = whole.baselines
+        # A zone has the names of all stacks.
+        self.zones = _LimitedTable[Zone](whole.zones, lambda _zone: False)
         self.deployments = _LimitedTable(whole.deployments, is_visible)
         # Likewise by the deployments, and by the name of a project that the user may change.
         self.deployment_files, self.project_locks = whole.deployment_files, whole.project_locks

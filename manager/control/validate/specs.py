@@ -10,7 +10,7 @@ import msgspec
 from pyswarm.common import policy
 from pyswarm.common.docker import templates
 from pyswarm.common.docker.encrypted_option import ENCRYPTED_OPTION
-from pyswarm.common.docker.labels import PUBLIC_ADDR_LABEL
+from pyswarm.common.docker.labels import DNS_LABEL, PUBLIC_ADDR_LABEL
 from pyswarm.common.docker.object_names import check_alias, check_network_name
 from pyswarm.common.domains import PROXY_LABEL
 from pyswarm.common.errors import InvalidArgument, PermissionDenied
@@ -168,6 +168,7 @@ def check_node(spec: NodeSpec) -> None:
     """Checks a node's new spec. Whether its role may change is checked when it is stored."""
     check_labels(spec.labels)
     check_switch_label(spec.labels, PROXY_LABEL)
+    check_switch_label(spec.labels, DNS_LABEL)
     check_public_addr_label(spec.labels.get(PUBLIC_ADDR_LABEL, ""))
     if spec.pyswarm.drain_order not in ("stop-first", "start-first"):
         raise InvalidArgument(

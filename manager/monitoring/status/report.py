@@ -37,6 +37,7 @@ from pyswarm.manager.monitoring.status.tunnels import FailedPath, tunnel_problem
 from pyswarm.manager.monitoring.status.unprotected import unprotected
 from pyswarm.manager.monitoring.status.unsent import unsent_problems
 from pyswarm.manager.monitoring.status.wording import command, node_name, sentence
+from pyswarm.manager.monitoring.status.zones import zone_problems
 from pyswarm.manager.resources.domains.issuers import acme_server
 from pyswarm.manager.resources.domains.why import why_certificate
 from pyswarm.manager.resources.volumes.stranded import stranded_volumes
@@ -107,6 +108,7 @@ def swarm_status(view: View, facts: Facts) -> SwarmStatus:
     if facts.no_leader is None or facts.no_leader.is_elected:
         found += volumes.copy_problems(view, facts.now)
         found += damage_problems(view)
+        found += zone_problems(view)
         found += history_problems(view, facts.now)
         found += unsent_problems(view, facts.unsent)
         found += stalled_promotions(view, facts.promotions, facts.now)

@@ -25,6 +25,7 @@ from pyswarm.common.types.baseline import Baseline
 from pyswarm.common.types.deployment import Deployment, DeploymentFile, ProjectLock
 from pyswarm.common.types.domain_certificate import DomainCertificate
 from pyswarm.common.types.operation import Operation
+from pyswarm.common.types.zone import Zone
 
 #: The newest format that this release reads. It writes the oldest that can hold what is written.
 SCHEMA = NEWEST_FORMAT
@@ -32,7 +33,7 @@ SCHEMA = NEWEST_FORMAT
 #: Every kind of stored object.
 Stored = (
     Node | Service | Task | Network | Cluster | Secret | Config | Volume | Operation | Backup | DomainCertificate
-) | (Baseline | Deployment | DeploymentFile | ProjectLock)
+) | (Baseline | Deployment | DeploymentFile | ProjectLock | Zone)
 
 KINDS: dict[str, type[Stored]] = {
     "cluster": Cluster,
@@ -47,6 +48,7 @@ KINDS: dict[str, type[Stored]] = {
     "backup": Backup,
     "certificate": DomainCertificate,
     "baseline": Baseline,
+    "zone": Zone,
     "deployment": Deployment,
     "deployment-file": DeploymentFile,
     "project-lock": ProjectLock,

@@ -4,6 +4,7 @@ from pyswarm.common.types import Config, Network, Node, Secret, Service, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.deployment import Deployment
 from pyswarm.common.types.operation import Operation
+from pyswarm.common.types.zone import Zone
 from pyswarm.manager.store.state.entry import Stored
 
 
@@ -13,7 +14,7 @@ def name_of(obj: Stored) -> str:
         return obj.spec.name
     if isinstance(obj, Node):
         return obj.description.hostname or obj.spec.name
-    return ""
+    return obj.name if isinstance(obj, Zone) else ""
 
 
 def has_unique_name(obj: Stored) -> bool:

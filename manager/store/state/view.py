@@ -11,6 +11,7 @@ from pyswarm.common.types.baseline import Baseline
 from pyswarm.common.types.deployment import Deployment, DeploymentFile, ProjectLock
 from pyswarm.common.types.domain_certificate import DomainCertificate
 from pyswarm.common.types.operation import Operation
+from pyswarm.common.types.zone import Zone
 from pyswarm.manager.store.state.entry import Stored
 from pyswarm.manager.store.state.staged import (
     StagedFileTable,
@@ -55,6 +56,7 @@ class View(ABC):
     deployment_files: Table[DeploymentFile]
     project_locks: Table[ProjectLock]
     domain_certificates: Table[DomainCertificate]
+    zones: Table[Zone]
     #: All of them, by kind.
     tables: Mapping[str, Table[Stored]]
 
@@ -88,6 +90,7 @@ class LiveView(View):
         self.deployment_files: LiveTable[DeploymentFile] = LiveTable("deployment-file")
         self.project_locks: LiveTable[ProjectLock] = LiveTable("project-lock")
         self.domain_certificates: LiveTable[DomainCertificate] = LiveTable("certificate")
+        self.zones: LiveTable[Zone] = LiveTable("zone")
         self.applied = 0
         self.tables: Mapping[str, LiveTable[Stored]] = cast(
             Mapping[str, LiveTable[Stored]],
@@ -97,6 +100,7 @@ class LiveView(View):
                     *(self.volumes, self.clusters, self.nodes, self.networks, self.secrets, self.configs),
                     *(self.services, self.tasks, self.operations, self.backups, self.domain_certificates),
                     *(self.baselines, self.deployments, self.deployment_files, self.project_locks),
+                    self.zones,
                 )
             },
         )
@@ -138,6 +142,7 @@ class StagedView(View):
         self.deployment_files: StagedTable[DeploymentFile] = StagedTable(live.deployment_files, LiveTable)
         self.project_locks: StagedTable[ProjectLock] = StagedTable(live.project_locks, LiveTable)
         self.domain_certificates: StagedTable[DomainCertificate] = StagedTable(live.domain_certificates, LiveTable)
+        self.zones: StagedTable[Zone] = StagedTable(live.zones, LiveTable)
         self.tables: Mapping[str, StagedTable[Stored]] = cast(
             Mapping[str, StagedTable[Stored]],
             {
@@ -146,6 +151,7 @@ class StagedView(View):
                     *(self.volumes, self.clusters, self.nodes, self.networks, self.secrets, self.configs),
                     *(self.services, self.tasks, self.operations, self.backups, self.domain_certificates),
                     *(self.baselines, self.deployments, self.deployment_files, self.project_locks),
+                    self.zones,
                 )
             },
         )

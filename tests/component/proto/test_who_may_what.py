@@ -277,7 +277,7 @@ FOR_VIEWERS = (
     *("GET /nodes", "GET /nodes/{ref}"),
     "GET /pyswarm/status",
     "GET /pyswarm/host-loss",
-    *("GET /pyswarm/domains", "GET /pyswarm/domains/ca"),
+    *("GET /pyswarm/domains", "GET /pyswarm/domains/ca", "GET /pyswarm/zones"),
     *("GET /networks", "GET /networks/", "GET /networks/{ref}"),
     *("GET /secrets", "GET /secrets/{ref}", "GET /configs", "GET /configs/{ref}"),
     *("GET /pyswarm/services/{ref}/why", "GET /pyswarm/logs", "GET /events"),

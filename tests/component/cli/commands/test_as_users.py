@@ -28,6 +28,8 @@ secret update -d app_key file; secret rm app_new
 context create own --docker host={host}; context inspect; context ls; context show; context use default
 context rm -f own
 domain ca; domain ls; domain release app.test/admin; domain renew app.test
+domain zone add app.test --provider rfc2136 --server {closed} --secret app_key; domain zone ls
+domain zone rm app.test
 image ls; image prune -f; image push busybox
 network create -d overlay app_new; network check; network connect app_default c; network disconnect app_default c
 network inspect app_default; network inspect -v app_default; network ls; network rm app_new; network prune -f

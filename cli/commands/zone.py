@@ -1,0 +1,108 @@
+"""``pyswarm domain zone``: the DNS zones in which the swarm keeps the records of its domains."""
+
+import time
+from typing import Any
+from urllib.parse import quote
+
+import click
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.parsing.base import Entry, LazyGroup, command, may_be_stale, pass_client
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.output import Row, each, emit, emit_lines, list_rows, warn
+from pyswarm.cli.specs.release import require_release
+from pyswarm.common.text import abridged
+
+_PATH = "/pyswarm/zones"
+_COLUMNS = {"Name": "NAME", "Provider": "PROVIDER", "Domains": "DOMAINS", "Hosts": "HOSTS", "Status": "STATUS"}
+_FIRST_RELEASE = (0, 5)
+#: Longer than the leader waits for a provider.
+_WAIT_S = 180.0
+_POLL_S = 0.25
+
+zone = LazyGroup(
+    "zone",
+    entries={
+        "add": Entry("commands.zone", "add", "Have the swarm keep the records of its domains in a zone"),
+        "ls": Entry("commands.zone", "ls", "List DNS zones", "list"),
+        "rm": Entry("commands.zone", "rm", "Stop keeping the records of one or more zones", "remove"),
+    },
+    help="Manage the DNS zones of domains",
+    epilog="\b\nExample:\n  pyswarm domain zone ls",
+    no_args_is_help=True,
+)
+
+
+@command("add", "pyswarm domain zone add example.org --provider cloudflare --secret dns-token")
+@click.argument("name", metavar="ZONE")
+@click.option(
+    "--provider",
+    required=True,
+    type=click.Choice(("cloudflare", "hetzner", "rfc2136")),
+    help="Who serves the zone",
+)
+@click.option("--secret", required=True, metavar="NAME", help="Secret with the API token or the TSIG key")
+@click.option(
+    "--server", default="", help="Primary server for rfc2136, as HOST[:PORT]; for others, another API URL"
+)
+@pass_client
+def add(client: Client, name: str, provider: str, secret: str, server: str) -> None:
+    """Have the swarm keep an A record of each healthy host for all its domains in a zone. Adding a zone again
+    changes its settings."""
+    from pyswarm.common.domains import parse_name  # the stored types make each command start slower
+
+    require_release(client, _FIRST_RELEASE, "keep no DNS records")
+    client.post(_PATH, {"Name": name, "Provider": provider, "Secret": secret, "Server": server})
+    added = _when_checked(client, parse_name(name))
+    if added["Error"]:
+        raise CliError(
+            f"zone {name} was added, but its records cannot be updated: {added['Error']}; "
+            "check that the credentials may change them"
+        )
+    warn(added)
+    emit(added["Name"])
+
+
+def _when_checked(client: Client, name: str) -> Any:
+    deadline_s = time.monotonic() + _WAIT_S
+    while time.monotonic() < deadline_s:
+        found = next((each for each in client.get(_PATH) if each["Name"] == name), None)
+        if found is None:
+            raise CliError(f"zone {name} was removed meanwhile")
+        if found["CheckedAt"]:
+            return found
+        time.sleep(_POLL_S)
+    raise CliError(f"zone {name} was added, but its records are not updated yet: see 'pyswarm domain zone ls'")
+
+
+@command("ls", "pyswarm domain zone ls")
+@click.option("--format", "form", help="'json', 'table TEMPLATE' or a Go template")
+@click.option("-q", "--quiet", is_flag=True, help="Only display names")
+@pass_client
+@may_be_stale
+def ls(client: Client, form: str | None, quiet: bool) -> None:
+    """List DNS zones, with the hosts that their records name."""
+    zones = client.get(_PATH)
+    if quiet:
+        emit_lines([each["Name"] for each in zones])
+    else:
+        list_rows([_row(each) for each in zones], _COLUMNS, form, tuple(_COLUMNS))
+
+
+def _row(found: Any) -> Row:
+    problems = [found["Error"]] if found["Error"] else [text.partition(": ")[0] for text in found["Warnings"]]
+    return {
+        "Name": found["Name"],
+        "Provider": found["Provider"],
+        "Domains": str(len(found["Names"])),
+        "Hosts": abridged([host["Hostname"] for host in found["Hosts"] if host["Published"]]),
+        "Status": abridged(problems, 1) or ("up to date" if found["CheckedAt"] else "updating"),
+    }
+
+
+@command("rm", "pyswarm domain zone rm example.org")
+@click.argument("names", metavar="ZONE [ZONE...]", nargs=-1, required=True)
+@pass_client
+def rm(client: Client, names: tuple[str, ...]) -> None:
+    """Stop keeping the records of zones. The records stay as they are."""
+    each(names, lambda name: client.delete(f"{_PATH}/{quote(name, safe='')}"))

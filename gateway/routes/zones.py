@@ -1,0 +1,49 @@
+"""``/pyswarm/zones``: the DNS zones in which the swarm keeps the records of its domains."""
+
+import msgspec
+from aiohttp import web
+
+from pyswarm.common.types.zone import ZoneStatus
+from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
+from pyswarm.gateway.docker_json.fields import convert, decode_json
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2 as pb
+
+
+class _NewZone(msgspec.Struct, rename="pascal"):
+    name: str = ""
+    provider: str = ""
+    secret: str = ""
+    server: str = ""
+
+
+async def listing(request: web.Request) -> web.Response:
+    """Lists the zones, with the hosts that each has."""
+    control = await request.app[BACKEND].control()
+    reply = await control.call(calls.LIST_ZONES, pb.ListDomainsRequest(stale=flag(request, "stale")))
+    return json_response([msgspec.msgpack.decode(data, type=ZoneStatus) for data in reply.objects])
+
+
+async def add(request: web.Request) -> web.Response:
+    """Adds a zone once its provider has answered, and does not wait for its records."""
+    zone = convert(decode_json(await request.read()), _NewZone, "zone")
+    control = await request.app[BACKEND].control()
+    await control.call(
+        calls.ADD_ZONE,
+        pb.AddZoneRequest(ref=zone.name, provider=zone.provider, secret=zone.secret, server=zone.server),
+    )
+    return web.Response(status=204)
+
+
+async def remove(request: web.Request) -> web.Response:
+    """Forgets a zone, and leaves its records."""
+    control = await request.app[BACKEND].control()
+    await control.call(calls.REMOVE_ZONE, pb.RemoveRequest(ref=request.match_info["name"]))
+    return web.Response(status=204)
+
+
+ROUTES = (
+    Route("GET", "/pyswarm/zones", listing, "viewer"),
+    Route("POST", "/pyswarm/zones", add),
+    Route("DELETE", "/pyswarm/zones/{name}", remove),
+)

@@ -1,0 +1,86 @@
+"""Adds, lists and removes the DNS zones in which the swarm keeps records."""
+
+from msgspec.structs import replace
+
+from pyswarm.common.domains import parse_name
+from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, Unavailable
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.text import excerpt
+from pyswarm.common.types import Secret, timestamp
+from pyswarm.common.types.zone import Zone, ZoneSpec
+from pyswarm.manager.access.users import callers_view
+from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.reads import wait_until_readable
+from pyswarm.manager.control.replies import list_reply
+from pyswarm.manager.resources.zones.provider import ask_provider
+from pyswarm.manager.resources.zones.secrets import require_no_service
+from pyswarm.manager.resources.zones.settings import request_for
+from pyswarm.manager.resources.zones.status import zone_status
+from pyswarm.manager.store.leading.leadership import RaftLeadership
+from pyswarm.manager.store.state import Store, Transaction, View
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2 as pb
+
+MAX_ZONES = 100
+
+
+class ZoneControl:
+    """The leader's `ZoneLoop` does the rest."""
+
+    def __init__(self, store: Store, raft: RaftLeadership, clock: Clock) -> None:
+        self._store = store
+        self._raft = raft
+        self._clock = clock
+
+    @handles(calls.LIST_ZONES, local=lambda request: request.stale)
+    async def statuses(self, request: pb.ListDomainsRequest, _context: Context) -> pb.ListReply:
+        """All zones by name, with the hosts that they have."""
+        await wait_until_readable(self._store, self._raft, request.stale)
+        view, now = callers_view(self._store.view), timestamp(self._clock.now())
+        return list_reply(zone_status(view, zone, now) for zone in sorted(view.zones.values(), key=lambda z: z.id))
+
+    @handles(calls.ADD_ZONE)
+    async def add(self, request: pb.AddZoneRequest, _context: Context) -> pb.Empty:
+        """Stores a zone that can be read. One that is known gets the new settings, and keeps its records."""
+        name = parse_name(request.ref)
+        await self._raft.read_barrier()
+        secret = _secret(self._store.view, request.secret)
+        spec = ZoneSpec(request.provider, secret.id, request.server)
+        try:
+            await ask_provider(request_for(name, spec, self._store.view.secrets.versions(secret.id)[-1]))
+        except Unavailable as exc:
+            raise FailedPrecondition(f"cannot read the zone {name}: {exc}") from exc
+
+        def build(tx: Transaction) -> None:
+            _secret(tx.view, request.secret)
+            if stored := tx.view.zones.get(name):
+                tx.update(replace(stored, spec=spec, checked_at=None, error=""))
+            elif len(tx.view.zones) >= MAX_ZONES:
+                raise FailedPrecondition(f"the swarm has {MAX_ZONES} zones already, and no more are possible")
+            else:
+                tx.create(Zone(id=name, name=name, spec=spec))
+
+        await self._store.update(build, reason=f"add the zone {name}")
+        return pb.Empty()
+
+    @handles(calls.REMOVE_ZONE)
+    async def remove(self, request: pb.RemoveRequest, _context: Context) -> pb.Empty:
+        """Forgets a zone. Its records stay, so that its sites do."""
+        name = parse_name(request.ref)
+
+        def build(tx: Transaction) -> None:
+            if (zone := tx.view.zones.get(name)) is None:
+                raise NotFound(f"zone {name} not found")
+            tx.delete(zone)
+
+        await self._store.update(build, reason=f"remove the zone {name}")
+        return pb.Empty()
+
+
+def _secret(view: View, name: str) -> Secret:
+    """Raises unless a zone can have the secret."""
+    secret = view.secrets.by_name(name)
+    if secret is None or not view.secrets.versions(secret.id):
+        raise InvalidArgument(f"secret not found: {excerpt(name)}")
+    require_no_service(view, secret)
+    return secret

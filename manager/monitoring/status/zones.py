@@ -1,0 +1,36 @@
+"""The problems of DNS zones. Pure."""
+
+from collections.abc import Iterator
+
+from pyswarm.common.types.status import Problem, Severity
+from pyswarm.manager.monitoring.status.wording import command, sentence
+from pyswarm.manager.resources.zones.status import secret_name, zone_warnings
+from pyswarm.manager.store.state import View
+
+
+def zone_problems(view: View) -> Iterator[Problem]:
+    """A user who is limited to stacks has no zones in ``view``."""
+    for zone in view.zones.values():
+        if zone.error:
+            replace_secret = command("secret", "update", secret_name(view, zone), "FILE")
+            yield Problem(
+                id=f"domain/{zone.name}/zone",
+                severity=Severity.WARNING,
+                kind="domain",
+                name=zone.name,
+                title=f"The DNS records of {zone.name} cannot be updated",
+                cause="New names get no records, and a dead host keeps them.",
+                detail=zone.error,
+                remedy="Check that the managers reach the provider, and that the credentials may change the zone. "
+                f"'{replace_secret}' replaces them. The swarm tries again every minute.",
+            )
+        for warning in zone_warnings(zone, tuple(view.nodes.values())):
+            yield Problem(
+                id=f"domain/{zone.name}/zone/{warning.key}",
+                severity=Severity.WARNING,
+                kind="domain",
+                name=zone.name,
+                title=warning.title,
+                cause=sentence(warning.cause),
+                remedy=sentence(warning.remedy),
+            )

@@ -1,0 +1,1 @@
+"""Keeps the DNS records of domains at the providers of their zones."""

@@ -1,0 +1,171 @@
+"""The leader's loop that keeps the records of each zone up to date."""
+
+import asyncio
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from datetime import datetime
+from functools import partial
+
+from msgspec.structs import replace
+
+from pyswarm.common.errors import InvalidArgument, NotFound, NotLeader, OutcomeUnknown, Unavailable
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.backoff import Backoff
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.types import Node, Secret, Service
+from pyswarm.common.types.domain_certificate import DomainCertificate
+from pyswarm.common.types.zone import Zone
+from pyswarm.manager.resources.zones import hosts, plan
+from pyswarm.manager.resources.zones.provider import Provider, ask_provider
+from pyswarm.manager.resources.zones.settings import request_for
+from pyswarm.manager.store.state import Event, Store, StoreLoop, Transaction, View
+
+log = get_logger("zones")
+
+#: How often a zone is read for what others have changed, and how often while somebody may be mending a name.
+CHECK_INTERVAL_S, CONFLICT_INTERVAL_S = 600.0, 120.0
+#: Resolvers remember for long that a name does not exist, so it outlasts a ``down`` that is followed by an ``up``.
+KEEP_UNUSED_S = 300.0
+_FIRST_RETRY_S, _LONGEST_RETRY_S = 5.0, 60.0
+#: Each has a child process of some 40 MB.
+_MAX_JOBS = 4
+
+
+@dataclass
+class _Progress:
+    """Of one zone. ``inputs`` are all that the last attempt depended on."""
+
+    inputs: object = None
+    due_s: float = 0.0
+    backoff: Backoff = field(default_factory=lambda: Backoff(_FIRST_RETRY_S, _LONGEST_RETRY_S))
+    unused_since_s: dict[str, float] = field(default_factory=dict)
+
+
+class ZoneLoop(StoreLoop):
+    """Each zone has its own job, so that a provider that hangs delays no other. Waiting times begin anew with each
+    leader, and so depend on no wall clock."""
+
+    name = "zones"
+
+    def __init__(self, store: Store, clock: Clock, provider: Provider = ask_provider) -> None:
+        super().__init__(store, clock)
+        self._provider = provider
+        self._owner = TaskGroupOwner(self.name)
+        self._jobs: dict[str, asyncio.Task[None]] = {}
+        self._progress: dict[str, _Progress] = {}
+        self._healthy_since_s: dict[str, float] = {}
+        self._broken_since_s: dict[str, float] = {}
+        self._check_at_s = 0.0
+
+    async def run(self) -> None:
+        self._owner, self._jobs, self._progress = TaskGroupOwner(self.name), {}, {}
+        self._healthy_since_s, self._broken_since_s = {}, {}
+        try:
+            await super().run()
+        finally:
+            await self._owner.stop()
+
+    async def begin(self, view: View) -> None:
+        self._check_at_s = 0.0
+
+    def handle(self, event: Event) -> None:
+        has_domains = any(isinstance(obj, Service) and obj.endpoint.domains for obj in (event.old, event.new))
+        if has_domains or isinstance(event.obj, Zone | Node | Secret | DomainCertificate):
+            self._check_at_s = 0.0
+
+    async def tick(self) -> None:
+        view, now_s = self.store.view, self.clock.monotonic()
+        if not len(view.zones) and not self._progress:
+            return
+        if now_s >= self._check_at_s:
+            self._check_at_s = now_s + CHECK_INTERVAL_S
+            self._check(view, now_s)
+        self.wake_in(self._check_at_s - now_s)
+
+    def _check(self, view: View, now_s: float) -> None:
+        self._progress = {zone.id: self._progress.get(zone.id) or _Progress() for zone in view.zones.values()}
+        for name in self._jobs.keys() - self._progress.keys():
+            self._jobs[name].cancel()
+        nodes = tuple(view.nodes.values()) if self._progress else ()
+        healthy, broken = (
+            [node.id for node in nodes if test(node)] for test in (hosts.is_healthy, hosts.is_broken)
+        )
+        healthy_for_s = self._ages(self._healthy_since_s, healthy, hosts.ADD_AFTER_S, now_s)
+        broken_for_s = self._ages(self._broken_since_s, broken, hosts.DROP_AFTER_S, now_s)
+        used = plan.names_by_zone(view)
+        for zone in view.zones.values():
+            progress, names = self._progress[zone.id], used.get(zone.id, set())
+            unused_for_s = self._ages(progress.unused_since_s, zone.addrs.keys() - names, KEEP_UNUSED_S, now_s)
+            names |= {name for name, age_s in unused_for_s.items() if age_s < KEEP_UNUSED_S}
+            addrs = hosts.chosen_addrs(zone, nodes, healthy_for_s, broken_for_s)
+            wanted = plan.wanted_records(view, zone, names, addrs)
+            inputs = wanted, zone.spec, [version.id for version in view.secrets.versions(zone.spec.secret_id)]
+            if inputs == progress.inputs and now_s < progress.due_s and zone.checked_at is not None:
+                self._check_at_s = min(self._check_at_s, progress.due_s)
+            elif zone.id not in self._jobs and len(self._jobs) < _MAX_JOBS:
+                progress.inputs = inputs
+                job = self._jobs[zone.id] = self._owner.spawn(self._attempt(zone, wanted, progress), zone.id)
+                job.add_done_callback(partial(self._job_ended, zone.id))
+
+    def _ages(
+        self, since_s: dict[str, float], keys: Iterable[str], limit_s: float, now_s: float
+    ) -> dict[str, float]:
+        """How long each key has been among ``keys``. There is another check when one reaches the limit."""
+        present = {key: since_s.get(key, now_s) for key in keys}
+        since_s.clear()
+        since_s.update(present)
+        ages_s = {key: now_s - at_s for key, at_s in present.items()}
+        self._check_at_s = min([self._check_at_s, *(now_s + limit_s - s for s in ages_s.values() if s < limit_s)])
+        return ages_s
+
+    def _job_ended(self, name: str, _task: asyncio.Task[None]) -> None:
+        self._jobs.pop(name, None)
+        self._check_at_s = 0.0
+        self.wake_in(0)
+
+    async def _attempt(self, zone: Zone, wanted: plan.Wanted, progress: _Progress) -> None:
+        try:
+            try:
+                has_conflicts = await self._update_records(zone, wanted)
+            except (InvalidArgument, Unavailable) as exc:
+                error = str(exc)
+                log.warning("cannot update the DNS records", zone=zone.name, reason=error)
+                progress.due_s = self.clock.monotonic() + progress.backoff.next_s()
+                await self._change(zone, lambda stored, now: replace(stored, checked_at=now, error=error))
+            else:
+                progress.backoff.reset()
+                interval_s = CONFLICT_INTERVAL_S if has_conflicts else CHECK_INTERVAL_S
+                progress.due_s = self.clock.monotonic() + interval_s
+        except (NotFound, NotLeader, OutcomeUnknown, Unavailable):
+            progress.inputs = None
+            await self.clock.sleep(_FIRST_RETRY_S)
+
+    async def _update_records(self, zone: Zone, wanted: plan.Wanted) -> bool:
+        """Returns whether a name has the records of others."""
+        versions = self.store.view.secrets.versions(zone.spec.secret_id)
+        if not versions:
+            raise InvalidArgument("the zone's secret is gone")
+        request = request_for(zone.name, zone.spec, versions[-1])
+        reply = await self._provider(request)
+        todo = plan.plan_changes(zone, wanted, reply.records)
+        if todo.changes:
+            await self._change(zone, lambda stored, now: plan.before_changes(stored, todo, now))
+            await self._provider(replace(request, changes=todo.changes))
+            log.info("updated DNS records", zone=zone.name, changes=len(todo.changes), addrs=wanted.addrs)
+        servers = plan.nameservers(request, reply)
+        await self._change(
+            zone, lambda stored, now: replace(plan.after_changes(stored, wanted, todo, now), nameservers=servers)
+        )
+        return bool(todo.conflicts)
+
+    async def _change(self, zone: Zone, change: Callable[[Zone, datetime], Zone]) -> None:
+        """Raises NotFound if the zone was removed, or given another spec."""
+
+        def build(tx: Transaction) -> None:
+            stored = tx.view.zones.get(zone.id)
+            if stored is None or stored.spec != zone.spec:
+                raise NotFound(f"zone {zone.name} not found")
+            tx.update(change(stored, tx.now))
+
+        await self.store.update(build, reason="DNS records")

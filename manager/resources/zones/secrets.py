@@ -1,0 +1,45 @@
+"""Keeps the credentials of zones to admins. Pure.
+
+Whoever may change a service can read its secrets, so a zone's secret is no service's.
+"""
+
+from pyswarm.common.docker.secret_versions import file_of
+from pyswarm.common.errors import InUse, InvalidArgument, PermissionDenied
+from pyswarm.common.types import Config, Secret, Service, User
+from pyswarm.common.types.zone import Zone
+from pyswarm.manager.resources.zones.settings import read_credentials
+from pyswarm.manager.store.state.references import keys_in, users_of
+from pyswarm.manager.store.state.view import View
+
+
+def require_no_service(view: View, secret: Secret) -> None:
+    """Raises InUse if a service has the secret, or would get it by a rollback."""
+    for service in users_of(view, secret, previous=True):
+        raise InUse(f"service {service.spec.name} has the secret {secret.spec.name}: give the zone one of its own")
+
+
+def require_no_zone_secret(view: View, service: Service) -> None:
+    """Raises InvalidArgument if the service would get the credentials of a zone."""
+    for kind, version in keys_in(service.spec) if len(view.zones) else ():
+        if kind == "secret" and _zones_of(view, version) and (secret := view.secrets.get(version)):
+            raise InvalidArgument(
+                f"secret {secret.spec.name} has the credentials of a DNS zone: give the service one of its own"
+            )
+
+
+def require_no_zone(view: View, file: Secret | Config) -> None:
+    """Raises InUse if a zone needs the secret."""
+    for zone in _zones_of(view, file.id):
+        raise InUse(f"secret '{file.spec.name}' is in use by the DNS zone {zone.name}")
+
+
+def check_new_credentials(view: View, file: Secret | Config, data: bytes, caller: User | None) -> None:
+    """Raises unless the caller may give the zones that have the secret this content."""
+    for zone in _zones_of(view, file.id):
+        if caller is not None and caller.role != "admin":
+            raise PermissionDenied(f"secret {file.spec.name} has the credentials of a DNS zone: ask an admin")
+        read_credentials(zone.spec.provider, file.spec.name, data)
+
+
+def _zones_of(view: View, version_id: str) -> list[Zone]:
+    return [zone for zone in view.zones.values() if zone.spec.secret_id == file_of(version_id)]

@@ -1,0 +1,67 @@
+"""What an admin gives for a zone, and how a zone is stored."""
+
+from pathlib import Path
+
+import msgspec
+import pytest
+from support.bind import KEY, SECRET
+
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.formats import format_of
+from pyswarm.common.types import Secret, SecretSpec, timestamp
+from pyswarm.common.types.zone import Withdrawal, Zone, ZoneSpec
+from pyswarm.manager.resources.zones.protocol import Request
+from pyswarm.manager.resources.zones.settings import request_for
+from pyswarm.manager.store.state import entry
+
+NOW = timestamp(1_700_000_000)
+ZONE = Zone(
+    id="example.org",
+    name="example.org",
+    spec=ZoneSpec("rfc2136", "key1", "192.0.2.53"),
+    addrs={"example.org": ("192.0.2.1",)},
+    challenges={"_acme-challenge.example.org": ("abc",)},
+    conflicts={"blog.example.org": "CNAME example.net"},
+    withdrawals=(Withdrawal("192.0.2.2", NOW, NOW),),
+    cached_until=NOW,
+    nameservers=(("192.0.2.53", 53),),
+    checked_at=NOW,
+    error="refused",
+)
+
+
+def read(provider: str, server: str, content: str) -> Request:
+    secret = Secret(id="s", spec=SecretSpec(name="dns", data=content.encode()))
+    return request_for("example.org", ZoneSpec(provider, "s", server), secret)
+
+
+@pytest.mark.parametrize(
+    ("server", "host", "port"),
+    [("ns.example.org", "ns.example.org", 53), ("2001:db8::1", "2001:db8::1", 53), ("[::1]:5353", "::1", 5353)],
+)
+def test_a_primary_server_may_have_a_port(server: str, host: str, port: int) -> None:
+    request = read("rfc2136", server, KEY)
+    assert (request.server, request.port, request.credentials.secret) == (host, port, SECRET)
+    assert SECRET not in repr(request)
+
+
+@pytest.mark.parametrize(
+    ("provider", "server", "content", "said"),
+    [
+        ("route53", "", "token-0123456789", "unknown provider"),
+        ("cloudflare", "", "token-0123456789\nmore", "API token, and nothing else"),
+        ("cloudflare", "http://api.example.org", "token-0123456789", "https://"),
+        ("hetzner", "https://ann:pw@api.example.org", "token-0123456789", "https://"),
+        ("rfc2136", "ns.example.org:99999", KEY, "HOST"),
+        ("rfc2136", "ns.example.org", KEY.replace("sha256", "md5"), "no TSIG key"),
+    ],
+)
+def test_wrong_settings_are_refused(provider: str, server: str, content: str, said: str) -> None:
+    with pytest.raises(InvalidArgument, match=said):
+        read(provider, server, content)
+
+
+def test_the_encoding_has_not_changed() -> None:
+    golden = Path(__file__).parents[4] / "golden" / "state" / "zone_v5.hex"
+    assert entry.decode_object("zone", msgspec.Raw(bytes.fromhex(golden.read_text()))) == ZONE
+    assert format_of(ZONE) == 5
