@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from pyswarm.common.docker.labels import DOMAIN_ALLOW_LABEL, DOMAIN_AUTH_LABEL
-from pyswarm.common.domains import lost_protection, names_of
+from pyswarm.common.domains import lost_protection, names_of, wildcard_of
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Domain, DomainOptions, ServiceSpec
 
@@ -31,7 +31,7 @@ def dropped_labels(before: ServiceSpec, after: ServiceSpec) -> Iterator[str]:
 
 def paths_to_close(before: Site, sites: Collection[Site]) -> list[Domain]:
     """The protected paths of ``before`` that none of ``sites`` has any more, while their name is still served.
-    One whose requests keep the very same protection stays open."""
+    Below a wildcard that includes a whole name. One whose requests keep the very same protection stays open."""
     if not before.options.is_protected:
         return []
     routes = _routes(sites)
@@ -39,7 +39,7 @@ def paths_to_close(before: Site, sites: Collection[Site]) -> list[Domain]:
     return [
         domain
         for domain in before.domains
-        if domain.path and domain.name in names and domain not in routes
+        if domain not in routes and ((domain.path and domain.name in names) or wildcard_of(domain.name) in names)
         if (site := _serving(domain, routes)) is None
         or (site.options.auth, site.options.allow) != (before.options.auth, before.options.allow)
     ]
@@ -49,10 +49,29 @@ def closed_warnings(domains: Sequence[Domain]) -> Iterator[str]:
     """The warning for paths that a change closes."""
     if domains:
         paths = list(map(str, domains))
+        words = " ".join(map(shell_word, paths))
         yield (
             f"requests for {abridged(paths)} get 403 until a service has that path again; "
-            f"'pyswarm domain release {' '.join(paths)}' leaves them to the service of a shorter path"
+            f"'pyswarm domain release {words}' leaves them to the service of a shorter path"
         )
+
+
+def shell_word(domain: str) -> str:
+    """A domain in a command that a message has in single quotes."""
+    return f'"{domain}"' if "*" in domain else domain
+
+
+def shadowed_paths(wildcard: Site, sites: Collection[Site]) -> Iterator[str]:
+    """The warnings for the protected paths of a wildcard whose requests an exact name takes, with less
+    protection."""
+    covered = [
+        Domain(name, domain.path)
+        for name in names_of(_routes(sites))
+        for domain in wildcard.domains
+        if domain.path and domain.name == wildcard_of(name)
+    ]
+    for warning in exposed_paths(wildcard._replace(domains=tuple(covered)), sites):
+        yield f"an exact name wins over the wildcard of {wildcard.service}, so {warning}"
 
 
 def exposed_paths(absent: Site, sites: Collection[Site]) -> Iterator[str]:
@@ -64,7 +83,7 @@ def exposed_paths(absent: Site, sites: Collection[Site]) -> Iterator[str]:
     exposed: dict[tuple[str, str], list[str]] = {}
     for domain in absent.domains:
         site = _serving(domain, routes)
-        if site is None or site.service == absent.service or domain.name in site.options.redirects:
+        if site is None or site.service == absent.service or _redirects(site, domain.name):
             continue
         if lost := [label for label in _protection(absent) if label not in _protection(site)]:
             exposed.setdefault((site.service, " and ".join(lost)), []).append(str(domain))
@@ -83,7 +102,12 @@ def _serving(domain: Domain, routes: Mapping[Domain, Site]) -> Site | None:
 def _prefixes(domain: Domain) -> Iterator[Domain]:
     """The routes that match the domain, in the proxy's order."""
     segments = domain.path.split("/")
-    return (Domain(domain.name, "/".join(segments[:count])) for count in range(len(segments), 0, -1))
+    for name in (domain.name, wildcard_of(domain.name)):
+        yield from (Domain(name, "/".join(segments[:count])) for count in range(len(segments), 0, -1))
+
+
+def _redirects(site: Site, name: str) -> bool:
+    return (name if name in names_of(site.domains) else wildcard_of(name)) in site.options.redirects
 
 
 def _protection(site: Site) -> list[str]:

@@ -1,7 +1,7 @@
 """Reads the labels that give a service its domains. Pure, and shared by the client and the managers.
 
-Every function that parses raises InvalidArgument. What it returns has only characters that mean nothing special in
-haproxy's configuration, maps and runtime API, or in a file name.
+Every function that parses raises InvalidArgument. What it returns has, but for the star of a wildcard, only
+characters that mean nothing special in haproxy's configuration, maps and runtime API, or in a file name.
 """
 
 import re
@@ -124,6 +124,8 @@ def read_labels(labels: Mapping[str, str]) -> DomainLabels:
         port = next(iter(ports.values()))  # else a task would have to listen on its image's port as well
     for name in set(options.redirects).intersection(names_of(ports)):
         raise InvalidArgument(f"{name} is both a domain and a redirect of the service: remove it from one of them")
+    if options.redirects and is_wildcard(first := next(iter(ports)).name):
+        raise InvalidArgument(f"redirects go to the first domain, so put a name before the wildcard {first}")
     return DomainLabels((*ports, *map(Domain, options.redirects)), port, certificate, options, target)
 
 
@@ -180,6 +182,17 @@ def parse_name(text: str) -> str:
     return _name(text.strip(), text)
 
 
+def is_wildcard(name: str) -> bool:
+    """Whether the name stands for all that have one more label than the rest of it, as in a certificate."""
+    return name.startswith("*.")
+
+
+def wildcard_of(name: str) -> str:
+    """The wildcard that would cover an exact name; empty for a wildcard, and for a name without a dot."""
+    parent = name.partition(".")[2]
+    return f"*.{parent}" if parent and not is_wildcard(name) else ""
+
+
 def is_private_name(name: str) -> bool:
     """Whether no public CA can sign the name."""
     return "." not in name or name.endswith(_PRIVATE_SUFFIXES)
@@ -191,20 +204,21 @@ def may_run_proxy(node: Node) -> bool:
 
 
 def _name(name: str, given: str) -> str:
-    if "*" in name:
-        raise _invalid(given, "wildcards are not supported, give each name")
+    star, name = ("*.", name[2:]) if is_wildcard(name) else ("", name)
     if "," in name or len(name.split()) > 1:
         raise _invalid(
             given, f"give one name to each option; in the label {DOMAIN_LABEL}, put commas between them"
         )
+    if "*" in name or (star and "." not in name.removesuffix(".")):
+        raise _invalid(given, "a wildcard is * and at least two more parts, as in *.example.org")
     if name.count(":") > 1:
         raise _invalid(given, "it must be a name, not an IP address")
     if ":" in name:
         raise _invalid(given, "it must not have a port")
-    name = (name.lower() if name.isascii() else _to_ascii(name, given)).removesuffix(".")
+    name = star + (name.lower() if name.isascii() else _to_ascii(name, given)).removesuffix(".")
     if len(name) > MAX_HOSTNAME_CHARS:
         raise _invalid(given, f"the name has {len(name)} characters, at most {MAX_HOSTNAME_CHARS} are allowed")
-    parts = name.split(".")
+    parts = name.removeprefix(star).split(".")
     if not all(map(_NAME_PART.fullmatch, parts)):
         raise _invalid(
             given, "each part of a name has 1 to 63 letters, digits and hyphens, and no hyphen at its ends"

@@ -81,6 +81,8 @@ COMPOSE_BUILDS: Final = 5
 CACHE_VOLUMES: Final = 5
 #: The swarm remembers the protected paths that have lost their service, and keeps them closed.
 CLOSED_PATHS: Final = 5
+#: Domains are wildcards. An earlier proxy would leave out their services.
+WILDCARD_DOMAINS: Final = 5
 #: The leader corrects times that a wrong clock has put into the future.
 REDATED_BACKUPS: Final = 5
 #: A volume remembers that its retention waits after a jump of the clock.

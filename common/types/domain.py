@@ -1,16 +1,18 @@
 """The domains under which the proxy serves services, and the swarm's settings for HTTPS."""
 
-from pyswarm.common.types.base import Object
+from typing import Annotated
+
+from pyswarm.common.types.base import Object, Since
 
 
 class Domain(Object, frozen=True, order=True):
     """A name, and the path below it that a service answers for, as ``common.domains`` normalizes them.
 
-    ``name`` is ASCII in lower case, without a trailing dot. ``path`` is empty for the whole name; otherwise it
-    begins with a slash and does not end with one.
+    ``name`` is ASCII in lower case, without a trailing dot, and may begin with ``*.``. ``path`` is empty for the
+    whole name; otherwise it begins with a slash and does not end with one.
     """
 
-    name: str
+    name: Annotated[str, Since(5, when=lambda name: name.startswith("*."))]
     path: str = ""
 
     def __str__(self) -> str:

@@ -46,6 +46,8 @@ class AcmeOrder(Object, frozen=True):
     url: str = ""
     key: bytes = b""
     created_at: datetime = EPOCH
+    #: The answer to its DNS-01 challenge, which the name's zone has for as long as the order is stored.
+    txt_value: Annotated[str, Since(5)] = ""
 
     def __repr__(self) -> str:
         return f"AcmeOrder(url={self.url!r})"

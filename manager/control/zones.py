@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from pyswarm.common.domains import parse_name
+from pyswarm.common.domains import is_wildcard, parse_name
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, Unavailable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.text import excerpt
@@ -12,6 +12,7 @@ from pyswarm.manager.access.users import callers_view
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.reads import wait_until_readable
 from pyswarm.manager.control.replies import list_reply
+from pyswarm.manager.resources.zones.plan import zone_of
 from pyswarm.manager.resources.zones.provider import ask_provider
 from pyswarm.manager.resources.zones.secrets import require_no_service
 from pyswarm.manager.resources.zones.settings import request_for
@@ -43,6 +44,8 @@ class ZoneControl:
     async def add(self, request: pb.AddZoneRequest, _context: Context) -> pb.Empty:
         """Stores a zone that can be read. One that is known gets the new settings, and keeps its records."""
         name = parse_name(request.ref)
+        if is_wildcard(name):
+            raise InvalidArgument(f"a zone is no wildcard: add {name.removeprefix('*.')}")
         await self._raft.read_barrier()
         secret = _secret(self._store.view, request.secret)
         spec = ZoneSpec(request.provider, secret.id, request.server)
@@ -59,6 +62,15 @@ class ZoneControl:
                 raise FailedPrecondition(f"the swarm has {MAX_ZONES} zones already, and no more are possible")
             else:
                 tx.create(Zone(id=name, name=name, spec=spec))
+            # Orders that have failed may succeed with DNS-01.
+            for record in list(tx.view.domain_certificates.values()):
+                if (
+                    record.is_used
+                    and record.failure
+                    and (zone := zone_of(tx.view, record.name))
+                    and zone.id == name
+                ):
+                    tx.update(replace(record, is_renewal_requested=True))
 
         await self._store.update(build, reason=f"add the zone {name}")
         return pb.Empty()

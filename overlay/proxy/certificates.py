@@ -1,19 +1,23 @@
 """Keeps a certificate that haproxy could not load out of its files, where it would stop haproxy for all names."""
 
 import asyncio
+import base64
 import os
 import re
 import ssl
 from collections.abc import Mapping
+from contextlib import suppress
 
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.overlay.proxy.state import digest
+from pyswarm.overlay.proxy.state import RSA_MARK, digest
 from pyswarm.overlay.proxy.words import is_plain
 
 log = get_logger("proxy")
 
 _BLOCK = re.compile(r"-----BEGIN ([A-Z0-9 ]+)-----([A-Za-z0-9+/=\s]+)-----END \1-----")
 _LINE_CHARS = 64
+#: The object identifier rsaEncryption, in DER. Signatures by RSA have others.
+_RSA_KEY = bytes.fromhex("06092a864886f70d010101")
 
 
 class CertificateFilter:
@@ -31,7 +35,7 @@ class CertificateFilter:
         pems = {}
         self._refused = {name: version for name, version in self._refused.items() if name in offered}
         for name, pem in offered.items():
-            version = digest(pem)
+            version = digest(pem) + (RSA_MARK if _has_rsa_key(pem) else "")
             if version in (present.get(name), self._refused.get(name)) or not is_plain(name):
                 continue
             try:
@@ -41,6 +45,13 @@ class CertificateFilter:
                 log.warning("the proxy cannot use a certificate", domain=name, reason=str(exc))
                 self._refused[name] = version
         return versions, pems
+
+
+def _has_rsa_key(pem: str) -> bool:
+    leaf = next((block[2] for block in _BLOCK.finditer(pem) if block[1] == "CERTIFICATE"), "")
+    with suppress(ValueError):
+        return _RSA_KEY in base64.b64decode(leaf)
+    return False
 
 
 def _loadable(pem: str) -> str:

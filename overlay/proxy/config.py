@@ -9,13 +9,14 @@ REFUSED_STREAM, and clients would then repeat a request that has run. Each reque
 the two, as haproxy answers with 502 only if a connection is new.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from pyswarm.common.types.proxy import ProxySettings
 from pyswarm.overlay.proxy import grpc, hold, logins, options
 from pyswarm.overlay.proxy.log_format import log_lines, task_log_lines
 from pyswarm.overlay.proxy.names import ADMIN_SOCKET, CONFIG_FILE, HTTP_BIND, HTTPS_BIND, SOCKETS_DIR
 from pyswarm.overlay.proxy.state import ProxyState, digest
+from pyswarm.overlay.proxy.wildcards import exclusions, with_inherited_paths
 from pyswarm.overlay.types.proxy import ProxyServer
 
 ROUTES_FILE = "routes.map"
@@ -111,6 +112,12 @@ _FIND_ROUTE = (
     "http-request set-var(txn.path) path",
     f"http-request set-var(txn.route) var(txn.host),concat(,txn.path,/),map_beg({ROUTES_FILE})"
     " unless { var(txn.host) -m sub / }",
+    "http-request set-var(txn.name) var(txn.host)",
+    # Only a name without any route is left to its wildcard.
+    "http-request set-var(txn.name) 'var(txn.host),regsub(\"^[a-z0-9_-]+[.]\",*.)'"
+    " unless { var(txn.route) -m found }",
+    f"http-request set-var(txn.route) var(txn.name),concat(,txn.path,/),map_beg({ROUTES_FILE})"
+    " if !{ var(txn.route) -m found } !{ var(txn.name) -m sub / }",
     *options.PROTECT_SPELLINGS,
 )
 
@@ -138,11 +145,14 @@ _PASSIVE_CHECK = "check observe layer4 error-limit 1 on-error mark-down inter 24
 
 def files(state: ProxyState) -> dict[str, str]:
     """The text of each file but the certificates."""
+    excluded = exclusions(state.certificates)
     return {
         **{file: "".join(f"{key} {value}\n" for key, value in each.items()) for file, each in maps(state).items()},
         logins.SCRIPT_FILE: logins.SCRIPT,
         grpc.SCRIPT_FILE: grpc.SCRIPT,
-        CERTIFICATE_LIST: "".join(f"{certificate_line(name)}\n" for name in state.certificates),
+        CERTIFICATE_LIST: "".join(
+            f"{certificate_line(name, excluded.get(name, ()))}\n" for name in state.certificates
+        ),
         _NO_ANSWER_FILE: _no_answer(),
         hold.SCRIPT_FILE: hold.SCRIPT,
         CONFIG_FILE: "\n".join(_configuration(state)) + "\n",
@@ -151,7 +161,7 @@ def files(state: ProxyState) -> dict[str, str]:
 
 def maps(state: ProxyState) -> dict[str, dict[str, str]]:
     """The entries of each map. A map comes after those that its values refer to."""
-    routes, backends = route_map(state), state.backends
+    routes, backends = route_map(state), with_inherited_paths(state.backends)
     return {
         options.ALLOWED_FILE: options.allowed_map(backends.values()),
         options.STICKY_FILE: options.sticky_map({backend_name(number): backends[number] for number in backends}),
@@ -164,7 +174,7 @@ def route_map(state: ProxyState) -> dict[str, str]:
     """Maps ``NAME/PATH/`` to ``BACKEND:SERVICE`` and its options, or to ``-:SERVICE:NAME`` for a redirect. Every
     name has an entry for its root."""
     routes: dict[str, str] = {}
-    for number, backend in state.backends.items():
+    for number, backend in with_inherited_paths(state.backends).items():
         if backend.redirect:
             value = f"{_NO_SERVICE}:{backend.service_name}:{backend.redirect}"
         else:
@@ -186,9 +196,9 @@ def certificate_file(name: str) -> str:
     return f"certs/{digest(name)}.pem"
 
 
-def certificate_line(name: str) -> str:
+def certificate_line(name: str, excluded: Sequence[str] = ()) -> str:
     """A line of the list. It limits the certificate to this name, whichever others it is valid for."""
-    return f"{certificate_file(name)} {name} {name}."
+    return f"{certificate_file(name)} {name} {name}." + "".join(f" !{each} !{each}." for each in excluded)
 
 
 def server_names(name: str) -> tuple[str, str]:

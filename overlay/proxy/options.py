@@ -30,12 +30,12 @@ _FIELDS = ("allow", "secret", "users", "cookie", "timeout_s")
 #: A path that a task may take for a protected one, such as ``/%61dmin`` or ``//Admin``, gets the protected route.
 #: Else the service of a shorter path, often the same application, would serve it to everybody.
 PROTECT_SPELLINGS = (
-    f"acl has_protected_path var(txn.host),concat(/),map_str({PROTECTED_PATHS_FILE}) -m found",
+    f"acl has_protected_path var(txn.name),concat(/),map_str({PROTECTED_PATHS_FILE}) -m found",
     "http-request set-var(txn.plain_path)"
     r""" 'path,url_dec,concat(/),regsub(";[^/]*",,g),regsub("[/\x5c]+([.][/\x5c]+)*",/,g),lower'"""
     " if has_protected_path",
     "http-request deny deny_status 400 if has_protected_path !{ var(txn.plain_path) -m found }",
-    f"http-request set-var(txn.protected) var(txn.host),concat(,txn.plain_path),map_beg({PROTECTED_PATHS_FILE})"
+    f"http-request set-var(txn.protected) var(txn.name),concat(,txn.plain_path),map_beg({PROTECTED_PATHS_FILE})"
     " if { var(txn.plain_path) -m found }",
     "http-request set-var(txn.route) var(txn.protected) if { var(txn.protected) -m sub : }",
 )

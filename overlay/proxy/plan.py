@@ -4,9 +4,11 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 import msgspec
 
+from pyswarm.common.domains import is_wildcard
 from pyswarm.common.types.proxy import ProxySettings
 from pyswarm.overlay.proxy import config, hold, words
 from pyswarm.overlay.proxy.state import Backend, ProxyState, ServerKey, Withdrawn, holding, server_name
+from pyswarm.overlay.proxy.wildcards import exclusions
 from pyswarm.overlay.types.proxy import ProxyRoute
 
 #: A spare backend takes about 20 KB of memory.
@@ -59,6 +61,8 @@ def next_state(
 
 def needs_reload(present: ProxyState, desired: ProxyState) -> bool:
     """Whether the change is one that the runtime API cannot make."""
+    if exclusions(present.certificates) != exclusions(desired.certificates):
+        return True
     settings = msgspec.structs.replace(present.settings, passwords=desired.settings.passwords)
     return (settings, present.backend_count) != (desired.settings, desired.backend_count)
 
@@ -183,11 +187,16 @@ def _set_certificates(present: ProxyState, desired: ProxyState, pems: Mapping[st
 
 
 def _change_maps(present: dict[str, dict[str, str]], desired: dict[str, dict[str, str]]) -> Iterator[Command]:
-    # Longer keys come first and go last: in between, their requests would reach the service of a shorter one.
+    # Keys that win come first and go last: in between, their requests would reach the service of another one.
+    def precedence(key: str) -> tuple[bool, int]:
+        return not is_wildcard(key), len(key)
+
     for file, entries in desired.items():
         had = present[file]
-        for key in sorted((key for key, value in entries.items() if had.get(key) != value), key=len, reverse=True):
+        for key in sorted(
+            (key for key, value in entries.items() if had.get(key) != value), key=precedence, reverse=True
+        ):
             yield Command(f"{'set' if key in had else 'add'} map {file} {key} {entries[key]}")
     for file in reversed(desired):
-        for key in sorted(present[file].keys() - desired[file].keys(), key=len):
+        for key in sorted(present[file].keys() - desired[file].keys(), key=precedence):
             yield Command(f"del map {file} {key}")

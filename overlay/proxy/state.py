@@ -8,6 +8,9 @@ from pyswarm.common.types import Domain, DomainOptions
 from pyswarm.common.types.proxy import ProxySettings
 from pyswarm.overlay.types.proxy import ProxyServer
 
+#: Ends the version of a certificate with an RSA key.
+RSA_MARK = "-rsa"
+
 
 class Backend(msgspec.Struct, frozen=True):
     """A service in one of haproxy's backends. ``servers`` are its ready tasks, by `server_name`. After the last
@@ -36,7 +39,7 @@ ServerKey = tuple[int, str]
 
 class ProxyState(msgspec.Struct, frozen=True):
     """The backends are numbered from 0 to ``backend_count - 1``. haproxy cannot add one without a reload, so those
-    that are not in ``backends`` are spares. ``certificates`` has the `digest` of each name's PEM."""
+    that are not in ``backends`` are spares. ``certificates`` has a version of each name's PEM."""
 
     settings: ProxySettings
     backend_count: int = 0

@@ -12,7 +12,7 @@ from pyswarm.common.ip_networks import parse_network
 from pyswarm.common.types.proxy import ProxySettings
 from pyswarm.overlay.types.proxy import ProxyRoute
 
-_PLAIN = re.compile(r"[A-Za-z0-9._~/:-]+")
+_PLAIN = re.compile(r"[A-Za-z0-9._~/:*-]+")
 
 
 def is_plain(text: str) -> bool:

@@ -7,7 +7,7 @@ import pytest
 from support.bind import ZONE, Bind
 from support.cluster import Cluster
 from support.env import wait_until
-from support.https import HttpsClient, create_service, swarm_root
+from support.https import HttpsClient, acme_ca, create_service
 from support.steps import step
 from support.zones import zone_at_bind
 
@@ -25,17 +25,21 @@ def wait_named(cluster: Cluster, server: Bind, hosts: list[str], timeout_s: floa
     wait_until(lambda: server.lookup(name) == addrs, timeout_s, f"{name} has the addresses of {hosts}")
 
 
-def test_a_new_domain_gets_its_records_and_a_drained_host_loses_them(cluster: Cluster, tmp_path: Path) -> None:
-    with zone_at_bind(cluster, tmp_path) as server:
+def test_new_domains_get_records_and_certificates_and_a_drained_host_loses_its_records(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    with zone_at_bind(cluster, tmp_path) as server, acme_ca(cluster, tmp_path / "ca", dns=server.server) as ca:
         foreign = server.records()
-        create_service(cluster, "site", f"--domain={SHOP}")
-        wait_named(cluster, server, cluster.hosts)
-        HttpsClient(cluster.lab, SHOP, swarm_root(cluster)).wait_served(cluster.hosts)
+        create_service(cluster, "site", f"--domain={SHOP}", f"--domain=*.{SHOP}")
+        for name in (SHOP, f"ann.{SHOP}"):
+            wait_named(cluster, server, cluster.hosts, name=name)
+            HttpsClient(cluster.lab, name, ca.root_pem).wait_served(cluster.hosts)
 
         *others, drained = cluster.hosts
         pyswarm(cluster, "node", "update", "--availability=drain", drained)
         wait_named(cluster, server, others)
-        assert server.records() == foreign | {f"{SHOP}. 60 A {cluster.lab.ip(host)}" for host in others}
+        ours = {f"{name}. 60 A {cluster.lab.ip(host)}" for host in others for name in (SHOP, f"*.{SHOP}")}
+        wait_until(lambda: server.records() == foreign | ours, 10, "nothing else has changed")
         listed = ("domain", "zone", "ls", "--format={{.Hosts}}: {{.Status}}")
         wait_until(lambda: pyswarm(cluster, *listed) == f"{', '.join(others)}: up to date\n", 10, "it is listed")
 

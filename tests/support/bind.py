@@ -47,7 +47,7 @@ options {{
 zone "{ZONE}" {{
   type primary; file "zone";
   allow-transfer {{ key swarm; key reader; }};
-  update-policy {{ grant swarm zonesub ANY; }};
+  update-policy {{ grant swarm zonesub A TXT; }};
 }};
 """)
 

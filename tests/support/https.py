@@ -223,14 +223,14 @@ def swarm_root(cluster: Cluster) -> str:
 
 
 @contextmanager
-def acme_ca(cluster: Cluster, directory: Path, *names: str) -> Iterator[Pebble]:
+def acme_ca(cluster: Cluster, directory: Path, *names: str, dns: str = "") -> Iterator[Pebble]:
     """Runs pebble on the lab's switch, where it outlives every host, and has the swarm order from it.
 
     For pebble, ``names`` resolve to all hosts. They must be public, such as ``shop.example.org``.
     """
     lab = cluster.lab
     update = ("pyswarm", "swarm", "update")
-    with pebble(directory, Outside(lab).addr, lab.netns("sw")) as ca:
+    with pebble(directory, Outside(lab).addr, lab.netns("sw"), dns=dns) as ca:
         for name in names:
             ca.resolve(name, *map(lab.ip, cluster.hosts))
         options = (f"--acme-directory={ca.directory_url}", f"--acme-ca={ca.ca_file}")

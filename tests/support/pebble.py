@@ -17,11 +17,12 @@ class Pebble:
     """Its directory is at ``directory_url``, behind a certificate that ``ca_file`` verifies. It knows only the
     names given to ``resolve``, and forgets accounts, orders and its root when it stops."""
 
-    def __init__(self, directory: Path, host: str, netns: str, http_port: int, lifetime_s: int) -> None:
+    def __init__(self, directory: Path, host: str, netns: str, http_port: int, lifetime_s: int, dns: str) -> None:
         directory.mkdir(parents=True, exist_ok=True)
         self._enter = ["ip", "netns", "exec", netns] if netns else []
         self._processes: list[subprocess.Popen[bytes]] = []
         self._dns, self._dns_management = (f"{_LOOPBACK}:{free_port(_LOOPBACK)}" for _ in range(2))
+        self._resolver = dns or self._dns
         listen, self._management = (f"{host}:{free_port(_LOOPBACK)}" for _ in range(2))
         self.directory_url = f"https://{listen}/dir"
         self.ca_file, self.cert_file, self.key_file, self._config, self._log = (
@@ -48,7 +49,7 @@ class Pebble:
         dns += ["-http01=", "-https01=", "-tlsalpn01=", "-defaultIPv4=", "-defaultIPv6="]
         # Without the delays and the refusals that it makes at random.
         ca = ["env", "PEBBLE_VA_NOSLEEP=1", "PEBBLE_WFE_NONCEREJECT=0", "PEBBLE_AUTHZREUSE=0", "pebble"]
-        ca += [f"-config={self._config}", f"-dnsserver={self._dns}"]
+        ca += [f"-config={self._config}", f"-dnsserver={self._resolver}"]
         with self._log.open("ab") as log:
             self._processes = [subprocess.Popen([*self._enter, *p], stdout=log, stderr=log) for p in (dns, ca)]
         wait_until(lambda: self._curl(self.directory_url) and self.root_pem, 30, "pebble answers")
@@ -83,12 +84,18 @@ class Pebble:
 
 @contextmanager
 def pebble(
-    directory: Path, host: str = _LOOPBACK, netns: str = "", http_port: int = 80, lifetime_s: int = 90 * 24 * 3600
+    directory: Path,
+    host: str = _LOOPBACK,
+    netns: str = "",
+    http_port: int = 80,
+    lifetime_s: int = 90 * 24 * 3600,
+    dns: str = "",
 ) -> Iterator[Pebble]:
     """Runs a CA on loopback, or on a lab's host: ``pebble(tmp_path, lab.ip("h3"), lab.netns("h3"))``. It tries
-    challenges on ``http_port``, and its certificates are valid for ``lifetime_s``."""
+    challenges on ``http_port``, and its certificates are valid for ``lifetime_s``. It asks the server ``dns``
+    in place of its own."""
     require_binary("pebble", "pebble-challtestsrv", "curl")
-    server = Pebble(directory, host, netns, http_port, lifetime_s)
+    server = Pebble(directory, host, netns, http_port, lifetime_s, dns)
     try:
         server.start()
         yield server

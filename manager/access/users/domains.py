@@ -1,11 +1,12 @@
 """Which domains the services of a user who is limited to stacks may get. Pure."""
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
-from pyswarm.common.domains import parse_name, read_spec
+from pyswarm.common.domain_protection import shell_word
+from pyswarm.common.domains import is_wildcard, parse_name, read_spec, wildcard_of
 from pyswarm.common.errors import InvalidArgument, PermissionDenied
 from pyswarm.common.text import excerpt
-from pyswarm.common.types import Endpoint, Service, User
+from pyswarm.common.types import Domain, Endpoint, Service, User
 from pyswarm.manager.access.users.visibility import sees, stacks_in_words
 from pyswarm.manager.resources.domains.closed_paths import closed_paths
 from pyswarm.manager.store.state import View
@@ -51,12 +52,30 @@ def require_own_domains(user: User | None, service: Service, view: View) -> None
         if not _is_granted(name, user.domains):
             raise PermissionDenied(
                 f"user {user.name} may not use the domain {name}; "
-                f"'pyswarm user update {user.name} --domain {name}' by an admin allows it"
+                f"'pyswarm user update {user.name} --domain {shell_word(name)}' by an admin allows it"
             )
     # Paths of one name share its cookies, and a longer path would take the other's requests.
     taken = [name for name, other in sharing_names(view, service.id, claimed) if not sees(user, other, view)]
+    foreign = [other for other in view.services.values() if not sees(user, other, view)] if claimed else []
+    _require_apart_from_wildcards(user, claimed, {each for other in foreign for each in other.endpoint.domains})
     closed = set(closed_paths(view)).difference(closed_paths(view, user))
     for name in (*taken, *sorted(each.domain.name for each in closed if each.domain.name in claimed)):
         raise PermissionDenied(
             f"user {user.name} may not use the domain {name}: it is in use outside {stacks_in_words(user)}"
         )
+
+
+def _require_apart_from_wildcards(user: User, claimed: Iterable[str], foreign: Collection[Domain]) -> None:
+    """An exact name takes requests from its wildcard, and a wildcard gets the paths that an exact name leaves."""
+    names = {domain.name for domain in foreign}
+    for name in claimed:
+        if wildcard_of(name) in names and name not in user.domains:
+            raise PermissionDenied(
+                f"user {user.name} may not use the domain {name}: a wildcard outside {stacks_in_words(user)} "
+                f"serves it; 'pyswarm user update {user.name} --domain {name}' by an admin allows it"
+            )
+        if is_wildcard(name) and any(wildcard_of(each) == name and Domain(each) not in foreign for each in names):
+            raise PermissionDenied(
+                f"user {user.name} may not use the domain {name}: "
+                f"it would share a name with a path outside {stacks_in_words(user)}"
+            )

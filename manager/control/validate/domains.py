@@ -23,7 +23,7 @@ from pyswarm.common.security.own_certificate import read_own_certificate
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Endpoint, Node, Service, ServiceSpec
 from pyswarm.manager.resources.allocator.domains import port_refusal
-from pyswarm.manager.resources.domains.protection import unreachable_proxies
+from pyswarm.manager.resources.domains.protection import unreachable_proxies, wildcard_warnings
 from pyswarm.manager.store.state import View
 from pyswarm.manager.store.state.domains import port_conflicts, proxy_ports, sharing_names
 from pyswarm.manager.tasks.scheduler import constraints
@@ -110,6 +110,7 @@ def check_certificate(secret: str, data: bytes, names: Iterable[str]) -> None:
 def domain_warnings(view: View, service: Service, before: Service | None) -> Iterator[str]:
     """What is allowed, but probably a mistake. ``before`` is None for a new service."""
     yield from _protection_warnings(view, service, before)
+    yield from wildcard_warnings(view, service)
     endpoint = service.endpoint
     if endpoint.domains and not any(map(may_run_proxy, view.nodes.values())):
         yield f"every node has the label {PROXY_LABEL}=false: no host serves the domains"

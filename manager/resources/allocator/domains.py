@@ -6,7 +6,7 @@ Errors name only services that the caller sees.
 from msgspec.structs import replace
 
 from pyswarm.common import features
-from pyswarm.common.domains import names_of, read_spec
+from pyswarm.common.domains import is_wildcard, names_of, read_spec
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument
 from pyswarm.common.node_formats import require_format
 from pyswarm.common.text import excerpt
@@ -38,6 +38,8 @@ def allocate_domains(view: View, service: Service, visible: View) -> Service:
     # A host that was downgraded serves no service with options, so it blocks no further change of those.
     if endpoint.has_domain_options and not before.has_domain_options:
         require_format(view.nodes.values(), features.DOMAIN_OPTIONS, "this option of a domain")
+    if _has_wildcard(endpoint) and not _has_wildcard(before):
+        require_format(view.nodes.values(), features.WILDCARD_DOMAINS, "a wildcard domain")
     for domain, other in taken_domains(view, service):
         raise AlreadyExists(f"domain {domain} is already in use by {_named(other, visible)}")
     for port, publisher, routed in port_conflicts(view, service, "ingress"):
@@ -74,12 +76,18 @@ def refuse_host_without_proxy(view: View, reads: int) -> None:
         unknown = "domains"
     elif reads < features.DOMAIN_OPTIONS and any(endpoint.has_domain_options for endpoint in endpoints):
         unknown = "options for their domains"
+    elif reads < features.WILDCARD_DOMAINS and any(map(_has_wildcard, endpoints)):
+        unknown = "wildcard domains"
     else:
         return
     raise FailedPrecondition(
         f"this swarm has services with {unknown}, which the release of pyswarm on this host does not support: "
         "upgrade it, then join"
     )
+
+
+def _has_wildcard(endpoint: Endpoint) -> bool:
+    return any(is_wildcard(domain.name) for domain in endpoint.domains)
 
 
 def _secret_id(view: View, name: str, id_before: str, visible: View) -> str:

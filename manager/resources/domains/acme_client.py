@@ -32,7 +32,7 @@ from pyswarm.common.security.own_certificate import MAX_CHAIN_BYTES
 from pyswarm.common.security.roots import extension_of
 from pyswarm.common.types.domain_certificate import AcmeOrder, AcmeStep, CertifiedKey
 from pyswarm.common.version import VERSION
-from pyswarm.manager.resources.domains.backoff import NO_DIRECTORY, UNTRUSTED_SERVER, AcmeError
+from pyswarm.manager.resources.domains.backoff import NO_DIRECTORY, TXT_REFUSED, UNTRUSTED_SERVER, AcmeError
 from pyswarm.manager.resources.domains.issuers import AcmeServer
 from pyswarm.manager.resources.domains.pem import certified_key, load_key
 
@@ -161,6 +161,17 @@ class AcmeClient:
                 raise ValueError("the order's URL is too long")
             return url
 
+    def txt_value(self, order: AcmeOrder) -> str:
+        """The answer to the order's DNS-01 challenge; empty if the CA needs none, or is validating already."""
+        with self._step(AcmeStep.ORDER, refusal_ends_order=True):
+            (url,) = messages.Order.from_json(self._post(order.url).json()).authorizations
+        with self._step(AcmeStep.VALIDATION):
+            authorization = messages.Authorization.from_json(self._post(url).json())
+            if any(each.status != messages.STATUS_PENDING for each in (authorization, *authorization.challenges)):
+                return ""
+            offered = (c.chall for c in authorization.challenges if isinstance(c.chall, challenges.DNS01))
+            return next((challenge.validation(self._key) for challenge in offered), "")
+
     def advance(self, order: AcmeOrder) -> CertifiedKey | AcmeStep:
         """Does what the order's state at the CA calls for. Returns the certificate, or the step to wait for."""
         with self._step(AcmeStep.ORDER, refusal_ends_order=True):
@@ -170,7 +181,7 @@ class AcmeClient:
         if body.status in (messages.STATUS_PENDING, messages.STATUS_INVALID):
             with self._step(AcmeStep.VALIDATION):
                 for url in body.authorizations:
-                    self._authorize(url)
+                    self._authorize(url, by_dns=bool(order.txt_value))
             if body.status == messages.STATUS_INVALID:
                 raise _refusal(AcmeStep.FINALIZATION, body.error, "the CA gave the order up")
             return AcmeStep.VALIDATION
@@ -184,17 +195,21 @@ class AcmeClient:
         with self._step(AcmeStep.DIRECTORY):
             return self._client.renewal_time(chain)[0]
 
-    def _authorize(self, url: str) -> None:
+    def _authorize(self, url: str, *, by_dns: bool) -> None:
         document = self._post(url).json()
         authorization = messages.Authorization.from_json(document)
         if authorization.status == messages.STATUS_VALID:
             return
-        challenge = next((c for c in authorization.challenges if isinstance(c.chall, challenges.HTTP01)), None)
+        kind = challenges.DNS01 if by_dns else challenges.HTTP01
+        challenge = next((c for c in authorization.challenges if isinstance(c.chall, kind)), None)
         if challenge is None:
-            raise _refusal(AcmeStep.VALIDATION, None, "the CA offers no HTTP-01 challenge")
+            raise _refusal(AcmeStep.VALIDATION, None, f"the CA offers no {kind.typ.upper()} challenge")
         if authorization.status != messages.STATUS_PENDING:
             fallback = f"the authorization is {authorization.status.name}"
-            raise _refusal(AcmeStep.VALIDATION, challenge.error, fallback, _address_used(document))
+            refusal = _refusal(AcmeStep.VALIDATION, challenge.error, fallback, _address_used(document))
+            if by_dns and refusal.problem != "caa":
+                refusal.problem = TXT_REFUSED
+            raise refusal
         if challenge.status == messages.STATUS_PENDING and not self._has_answered:
             self._client.answer_challenge(challenge, challenge.chall.response(self._key))
             self._has_answered = True

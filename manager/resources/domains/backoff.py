@@ -17,6 +17,8 @@ from pyswarm.manager.resources.domains.issuers import AcmeServer
 
 #: Types of error that the leader finds itself, beside those that a CA reports.
 UNTRUSTED_SERVER, NO_DIRECTORY, UNFINISHED_ORDER = "untrusted server", "no directory", "unfinished order"
+#: Those of DNS-01. The last stands for the CA's own types, which are the same as for HTTP-01.
+NO_ZONE, TXT_UNPUBLISHED, TXT_REFUSED = "no zone", "unpublished TXT record", "refused TXT record"
 
 _MAX_DETAIL_CHARS = 500
 _MAX_WORD_CHARS = 64

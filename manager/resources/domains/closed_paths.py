@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from pyswarm.common import features
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.domain_protection import Site, paths_to_close
-from pyswarm.common.domains import names_of
+from pyswarm.common.domains import names_of, wildcard_of
 from pyswarm.common.errors import FailedPrecondition, NotFound
 from pyswarm.common.types import ClosedPath, Domain, Service, User
 from pyswarm.manager.store.state import Transaction, View
@@ -27,7 +27,7 @@ def site_of(service: Service, name: str = "") -> Site:
 
 def update_closed_paths(tx: Transaction, before: Service | None, after: Service | None) -> None:
     """Follows the creation, update or removal of a service. A path is forgotten when a service has it again, or
-    its name has no service left."""
+    neither its name nor a wildcard for that has a service left."""
     cluster, service = tx.view.cluster, before or after
     had, has = (each.endpoint.domains if each is not None else () for each in (before, after))
     if had == has or service is None or cluster is None or not tx.can_store(features.CLOSED_PATHS):
@@ -36,7 +36,11 @@ def update_closed_paths(tx: Transaction, before: Service | None, after: Service 
     of_others = {domain for site in sites for domain in site.domains}
     # Two removals at the same time may have left the paths of a name that is only now used again.
     names = set(names_of((*of_others, *had))).intersection(names_of((*of_others, *has)))
-    closed = [each for each in cluster.closed_paths if each.domain.name in names and each.domain not in has]
+    closed = [
+        each
+        for each in cluster.closed_paths
+        if names & {each.domain.name, wildcard_of(each.domain.name)} and each.domain not in has
+    ]
     sites += [site_of(after)] if after is not None else []
     if before is not None and (domains := paths_to_close(site_of(before), sites)):
         stack = before.spec.labels.get(STACK_LABEL, "")

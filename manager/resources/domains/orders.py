@@ -17,6 +17,7 @@ from pyswarm.common.types import timestamp
 from pyswarm.common.types.domain_certificate import AcmeOrder, AcmeStep, CertifiedKey, DomainCertificate
 from pyswarm.manager.resources.domains import plan
 from pyswarm.manager.resources.domains.backoff import UNFINISHED_ORDER, AcmeError, with_failure
+from pyswarm.manager.resources.domains.dns_challenge import uses_dns, wait_for_txt
 from pyswarm.manager.resources.domains.issuers import AcmeServer
 from pyswarm.manager.resources.domains.keys import ensure_keys
 from pyswarm.manager.resources.domains.pem import key_pem, new_key
@@ -49,12 +50,15 @@ class Orders:
         """Makes one attempt to get a certificate, and stores the certificate or the failure."""
         name = record.name
         try:
-            await wait_for_proxies(self._store.view, name, self._http_port, self._clock)
+            if not (by_dns := uses_dns(self._store.view, record)):
+                await wait_for_proxies(self._store.view, name, self._http_port, self._clock)
             with closing(await self._client(server, name)) as client:
                 await _call(client.connect)
                 async with self._logging_in:
                     await _call(client.log_in)
                 order = record.order or await self._begin(client, server, record)
+                if by_dns:
+                    order = await self._publish(client, name, order)
                 issued = await self._complete(client, order)
         except AcmeError as error:
             log.warning("cannot get a certificate", domain=name, step=error.step.value, reason=error.detail)
@@ -90,6 +94,14 @@ class Orders:
         url = await _call(partial(client.new_order, record.issued))
         order = AcmeOrder(directory=server.directory, url=url, key=key_pem(new_key()), created_at=self._now())
         await self._change(record.name, lambda stored: replace(stored, order=order))
+        return order
+
+    async def _publish(self, client: "AcmeClient", name: str, order: AcmeOrder) -> AcmeOrder:
+        """Returns the order once the answer to its DNS-01 challenge is in the zone."""
+        if value := await _call(partial(client.txt_value, order)):
+            order = replace(order, txt_value=value)
+            await self._change(name, lambda stored: replace(stored, order=order))
+            await wait_for_txt(self._store.view, name, value, self._clock)
         return order
 
     async def _complete(self, client: "AcmeClient", order: AcmeOrder) -> CertifiedKey:

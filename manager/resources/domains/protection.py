@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator, Set
 
-from pyswarm.common.domain_protection import closed_warnings, dropped_labels, exposed_paths
-from pyswarm.common.domains import may_run_proxy, names_of
+from pyswarm.common.domain_protection import closed_warnings, dropped_labels, exposed_paths, shadowed_paths
+from pyswarm.common.domains import is_wildcard, may_run_proxy, names_of, wildcard_of
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Config, Secret, Service
 from pyswarm.manager.resources.domains.closed_paths import closed_paths, site_of
@@ -34,7 +34,7 @@ def loss_warnings(view: View, visible: View, before: Service) -> Iterator[str]:
         return
     if after := view.services.get(before.id):
         yield from dropped_labels(before.spec, after.spec)
-    names = set(names_of(before.endpoint.domains))
+    names = {each for name in names_of(before.endpoint.domains) for each in (name, wildcard_of(name))}
     sites = [
         site_of(each, "" if each.id in visible.services else "another stack")
         for each in view.services.values()
@@ -44,6 +44,17 @@ def loss_warnings(view: View, visible: View, before: Service) -> Iterator[str]:
     yield from closed_warnings(closed)
     # Paths are closed only once all managers can remember them.
     yield from exposed_paths(site_of(before).without(closed), sites)
+
+
+def wildcard_warnings(view: View, service: Service) -> Iterator[str]:
+    """Where an exact name takes the requests for a wildcard's protected path, and one of the two is the
+    service's."""
+    own = {wildcard_of(name) or name for name in names_of(service.endpoint.domains)}
+    others = [each for each in view.services.values() if each.id != service.id] if own else []
+    for protected in (each for each in (service, *others) if each.endpoint.domain_options.is_protected):
+        if any(is_wildcard(name) and name in own for name in names_of(protected.endpoint.domains)):
+            sites = [site_of(each) for each in (service, *others)]
+            yield from shadowed_paths(site_of(protected), sites)
 
 
 def password_warnings(view: View, secret: Secret | Config) -> Iterator[str]:

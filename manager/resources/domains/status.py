@@ -7,7 +7,8 @@ from types import MappingProxyType
 from msgspec.structs import replace
 
 from pyswarm.common import features
-from pyswarm.common.domains import PROXY_LABEL, format_domain, may_run_proxy, protection_of
+from pyswarm.common.domain_protection import shell_word
+from pyswarm.common.domains import PROXY_LABEL, format_domain, may_run_proxy, protection_of, wildcard_of
 from pyswarm.common.node_formats import read_by
 from pyswarm.common.text import abridged
 from pyswarm.common.types import ClosedPath, Domain, HttpsSettings, Node, Service, Task
@@ -59,9 +60,13 @@ class DomainStatuses:
         problem = DomainProblem(
             DomainState.CLOSED,
             f"clients get 403, as {closed.service_name} no longer protects it: see 'pyswarm domain release'",
-            hint=f"give a service this path, or run 'pyswarm domain release {closed.domain}'",
+            hint=f"give a service this path, or run 'pyswarm domain release {shell_word(str(closed.domain))}'",
         )
-        return self._status(closed.domain, closed.service_name, [problem])
+        name, records = closed.domain.name, self._view.domain_certificates
+        if (name not in records or not records.find(name).is_used) and wildcard_of(name) in records:
+            name = wildcard_of(name)
+        status = self._status(Domain(name, closed.domain.path), closed.service_name, [problem])
+        return replace(status, name=closed.domain.name)
 
     def _status(self, domain: Domain, service_name: str, found: list[DomainProblem]) -> DomainStatus:
         """With the name's certificate, and its problem among those ``found``."""
@@ -115,7 +120,9 @@ def why_port(task: Task, domain: Domain, listeners: Sequence[Listener]) -> Domai
     elif reachable:
         has_own = str(domain) in task.domain_target.ports
         option = (
-            f"--domain-add {format_domain(domain, reachable[0])}" if has_own else f"--domain-port {reachable[0]}"
+            f"--domain-add {shell_word(format_domain(domain, reachable[0]))}"
+            if has_own
+            else f"--domain-port {reachable[0]}"
         )
         command = f"pyswarm service update {option} {task.service_name}"
         hint = f"it listens on {abridged([str(number) for number in reachable])}: '{command}'"

@@ -10,7 +10,14 @@ from pyswarm.common.text import abridged
 from pyswarm.common.types import Node
 from pyswarm.common.types.domain_certificate import AcmeFailure, AcmeStep, CertifiedKey, DomainCertificate
 from pyswarm.common.types.domain_status import DomainProblem, DomainState
-from pyswarm.manager.resources.domains.backoff import NO_DIRECTORY, UNFINISHED_ORDER, UNTRUSTED_SERVER
+from pyswarm.manager.resources.domains.backoff import (
+    NO_DIRECTORY,
+    NO_ZONE,
+    TXT_REFUSED,
+    TXT_UNPUBLISHED,
+    UNFINISHED_ORDER,
+    UNTRUSTED_SERVER,
+)
 from pyswarm.manager.resources.domains.issuers import LETS_ENCRYPT, AcmeServer
 
 #: A user's own certificate is not renewed by the swarm, so its end is announced.
@@ -93,6 +100,15 @@ def _cause(failure: AcmeFailure, name: str, server: AcmeServer, nodes: Sequence[
             f"the CA has not finished the {failure.step.value} yet",
             "wait; the swarm goes on with the same order",
         )
+    if failure.problem == NO_ZONE:
+        hint = "add its zone with 'pyswarm domain zone add', or give the service your own certificate"
+        return "the CA signs a wildcard only after a DNS challenge", hint
+    if failure.problem == TXT_UNPUBLISHED:
+        hint = "check that the zone's credentials may change TXT records, and that all its servers follow"
+        return "the TXT record of the DNS challenge was not published", hint
+    if failure.problem == TXT_REFUSED:
+        hint = "check that the domain is delegated to the servers of the zone's provider"
+        return "the CA does not find the TXT record of the DNS challenge", hint
     if failure.problem == "dns":
         return "the name does not resolve", _point_at(name, nodes)
     if failure.step is AcmeStep.VALIDATION and failure.problem in _NOT_ANSWERED | _WRONG_ANSWER:

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.common.domains import names_of
+from pyswarm.common.domains import names_of, wildcard_of
 from pyswarm.common.public_addrs import known_addrs
 from pyswarm.common.text import abridged
 from pyswarm.common.types.zone import Withdrawal, Zone
@@ -48,19 +48,34 @@ def zone_of(view: View, name: str) -> Zone | None:
 
 
 def names_by_zone(view: View) -> dict[str, set[str]]:
-    """The names of services in each zone that has some."""
+    """The names that need records, in each zone that has some."""
+    names = set(names_of(domain for service in view.services.values() for domain in service.endpoint.domains))
+    # In DNS, a wildcard does not answer for a name that has any record below it (RFC 4592).
+    names |= {above for name in names for above in _up_from(name) if wildcard_of(above) in names}
     found: dict[str, set[str]] = {}
-    for name in names_of(domain for service in view.services.values() for domain in service.endpoint.domains):
+    for name in names:
         if zone := zone_of(view, name):
             found.setdefault(zone.id, set()).add(name)
     return found
+
+
+def challenge_name(name: str) -> str:
+    """Where the CA looks for the answer to a DNS-01 challenge. A wildcard shares it with the rest of its name."""
+    return f"_acme-challenge.{name.removeprefix('*.')}"
 
 
 def wanted_records(view: View, zone: Zone, names: Collection[str], addrs: tuple[str, ...]) -> Wanted:
     """What the zone should have, for these names and addresses."""
     nodes = tuple(view.nodes.values())
     host_addrs = frozenset(address_of(node, zone.name) for node in nodes)
-    return Wanted(frozenset(names), addrs, {}, host_addrs, frozenset().union(*map(known_addrs, nodes)))
+    answers = [
+        {challenge_name(record.name): (record.order.txt_value,)}
+        for record in view.domain_certificates.values()
+        if record.is_used and record.order and record.order.txt_value and zone_of(view, record.name) is zone
+    ]
+    return Wanted(
+        frozenset(names), addrs, _merged(*answers), host_addrs, frozenset().union(*map(known_addrs, nodes))
+    )
 
 
 def plan_changes(zone: Zone, wanted: Wanted, records: Sequence[RecordSet]) -> Plan:

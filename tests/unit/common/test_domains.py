@@ -39,7 +39,10 @@ def test_spellings_of_a_domain_are_one(text: str, normal: str) -> None:
     ("text", "reason"),
     [
         ("https://shop.test", "without a scheme"),
-        ("*.shop.test", "wildcards are not supported"),
+        *(
+            (name, "a wildcard is")
+            for name in ("*", "*.test", "*.test.", "a.*.shop.test", "*.*.shop.test", "*a.b.c")
+        ),
         ("shop.test:http", "from 1 to 65535"),
         ("shop.test/api:8000", "the port comes before the path"),
         ("192.0.2.1", "not an IP address"),

@@ -165,3 +165,15 @@ async def test_a_private_address_is_not_published_in_a_public_zone(swarm: ZoneSw
     await swarm.change("h2", spec=NodeSpec(), underlay_addr="10.0.0.2")
     (problem,) = zone_problems(swarm.store.view)
     assert (swarm.hosts(SHOP), problem.cause) == ([1, 3], "No public IPv4 address is known of h2.")
+
+
+async def test_a_wildcard_keeps_answering_for_a_name_that_has_records_below_it(swarm: ZoneSwarm) -> None:
+    await swarm.deploy(f"*.{ZONE}", f"api.eu.{ZONE}", f"*.us.{ZONE}")
+    assert {name.removesuffix(f".{ZONE}") for name, _ in swarm.records} == {
+        "shop",
+        "*",
+        "api.eu",
+        "eu",
+        "*.us",
+        "us",
+    }

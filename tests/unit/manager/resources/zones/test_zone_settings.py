@@ -8,7 +8,8 @@ from support.bind import KEY, SECRET
 
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.formats import format_of
-from pyswarm.common.types import Secret, SecretSpec, timestamp
+from pyswarm.common.types import Domain, Secret, SecretSpec, timestamp
+from pyswarm.common.types.domain_certificate import AcmeOrder, DomainCertificate
 from pyswarm.common.types.zone import Withdrawal, Zone, ZoneSpec
 from pyswarm.manager.resources.zones.protocol import Request
 from pyswarm.manager.resources.zones.settings import request_for
@@ -28,6 +29,8 @@ ZONE = Zone(
     checked_at=NOW,
     error="refused",
 )
+
+ORDERING = DomainCertificate(id="*.example.org", name="*.example.org", order=AcmeOrder(txt_value="abc"))
 
 
 def read(provider: str, server: str, content: str) -> Request:
@@ -63,5 +66,6 @@ def test_wrong_settings_are_refused(provider: str, server: str, content: str, sa
 
 def test_the_encoding_has_not_changed() -> None:
     golden = Path(__file__).parents[4] / "golden" / "state" / "zone_v5.hex"
-    assert entry.decode_object("zone", msgspec.Raw(bytes.fromhex(golden.read_text()))) == ZONE
-    assert format_of(ZONE) == 5
+    for obj, encoded in zip((ZONE, ORDERING), golden.read_text().split(), strict=True):
+        assert entry.decode_object(entry.kind_of(obj), msgspec.Raw(bytes.fromhex(encoded))) == obj
+    assert [format_of(obj) for obj in (ZONE, ORDERING, Domain("*.a.test"), Domain("a.test"))] == [5, 5, 5, 1]

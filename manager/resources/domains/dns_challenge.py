@@ -1,0 +1,82 @@
+"""DNS-01: which names use it, and the wait for its TXT record, which the zone's loop publishes.
+
+A name in a zone tries it first, as it needs neither an open port nor A records that have spread. After a failure
+the name tries HTTP-01 once, since the CA may not see this zone.
+"""
+
+import asyncio
+from functools import partial
+
+from pyswarm.common.domains import is_wildcard
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.threads import run_in_own_thread
+from pyswarm.common.text import abridged
+from pyswarm.common.types import timestamp
+from pyswarm.common.types.domain_certificate import AcmeStep, DomainCertificate
+from pyswarm.manager.resources.domains.backoff import NO_ZONE, TXT_REFUSED, TXT_UNPUBLISHED, AcmeError
+from pyswarm.manager.resources.zones.plan import challenge_name, zone_of
+from pyswarm.manager.store.state import View
+
+WAIT_S = 180.0
+#: Servers that the leader cannot reach, as through a firewall, are left to the CA after this time.
+WAIT_FOR_SILENT_S = 60.0
+_INTERVAL_S = 1.0
+_QUERY_TIMEOUT_S = 2.0
+
+
+def uses_dns(view: View, record: DomainCertificate) -> bool:
+    """Whether the next attempt is made with DNS-01. Raises AcmeError for a wildcard outside all zones."""
+    zone = zone_of(view, record.name)
+    if zone is None:
+        if is_wildcard(record.name):
+            raise AcmeError(AcmeStep.VALIDATION, "", problem=NO_ZONE)
+        return False
+    if is_wildcard(record.name) or (record.order is not None and record.order.txt_value):
+        return True
+    has_failed = record.failure is not None and record.failure.problem in (TXT_REFUSED, TXT_UNPUBLISHED)
+    return not zone.error and not has_failed
+
+
+async def wait_for_txt(view: View, name: str, value: str, clock: Clock) -> None:
+    """Returns once the zone's authoritative servers have the value. Raises AcmeError."""
+    began, began_s, txt_name = timestamp(clock.now()), clock.monotonic(), challenge_name(name)
+    reason = "the zone was removed"
+    while (zone := zone_of(view, name)) is not None:
+        waited_s = clock.monotonic() - began_s
+        reason = "the provider has not taken it"
+        if zone.error and zone.checked_at is not None and zone.checked_at >= began:
+            reason = zone.error
+            break
+        if txt_name in zone.conflicts:
+            reason = f"resolvers are sent elsewhere by the record {zone.conflicts[txt_name]}"
+            break
+        if zone.nameservers and value in zone.challenges.get(txt_name, ()):
+            queries = (partial(_has_value, *server, txt_name, value) for server in zone.nameservers)
+            answers = await asyncio.gather(*(run_in_own_thread(query, "dns") for query in queries))
+            lacking = [host for (host, _), has in zip(zone.nameservers, answers, strict=True) if has is False]
+            if all(answers) or (not lacking and waited_s >= WAIT_FOR_SILENT_S):
+                return
+            reason = f"it has not reached {abridged(lacking)}"
+        if waited_s >= WAIT_S:
+            break
+        await clock.sleep(_INTERVAL_S)
+    # A wildcard has no other way, so it keeps its order, whose record may still arrive.
+    raise AcmeError(AcmeStep.VALIDATION, reason, problem=TXT_UNPUBLISHED, ends_order=not is_wildcard(name))
+
+
+def _has_value(host: str, port: int, name: str, value: str) -> bool | None:
+    """None if the server gives no authoritative answer. Blocks."""
+    from dnslib import QTYPE, DNSError, DNSRecord  # few swarms need it in a manager
+
+    question = DNSRecord.question(name, "TXT")
+    question.header.rd = 0
+    send = partial(question.send, host, port, timeout=_QUERY_TIMEOUT_S, ipv6=":" in host)
+    try:
+        answer = DNSRecord.parse(send())
+        if answer.header.tc:
+            answer = DNSRecord.parse(send(tcp=True))
+    except (OSError, DNSError, UnicodeError):
+        return None
+    if not answer.header.aa:
+        return None
+    return any(each.rtype == QTYPE.TXT and b"".join(each.rdata.data) == value.encode() for each in answer.rr)

@@ -1,0 +1,39 @@
+"""What a wildcard does to the exact names that it covers. Pure."""
+
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from pyswarm.common.domains import wildcard_of
+from pyswarm.common.types import Domain
+from pyswarm.overlay.proxy.state import RSA_MARK, Backend
+
+
+def with_inherited_paths(backends: dict[int, Backend]) -> dict[int, Backend]:
+    """Gives each exact name the paths of its wildcard that none of its own covers. So a request is routed by the
+    entries of one name, and so are all spellings of a protected path."""
+    exact: dict[str, dict[str, list[str]]] = {}
+    for domain in (domain for backend in backends.values() for domain in backend.domains):
+        if wildcard := wildcard_of(domain.name):
+            exact.setdefault(wildcard, {}).setdefault(domain.name, []).append(f"{domain.path}/")
+
+    def extended(backend: Backend) -> Backend:
+        inherited = [
+            Domain(name, domain.path)
+            for domain in backend.domains
+            for name, paths in exact.get(domain.name, {}).items()
+            if not f"{domain.path}/".startswith(tuple(paths))
+        ]
+        return replace(backend, domains=(*backend.domains, *inherited)) if inherited else backend
+
+    return {number: extended(backend) for number, backend in backends.items()}
+
+
+def exclusions(certificates: Mapping[str, str]) -> dict[str, list[str]]:
+    """The names for which each wildcard's certificate must not be shown. haproxy prefers a wildcard with an ECDSA
+    key to an exact name with an RSA key."""
+    found: dict[str, list[str]] = {}
+    for name in sorted(name for name, version in certificates.items() if version.endswith(RSA_MARK)):
+        if wildcard_of(name) in certificates:
+            found.setdefault(wildcard_of(name), []).append(name)
+    return found
