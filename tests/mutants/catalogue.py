@@ -55,6 +55,7 @@ import of_transport_options
 import of_updates
 import of_users
 import of_wireguard
+import of_zones
 from safeguard import Mutant
 
 MUTANTS: tuple[Mutant, ...] = (
@@ -73,6 +74,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_routed.MUTANTS,
     *of_proxy_path.MUTANTS,
     *of_wireguard.MUTANTS,
+    *of_zones.MUTANTS,
     *of_certificates.MUTANTS,
     *of_orchestrator.MUTANTS,
     *of_updates.MUTANTS,
