@@ -20,6 +20,7 @@ from pyswarm.cli.deploy.snapshot import Snapshot, take_snapshot
 from pyswarm.cli.deploy.spec_diff import Difference, differences
 from pyswarm.cli.deploy.stack.deployment import Deployment, StackFile, Steps, allowed_by_policy
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest, image_of, service_request, with_pulled_image
+from pyswarm.cli.deploy.stack.takeover import Takeover
 from pyswarm.cli.deploy.storage.data_guard import DataChoice, DataGuard, Rename, move_notices
 from pyswarm.cli.deploy.storage.edits import Editor, Edits, mounted_volumes
 from pyswarm.cli.deploy.storage.image_data import check_image_data, recorded
@@ -62,6 +63,9 @@ class Choices(NamedTuple):
     data: DataChoice = DataChoice()
     #: Whether the data is backed up before an image changes or a job runs.
     backs_up: bool = False
+    #: The command up to ``up``, for messages.
+    command: str = "pyswarm compose up"
+    takeover: Takeover | None = None
 
 
 class ServiceChange(NamedTuple):
@@ -108,7 +112,7 @@ class Planner:
         self._choices = choices
         files = [StackFile.of(*content) for content in read_contents(translation.stack, [project.source])]
         self._files = _needed(files, translation.stack.services, choices.left_out)
-        self._deployment = Deployment(client, project.name)
+        self._deployment = Deployment(client, project.name, choices.takeover)
         present = self._deployment.services
         if is_foreign(present, {spec["Name"] for spec in translation.stack.services}) and not choices.take_over:
             raise CliError(

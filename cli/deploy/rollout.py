@@ -11,6 +11,7 @@ from pyswarm.cli.deploy.addresses import addresses_of, swarm_address
 from pyswarm.cli.deploy.builds.images import build_images
 from pyswarm.cli.deploy.dependencies import with_dependencies
 from pyswarm.cli.deploy.generated_secrets import deploying_secrets, generate_secrets
+from pyswarm.cli.deploy.move_in.guard import require_no_other
 from pyswarm.cli.deploy.plan import Choices, Plan, Planner
 from pyswarm.cli.deploy.project_data.capture import back_up_before
 from pyswarm.cli.deploy.snapshot import Snapshot
@@ -33,6 +34,8 @@ def deploy_project(
     quiet_build: bool = False,
 ) -> Plan:
     """Builds and deploys what has changed, without waiting for tasks. Returns the plan that was carried out."""
+    takeover = choices.takeover or require_no_other(client, project, translation, choices.command)
+    choices = choices._replace(takeover=takeover)
     generate_secrets(client, project)
     planner = Planner(client, project, translation, choices)
     # Planned before the builds too, so that a refusal does not come after minutes.
@@ -55,6 +58,7 @@ def deploy_project(
         emit(unchanged_line(project, translation, choices, plan, builds=build != "never"))
     if choices.backs_up:
         back_up_before(client, project.name, plan)
+    takeover.vacate()
     # A service waits only for dependencies that are no longer stopped, and an update starts its service.
     services = plan.before.services
     later = [name for name in stopped if not plan.services.keys().isdisjoint(with_dependencies([name], services))]

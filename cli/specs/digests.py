@@ -43,6 +43,10 @@ class ImageResolver:
             template["Placement"] = {**(template.get("Placement") or {}), "Platforms": platforms}
         return []
 
+    def has(self, image: str) -> bool:
+        """Whether the image's registry gives it without credentials."""
+        return self._asked(image, "") is not None
+
     def _asked(self, image: str, auth: str) -> Any:
         """The registry's answer about the image, or None."""
         registry = registry_of(image)

@@ -61,13 +61,15 @@ class ForeignNetwork(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class ForeignHost(msgspec.Struct, frozen=True, rename="pascal"):
-    """A node with what it has beside the swarm's. ``error`` says why that is not known."""
+    """A node with what it has beside the swarm's. ``error`` says why that is not known. ``listening`` are
+    the ports of its own programs, such as ``tcp/80``."""
 
     id: str
     hostname: str
     error: str = ""
     containers: tuple[ForeignContainer, ...] = ()
     networks: tuple[ForeignNetwork, ...] = ()
+    listening: tuple[str, ...] = ()
 
 
 class ForeignQuery(msgspec.Struct, frozen=True, rename="pascal"):

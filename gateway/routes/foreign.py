@@ -43,7 +43,9 @@ async def listing(request: web.Request) -> web.Response:
             host = await _contents(backend, info, node)
         containers = tuple(filter(query.selects, host.containers))
         if is_admin:
-            return replace(host, containers=containers)
+            return replace(
+                host, containers=containers, listening=node.description.listening if not host.error else ()
+            )
         return replace(host, containers=tuple(_redacted(each, query) for each in containers), networks=())
 
     return json_response(msgspec.to_builtins(await asyncio.gather(*map(ask, nodes))))

@@ -28,7 +28,7 @@ def diff(client: Client, exit_code: bool, **options: Any) -> None:
     from pyswarm.cli.deploy.rollout import to_start, unchanged_line
     from pyswarm.cli.deploy.storage.data_guard import DataChoice
 
-    project, translation, choices = selected(options)
+    project, translation, choices = selected(client, options)
     planner = Planner(client, project, translation, choices._replace(data=DataChoice(may_pull=False)))
     plan = planner.plan()
     builds = [] if options["no_build"] else outdated(client, project)

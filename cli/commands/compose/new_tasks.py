@@ -98,12 +98,14 @@ def _was_rolled_back(service: Service) -> bool:
 def _require_version_of_files(client: Client, key: str, service: Service) -> None:
     """After a rollback the old tasks have the present spec again. Only the files tell whether they are meant."""
     from pyswarm.cli.composefile.cluster.translate import translate
+    from pyswarm.cli.deploy.move_in.record import moved_project
     from pyswarm.cli.deploy.plan import Choices, Planner
 
     name, project = service["Spec"]["Name"], project_if_any([key])
     if project is None:
         warn(None, [f"the last update of {name} was rolled back, so it runs the version before"])
         return
+    project = moved_project(client, project)
     translation = translate(project)
     others = frozenset(spec["Name"] for spec in translation.stack.services) - {name}
     choices = Choices(left_out=others, resolve_image="never")

@@ -107,13 +107,14 @@ def _create(client: Client, project: Project, job: "Job", options: dict[str, Any
     they are."""
     from pyswarm.cli.composefile.cluster.translate import translate
     from pyswarm.cli.deploy.generated_secrets import generate_secrets
+    from pyswarm.cli.deploy.move_in.record import moved_project
     from pyswarm.cli.deploy.one_off.copies import with_copies
     from pyswarm.cli.deploy.one_off.job import finish_spec, with_job
     from pyswarm.cli.deploy.plan import Choices
     from pyswarm.cli.deploy.rollout import deploy_project
     from pyswarm.cli.deploy.waiting.watch import wait_until_up
 
-    project, name = with_job(project, job), service_name(project.name, job.key)
+    project, name = moved_project(client, with_job(project, job)), service_name(project.name, job.key)
     translation = translate(project)
     finish_spec(translation, name, project.model["services"][job.key], is_attached=is_attached)
     generate_secrets(client, project)

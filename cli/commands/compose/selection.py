@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
+from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.project import current_project
 from pyswarm.cli.parsing.base import ParsedType, together
 from pyswarm.cli.shared.errors import CliError, UsageError
@@ -54,13 +55,15 @@ class Selection(NamedTuple):
     choices: "Choices"
 
 
-def selected(options: dict[str, Any]) -> Selection:
+def selected(client: Client, options: dict[str, Any]) -> Selection:
     """Loads and translates the project as the values of ``plan_options`` say, and prints its notices."""
-    # Imported here, so that `--help` does not need PyYAML.
-    from pyswarm.cli.composefile.cluster.translate import translate
-    from pyswarm.cli.composefile.convert.names import service_name
-    from pyswarm.cli.deploy.plan import Choices
+    from pyswarm.cli.deploy.move_in.record import moved_project
 
+    return selection_of(moved_project(client, checked_project(options)), options)
+
+
+def checked_project(options: dict[str, Any]) -> "Project":
+    """The first half of ``selected``, which needs no swarm."""
     for flag in ("force_recreate", "always_recreate_deps"):
         if options[flag] and options["no_recreate"]:
             raise UsageError(f"--{flag.replace('_', '-')} and --no-recreate are incompatible")
@@ -68,6 +71,16 @@ def selected(options: dict[str, Any]) -> Selection:
     if not project.model["services"]:
         raise CliError("no service selected" + (": enable a profile with --profile" if project.disabled else ""))
     _scale(project, options["scale"])
+    return project
+
+
+def selection_of(project: "Project", options: dict[str, Any]) -> Selection:
+    """The second half, for a project whose mounts say where its data is."""
+    # Imported here, so that `--help` does not need PyYAML.
+    from pyswarm.cli.composefile.cluster.translate import translate
+    from pyswarm.cli.composefile.convert.names import service_name
+    from pyswarm.cli.deploy.plan import Choices
+
     translation = translate(project)
     for notice in translation.notices:
         click.echo(escaped(notice), err=True)

@@ -1,13 +1,14 @@
 """``pyswarm compose up``."""
 
 import shlex
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
 import click
 from click.core import ParameterSource
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.commands.compose.selection import plan_options, selected
+from pyswarm.cli.commands.compose.selection import Selection, plan_options, selected
 from pyswarm.cli.parsing.base import command, pass_client, refused, together
 from pyswarm.cli.shared.errors import UsageError
 from pyswarm.cli.shared.output import warn
@@ -16,7 +17,7 @@ from pyswarm.cli.shared.output import warn
 _without_effect = together(
     *(
         click.option(*names, is_flag=True, hidden=True, expose_value=False)
-        for names in (("--no-color",), ("--no-log-prefix",), ("--quiet-pull",), ("--timestamps",), ("-y", "--yes"))
+        for names in (("--no-color",), ("--no-log-prefix",), ("--quiet-pull",), ("--timestamps",))
     )
 )
 
@@ -27,16 +28,19 @@ _without_effect = together(
 )  # fmt: skip
 @command(
     "up",
-    "pyswarm compose up\npyswarm compose up -d --build web\npyswarm compose up --pull always --remove-orphans",
+    "pyswarm compose up\npyswarm compose up -d --build web\npyswarm compose up --pull always --remove-orphans\n"
+    "pyswarm compose up --move-in",
 )
 @click.option("--build", is_flag=True, help="Build images even if their sources have not changed")
 @click.option("-d", "--detach", is_flag=True, help="Do not wait for the services")
 @click.option("--keep-data", is_flag=True, help="Take data along if an image's VOLUME or a service's name changes")
+@click.option("--move-in", is_flag=True, help="Take the project over from Docker Compose, with its data")
 @click.option("--no-backup", is_flag=True, help="Do not back up the data before an image changes or a job runs")
 @click.option("--quiet-build", is_flag=True, help="Suppress the output of builds")
 @click.option("--start-empty", is_flag=True, help="Start empty where --keep-data would take data along")
 @click.option("--wait", is_flag=True, help="Wait for the services, even with --detach")
 @click.option("--wait-timeout", type=click.IntRange(min=0), metavar="SECONDS", help="Fail after waiting this long")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask before --move-in")
 @plan_options
 @_without_effect
 @pass_client
@@ -45,11 +49,13 @@ def up(
     build: bool,
     detach: bool,
     keep_data: bool,
+    move_in: bool,
     no_backup: bool,
     quiet_build: bool,
     start_empty: bool,
     wait: bool,
     wait_timeout: int | None,
+    yes: bool,
     **options: Any,
 ) -> None:
     """Create or update a project's services, and wait until they are healthy."""
@@ -67,27 +73,34 @@ def up(
         raise UsageError("--build and --no-build are incompatible")
     if keep_data and start_empty:
         raise UsageError("--keep-data and --start-empty are incompatible")
-    project, translation, choices = selected(options)
-    answer = DataChoice("keep" if keep_data else "empty" if start_empty else "", _typed_command())
-    choices = choices._replace(data=answer, backs_up=not no_backup)
-    plan = deploy_project(
-        client,
+    if build and move_in:
+        raise UsageError("--move-in keeps the images that run: use --build afterwards")
+    waits, bare_command = wait or move_in or not detach, _typed_command(with_own_options=False)
+    with _selection(client, options, bare_command, move_in=move_in, asks=not yes) as (
         project,
         translation,
         choices,
-        "always" if build else "never" if options["no_build"] else "changed",
-        quiet_build=quiet_build,
-    )
-    names = sorted({spec["Name"] for spec in translation.stack.services} - choices.left_out)
-    snapshot = plan.before
-    if wait or not detach:
-        snapshot = wait_until_up(
-            client, project.name, names, plan.before, is_changed=not plan.is_empty, timeout_s=wait_timeout
+    ):
+        answer = DataChoice("keep" if keep_data else "empty" if start_empty else "", _typed_command())
+        choices = choices._replace(data=answer, backs_up=not (no_backup or move_in), command=bare_command)
+        plan = deploy_project(
+            client,
+            project,
+            translation,
+            choices,
+            "always" if build else "never" if options["no_build"] else "changed",
+            quiet_build=quiet_build,
         )
-    else:
-        warn(None, lost_host_warnings(client, snapshot, names))
+        names = sorted({spec["Name"] for spec in translation.stack.services} - choices.left_out)
+        snapshot = plan.before
+        if waits:
+            snapshot = wait_until_up(
+                client, project.name, names, plan.before, is_changed=not plan.is_empty, timeout_s=wait_timeout
+            )
+        else:
+            warn(None, lost_host_warnings(client, snapshot, names))
     wait_for_copies(client, names)
-    if wait or not detach:
+    if waits:
         print_addresses(client, names, snapshot)
     warn(None, list(kept_with_data(snapshot, names)))
     specs = (spec for spec in translation.stack.services if spec["Name"] not in choices.left_out)
@@ -96,13 +109,23 @@ def up(
     warn_if_untrusted(client, deployed)
 
 
-def _typed_command() -> str:
+def _selection(
+    client: Client, options: dict[str, Any], command: str, *, move_in: bool, asks: bool
+) -> AbstractContextManager[Selection]:
+    if not move_in:
+        return nullcontext(selected(client, options))
+    from pyswarm.cli.commands.compose.move_in import moving_in
+
+    return moving_in(client, options, command, asks=asks)
+
+
+def _typed_command(*, with_own_options: bool = True) -> str:
     """This command with the options that it was given, so that a suggestion acts on the same swarm and project."""
     words: list[str] = []
     context: click.Context | None = click.get_current_context()
     while context is not None:
         own = [context.info_name or "" if context.parent else "pyswarm"]
-        for param in context.command.params:
+        for param in context.command.params if words or with_own_options else ():
             name = param.name or ""
             if name in context.params and context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
                 own += _words(param, context.params[name]) if name not in ("keep_data", "start_empty") else []

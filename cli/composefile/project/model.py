@@ -21,6 +21,17 @@ class ProjectOptions(NamedTuple):
     services: tuple[str, ...] = ()
 
 
+class MovedIn(NamedTuple):
+    """Where Docker Compose had a project's data. ``paths`` are the host's, by their spelling such as ``./data``.
+    ``volumes`` are the names of the files' anonymous ones, by service and target. The containers of the services
+    ``socket_users`` had the engine's socket. Until the move ``is_finished``, the old containers exist."""
+
+    paths: Mapping[str, str]
+    volumes: Mapping[str, Mapping[str, str]]
+    socket_users: tuple[str, ...]
+    is_finished: bool
+
+
 class Project(NamedTuple):
     """``model`` has the shape of ``docker compose config --format json``, without ``$`` escaped. ``source`` is
     all files merged, in long form: it has the positions of the model's values. ``environment`` includes ``.env``.
@@ -37,6 +48,7 @@ class Project(NamedTuple):
     disabled: Mapping[str, dict[str, Any]]
     written_binds: Mapping[str, str] = {}
     environments: Mapping[str, Mapping[str, str]] = {}
+    moved_in: MovedIn | None = None
 
     @property
     def all_services(self) -> dict[str, Any]:

@@ -5,6 +5,7 @@ from typing import Any
 import msgspec
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.http import Reply
 from pyswarm.common.docker.foreign import ForeignHost, ForeignQuery
 
 _EVERYTHING = ForeignQuery()
@@ -21,16 +22,20 @@ class NodeEngine:
 
     def __init__(self, client: Client, node_id: str) -> None:
         self._client = client
-        self._prefix = f"/pyswarm/nodes/{node_id}/engine"
+        self.prefix = f"/pyswarm/nodes/{node_id}/engine"
 
     def get(self, path: str, **query: str) -> Any:
         """Sends a ``GET`` request."""
-        return self._client.get(self._prefix + path, **query)
+        return self._client.get(self.prefix + path, **query)
+
+    def stream(self, endpoint: str, **query: str) -> Reply:
+        """Sends a ``GET`` request whose answer is no JSON."""
+        return self._client.stream(self.prefix + endpoint, query)
 
     def post(self, path: str, body: Any = None, **query: str) -> Any:
         """Sends a ``POST`` request."""
-        return self._client.request("POST", self._prefix + path, query, body)
+        return self._client.request("POST", self.prefix + path, query, body)
 
     def delete(self, path: str, **query: str) -> Any:
         """Sends a ``DELETE`` request."""
-        return self._client.delete(self._prefix + path, **query)
+        return self._client.delete(self.prefix + path, **query)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import shlex
+import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 from urllib.parse import quote
@@ -12,6 +13,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import failed, listed, remove_services, swarm_if_admin
 from pyswarm.cli.deploy.stack.order import in_order
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest
+from pyswarm.cli.deploy.stack.takeover import Spec, Takeover
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.labels import warn_of_labels
 from pyswarm.cli.shared.output import emit, fail_with, warn
@@ -27,6 +29,8 @@ if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import FileSpec, Network, SecretOrConfig, Service
     from pyswarm.cli.api.types.specs import ServiceSpec
     from pyswarm.cli.composefile.convert.stack import FileObject, Stack
+
+_REPORT_S, _POLL_S = 10.0, 0.05
 
 #: Makes the request for a service from its spec in the stack, and the one that it has now, if it exists.
 RequestOf = Callable[[dict[str, Any], "ServiceSpec | None"], ServiceRequest]
@@ -70,8 +74,9 @@ def allowed_by_policy(client: Client) -> list[str] | None:
 class Deployment:
     """Makes the cluster's objects match those of a stack, and keeps existing ones where possible."""
 
-    def __init__(self, client: Client, stack: str) -> None:
+    def __init__(self, client: Client, stack: str, takeover: Takeover | None = None) -> None:
         self._client = client
+        self._takeover = takeover
         self._stack = stack
         #: The stack's services by name. The first request, as it fails at once on a node that is not a manager.
         self.services = self._listed_services()
@@ -88,11 +93,14 @@ class Deployment:
         require_schedules(self._client, wanted.services)
         _check_domain_secrets(missing, files, wanted.services)
         networks = self._missing_networks(wanted.networks)
-        self._ask_leader(gone, networks, missing, wanted.services)
+        checked_networks, checked_services = self._before_takeover(networks, wanted.services)
+        self._ask_leader(gone, checked_networks, missing, checked_services)
         return Steps([file for file in files if file.key in self._files], missing, gone, networks, wanted.services)
 
     def apply(self, steps: Steps, request_of: RequestOf) -> list[str]:
         """Carries out the steps; returns the ids of their services."""
+        if self._before_takeover(steps.networks, steps.services) != (steps.networks, steps.services):
+            self._await_takeover(steps)
         self._update_files(steps.present_files)
         # Created first, as managers of an earlier release may refuse them; then nothing else was created.
         self._create_files([file for file in steps.new_files if "Templating" in file.spec])
@@ -108,6 +116,22 @@ class Deployment:
     def owns(self, file: StackFile) -> bool:
         """Whether a secret or config that ``check`` found to exist belongs to the stack."""
         return bool((self._files[file.key]["Spec"].get("Labels") or {}).get(STACK_LABEL) == self._stack)
+
+    def _before_takeover(self, networks: list[Spec], services: list[Spec]) -> tuple[list[Spec], list[Spec]]:
+        if (takeover := self._takeover) is None:
+            return networks, services
+        return list(map(takeover.network_before, networks)), list(map(takeover.service_before, services))
+
+    def _await_takeover(self, steps: Steps) -> None:
+        """The hosts take a moment to report that the ports and subnets are free."""
+        until_s = time.monotonic() + _REPORT_S
+        while True:
+            try:
+                return self._ask_leader(steps.gone, steps.networks, steps.new_files, steps.services)
+            except CliError:
+                if time.monotonic() > until_s:
+                    raise
+            time.sleep(_POLL_S)
 
     def _check_external(self, networks: list[str], files: list[tuple[str, str]]) -> None:
         """Raises CliError for missing external objects; ``files`` has kinds and names of secrets and configs."""

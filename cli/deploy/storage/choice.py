@@ -97,8 +97,14 @@ def choose(group: Group, facts: Facts, load: Counter[str]) -> Choice:
     holders = [host for host in facts.hosts if host.id == facts.holder]
     hosts = _with_volumes(who, facts._replace(hosts=holders or facts.hosts))
     is_settled = bool(facts.copies or holders)
+    unknown = [name for name, copies in facts.copies.items() if not any(copy.is_known for copy in copies)]
     if kept := [host for host in hosts if host.constraint == facts.kept]:
         hosts, is_settled = kept, True
+    elif unknown and len(hosts) > 1 and (facts.is_new or facts.needs_host):
+        raise CliError(
+            f"{who}: there is a volume {unknown[0]} on each of {names_of(hosts)}: take the one with the data by "
+            f"'pyswarm volume adopt HOST/{unknown[0]}', remove the others with 'pyswarm volume rm', or {CHOOSE}"
+        )
     elif facts.copies and len(hosts) > 1 and facts.needs_host:
         raise CliError(
             f"{who}: there is a volume {next(iter(facts.copies))} on each of {names_of(hosts)}: remove the copies "

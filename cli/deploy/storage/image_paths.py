@@ -32,8 +32,9 @@ def image_paths(client: Client, image: str, auth: str, *, may_pull: bool) -> Ima
     try:
         return _paths(client.get(f"/images/{image}/json").get("Config"))
     except DaemonError as exc:
-        if exc.status == HTTPStatus.NOT_FOUND and may_pull and "@" in image and _pull(client, image, auth):
-            return image_paths(client, image, auth, may_pull=False)
+        if exc.status == HTTPStatus.NOT_FOUND and may_pull and "@" in image:
+            note(f"Pulling {image.partition('@')[0]} to see where it keeps its data")
+            return image_paths(client, image, auth, may_pull=False) if pull(client, image, auth) else None
         return None
 
 
@@ -54,12 +55,14 @@ def _paths(config: Any) -> ImagePaths | None:
     return ImagePaths(frozenset(map(clean_path, config.get("Volumes") or ())), pgdata_in(config.get("Env")))
 
 
-def _pull(client: Client, image: str, auth: str) -> bool:
-    note(f"Pulling {image.partition('@')[0]} to see where it keeps its data")
+def pull(client: Client, image: str, auth: str, engine: str = "") -> bool:
+    """Has the manager's engine pull an image, or the one below the path ``engine``. Returns whether it did."""
     headers = {"X-Registry-Auth": auth} if auth else {}
     with closing(Client(client.host)) as own:
         try:
-            reply = own.upload_and_stream("/images/create", [("fromImage", image)], headers, lambda _send: None)
+            reply = own.upload_and_stream(
+                f"{engine}/images/create", [("fromImage", image)], headers, lambda _send: None
+            )
         except DaemonError:
             return False
         while line := own.received(reply.read_line):

@@ -202,7 +202,7 @@ class _Placement:
     def _settle(self, group: Group, of_hosts: HostPaths) -> None:
         self._require_present_hosts(group)
         fitting = of_hosts.with_shares(group, self._fitting(group))
-        holder = of_hosts.holder(group, fitting)
+        holder = self._home(group, of_hosts, fitting) or of_hosts.holder(group, fitting)
         require_kept_host(group, self._kept(group), self._hosts, fitting)
         if not (holder or self._kept(group) or self._existing(group)):
             of_hosts.require_one_parent(group, fitting)
@@ -221,6 +221,28 @@ class _Placement:
     def _keeps_data(self, name: str) -> bool:
         """Whether the service is sent, and is to have claims. The job of ``run`` follows those of others."""
         return name not in self._skipped and ONE_OFF_LABEL not in self.specs[name]["Labels"]
+
+    def _home(self, group: Group, of_hosts: HostPaths, fitting: list[Host]) -> Host | None:
+        """The host from which the project moves in, if the group has data. Raises CliError."""
+        home = next((host for host in self._hosts if host.id == self._storage.home), None)
+        if home is None or not (group.paths or self._existing(group)):
+            return None
+        who = ", ".join(group.services)
+        if home not in fitting:
+            if not (self._existing(group) or any(group.paths.values())):
+                return None
+            raise CliError(f"{who}: the data is on {home.name}, but constraints or shares rule that host out")
+        for path in group.paths:
+            newer = [host for host in of_hosts.holders(group).get(path, ()) if host is not home]
+            if home.about(path).is_outdated:
+                newer = [host for host in self._hosts if host is not home and host.about(path).record] or newer
+            if newer:
+                ref = on_host(newer[0].name, newer[0].about(path).record)
+                raise CliError(
+                    f"{who}: the swarm keeps {path} on {newer[0].name}: if that on {home.name} is the right "
+                    f"data, give the other up with 'pyswarm volume rm {ref}'"
+                )
+        return home
 
     def _require_present_hosts(self, group: Group) -> None:
         """A removed node is in no answer, but its records remain."""
@@ -377,7 +399,10 @@ class _Placement:
         if any(group.paths.values()):
             return True
         if self._keeps_groups:
-            is_unknown = any(not any(c.is_known for c in copies) for copies in self._existing(group).values())
+            unknown = [copies for copies in self._existing(group).values() if not any(c.is_known for c in copies)]
+            # Managers that keep paths also record a volume that only one host has.
+            is_recorded = any(host.keeps_paths for host in self._hosts)
+            is_unknown = any(len(copies) > 1 or not is_recorded for copies in unknown)
             return group.is_shared and (group.has_tmpfs or is_unknown)
         users = {name for copies in self._existing(group).values() for copy in copies for name in copy.services}
         own = {service_name(self._project, service) for service in group.services}

@@ -15,7 +15,7 @@ from pyswarm.common.types.why import VolumeCopy
 from pyswarm.common.volume_names import is_path, on_host
 from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
 from pyswarm.manager.control.handler_table import Context, handles
-from pyswarm.manager.control.volumes.found import adopt_found, adopt_renamed
+from pyswarm.manager.control.volumes.found import adopt_anonymous, adopt_found, adopt_renamed
 from pyswarm.manager.nodes.queries import Answers, QueryBroker
 from pyswarm.manager.resources.volumes import volume_id
 from pyswarm.manager.resources.volumes.claims import volumes_named
@@ -199,6 +199,9 @@ def _replacement(view: View, volume: Volume) -> str:
 
 def _adopt(tx: Transaction, slot_ref: str, name: str, target: str, names: Collection[str]) -> list[str]:
     view = tx.view
+    if ":" in slot_ref:
+        adopt_anonymous(tx, target, name, slot_ref)
+        return []
     stored = view.volumes.get(volume_id(target, name))
     mount = stored.spec.image_mount if stored is not None else None
     if stored is not None and mount is not None and not _is_slot(view, slot_ref):

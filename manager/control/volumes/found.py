@@ -11,6 +11,7 @@ from pyswarm.common.docker.image_volumes import clean_path, named_mount
 from pyswarm.common.docker.labels import IMAGE_VOLUME_LABEL, STACK_LABEL
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, VolumeInUse
 from pyswarm.common.ids import new_id
+from pyswarm.common.text import excerpt
 from pyswarm.common.types import Volume, VolumeClaim, VolumeSpec
 from pyswarm.common.types.volume import ImageMount
 from pyswarm.manager.resources.volumes.claims import volumes_named
@@ -42,28 +43,26 @@ def adopt_found(tx: Transaction, node_id: str, name: str, labels: Mapping[str, s
         new = Volume(id=volume_id(node_id, name), node_id=node_id, spec=VolumeSpec(name=name, labels=own))
         _give_to_slot(tx, here or new, mount)
     elif not volumes_named(tx.view, name):
-        tx.create(
-            Volume(id=volume_id(node_id, name), node_id=node_id, spec=VolumeSpec(name=name, labels=dict(labels)))
-        )
+        spec = VolumeSpec(name=name, labels=dict(labels))
+        tx.create(Volume(id=volume_id(node_id, name), node_id=node_id, spec=spec, uid=new_id(), has_data=True))
     else:
         raise InvalidArgument(f"name the service that is to use it, as in 'pyswarm volume adopt NODE/{name} db.1'")
 
 
-def adopt_anonymous(tx: Transaction, node_id: str, name: str, stack: str, slot_ref: str, target: str) -> None:
-    """A volume that an engine has made for a ``VOLUME`` at ``target`` goes to a slot, such as ``shop_db.1``, of a
-    service that the project is about to get."""
-    found = re.fullmatch(rf"({re.escape(stack)}_[\w.-]{{1,63}})\.([0-9]{{1,9}})", slot_ref, re.ASCII)
-    if not stack or found is None or target != clean_path(target) or target == "/":
-        raise InvalidArgument(
-            f"volume {name} needs a project, a slot of one of its services, and an absolute path"
-        )
+def adopt_anonymous(tx: Transaction, node_id: str, name: str, place: str) -> None:
+    """A volume that an engine has made for a ``VOLUME`` goes to a slot of a service that a project is about to
+    get. ``place`` is as in ``shop/shop_db.1:/var/lib/mysql``."""
+    found = re.fullmatch(r"([\w-]+)/(\1_[\w.-]{1,63})\.([0-9]{1,9}):(/.+)", place, re.ASCII)
+    if found is None or found[4] != clean_path(found[4]):
+        raise InvalidArgument(f'"{excerpt(place)}" is not of the form PROJECT/SERVICE.SLOT:PATH')
+    stack, service_name, slot, target = found.groups()
     require_idle(tx.view, volume_id(node_id, name))
     here = tx.view.volumes.get(volume_id(node_id, name))
     if here is not None and any(claim.service_id for claim in here.claims):
         raise FailedPrecondition(f"volume {name} has the data of {here.claims[0].service_name}")
     spec = VolumeSpec(name=name, labels={STACK_LABEL: stack, IMAGE_VOLUME_LABEL: escaped(target)})
     volume = here or Volume(id=volume_id(node_id, name), node_id=node_id)
-    mount = ImageMount(service_name=found[1], slot=int(found[2]), target=target)
+    mount = ImageMount(service_name=service_name, slot=int(slot), target=target)
     if volume.spec.image_mount != mount:
         _give_to_slot(tx, replace(volume, spec=spec), mount)
 

@@ -66,7 +66,8 @@ class Absent(NamedTuple):
 class Storage(NamedTuple):
     """``directories`` are by their volumes' names, and include those of services that are left out. ``sent`` are
     the paths that travel as secrets, ``missing`` the errors for those that must exist and do not. ``singles``
-    are the services by themselves, by name, without those that run on several hosts."""
+    are the services by themselves, by name, without those that run on several hosts. ``home`` is the id of the
+    node that has all data, while the project moves in."""
 
     paths: ClientPaths
     directories: dict[str, Directory]
@@ -76,6 +77,7 @@ class Storage(NamedTuple):
     absent: list[Absent]
     singles: dict[str, Group]
     host_paths: list[HostPath]
+    home: str = ""
 
 
 def merged(singles: Iterable[Group], is_apart: IsApart = lambda _outer, _inner: False) -> list[Group]:

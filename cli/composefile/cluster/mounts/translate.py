@@ -207,7 +207,8 @@ class _Mounts:
         elif mount["type"] == "bind":
             if mount.get("bind", {}).get("selinux"):
                 yield f"{mount['source']} is not relabelled: with SELinux, run chcon -Rt container_file_t on it"
-            if is_within(mount["source"], self._paths.directory) and self._paths.directory != "/":
+            is_inside = is_within(mount["source"], self._paths.directory) and self._paths.directory != "/"
+            if is_inside and self._project.moved_in is None:
                 relative = os.path.relpath(mount["source"], self._paths.directory)
                 yield f"{mount['source']} is a path of the host; write ./{relative} for the one on this machine"
 

@@ -1,0 +1,130 @@
+"""Keeps ``up`` from starting a project beside containers of Docker Compose, or other writers of its data."""
+
+from collections.abc import Collection, Iterator, Mapping
+from functools import partial
+from http import HTTPStatus
+from typing import Any, NamedTuple
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.stack_objects import listed
+from pyswarm.cli.composefile.cluster.translate import Translation
+from pyswarm.cli.composefile.project.model import Project
+from pyswarm.cli.deploy.move_in.hosts import NodeEngine, foreign_hosts
+from pyswarm.cli.deploy.stack.takeover import Takeover
+from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.cli.shared.output import emit, warn
+from pyswarm.cli.tasks.states import is_stopped
+from pyswarm.common.docker.databases import database_at
+from pyswarm.common.docker.foreign import COMPOSE_PROJECT_LABEL, ForeignHost, ForeignNetwork, ForeignQuery
+from pyswarm.common.docker.labels import ONE_OFF_LABEL
+from pyswarm.common.text import abridged, escaped
+
+MAX_NAMED = 5
+_NOTHING = Takeover(lambda: None)
+
+
+class LeftBridge(NamedTuple):
+    """A network that Docker Compose has made for the project, and whose name or subnet the swarm's needs."""
+
+    host: ForeignHost
+    network: ForeignNetwork
+
+
+def require_no_other(client: Client, project: Project, translation: Translation, command: str) -> Takeover:
+    """Raises CliError if a service would start beside another container. ``command`` is the typed ``up``. Returns
+    the takeover of the bridges that the project has left, which only admins get to see."""
+    deployed = listed(client, "services", project.name)
+    running = {each["Spec"]["Name"]: each["Spec"] for each in deployed if not is_stopped(each)}
+    in_use = {source for spec in running.values() for source in _sources(spec)}
+    specs = translation.stack.services
+    is_new = any(
+        spec["Name"] not in running and not (running and ONE_OFF_LABEL in spec["Labels"]) for spec in specs
+    )
+    is_interrupted = project.moved_in is not None and not project.moved_in.is_finished
+    # Asking all hosts takes a moment, which an ordinary update is spared.
+    if not (is_new or is_interrupted or any(_sources(spec) - in_use for spec in specs)):
+        return _NOTHING
+    query = query_of(translation, in_use)
+    try:
+        hosts = foreign_hosts(client, query)
+    except DaemonError as exc:
+        if exc.status != HTTPStatus.NOT_FOUND:
+            raise
+        return _NOTHING  # a manager of release 0.4
+    for host in hosts:
+        if own := sorted(each.name for each in host.containers if each.project == project.name):
+            found = (
+                f"Docker Compose has containers of {project.name} on {host.hostname} ({abridged(own, MAX_NAMED)})"
+            )
+            if is_interrupted:
+                raise CliError(f"{found}, as its move was interrupted: finish it with '{command} --move-in'")
+            if deployed:
+                raise CliError(
+                    f"{found}, and the swarm has the project too: remove them there with 'docker rm -f'"
+                )
+            raise CliError(f"{found}: to take it over with its data, have an admin run '{command} --move-in'")
+    require_no_writers(hosts, query)
+    if query.volumes or query.paths:
+        warn(None, list(silent_hosts(hosts, project.name)))
+    bridges = left_bridges(hosts, project.name)
+    return Takeover(
+        partial(remove_bridges, client, bridges), networks=frozenset(each.network.name for each in bridges)
+    )
+
+
+def _sources(spec: Mapping[str, Any]) -> set[str]:
+    return {mount.get("Source", "") for mount in spec["TaskTemplate"]["ContainerSpec"].get("Mounts") or ()}
+
+
+def query_of(translation: Translation, in_use: Collection[str] = ()) -> ForeignQuery:
+    """Asks for the project's containers, and for those that write where it will, and does not yet."""
+    groups = translation.storage.groups
+    volumes = tuple(name for group in groups for name in group.volumes if name not in in_use)
+    paths = tuple(
+        path for group in groups for path, writes in group.paths.items() if writes and path not in in_use
+    )
+    return ForeignQuery(translation.stack.name, volumes, paths)
+
+
+def require_no_writers(hosts: list[ForeignHost], query: ForeignQuery) -> None:
+    """Raises CliError if a running container of anybody else writes to one of the volumes, or keeps a database at
+    one of the paths. Projects share other paths on purpose, such as a media library."""
+    for host in hosts:
+        for container in (each for each in host.containers if each.is_running and each.project != query.project):
+            for mount in query.shared_by(container):
+                if mount.type == "volume" or database_at(mount.target):
+                    raise CliError(
+                        f"the container {container.name} on {host.hostname} writes to {mount.source}, which "
+                        f"{query.project} needs: run 'docker stop {container.name}' there first"
+                    )
+
+
+def silent_hosts(hosts: list[ForeignHost], project: str) -> Iterator[str]:
+    """The warning for those that did not answer, if any."""
+    if silent := [f"{host.hostname} ({host.error})" for host in hosts if host.error]:
+        yield escaped(
+            f"{abridged(silent, MAX_NAMED)} did not answer, and may have containers or data of {project}"
+        )
+
+
+def left_bridges(hosts: list[ForeignHost], project: str) -> list[LeftBridge]:
+    """Those on which no other project has a container."""
+    return [
+        LeftBridge(host, network)
+        for host in hosts
+        for network in host.networks
+        if network.labels.get(COMPOSE_PROJECT_LABEL) == project
+        and not any(network.name in each.networks and each.project != project for each in host.containers)
+    ]
+
+
+def remove_bridges(client: Client, bridges: list[LeftBridge]) -> None:
+    """One that is in use stays, and the agent says so if a task needs its name."""
+    for host, network in bridges:
+        try:
+            NodeEngine(client, host.id).delete(f"/networks/{network.id}")
+        except DaemonError as exc:
+            if exc.status not in (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT):
+                raise
+        else:
+            emit(escaped(f"Removing Docker Compose's network {network.name} on {host.hostname}"))

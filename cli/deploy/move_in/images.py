@@ -1,0 +1,98 @@
+"""Pins each service to the image that its old container runs, whatever the image's name means by now."""
+
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.composefile.cluster.translate import Translation
+from pyswarm.cli.composefile.convert.stack import IMAGE_LABEL
+from pyswarm.cli.deploy.move_in.hosts import NodeEngine
+from pyswarm.cli.deploy.storage.image_paths import pull
+from pyswarm.cli.shared.errors import DaemonError
+from pyswarm.cli.shared.output import note, warn
+from pyswarm.cli.specs.digests import ImageResolver
+from pyswarm.common.docker.image import repository_of, with_tag
+from pyswarm.common.text import escaped
+
+_POLL_S = 0.2
+#: Leaves room for the image's id in the 128 characters of a tag.
+_MAX_TAG_CHARS = 100
+
+
+class Pin(NamedTuple):
+    """The ``name`` under which a service runs the old host's image ``image_id``. ``is_new``: it is a new tag."""
+
+    image_id: str
+    name: str
+    is_new: bool = False
+
+
+def choose_pin(
+    registries: ImageResolver, name: str, image: Mapping[str, Any], node_id: str, everywhere: list[Any]
+) -> Pin:
+    """A digest that its registry gives to anybody; else the name in the files, if it means this image on every
+    host; else a tag of its own. ``image`` is as its engine inspects it. ``everywhere`` are all hosts' images."""
+    name, digests = with_tag(name), image.get("RepoDigests") or ()
+    if "@" in name and any(each.endswith(name[name.index("@") :]) for each in digests):
+        return Pin(image["Id"], name)
+    name = with_tag(name.partition("@")[0])
+    for each in digests:
+        pinned = f"{name}@{each.partition('@')[2]}"
+        if repository_of(each) == repository_of(name) and registries.has(pinned):
+            return Pin(image["Id"], pinned)
+    named = [each for each in everywhere if name in map(with_tag, each["RepoTags"])]
+    is_own = any((each["Pyswarm"]["NodeID"], each["Id"]) == (node_id, image["Id"]) for each in named)
+    # Hosts would pull a name that a registry knows, and that may be a newer image.
+    if is_own and not digests and len({each["Pyswarm"]["Key"] for each in named}) == 1:
+        return Pin(image["Id"], name)
+    repository, _, tag = name.rpartition(":")
+    short_id = image["Id"].partition(":")[2][:12]
+    return Pin(image["Id"], f"{repository}:{tag[:_MAX_TAG_CHARS]}-moved-in-{short_id}", is_new=True)
+
+
+def with_pins(translation: Translation, pins: Mapping[str, Pin]) -> Translation:
+    """``pins`` are by the services' names in the swarm. A digest lasts as any other does. A tag of its own lasts
+    until the next ``up``, which must see a new image under the file's name."""
+
+    def pinned(spec: dict[str, Any]) -> dict[str, Any]:
+        if (pin := pins.get(spec["Name"])) is None:
+            return spec
+        template = spec["TaskTemplate"]
+        return {
+            **spec,
+            "Labels": {**spec["Labels"], **({IMAGE_LABEL: pin.name} if pin.is_new else {})},
+            "TaskTemplate": {**template, "ContainerSpec": {**template["ContainerSpec"], "Image": pin.name}},
+        }
+
+    policies = {name: "changed" if "@" in pin.name else "never" for name, pin in pins.items()}
+    return translation._replace(
+        stack=translation.stack._replace(services=[pinned(spec) for spec in translation.stack.services]),
+        resolve_image={**translation.resolve_image, **policies},
+    )
+
+
+def name_images(engine: NodeEngine, pins: Mapping[str, Pin]) -> None:
+    """Gives the old host's images their new tags."""
+    for pin in {pin for pin in pins.values() if pin.is_new}:
+        repository, _, tag = pin.name.rpartition(":")
+        engine.post(f"/images/{pin.image_id}/tag", repo=repository, tag=tag)
+
+
+def spread_image(client: Client, name: str) -> None:
+    """Has every host get the image now, so that no task waits for it while the project is down. A host that fails
+    gets it when it has a task."""
+    note(f"Bringing {name.partition('@')[0]} to all hosts")
+    if "@" in name:
+        for node in client.listed("nodes"):
+            if node["Status"]["State"] == "ready":
+                pull(client, name, "", NodeEngine(client, node["ID"]).prefix)
+        return
+    with suppress(DaemonError):
+        pushed = client.post("/pyswarm/images/push", None, name=name)
+        while any(each["State"] == "coming" for each in pushed["Nodes"]):
+            time.sleep(_POLL_S)
+            pushed = client.post("/pyswarm/images/push", None, name=name, key=pushed["Key"], push=pushed["Push"])
+        failed = (each for each in pushed["Nodes"] if each["State"] == "failed")
+        warn(None, [escaped(f"{each['Hostname']} has no copy of {name}: {each['Error']}") for each in failed])

@@ -1,0 +1,127 @@
+"""A project moves in from real Docker Compose, under writes, with every kind of mount."""
+
+import signal
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support import killed_client
+from support.cluster import Cluster
+from support.compose_server import SERVER, ComposeServer, compose_server, project
+from support.env import wait_until
+
+pytestmark = pytest.mark.e2e
+
+MOVE_IN = ("up", "--move-in", "--yes", "--pull", "never")
+
+
+def serves(server: ComposeServer, host: str, port: int) -> None:
+    url = f"http://{server.lab.ip(host)}:{port}"
+    fetch = ("curl", "--silent", "--max-time", "2", url)
+    wait_until(lambda: server.lab.sh("h1", *fetch, check=False).stdout == "hello\n", 20, f"{url} answers")
+
+
+def assert_moved(server: ComposeServer, old: dict[str, Any], rows: int) -> None:
+    (task,) = server.cluster.wait_running(f"{server.name}_db", 1)
+    assert (task.node, server.old_containers()) == (SERVER, {})
+    server.wait_for_rows(SERVER, task.container, rows)
+    image = server.lab.docker(SERVER, "inspect", "--format={{.Image}}", task.container).stdout.strip()
+    assert image == old["db"]["Image"]
+    placement = server.cluster.get(f"/services/{server.name}_db")["Spec"]["TaskTemplate"].get("Placement") or {}
+    assert not placement.get("Constraints")
+
+
+def test_a_project_moves_in_from_a_copy_that_has_no_data(cluster: Cluster, tmp_path: Path) -> None:
+    with compose_server(cluster, project("movein", 18471), tmp_path) as server:
+        old = server.old_containers()
+        assert "run 'pyswarm compose up --move-in'" in server.compose("up").stdout
+        (tmp_path / ".env").rename(tmp_path / "env")
+        said = server.compose(*MOVE_IN).stdout
+        assert "db has other variables (PASSWORD)" in said
+        assert "hunter2" not in said
+        (tmp_path / "env").rename(tmp_path / ".env")
+        rows = server.rows(SERVER, old["db"]["Id"])
+
+        said = server.succeeds(*MOVE_IN)
+
+        assert "18471/tcp (movein_web)" in said
+        assert f"{SERVER}:/srv/movein/data, as ./data" in said
+        assert_moved(server, old, rows)
+        serves(server, "h3", 18471)
+        assert not (tmp_path / "data").exists()
+        assert "Nothing to change" in server.succeeds("up", "--no-build", "--pull", "never")
+
+
+@pytest.mark.long
+def test_the_data_is_backed_up_and_outlasts_down_and_a_new_build(cluster: Cluster, tmp_path: Path) -> None:
+    with compose_server(cluster, project("again", 18472), tmp_path) as server:
+        assert "WARNING: not all data" not in server.succeeds(*MOVE_IN)
+        listed = cluster.get("/pyswarm/volumes")["Volumes"]
+        own = [v for v in listed if any(claim["ServiceName"] == "again_db" for claim in v["Pyswarm"]["Claims"])]
+        assert [bool(volume["Pyswarm"].get("LastBackupAt")) for volume in own] == [True] * 5
+        rows = server.rows(SERVER, cluster.wait_running("again_db", 1)[0].container)
+        server.succeeds("down")
+        (tmp_path / "data").mkdir()
+        (tmp_path / "data" / "mark").write_text("an edit")
+        server.succeeds("up", "--pull", "never")
+        server.wait_for_rows(SERVER, cluster.wait_running("again_db", 1)[0].container, rows)
+
+
+def run_killed(server: ComposeServer, journal: Path) -> tuple[int, str]:
+    """Repeats the move, which is killed after each of its steps. Returns the exit code and output of the last."""
+    journal.touch()
+    client = (sys.executable, killed_client.__file__, str(journal))
+    while (done := server.compose(*MOVE_IN, client=client)).returncode in (-signal.SIGKILL, 128 + signal.SIGKILL):
+        writers = server.lab.docker(SERVER, "ps", "-q", f"--filter=volume={server.name}_data").stdout.split()
+        assert len(writers) <= 1, journal.read_text()
+    return done.returncode, done.stdout
+
+
+@pytest.mark.long
+def test_a_move_that_is_killed_after_each_step_goes_on(cluster: Cluster, tmp_path: Path) -> None:
+    with compose_server(cluster, project("killed", 18473), tmp_path / "copy") as server:
+        old = server.old_containers()
+        rows = server.rows(SERVER, old["db"]["Id"])
+        code, said = run_killed(server, tmp_path / "journal")
+        assert code == 0, said
+        steps = (tmp_path / "journal").read_text()
+        for step in ("/adopt", "/configs/create", "/stop", "/services/create killed_web", "/configs/update"):
+            assert step in steps
+        assert_moved(server, old, rows)
+        serves(server, "h1", 18473)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_the_old_project_runs_again_if_ours_is_not_healthy(
+    cluster: Cluster, tmp_path: Path, is_killed: bool
+) -> None:
+    name, port = f"back{int(is_killed)}", 18474 + is_killed
+    model = project(name, port)
+    # Only the old container gets this file.
+    model["services"]["web"]["healthcheck"] = {"test": "test -e /tmp/well", "interval": "1s", "retries": 1}
+    model["services"]["db"]["networks"] = {"default": {"aliases": ["store"]}}
+    model["networks"] = {"default": {"ipam": {"config": [{"subnet": f"172.30.{71 + is_killed}.0/24"}]}}}
+    with compose_server(cluster, model, tmp_path / "copy") as server:
+        server.docker_compose("exec", "-T", "web", "touch", "/tmp/well")
+        old = server.old_containers()
+        rows = server.rows(SERVER, old["db"]["Id"])
+
+        if is_killed:
+            code, said = run_killed(server, tmp_path / "journal")
+        else:
+            code, said = (done := server.compose(*MOVE_IN)).returncode, done.stdout
+
+        assert code == 1, said
+        assert "runs with Docker Compose on h2 as before" in said, said
+        assert f"service {name}_web failed" in said
+        for service, now in server.old_containers().items():
+            assert (now["Id"], now["State"]["Running"]) == (old[service]["Id"], True)
+            assert now["HostConfig"]["RestartPolicy"] == old[service]["HostConfig"]["RestartPolicy"]
+        assert cluster.get("/services") == []
+        server.wait_for_rows(SERVER, old["db"]["Id"], rows)
+        serves(server, SERVER, port)
+        server.docker_compose("exec", "-T", "web", "sh", "-c", "ping -c1 db && ping -c1 store")
+        server.docker_compose("up", "-d", "--pull", "never")
+        assert server.old_containers()["db"]["Id"] == old["db"]["Id"]

@@ -1,0 +1,41 @@
+"""The command ``pyswarm``, killed after the first change that it has not made in an earlier run.
+
+python killed_client.py JOURNAL ARGUMENT...
+"""
+
+import os
+import signal
+import sys
+from pathlib import Path
+from typing import Any
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.start import main
+
+
+def kill_after_new_changes(journal: Path) -> None:
+    """Changes count by their path and name, as ids differ when an object is made again."""
+    request = Client.request
+
+    def journalled(
+        client: Client, method: str, path: str, query: Any = None, body: Any = None, *rest: Any, **named: Any
+    ) -> Any:
+        answer = request(client, method, path, query, body, *rest, **named)
+        if method != "GET" and not path.startswith(("/pyswarm/stacks/", "/pyswarm/images/")):
+            words = [
+                word
+                for word in path.split("/")
+                if len(word) != 25 and not ("/networks/" in path and len(word) == 64)
+            ]
+            change = f"{method} {'/'.join(words)} {body.get('Name', '') if isinstance(body, dict) else ''}"
+            if change not in journal.read_text().splitlines():
+                journal.write_text(f"{journal.read_text()}{change}\n")
+                os.kill(os.getpid(), signal.SIGKILL)
+        return answer
+
+    Client.request = journalled  # type: ignore[method-assign]
+
+
+if __name__ == "__main__":
+    kill_after_new_changes(Path(sys.argv.pop(1)))
+    main()
