@@ -56,7 +56,7 @@ def require_own_domains(user: User | None, service: Service, view: View) -> None
             )
     # Paths of one name share its cookies, and a longer path would take the other's requests.
     taken = [name for name, other in sharing_names(view, service.id, claimed) if not sees(user, other, view)]
-    foreign = [other for other in view.services.values() if not sees(user, other, view)] if claimed else []
+    foreign = [each for each in view.services.values() if not sees(user, each, view)] if claimed else []
     _require_apart_from_wildcards(user, claimed, {each for other in foreign for each in other.endpoint.domains})
     closed = set(closed_paths(view)).difference(closed_paths(view, user))
     for name in (*taken, *sorted(each.domain.name for each in closed if each.domain.name in claimed)):

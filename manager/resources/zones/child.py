@@ -4,6 +4,7 @@ octoDNS's own planning is not used: it would delete every record that it is not 
 """
 
 from collections.abc import Callable
+from copy import deepcopy
 from functools import cache, partial
 from typing import Any
 
@@ -53,8 +54,9 @@ def _record_set(name: str, kind: str, record: Any) -> RecordSet:
 def _change(zone: Any, present: Any, change: Change) -> Any:
     if not change.after:
         return Delete(present)
-    # The provider's own settings stay, such as Cloudflare's "proxied".
-    settings = present.octodns if present is not None else {}
+    # The provider's own settings stay, such as Cloudflare's "proxied", except for its automatic TTL.
+    settings = deepcopy(present.octodns) if present is not None else {}
+    settings.get("cloudflare", {}).pop("auto-ttl", None)
     data = {"type": change.type, "ttl": TTL_S, "values": list(change.after), "octodns": settings}
     new = Record.new(zone, zone.hostname_from_fqdn(f"{change.name}."), data, lenient=True)
     return Create(new) if present is None else Update(present, new)

@@ -140,6 +140,11 @@ class ZoneLoop(StoreLoop):
         except (NotFound, NotLeader, OutcomeUnknown, Unavailable):
             progress.inputs = None
             await self.clock.sleep(_FIRST_RETRY_S)
+        except Exception:
+            # Repeating at once would use up the provider's rate limits.
+            log.exception("DNS update failed", zone=zone.name)
+            progress.inputs = None
+            await self.clock.sleep(_LONGEST_RETRY_S)
 
     async def _update_records(self, zone: Zone, wanted: plan.Wanted) -> bool:
         """Returns whether a name has the records of others."""

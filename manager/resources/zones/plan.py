@@ -19,6 +19,9 @@ from pyswarm.manager.store.state.view import View
 
 Values = dict[str, tuple[str, ...]]
 
+#: That of Cloudflare's proxied records, which no change lowers.
+_FIXED_TTL_S = 300
+
 
 class Wanted(NamedTuple):
     """What a zone should have: ``addrs`` for each of ``names``, and the TXT values of ACME's ``challenges``."""
@@ -68,7 +71,7 @@ def wanted_records(view: View, zone: Zone, names: Collection[str], addrs: tuple[
     """What the zone should have, for these names and addresses."""
     nodes = tuple(view.nodes.values())
     host_addrs = frozenset(address_of(node, zone.name) for node in nodes)
-    answers = [
+    answers: list[Values] = [
         {challenge_name(record.name): (record.order.txt_value,)}
         for record in view.domain_certificates.values()
         if record.is_used and record.order and record.order.txt_value and zone_of(view, record.name) is zone
@@ -85,12 +88,16 @@ def plan_changes(zone: Zone, wanted: Wanted, records: Sequence[RecordSet]) -> Pl
     addrs: Values = {}
     challenges: Values = {}
     conflicts: dict[str, str] = {}
-    long_lived = {record.name for record in records if record.type == "A" and record.ttl_s > TTL_S}
+    # With a long TTL, an adopted record would lead visitors to a dead host for hours.
+    long_lived = {
+        (record.name, record.type)
+        for record in records
+        if record.type == "A" and record.ttl_s > (_FIXED_TTL_S if record.name in zone.addrs else TTL_S)
+    }
 
     def keep(name: str, kind: str, ours: Collection[str], foreign: Iterable[str]) -> None:
         before, after = found.get((name, kind), ()), tuple(sorted({*ours, *foreign}))
-        # With its long TTL, an adopted record would lead visitors to a dead host for hours.
-        if before != after or (kind == "A" and ours and name in long_lived and name not in zone.addrs):
+        if before != after or (ours and (name, kind) in long_lived):
             changes.append(Change(name, kind, before, after))
         if ours:
             (addrs if kind == "A" else challenges)[name] = tuple(sorted(ours))

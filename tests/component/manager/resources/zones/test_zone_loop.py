@@ -78,6 +78,13 @@ async def test_the_long_ttl_of_an_adopted_name_is_awaited(swarm: ZoneSwarm) -> N
     assert swarm.shown("h2").cached_for_s == 3500
 
 
+async def test_a_ttl_that_was_raised_is_lowered_again_unless_it_is_the_providers_own(swarm: ZoneSwarm) -> None:
+    for ttl_s, afterwards_s in ((3600, 60), (300, 300)):
+        swarm.put(SHOP, "A", *swarm.records[SHOP, "A"].values, ttl_s=ttl_s)
+        await swarm.wait(CHECK_INTERVAL_S)
+        assert swarm.records[SHOP, "A"].ttl_s == afterwards_s
+
+
 async def test_the_last_address_stays_until_another_host_is_healthy(swarm: ZoneSwarm) -> None:
     for node_id in ("h1", "h2", "h3"):
         await swarm.turn(NodeState.DOWN, node_id)

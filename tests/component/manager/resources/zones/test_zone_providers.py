@@ -32,6 +32,7 @@ async def test_only_the_given_record_sets_change(api: FakeApi) -> None:
     foreign = dict(api.records)
     for addr in (H1, H2):
         api.add(SHOP, "A", addr, proxied=True)
+    api.add(ZONE, "A", H1, ttl=1)
     api.add(f"old.{ZONE}", "A", H1)
     api.add(CHALLENGE, "TXT", '"theirs"')
 
@@ -40,7 +41,7 @@ async def test_only_the_given_record_sets_change(api: FakeApi) -> None:
             api,
             Change(SHOP, "A", (H1, H2), (H2,)),
             Change(f"old.{ZONE}", "A", (H1,), ()),
-            Change(ZONE, "A", (), (H1, H2)),
+            Change(ZONE, "A", (H1,), (H1, H2)),
             Change(f"*.{ZONE}", "A", (), (H2,)),
             Change(CHALLENGE, "TXT", ("theirs",), ("ours", "theirs")),
         )
