@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from pyswarm.common.types import EPOCH, Task, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.deployment import Deployment
+from pyswarm.common.volume_names import is_path, on_host, split_ref
 from pyswarm.manager.storage.backups import records
 from pyswarm.manager.storage.backups.sets import key_of
 from support.simulated.agents import DOWN_AFTER_S
@@ -65,7 +66,7 @@ class Admin:
 
     def ref(self, volume: Volume) -> str:
         host = next((host for host in self._world.hosts if host.node_id == volume.node_id), None)
-        return f"{host.name if host is not None and not host.proofs else volume.node_id}/{volume.spec.name}"
+        return on_host(host.name if host is not None and not host.proofs else volume.node_id, volume.spec.name)
 
     def _snapshots(self, *, only_up: bool = False) -> dict[str, Data]:
         hosts = (host for host in self._world.hosts if host.is_up or not only_up)
@@ -76,9 +77,10 @@ class Admin:
         expected.asked.add(data := self._snapshots().get(backup.snapshot.id, expected.current))
         return data
 
-    def restore(self, backup: Backup) -> bool:
+    def restore(self, backup: Backup, host: str = "") -> bool:
         self._ask_for(backup)
-        return self.run("volume", "restore", backup.original_id, backup.spec.name)
+        name = backup.spec.name
+        return self.run("volume", "restore", backup.original_id, on_host(host, name) if is_path(name) else name)
 
     def replace(self, backup: Backup, volume: Volume) -> bool:
         """Once this has succeeded, the replaced data is wrong."""
@@ -116,7 +118,7 @@ class Admin:
 
     def adopt(self, ref: str, *slot: str) -> bool:
         """Once a slot has adopted a volume, the backups of its former one are wrong."""
-        where, _, name = ref.partition("/")
+        where, name = split_ref(ref)
         if (directory := self._world.host(where).volumes.get(name)) is not None:
             self._model.expected_in(name).asked.add(directory.data)
         is_alone = sum(each.spec.name == name for each in self.volumes()) == 1
@@ -197,7 +199,7 @@ class Admin:
     def remove_project(self) -> bool:
         """``down -v`` names all volumes of the project, also the copies that were set aside."""
         named = [directory.data for host in self._world.hosts for directory in host.volumes.values()]
-        with self._removing(named, set(self._model.keys)):
+        with self._removing(named, {name for name in self._model.keys if not is_path(name)}):
             return self.run("compose", "down", "-v")
 
     @contextmanager
@@ -260,7 +262,7 @@ class Admin:
 
     def _free_name(self, hostname: str, volume: Volume) -> bool:
         """An agent names the volume that keeps it from taking another one of that name."""
-        ref = f"{hostname}/{volume.spec.name}"
+        ref = on_host(hostname, volume.spec.name)
         is_taken = "exists already" in self.output
         return is_taken and self.run("volume", "backup", ref) and self.run("volume", "rm", ref)
 
@@ -273,7 +275,7 @@ class Admin:
 
     def _named(self, ref: str) -> Volume:
         """``HOST`` stands for any."""
-        where, _, name = ref.rpartition("/")
+        where, name = split_ref(ref)
         node_ids = {where, *(host.node_id for host in self._world.hosts if host.name == where)}
         found = [v for v in self._world.store.view.volumes.values() if v.spec.name == name]
         return next((volume for volume in found if volume.node_id in node_ids), found[0])

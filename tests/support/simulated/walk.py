@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from pyswarm.common.types import NodeAvailability, Task, Volume
+from pyswarm.common.volume_names import is_path, on_host
 from pyswarm.manager.resources.volumes.copies import is_lost
 from pyswarm.manager.storage.operations.steps import unfinished
 from pyswarm.manager.storage.standby import rounds
@@ -104,6 +105,15 @@ ROLLBACK_CHAINS = (
     ("update", "move", "roll_back_data", "destroy_host", "recover"),
     ("update", "elect_soon", "roll_back_data"),
 )
+#: With paths. A former host keeps its copy, which the next ones have to get past.
+PATH_CHAINS = (
+    ("back_up", "lose_host", "fail_over_node", "bring_back") * 3,
+    ("pass_time", "lose_host", "fail_over_node", "bring_back", "down", "up"),
+    ("move", "move", "move", "down_with_volumes", "up"),
+    ("move", "down", "remove_volume", "up"),
+    *CHAINS[:3],
+    *OUTAGE_CHAINS,
+)
 
 
 class _Impossible(Exception):
@@ -113,11 +123,17 @@ class _Impossible(Exception):
 class Walk:
     """Has a method for each step. ``log`` is what has happened."""
 
-    def __init__(self, world: World, model: Model, seed: int, db_volumes: int = 1) -> None:
+    def __init__(
+        self, world: World, model: Model, seed: int, db_volumes: int = 1, *, draws_paths: bool = False
+    ) -> None:
         self.world, self.model = world, model
         self.log: list[str] = []
         self.admin = Admin(world, model, self.log)
         self._rng = rng = random.Random(seed)
+        #: What the mounts at each target have as their source.
+        self._sources = {name: name for name in _VOLUMES}
+        if draws_paths:
+            self._sources |= {name: f"/srv/{name}" for name in rng.sample(_VOLUMES, rng.choice([1, 2, 2]))}
         self._labels = {name: rng.choice([{}, _PLAIN, _SIZED, _WITH_STANDBY, _WITH_STANDBY]) for name in _VOLUMES}
         self._services = {
             "db": {"image": "db", "volumes": self._mounts(db_volumes)},
@@ -125,7 +141,8 @@ class Walk:
             "cache": {"image": IMAGE_WITH_VOLUME, "volumes": self._mounts(rng.choice([0, 0, 1]))},
         }
         #: Most steps concern this volume, so that they build on each other.
-        self._favorite = f"{PROJECT}_{self._services['db']['volumes'][0].partition(':')[0]}"
+        source = self._services["db"]["volumes"][0].partition(":")[0]
+        self._favorite = source if is_path(source) else f"{PROJECT}_{source}"
         if rng.random() < 0.6:
             world.fill_manager()
         if rng.random() < 0.8:
@@ -170,7 +187,7 @@ class Walk:
         return self._rng.choice(among)
 
     def _mounts(self, count: int) -> list[str]:
-        return [f"{name}:/{name}" for name in sorted(self._rng.sample(_VOLUMES, count))]
+        return [f"{self._sources[name]}:/{name}" for name in sorted(self._rng.sample(_VOLUMES, count))]
 
     def _service(self) -> dict[str, Any]:
         return self._choose(list(self._services.values()))
@@ -193,9 +210,21 @@ class Walk:
     # --- Compose ---
 
     def up(self) -> None:
-        services = {name: {**service, "pull_policy": "never"} for name, service in self._services.items()}
+        services = {
+            name: {**service, "pull_policy": "never", "labels": self._path_labels(service["volumes"])}
+            for name, service in self._services.items()
+        }
         self.world.write_project(services, {name: {"labels": labels} for name, labels in self._labels.items()})
         self.admin.run("compose", "up", "-d", "--remove-orphans")
+
+    def _path_labels(self, mounts: list[str]) -> dict[str, str]:
+        """A path takes the settings for backups that a volume would have."""
+        labels = {}
+        for target in (mount.partition(":/")[2] for mount in mounts if is_path(mount)):
+            given = (f"{key.removeprefix('pyswarm.')}={text}" for key, text in self._labels[target].items())
+            if settings := [each for each in given if each.startswith("backup-")]:
+                labels[f"pyswarm.path./{target}"] = " ".join([*settings, "backup-max-pause=30s"])
+        return labels
 
     def down(self) -> None:
         self.admin.run("compose", "down")
@@ -257,7 +286,7 @@ class Walk:
         self._label({"pyswarm.backup-every": f"{BACKUP_EVERY_S}s", "pyswarm.backup-keep": "1"})
 
     def _label(self, labels: dict[str, str]) -> None:
-        name = self._prefer([self._favorite.removeprefix(f"{PROJECT}_")], _VOLUMES)
+        name = self._prefer([self._favorite.removeprefix(f"{PROJECT}_").removeprefix("/srv/")], _VOLUMES)
         self._labels[name] = self._labels[name] | labels
         self.up()
 
@@ -296,7 +325,10 @@ class Walk:
 
     def restore(self) -> None:
         """Into a volume of the backup's name, which is refused while that is on a host that is up."""
-        self.admin.restore(self._choose(self.admin.backups()))
+        backup = self._choose(self.admin.backups())
+        self.admin.restore(
+            backup, self._choose(self._workers(is_up=True)).node_id if is_path(backup.spec.name) else ""
+        )
 
     def replace(self) -> None:
         volume = self._volume()
@@ -338,7 +370,7 @@ class Walk:
 
     def adopt(self) -> None:
         found = [
-            (f"{host.node_id}/{volume.spec.name}", f"{claim.service_name}.{claim.slot}")
+            (on_host(host.node_id, volume.spec.name), f"{claim.service_name}.{claim.slot}")
             for volume in self.admin.volumes()
             for host in self._workers(is_up=True)
             if host.node_id != volume.node_id and volume.spec.name in host.volumes
@@ -510,9 +542,9 @@ def draw(
 
 
 @contextmanager
-def walking(folder: Path, seed: int, db_volumes: int = 1) -> Iterator[Walk]:
+def walking(folder: Path, seed: int, db_volumes: int = 1, *, draws_paths: bool = False) -> Iterator[Walk]:
     """A swarm on which a project is up."""
     model = Model()
     with simulated_swarm(folder, seed, model) as world:
         model.hosts = world.hosts
-        yield Walk(world, model, seed, db_volumes)
+        yield Walk(world, model, seed, db_volumes, draws_paths=draws_paths)
