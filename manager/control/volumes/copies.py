@@ -19,7 +19,12 @@ from pyswarm.manager.control.volumes.found import adopt_anonymous, adopt_found, 
 from pyswarm.manager.nodes.queries import Answers, QueryBroker
 from pyswarm.manager.resources.volumes import volume_id
 from pyswarm.manager.resources.volumes.claims import volumes_named
-from pyswarm.manager.resources.volumes.copies import newest_copy, node_failover_command, recovery_command
+from pyswarm.manager.resources.volumes.copies import (
+    moved_since_restore,
+    newest_copy,
+    node_failover_command,
+    recovery_command,
+)
 from pyswarm.manager.resources.volumes.groups import group_of
 from pyswarm.manager.resources.volumes.mounts import follows
 from pyswarm.manager.resources.volumes.outdated import forget_copy, outdated_on, with_own_copy
@@ -107,7 +112,9 @@ class VolumeCopies:
         view = self._store.view
         used = (each.spec.name for volume in volumes_named(view, name) for each in group_of(view, volume).volumes)
         infos = await inspect_paths(self._queries, node_id, sorted(filter(is_path, {name, *used})))
-        return {path for path, info in infos.items() if info.state is not PathState.MISSING and not info.left_out}
+        found = {path for path, info in infos.items() if info.state is not PathState.MISSING and not info.left_out}
+        # A user who has removed an outdated copy may start there without data, if no other host has any.
+        return found | ({name} if outdated_on(view, node_id, name) and not volumes_named(view, name) else set())
 
     async def _names_on(
         self, nodes: Mapping[str, Node], timeout_s: float = float("inf")
@@ -215,7 +222,7 @@ def _adopt_path(tx: Transaction, path: str, target: str, names: Collection[str])
     view, here = tx.view, tx.view.volumes.get(volume_id(target, path))
     if here is not None:
         require_idle(view, here.id)
-        if here.is_missing:
+        if here.is_missing or any(volume == here for volume, _ in moved_since_restore(view)):
             tx.update(replace(with_other_data(tx, here), is_missing=False, found_on=(), mount_point=""))
         return []
     others, copies = volumes_named(view, path), outdated_on(view, target, path)

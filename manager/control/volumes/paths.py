@@ -143,7 +143,12 @@ def details_of(view: View, node_id: str, paths: Sequence[str], infos: Sequence[P
             services=tuple(sorted(name for name in names if _may_see(caller, name))),
             is_outdated=(info is None or info.state is PathState.DATA) and _is_outdated(view, node_id, path),
         )
-        found.append(details if info is None else replace(details, left_out=info.left_out, share=info.share))
+        if info is not None and info.share and not is_within(path, info.mount_point):
+            # The scheduler knows the mount points of nodes, but not their links.
+            details = replace(details, left_out="is a link to a network file system")
+        elif info is not None:
+            details = replace(details, left_out=info.left_out, share=info.share)
+        found.append(details)
     return found
 
 

@@ -6,9 +6,11 @@ from pyswarm.common.docker.host_paths import may_hold_data
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Volume
 from pyswarm.common.types.status import Unprotected
+from pyswarm.common.volume_names import on_host
 from pyswarm.common.volume_settings import has_snapshots
 from pyswarm.manager.monitoring.status.wording import command, node_name, node_ref
 from pyswarm.manager.resources.volumes.copies import is_lost
+from pyswarm.manager.resources.volumes.mounts import unrecorded_binds
 from pyswarm.manager.storage.backups import defaults, protection, records
 from pyswarm.manager.store.state import View
 
@@ -47,15 +49,14 @@ def _schedule_command(view: View, volume: Volume) -> str:
     if volume.claims and not defaults.has_own_interval(volume) and not defaults.swarm_interval_s(view):
         return command("swarm", "update", "--volume-backup-every", "1h")
     pause = () if has_snapshots(volume.settings) else ("--backup-max-pause", "30s")
-    ref = f"{node_ref(view, view.nodes.find(volume.node_id))}/{volume.spec.name}"
+    ref = on_host(node_ref(view, view.nodes.find(volume.node_id)), volume.spec.name)
     return command("volume", "update", "--backup-every", "1d", *pause, ref)
 
 
 def _paths(view: View) -> Iterator[Unprotected]:
     users: dict[str, tuple[set[str], set[str]]] = {}
     for service in view.services.values():
-        mounts = service.spec.task_template.container_spec.mounts
-        for path in (m.source for m in mounts if m.type == "bind" and not m.read_only and may_hold_data(m.source)):
+        for path in (m.source for m in unrecorded_binds(service) if not m.read_only and may_hold_data(m.source)):
             tasks = (task for task in view.tasks.by_service(service.id) if task.is_wanted)
             for node in filter(None, (view.nodes.get(task.node_id) for task in tasks)):
                 hostnames, services = users.setdefault(path, (set(), set()))

@@ -11,7 +11,7 @@ from pyswarm.common.node_formats import read_by
 from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.sync_status import Condition
-from pyswarm.common.volume_names import on_host
+from pyswarm.common.volume_names import is_path, on_host
 from pyswarm.manager.resources.volumes.groups import group_of, left_behind
 from pyswarm.manager.resources.volumes.stranded import hostname_of, is_gone
 from pyswarm.manager.store.state import View
@@ -73,6 +73,23 @@ def newest_copy(view: View, volume: Volume, without: str = "") -> Copy | None:
         ),
         None,
     )
+
+
+def moved_since_restore(view: View) -> list[tuple[Volume, Backup]]:
+    """The paths that a restored swarm has on an earlier host, each with the backup that proves it.
+    A path has no label with its epoch, and its former host does not lose it."""
+    restored_at = view.cluster.restored_at if view.cluster is not None else None
+    if restored_at is None:
+        return []
+    paths = (volume for volume in view.volumes.values() if is_path(volume.spec.name))
+    earlier = {v.uid: v for v in paths if (v.replacement.at if v.replacement else v.created_at) < restored_at}
+    newest: dict[str, Backup] = {}
+    own = (backup for backup in view.backups.values() if backup.repository.volume_id in earlier)
+    for backup in sorted(own, key=lambda backup: backup.started_at):
+        if earlier[backup.repository.volume_id].created_at < backup.started_at < restored_at:
+            newest[backup.repository.volume_id] = backup
+    found = ((earlier[uid], backup) for uid, backup in newest.items())
+    return [(volume, backup) for volume, backup in found if backup.spec.hostname != hostname_of(view, volume)]
 
 
 def is_lost(view: View, volume: Volume) -> bool:

@@ -54,6 +54,12 @@ def outdated_on(view: View, node_id: str, name: str) -> list[tuple[Volume, Outda
     return [(v, copy) for v, copy in outdated_copies(view) if (copy.node_id, v.spec.name) == (node_id, name)]
 
 
+def outdated_paths(view: View) -> set[tuple[str, str]]:
+    """The paths on which no task may start, each with its node."""
+    found = ((v.spec.name, copy.node_id) for v, copy in outdated_copies(view) if is_path(v.spec.name))
+    return {(path, node_id) for path, node_id in found if volume_id(node_id, path) not in view.volumes}
+
+
 def can_set_aside(view: View, volume: Volume, copy: OutdatedCopy) -> bool:
     """Whether the node is up and knows the job, and the swarm has no other use for that name there. A path stays
     as it is until its place is needed."""
@@ -76,6 +82,8 @@ def remember_removed(tx: Transaction, removed: Volume, *, is_given_up: bool) -> 
     """Remembers a volume whose record is deleted. The next volume of its name becomes its successor, and must not
     start with one of its outdated copies."""
     cluster = tx.view.cluster
+    if is_given_up and is_path(removed.spec.name):
+        removed, is_given_up = replace(removed, outdated=with_own_copy(tx, removed)), False
     if cluster is None or not (removed.outdated or may_have_successor(tx, removed)):
         return
     kept = RemovedVolume(

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from pyswarm.common import features
 from pyswarm.common.docker.host_paths import why_left_out
 from pyswarm.common.docker.labels import PROJECT_LABEL
+from pyswarm.common.docker.path_labels import INCLUDE, path_label
 from pyswarm.common.docker.recorded_paths import (
     PATHS_LABEL,
     PathUse,
@@ -30,7 +31,7 @@ from pyswarm.manager.resources.volumes.claims import is_same_slot, put_volume
 from pyswarm.manager.resources.volumes.copies import copies_of, is_lost
 from pyswarm.manager.resources.volumes.locations import follows_by_name, is_of_project
 from pyswarm.manager.resources.volumes.managed import with_mount_settings, without_former_cache
-from pyswarm.manager.resources.volumes.mounts import innermost, volume_id
+from pyswarm.manager.resources.volumes.mounts import innermost, unrecorded_binds, volume_id
 from pyswarm.manager.resources.volumes.outdated import remember_removed
 from pyswarm.manager.resources.volumes.settings import check_settings
 from pyswarm.manager.store.state import Transaction, View
@@ -245,3 +246,13 @@ def _forget_bound_volumes(tx: Transaction, node_id: str) -> None:
             users = (view.services.by_name(claim.service_name) for claim in volume.claims)
             if all(service is not None and innermost(service.paths, device) for service in users):
                 tx.delete(volume)
+
+
+def inclusion(service: Service, source: str = "") -> str:
+    """How a project has the swarm keep that path, or the first one without a record; empty if there is no way."""
+    mounts = (m for m in unrecorded_binds(service) if source in ("", m.source) and not why_left_out(source_of(m)))
+    if PROJECT_LABEL not in service.spec.labels or (mount := next(mounts, None)) is None:
+        return ""
+    if not mount.read_only and PATHS_LABEL not in service.spec.labels:
+        return f"run 'pyswarm compose up' again, so that the swarm keeps {mount.source}"
+    return f"have the swarm keep {mount.source} with the label {path_label(mount.target, INCLUDE)}"

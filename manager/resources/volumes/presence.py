@@ -148,14 +148,14 @@ def _mount_point(info: PathInfo) -> str:
 
 
 def as_inspected(volume: Volume, info: PathInfo) -> Volume:
-    """The record of a path after its node's report. One that did not answer there has no mount point."""
-    if volume.restore.is_incomplete or (info.state is not PathState.MISSING and not info.mount_point):
+    """The record of a path after its node's report. With a refusal, the node may not have seen what kind it is."""
+    if volume.restore.is_incomplete:
         return volume
     if not is_in_place(volume, info):
         # Something else may be at the path, which only a user can judge.
         found_on = (volume.node_id,) if volume.has_data and info.state is PathState.DATA else ()
         return replace(volume, is_missing=volume.has_data, found_on=found_on)
-    labels = {key: text for key, text in volume.spec.labels.items() if key != FILE_LABEL}
+    labels = {key: text for key, text in volume.spec.labels.items() if key != FILE_LABEL or info.refusal}
     spec = replace(volume.spec, labels=labels | {FILE_LABEL: "true"} if info.is_file else labels)
     return replace(volume, spec=spec, has_data=True, is_missing=False, found_on=(), mount_point=_mount_point(info))
 

@@ -2,10 +2,11 @@
 
 from pyswarm.common.stop_reasons import HELD
 from pyswarm.common.types import Task, Volume, VolumeSpec
-from pyswarm.common.volume_names import is_path, on_host
-from pyswarm.manager.resources.volumes.copies import later_epoch_command
-from pyswarm.manager.resources.volumes.mounts import named_volumes, volume_id
-from pyswarm.manager.resources.volumes.outdated import can_set_aside, outdated_copies
+from pyswarm.common.types.backup import Backup
+from pyswarm.common.volume_names import on_host
+from pyswarm.manager.resources.volumes.copies import later_epoch_command, moved_since_restore, volume_ref
+from pyswarm.manager.resources.volumes.mounts import named_volumes
+from pyswarm.manager.resources.volumes.outdated import can_set_aside, outdated_copies, outdated_paths
 from pyswarm.manager.resources.volumes.stranded import is_gone
 from pyswarm.manager.store.state import View
 
@@ -30,17 +31,29 @@ def stopped_volumes(view: View) -> list[tuple[Volume, str]]:
         if can_set_aside(view, volume, copy):
             reason = f"{HELD}failover of volume {volume.spec.name}, until its outdated copy is set aside"
             found.append((Volume(id="", spec=volume.spec, node_id=copy.node_id), reason))
-        elif is_path(path := volume.spec.name) and volume_id(copy.node_id, path) not in view.volumes:
-            adoption = f"pyswarm volume adopt {on_host(copy.node_id, path)}"
-            reason = (
-                f"{HELD}failover of {path}, which is outdated on its node: use what is there with '{adoption}'"
-            )
-            found.append((Volume(id="", spec=volume.spec, node_id=copy.node_id), reason))
+    for path, node_id in sorted(outdated_paths(view)):
+        remedy = f"use what is there with 'pyswarm volume adopt {on_host(node_id, path)}'"
+        reason = f"{HELD}failover of {path}, which is outdated on its node: {remedy}"
+        found.append((Volume(id="", spec=VolumeSpec(name=path), node_id=node_id), reason))
+    for volume, backup in moved_since_restore(view):
+        found.append((volume, f"{HELD}failover of {volume.spec.name}, {_later_host(view, volume, backup)}"))
     for removed in view.cluster.removed_standbys if view.cluster is not None else ():
         if not is_gone(view, removed.node_id):
             reason = f"{HELD}removal of the former standby of volume {removed.name}"
             found.append((Volume(id="", spec=VolumeSpec(name=removed.name), node_id=removed.node_id), reason))
     return found
+
+
+def _later_host(view: View, volume: Volume, backup: Backup) -> str:
+    ref, hostname = volume_ref(view, volume), backup.spec.hostname
+    if any(not node.status.is_away for node in view.nodes.named(hostname)):
+        command = f"pyswarm volume adopt {on_host(hostname, volume.spec.name)}"
+    else:
+        command = f"pyswarm volume restore --replace {backup.original_id} {ref}"
+    return (
+        f"as {hostname} has had it since the backup of the swarm: continue with that data by '{command}', or keep "
+        f"the earlier data with 'pyswarm volume adopt {ref}'"
+    )
 
 
 def why_held(stopped: list[tuple[Volume, str]], task: Task, node_id: str) -> str:

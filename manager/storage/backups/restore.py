@@ -29,7 +29,6 @@ from pyswarm.manager.storage.backups import records
 from pyswarm.manager.storage.operations import steps
 from pyswarm.manager.storage.operations.handover import hand_over
 from pyswarm.manager.storage.operations.path_targets import (
-    MAX_PATH_CHARS,
     making_room,
     note_inner_copies,
     require_paths,
@@ -40,6 +39,7 @@ from pyswarm.manager.store.state import Transaction, View
 from pyswarm.proto import jobs as actions
 
 _SETTING_ASIDE, _RESTORING = "renaming data that was given up", "restoring"
+_MAX_NAME_CHARS = 255
 
 
 class _Data(records.RepositoryUser, frozen=True, kw_only=True):
@@ -119,7 +119,7 @@ def next_step(view: View, op: Operation) -> Run | Wait:
 def _set_aside(op: Operation, removed: RemovedVolume) -> Run:
     def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
         forget_given_up(tx, removed)
-        name = one_line(steps.result_of(actions.SET_ASIDE_BY_NAME, results[0]), MAX_PATH_CHARS)
+        name = one_line(steps.result_of(actions.SET_ASIDE_BY_NAME, results[0]), _MAX_NAME_CHARS)
         note = f"the data that was given up in {op.spec.name} is kept there as {name}"
         return replace(steps.advanced(op, _RESTORING), warnings=(note,) if name else ())
 

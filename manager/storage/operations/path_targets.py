@@ -21,7 +21,6 @@ from pyswarm.common.volume_names import is_path, on_host
 from pyswarm.manager.resources.volumes.outdated import (
     MAX_REMEMBERED,
     forget_copy,
-    given_up_on,
     outdated_on,
 )
 from pyswarm.manager.resources.volumes.paths import paths_on
@@ -32,7 +31,7 @@ from pyswarm.manager.tasks.scheduler import constraints
 from pyswarm.manager.tasks.scheduler.scheduler import policy_of
 from pyswarm.proto import jobs as actions
 
-MAX_PATH_CHARS = 4096
+_MAX_PATH_CHARS = 4096
 _MAX_REASON_CHARS = 400
 
 
@@ -63,8 +62,7 @@ def why_refused(view: View, node: Node, path: str, info: PathInfo, size_bytes: i
     ref = on_host(node.description.hostname, path)
     if reason := info.left_out or info.refusal or (info.share and "is on a network file system"):
         return f"{ref} {one_line(reason, _MAX_REASON_CHARS)}", "change that, or add a node"
-    is_ours = outdated_on(view, node.id, path) or given_up_on(view, node.id, path)
-    if info.state is PathState.DATA and not is_ours:
+    if info.state is PathState.DATA and not outdated_on(view, node.id, path):
         return f"{ref} has other data", "rename it there, or add a node"
     if size_bytes > info.free_bytes:
         return f"{ref} has no room for {human_bytes(size_bytes)}", "free some space there, or add a node"
@@ -87,7 +85,7 @@ def making_room(
     def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
         for volume, copy in copies:
             forget_copy(tx, volume.uid, copy)
-        kept = one_line(steps.result_of(actions.SET_ASIDE_BY_NAME, results[0]), MAX_PATH_CHARS)
+        kept = one_line(steps.result_of(actions.SET_ASIDE_BY_NAME, results[0]), _MAX_PATH_CHARS)
         note = f"the outdated data in {on_host(node.description.hostname, path)} is kept there as {kept}"
         return steps.advanced(op, op.step, warnings=(*op.warnings, note) if kept else op.warnings)
 

@@ -11,6 +11,7 @@ from pyswarm.common.types import Node, NodeAvailability, NodeState, Service, Tas
 from pyswarm.common.types.node import NodeStatus
 from pyswarm.manager.resources.volumes import volume_id
 from pyswarm.manager.resources.volumes.groups import Group, Groups, why_left_behind
+from pyswarm.manager.resources.volumes.paths import inclusion
 from pyswarm.manager.resources.volumes.stranded import hostname_of, is_gone
 from pyswarm.manager.storage.operations.path_targets import require_paths
 from pyswarm.manager.storage.operations.steps import require_upgraded, running_on
@@ -100,7 +101,9 @@ def _remedy(service: Service) -> str:
     added = service.spec.labels.get(HOST_LABEL)
     if added not in service.spec.task_template.placement.constraints:
         return "change them first"
-    return f"'pyswarm compose up' has added {added}, and removes it unless a path or tmpfs of that host is used"
+    return inclusion(service) or (
+        f"'pyswarm compose up' has added {added}, and removes it unless a path or tmpfs of that host is used"
+    )
 
 
 def name_of_node(view: View, node_id: str) -> str:

@@ -11,10 +11,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.common.docker.host_paths import may_hold_data, why_left_out
-from pyswarm.common.docker.labels import HOST_LABEL, PROJECT_LABEL, STACK_LABEL
-from pyswarm.common.docker.path_labels import INCLUDE, path_label
-from pyswarm.common.docker.recorded_paths import PATHS_LABEL, source_of
+from pyswarm.common.docker.host_paths import may_hold_data
+from pyswarm.common.docker.labels import HOST_LABEL, STACK_LABEL
 from pyswarm.common.engine_support import needs_of, refusal
 from pyswarm.common.stop_reasons import NOT_RESTARTED
 from pyswarm.common.text import abridged
@@ -23,6 +21,7 @@ from pyswarm.common.types.host_loss import GroupPlan, HostLossPlan, Outcome, Pro
 from pyswarm.common.types.hosts import PathInfo
 from pyswarm.manager.resources.volumes.groups import Group, Slot, left_behind, next_task
 from pyswarm.manager.resources.volumes.mounts import named_volumes, unrecorded_binds
+from pyswarm.manager.resources.volumes.paths import inclusion
 from pyswarm.manager.resources.volumes.sidecars import owner_name
 from pyswarm.manager.resources.volumes.stranded import down_since, is_gone
 from pyswarm.manager.storage.operations.targets import name_of_node
@@ -58,16 +57,6 @@ def bind_sources(service: Service) -> list[str]:
     return [
         m.source for m in unrecorded_binds(service) if not (m.bind_options and m.bind_options.create_mountpoint)
     ]
-
-
-def _inclusion(service: Service, sources: Sequence[str]) -> str:
-    """How a project has the swarm keep the first of these paths that it may; empty if there is no way."""
-    mounts = (m for m in unrecorded_binds(service) if m.source in sources and not why_left_out(source_of(m)))
-    if PROJECT_LABEL not in service.spec.labels or (mount := next(mounts, None)) is None:
-        return ""
-    if not mount.read_only and PATHS_LABEL not in service.spec.labels:
-        return f"run 'pyswarm compose up' again, so that the swarm keeps {mount.source}"
-    return f"have the swarm keep {mount.source} with the label {path_label(mount.target, INCLUDE)}"
 
 
 def devices(service: Service) -> list[str]:
@@ -282,8 +271,7 @@ class LossPlanner:
         if HOST_LABEL in service.spec.labels:
             paths = abridged([mount.source for mount in unrecorded_binds(service)] or ["a path or tmpfs"])
             cause = f"'pyswarm compose up' keeps it on this host for {paths}"
-            sources = [mount.source for mount in unrecorded_binds(service)]
-            return Problem(cause=cause, remedy=_inclusion(service, sources) or "use a named volume instead")
+            return Problem(cause=cause, remedy=inclusion(service) or "use a named volume instead")
         return Problem(cause="no other host meets its constraints", remedy="change them, or label another host")
 
     def _unfit(self, service: Service, node_id: str) -> Problem | None:
@@ -298,7 +286,7 @@ class LossPlanner:
         for path in (path for path in bind_sources(service) if path in missing):
             cause = f"{name_of_node(self._view, node_id)} lacks {path}"
             return Problem(
-                cause=cause, remedy=f"create it there, or {_inclusion(service, [path]) or 'use a named volume'}"
+                cause=cause, remedy=f"create it there, or {inclusion(service, path) or 'use a named volume'}"
             )
         for path in (path for path in devices(service) if path in missing):
             cause = f"{name_of_node(self._view, node_id)} lacks the device {path}"

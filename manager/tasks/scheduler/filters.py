@@ -252,6 +252,22 @@ class VolumesFilter(Filter):
         return f"the volume data is on another node on {count(nodes)}"
 
 
+class OutdatedFilter(Filter):
+    """The node has no outdated copy at the task's paths."""
+
+    name = "outdated data"
+
+    @property
+    def applies(self) -> bool:
+        return bool(self.requirements.outdated_nodes)
+
+    def check(self, load: NodeLoad) -> bool:
+        return load.node.id not in self.requirements.outdated_nodes
+
+    def explain(self, nodes: int) -> str:
+        return f"outdated data at its path on {count(nodes)}"
+
+
 class ShareFilter(Filter):
     """The node has mounted the network file systems that the task's paths are on."""
 
@@ -263,11 +279,7 @@ class ShareFilter(Filter):
 
     def check(self, load: NodeLoad) -> bool:
         mounted = load.node.description.shares
-        for path, share in self.requirements.shares:
-            point = innermost(mounted, path)
-            if not point or share not in (mounted[point], mounted[point].rstrip("/") + path.removeprefix(point)):
-                return False
-        return True
+        return all(mounted.get(innermost(mounted, path)) == share for path, share in self.requirements.shares)
 
     def explain(self, nodes: int) -> str:
         return f"network file system not mounted on {count(nodes)}"
@@ -373,7 +385,7 @@ class NodeFilters:
                 MaxReplicasFilter(requirements),
             ),
             *(VolumesFilter(requirements), PolicyFilter(requirements, policy), OptionsFilter(requirements)),
-            ShareFilter(requirements),
+            *(OutdatedFilter(requirements), ShareFilter(requirements)),
             *(FileSystemFilter(requirements), DrbdFilter(requirements), VolumeSpaceFilter(requirements)),
         )
         self.in_order = tuple(f for f in every if f.applies)

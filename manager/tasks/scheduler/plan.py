@@ -26,6 +26,7 @@ from pyswarm.common.types.node import GenericResource
 from pyswarm.manager.resources.allocator.transports import transports_of
 from pyswarm.manager.resources.volumes.groups import Group, Slot
 from pyswarm.manager.resources.volumes.index import VolumeIndex
+from pyswarm.manager.resources.volumes.mounts import named_volumes
 from pyswarm.manager.store.state.taskhistory import TAKES_ROOM
 from pyswarm.manager.tasks.scheduler.choose import Chooser, IndexChooser, SpreadChooser
 from pyswarm.manager.tasks.scheduler.filters import NodeFilters, ReadyFilter, count, explain, explain_all
@@ -61,6 +62,8 @@ class Snapshot:
         self.visible = visible
         self.transports = transports_of(networks)
         self.groups = GroupNodes()
+        #: The paths on which no task may start, each with its node.
+        self.outdated: set[tuple[str, str]] = set()
         #: None in plans that are not carried out. A sidecar then follows its group like any other task.
         self.owners: Owners | None = None
 
@@ -84,6 +87,10 @@ class Snapshot:
         """What a task asks for, which depends on whether its secrets and configs are templates, on its
         networks, and on whether its volumes exist."""
         found = on_networks(requirements_of(task, data_nodes, self.templated), task, self.transports)
+        if task.paths and self.outdated:
+            mounted = {volume.name for volume in named_volumes(task)}
+            node_ids = frozenset(node_id for path, node_id in self.outdated if path in mounted)
+            found = msgspec.structs.replace(found, outdated_nodes=node_ids)
         if not self.volumes.has_settings(task):
             return found
         newest = max(found.format, features.MANAGED_VOLUMES)

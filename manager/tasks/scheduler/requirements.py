@@ -53,6 +53,8 @@ class TaskRequirements(msgspec.Struct, frozen=True):
     engine: EngineNeeds = EngineNeeds()
     #: Paths, each with the source of the network file system that it has to be on.
     shares: tuple[tuple[str, str], ...] = ()
+    #: The nodes with an outdated copy at one of its paths.
+    outdated_nodes: frozenset[str] = frozenset()
 
     def of_no_service(self) -> "TaskRequirements":
         """The same for a service that has no task yet."""

@@ -17,6 +17,7 @@ from pyswarm.manager.resources.allocator.transports import transports_of
 from pyswarm.manager.resources.volumes import VolumeIndex, has_data_elsewhere, keep
 from pyswarm.manager.resources.volumes.copies import remedies
 from pyswarm.manager.resources.volumes.groups import Groups
+from pyswarm.manager.resources.volumes.outdated import outdated_paths
 from pyswarm.manager.resources.volumes.sidecars import has_network
 from pyswarm.manager.resources.volumes.stopped import stopped_volumes, why_held
 from pyswarm.manager.store.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
@@ -151,6 +152,7 @@ class Scheduler(StoreLoop):
             return
         self._first_s = None
         self._snapshot.groups = _groups_in(self.store.view)
+        self._snapshot.outdated = outdated_paths(self.store.view)
         self._snapshot.owners = Owners(self.store.view.services, self.store.view.tasks)
         waiting, batch = self._unheld()
         self._awaited_owners = {task.spec.pyswarm.network_service for task in waiting} - {""}
@@ -208,7 +210,7 @@ async def take_snapshot(view: View, visible: View, slices: Slices) -> Snapshot:
         visible=visible.tasks,
         networks=view.networks.values(),
     )
-    snapshot.groups = _groups_in(view)
+    snapshot.groups, snapshot.outdated = _groups_in(view), outdated_paths(view)
     return snapshot
 
 

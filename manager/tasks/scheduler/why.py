@@ -23,6 +23,7 @@ from pyswarm.manager.tasks.scheduler.filters import (
     MaxReplicasFilter,
     NodeFilters,
     OptionsFilter,
+    OutdatedFilter,
     PlatformFilter,
     PluginFilter,
     PolicyFilter,
@@ -321,6 +322,10 @@ def _file_system_hint(condition: Filter, nodes: Sequence[NodeLoad], _: Snapshot)
     return f"install the package {condition.packages} on {_list([_name(load.node) for load in nodes])}"
 
 
+def _outdated_hint(_: Filter, nodes: Sequence[NodeLoad], __: Snapshot) -> str:
+    return f"use what a node has there with 'pyswarm volume adopt {_name(nodes[0].node)}:/PATH'"
+
+
 def _share_hint(condition: Filter, nodes: Sequence[NodeLoad], _: Snapshot) -> str:
     shares = _list([f"{share} at {path}" for path, share in condition.requirements.shares])
     return f"mount {shares} on {_list([_name(load.node) for load in nodes])}"
@@ -368,5 +373,6 @@ _HINTS: dict[type[Filter], Callable[[Filter, Sequence[NodeLoad], Snapshot], str]
     FileSystemFilter: _file_system_hint,
     DrbdFilter: _drbd_hint,
     ShareFilter: _share_hint,
+    OutdatedFilter: _outdated_hint,
     VolumeSpaceFilter: _volume_space_hint,
 }

@@ -147,7 +147,9 @@ class Job:
         return [*self._restored(), *live, *received]
 
     def _restored(self) -> list[Replica]:
-        found = (restored_replica(name, d.labels) for name, d in self._volumes.items() if not d.uid)
+        found = (
+            restored_replica(name, d.labels) for name, d in self._volumes.items() if not (d.uid or is_path(name))
+        )
         return [each for each in found if each is not None]
 
     def replica_prepare(self, order: ReplicaOrder) -> None:

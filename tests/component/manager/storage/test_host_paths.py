@@ -1,6 +1,6 @@
 """On a simulated swarm: the paths that a Compose project writes to are kept like volumes, and stay the user's."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -10,7 +10,9 @@ from support.simulated.host import Container, Data, Directory, Host
 from support.simulated.world import World, simulated_swarm
 
 from pyswarm.common.docker.labels import HOST_LABEL
-from pyswarm.common.types import Volume
+from pyswarm.common.docker.recorded_paths import PATHS_LABEL, PathUse, encode_paths
+from pyswarm.common.node_formats import with_format
+from pyswarm.common.types import NodeDescription, Volume
 from pyswarm.common.types.volume import Obstacle
 
 DATA = "/srv/app/data"
@@ -307,3 +309,75 @@ def test_a_plain_service_keeps_dockers_meaning(user: User) -> None:
     mount = f"type=bind,source={DATA},target=/data"
     user.run(f"service create -d --no-resolve-image --name db --mount {mount} db")
     assert not user.records
+
+
+def test_data_that_was_given_up_is_not_chosen_when_its_host_returns(user: User) -> None:
+    user.up()
+    lost = user.write(1)
+    (other,) = user.others(lost)
+    user.run(f"node update --availability pause {other.name}")
+    user.lose(lost)
+    user.run(f"volume rm --force {DATA}")
+    user.bring_back(lost)
+    assert "outdated data at its path on 1 node" in user.run("service ps --no-trunc app_db")
+    user.run(f"volume adopt {lost.name}:{DATA}")
+    assert user.started_on == [(), (1,)]
+
+
+@pytest.mark.parametrize(("keeps_earlier", "data"), [(False, (1, 2)), (True, (1,))])
+def test_a_restored_swarm_asks_if_a_path_has_moved_since(user: User, keeps_earlier: bool, data: Data) -> None:
+    user.up()
+    former = user.write(1)
+    user.back_up()
+    swarm_backup = user.world.back_up_swarm()
+    (target,) = user.others(former)
+    user.run(f"volume move {DATA} {target.name}")
+    user.write(1, 2)
+    user.back_up()
+    user.world.run(user.world.restore_swarm(swarm_backup))
+    user.world.wait(30)
+    assert not any(each.is_running for host in user.world.hosts for each in host.containers.values())
+    command = f"volume adopt {(former if keeps_earlier else target).name}:{DATA}"
+    assert f"'pyswarm {command}'" in user.run("service ps --no-trunc app_db")
+    user.run(command)
+    assert user.home().volumes[DATA].data == data
+
+
+def _describe(user: User, host: Host, change: Callable[[NodeDescription], NodeDescription]) -> None:
+    node = user.world.store.view.nodes.find(host.node_id)
+    user.world.run(
+        user.world.store.update(lambda tx: tx.update(replace(node, description=change(node.description))))
+    )
+    user.world.wait(5)
+
+
+def test_a_host_of_release_0_4_gets_no_path(user: User) -> None:
+    user.up()
+    host = user.write(1)
+    user.back_up()
+    (old,) = user.others(host)
+    _describe(user, old, lambda _description: with_format(NodeDescription(hostname=old.name), 4))
+    assert "runs an earlier release" in user.run(f"volume move {DATA} {old.name}", is_ok=False)
+    assert "runs an earlier release" in user.run(f"node failover --dry-run {host.name}", is_ok=False)
+
+
+def test_a_task_runs_only_where_its_network_file_system_is_mounted(user: User) -> None:
+    label = f"{PATHS_LABEL}={encode_paths({DATA: PathUse(share='nas:/export')})}"
+    mount = f"type=bind,source={DATA},target=/data"
+    first, second = user.world.hosts[1:]
+    _describe(user, first, lambda description: replace(description, shares={"/srv": "nas:/other"}))
+    user.run(f"service create -d --no-resolve-image --name db --label {label} --mount {mount} db")
+    assert "network file system not mounted on 2 nodes" in user.run("service ps --no-trunc db")
+    _describe(user, second, lambda description: replace(description, shares={"/srv": "nas:/export"}))
+    assert (user.home(), user.records) == (second, {})
+
+
+def test_the_plan_names_the_label_for_a_path_that_is_only_read(user: User) -> None:
+    host = user.world.hosts[1]
+    host.volumes["/srv/conf"] = Directory((5,))
+    user.up(db=[f"{DATA}:/data", "/srv/conf:/conf:ro"])
+    user.back_up()
+    assert "'pyswarm.path./conf: include'" in user.run(f"node failover --dry-run {host.name}", is_ok=False)
+    user.up(labels={"pyswarm.path./conf": "include"}, db=[f"{DATA}:/data", "/srv/conf:/conf:ro"])
+    user.run("volume backup /srv/conf")
+    user.run(f"node failover --dry-run {host.name}")

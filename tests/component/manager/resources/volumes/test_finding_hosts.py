@@ -9,10 +9,12 @@ from support.swarm import service_spec
 from support.volume_hosts import running
 
 from pyswarm.common import features
+from pyswarm.common.docker.recorded_paths import PathUse, encode_paths
 from pyswarm.common.node_formats import with_format
-from pyswarm.common.types import ResourceRequirements, Resources
+from pyswarm.common.types import ResourceRequirements, Resources, Volume, VolumeClaim, VolumeSpec
 from pyswarm.common.types.hosts import Host, HostsQuery
 from pyswarm.common.types.service import Placement
+from pyswarm.manager.resources.volumes import volume_id
 from pyswarm.manager.store.state import Transaction
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -62,3 +64,19 @@ async def test_a_node_has_room_for_a_group_only_if_it_has_for_the_sum() -> None:
         reply = await cluster.client(0).call(calls.FIND_HOSTS, request)
     (host,) = (msgspec.msgpack.decode(host, type=Host) for host in reply.objects)
     assert host.has_room == (True, False)
+
+
+async def test_an_operator_gains_no_access_to_a_path_of_its_stack(tmp_path: Path) -> None:
+    async with stack_world(tmp_path) as world:
+        await world.reset()
+        (node,), claims = world.store.view.nodes.values(), (VolumeClaim(service_name=f"{MINE}_db", slot=1),)
+        spec = VolumeSpec(name="/srv/both")
+        volume = Volume(id=volume_id(node.id, spec.name), spec=spec, node_id=node.id, claims=claims, uid="u")
+        await world.store.update(lambda tx: tx.create(volume))
+        assert "/srv/both" in (await world.admin("GET", "/pyswarm/volumes")).text
+        assert "/srv/both" not in (await world.operator("GET", "/pyswarm/volumes")).text
+        for action, status in (("backup", 404), ("restore?replace=1", 403), ("move?to=h2", 403)):
+            assert (await world.operator("POST", f"/pyswarm/volumes/%2Fsrv%2Fboth/{action}")).status == status
+        record = {"NodeID": node.id, "Services": {f"{MINE}_db": encode_paths({"/srv/new": PathUse()})}}
+        refused = await world.operator("POST", "/pyswarm/volumes/paths", record)
+        assert (refused.status, "--allow bind" in refused.text) == (403, True)
