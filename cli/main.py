@@ -154,6 +154,13 @@ _CONTEXT = {
     "show": Entry("commands.context", "show", "Print the name of the current context"),
     "use": Entry("commands.context", "use", "Set the current context of pyswarm"),
 }
+_NOTIFY = {
+    "add": Entry("commands.notify", "add", "Send the swarm's problems to a URL"),
+    "ls": Entry("commands.notify", "ls", "List the targets of notifications", "list"),
+    "rm": Entry("commands.notify", "rm", "Remove one or more targets", "remove"),
+    "silence": Entry("commands.notify", "silence", "Announce no problem for some time"),
+    "test": Entry("commands.notify", "test", "Send a test message from the leader"),
+}
 _STACK = {
     "config": Entry(
         "commands.stack.commands", "config", "Outputs the final config file, after doing merges and interpolations"
@@ -214,6 +221,7 @@ for _name, _text, _example, _entries in (
     ("image", "Manage images of all nodes", "push shop:1", _IMAGE),
     ("network", "Manage networks", "create -d overlay app", _NETWORK),
     ("node", "Manage swarm nodes", "ls", _NODE),
+    ("notify", "Manage notifications", "add ops ntfys://ntfy.example.org/ops", _NOTIFY),
     ("operation", "Manage long operations on volumes", "ls", _OPERATION),
     ("secret", "Manage secrets", "create password ./password.txt", _SECRET),
     ("service", "Manage services", "create --name web --replicas 6 busybox:latest httpd -f", _SERVICE),

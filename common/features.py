@@ -65,6 +65,8 @@ CONTAINER_TRAITS: Final = 4
 #: Nodes replicate volumes with DRBD, and the leader fails them over by itself.
 SYNCHRONOUS_STANDBYS: Final = 4
 
+#: The swarm has targets for notifications, and remembers what it has announced.
+NOTIFICATIONS: Final = 5
 #: Agents lower a CPU limit to what their host has. Earlier ones pass it on, and their engine refuses it.
 LOWERED_CPU_LIMITS: Final = 5
 #: Nodes copy the volumes that one task writes to their standbys at one moment.

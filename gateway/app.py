@@ -29,6 +29,7 @@ from pyswarm.gateway.routes import (
     network_prune,
     networks,
     nodes,
+    notify,
     operations,
     port_forward,
     project_data,
@@ -101,6 +102,7 @@ ROUTES = (
     images,
     users,
     project_data,
+    notify,
     registries,
 )
 

@@ -30,6 +30,7 @@ from pyswarm.manager.control.backup_stores import BackupStoreControl
 from pyswarm.manager.control.servicer import ControlServicer
 from pyswarm.manager.control.swarm_backups import BackupsServicer
 from pyswarm.manager.monitoring.events import EventsServicer
+from pyswarm.manager.monitoring.notify.loop import Notifier
 from pyswarm.manager.monitoring.status.collector import StatusCollector
 from pyswarm.manager.monitoring.status.host_loss_facts import ipv4_addresses
 from pyswarm.manager.monitoring.status.host_loss_metrics import HostLossMetrics
@@ -310,6 +311,9 @@ class Manager:
         )
         self._owner.spawn(status.run(), "status")
         self._owner.spawn(status.losses.run(), "host-losses")
+        node_id, is_reachable = self._identity.node_id, parts.group.is_reachable
+        notifier = Notifier(self._store, raft, self._clock, status, node_id=node_id, is_reachable=is_reachable)
+        self._owner.spawn(notifier.run(), "notify")
         self._collectors.register(HostLossMetrics(status.losses))
         self._control = ControlServicer(
             self._store,

@@ -19,6 +19,7 @@ from pyswarm.cli.api.host import Host
 from pyswarm.cli.api.ssh_host import SshHost
 from pyswarm.cli.commands.backup.store import print_key
 from pyswarm.cli.commands.context import known_swarm, switch_to
+from pyswarm.cli.commands.notify import add_target, given_url, print_receivers
 from pyswarm.cli.parsing.base import ParsedType, command
 from pyswarm.cli.provision import health, installation, joining, plan, ports
 from pyswarm.cli.provision.checks import (
@@ -46,6 +47,7 @@ if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Swarm
 
 _LEADER_TIMEOUT_S = 30.0
+_NOTIFY_TARGET = "default"
 _SCAN_TIMEOUT_S = 3
 _POOLS = ParsedType(
     "cidr", lambda text: [str(IPv4Network(part.strip(), strict=False)) for part in text.split(",")]
@@ -74,6 +76,7 @@ _POOLS = ParsedType(
 )
 @click.option("--metrics-token", is_flag=True, default=None, help="Metrics need a token (true|false) [true]")
 @click.option("--name", default="", help="Name of the new context [swarm-HOSTNAME]")
+@click.option("--notify", metavar="URL", help='Where problems are sent, as for "notify add" ("-": STDIN)')
 @backup_option(interval_text(CREATED_WITH_S))
 def create(destinations: tuple[str, ...], **given: Any) -> None:
     """Install hosts over SSH, and create a swarm of them.
@@ -95,6 +98,7 @@ def create(destinations: tuple[str, ...], **given: Any) -> None:
     check_https(msgspec.convert(options.https, HttpsSettings))
     if given["name"]:
         check_context_name(given["name"])
+    notify_url = "" if given["notify"] is None else given_url(_NOTIFY_TARGET, given["notify"])
     release = own_release()
     with closing(Hosts(destinations)) as hosts:
         first = _check(hosts, options)
@@ -115,6 +119,8 @@ def create(destinations: tuple[str, ...], **given: Any) -> None:
             hosts.in_parallel(hosts.all, doctor.examine)
             hosts.stop_if_failed("the swarm does not work yet")
             health.check_overlay(first.client)
+            if notify_url:
+                add_target(first.client, _NOTIFY_TARGET, notify_url)
         _print_summary(first.client, bool(token))
         print_projects(first.client, emit)
 
@@ -251,6 +257,7 @@ def _print_summary(manager: Client, has_token: bool) -> None:
         emit(f"Domains get their certificates from the swarm's own CA; {ACME_ADVICE}.")
     if has_token:
         emit(f"Metrics need the token in {TOKEN_FILE} on the hosts.")
+    print_receivers(manager)
     _print_recovery_key(manager)
     warn(None, plan.manager_count_warnings(swarm["Managers"]))
 

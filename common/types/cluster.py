@@ -10,6 +10,7 @@ from pyswarm.common.types.ca import CASettings, RootRotation
 from pyswarm.common.types.container import Driver
 from pyswarm.common.types.domain import ClosedPath, HttpsSettings
 from pyswarm.common.types.domain_certificate import HttpsKeys
+from pyswarm.common.types.notify import Notifications
 from pyswarm.common.types.registry import RegistryLogin
 from pyswarm.common.types.service import SECOND_NS
 from pyswarm.common.types.user import Access
@@ -138,6 +139,7 @@ class Cluster(Object, frozen=True):
     removed_standbys: Annotated[tuple[RemovedStandby, ...], Since(4)] = ()
     #: When the swarm was last restored from a backup. Older records may be behind what the nodes have.
     restored_at: Annotated[datetime | None, Since(4)] = None
+    notifications: Annotated[Notifications, Since(5)] = Notifications()
     closed_paths: Annotated[tuple[ClosedPath, ...], Since(5)] = ()
 
     def __repr__(self) -> str:

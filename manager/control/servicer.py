@@ -28,6 +28,7 @@ from pyswarm.manager.control.network_paths import NetworkPaths
 from pyswarm.manager.control.networks import NetworkControl
 from pyswarm.manager.control.node_failover import NodeFailoverControl
 from pyswarm.manager.control.nodes import Managers, NodeControl
+from pyswarm.manager.control.notify import NotifyControl
 from pyswarm.manager.control.operations import OperationControl
 from pyswarm.manager.control.projects.history import ProjectHistory
 from pyswarm.manager.control.projects.locks import ProjectLocks
@@ -144,6 +145,7 @@ class ControlServicer:
             NetworkPaths(store, raft, queries, clock),
             PathRecords(store, raft, queries),
             NodeFailoverControl(store, raft, clock, queries, status.losses, stores_read),
+            NotifyControl(store, raft, clock, identity.node_id),
             OperationControl(store, raft, clock, volumes, progress),
             ProjectHistory(store, raft, locks),
             ProjectRollback(

@@ -24,6 +24,8 @@ _REMOVE_TIMEOUT_S = 30.0
 _ALL_NODES_TIMEOUT_S = 30.0
 #: A new backup store or DNS zone is tested.
 _STORE_TIMEOUT_S = 30.0
+#: A child process checks a URL, or sends a message to it.
+_NOTIFY_TIMEOUT_S = 35.0
 #: A node reads up to gigabytes.
 _COMPARE_TIMEOUT_S = 180.0
 #: A node that does not answer is waited for until it is down.
@@ -191,6 +193,11 @@ LOGIN_REGISTRY = Call(
     "LoginRegistry", pb.LoginRegistryRequest, pb.Empty, IDEMPOTENT, "admin", always_fail_over=True
 )
 LOGOUT_REGISTRY = Call("LogoutRegistry", pb.RemoveRequest, pb.Empty, WRITE, "admin")
+LIST_NOTIFIERS = Call("ListNotifiers", pb.Empty, pb.ObjectReply, READ, None)
+ADD_NOTIFIER = Call("AddNotifier", pb.NotifierRequest, pb.Empty, IDEMPOTENT, "admin", _NOTIFY_TIMEOUT_S)
+REMOVE_NOTIFIER = Call("RemoveNotifier", pb.NotifierRequest, pb.Empty, WRITE, "admin")
+TEST_NOTIFIER = Call("TestNotifier", pb.NotifierRequest, pb.Empty, WRITE, "admin", _NOTIFY_TIMEOUT_S)
+SILENCE_NOTIFIERS = Call("SilenceNotifiers", pb.SilenceRequest, pb.Empty, IDEMPOTENT, "admin")
 REACH_ENGINE = Call("ReachEngine", pb.ReachEngineRequest, pb.ReachEngineReply, READ, None)
 CREATE_EXEC = Call("CreateExec", pb.CreateExecRequest, pb.Empty, READ, "operator", permission="exec")
 SIGNAL_EXEC = Call("SignalExec", pb.SignalExecRequest, pb.Empty, WRITE, "operator", permission="exec")

@@ -188,6 +188,20 @@ class RecoveryKey(_message.Message):
     key: str
     def __init__(self, key: _Optional[str] = ...) -> None: ...
 
+class NotifierRequest(_message.Message):
+    __slots__ = ("name", "url")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    URL_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    url: str
+    def __init__(self, name: _Optional[str] = ..., url: _Optional[str] = ...) -> None: ...
+
+class SilenceRequest(_message.Message):
+    __slots__ = ("duration_s",)
+    DURATION_S_FIELD_NUMBER: _ClassVar[int]
+    duration_s: int
+    def __init__(self, duration_s: _Optional[int] = ...) -> None: ...
+
 class LoginRegistryRequest(_message.Message):
     __slots__ = ("ref", "username", "auth")
     REF_FIELD_NUMBER: _ClassVar[int]

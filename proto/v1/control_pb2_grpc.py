@@ -403,6 +403,31 @@ class ControlStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RemoveRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
                 _registered_method=True)
+        self.ListNotifiers = channel.unary_unary(
+                '/pyswarm.v1.Control/ListNotifiers',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+                _registered_method=True)
+        self.AddNotifier = channel.unary_unary(
+                '/pyswarm.v1.Control/AddNotifier',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.NotifierRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+                _registered_method=True)
+        self.RemoveNotifier = channel.unary_unary(
+                '/pyswarm.v1.Control/RemoveNotifier',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.NotifierRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+                _registered_method=True)
+        self.TestNotifier = channel.unary_unary(
+                '/pyswarm.v1.Control/TestNotifier',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.NotifierRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+                _registered_method=True)
+        self.SilenceNotifiers = channel.unary_unary(
+                '/pyswarm.v1.Control/SilenceNotifiers',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.SilenceRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+                _registered_method=True)
         self.ReachEngine = channel.unary_unary(
                 '/pyswarm.v1.Control/ReachEngine',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ReachEngineRequest.SerializeToString,
@@ -1021,6 +1046,37 @@ class ControlServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListNotifiers(self, request, context):
+        """The targets of notifications. No reply has their URLs.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def AddNotifier(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RemoveNotifier(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def TestNotifier(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def SilenceNotifiers(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ReachEngine(self, request, context):
         """Connects a manager with the engine of a node.
         """
@@ -1563,6 +1619,31 @@ def add_ControlServicer_to_server(servicer, server):
             'LogoutRegistry': grpc.unary_unary_rpc_method_handler(
                     servicer.LogoutRegistry,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RemoveRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+            ),
+            'ListNotifiers': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListNotifiers,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.SerializeToString,
+            ),
+            'AddNotifier': grpc.unary_unary_rpc_method_handler(
+                    servicer.AddNotifier,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.NotifierRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+            ),
+            'RemoveNotifier': grpc.unary_unary_rpc_method_handler(
+                    servicer.RemoveNotifier,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.NotifierRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+            ),
+            'TestNotifier': grpc.unary_unary_rpc_method_handler(
+                    servicer.TestNotifier,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.NotifierRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+            ),
+            'SilenceNotifiers': grpc.unary_unary_rpc_method_handler(
+                    servicer.SilenceNotifiers,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.SilenceRequest.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
             ),
             'ReachEngine': grpc.unary_unary_rpc_method_handler(
@@ -3674,6 +3755,141 @@ class Control:
             target,
             '/pyswarm.v1.Control/LogoutRegistry',
             pyswarm_dot_proto_dot_v1_dot_control__pb2.RemoveRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListNotifiers(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/ListNotifiers',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AddNotifier(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/AddNotifier',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.NotifierRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RemoveNotifier(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/RemoveNotifier',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.NotifierRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def TestNotifier(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/TestNotifier',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.NotifierRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SilenceNotifiers(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/SilenceNotifiers',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.SilenceRequest.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
             options,
             channel_credentials,

@@ -18,7 +18,8 @@ PATTERNS = {
     "https": "e2e/*_https*",
     "networks": "e2e/*_network* e2e/*_addresses* e2e/*_attached* e2e/*_names* e2e/*_port* e2e/*_vips*",
     "transports": "e2e/*_data_path* e2e/*_encrypted* e2e/*_routed* e2e/*_nat* e2e/*ruleset* e2e/*_spoofing*",
-    "monitoring": "e2e/*_dashboard* e2e/*_events* e2e/*_logs* e2e/*_monitoring* e2e/*_status* e2e/*_usage*",
+    "monitoring": "e2e/*_dashboard* e2e/*_events* e2e/*_logs* e2e/*_monitoring* e2e/*_status* e2e/*_usage* "
+    "e2e/*_notif*",
     "services": "e2e/*",
     "storage": "integration/*backup* integration/*volume* integration/*replica* integration/*standby*",
     "integration": "integration/*",

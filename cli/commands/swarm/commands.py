@@ -275,6 +275,7 @@ def leave(client: Client, force: bool) -> None:
     "--encrypted", is_flag=True, default=None, help="Encrypt new networks and the routing mesh (true|false)"
 )
 @external_ca_option
+@click.option("--heartbeat-url", metavar="URL", help='The leader calls it each minute ("-": STDIN, "": none)')
 @_log_driver_options
 @_raft_options
 @click.option("--task-history-limit", type=_INT, help="Finished tasks to keep per slot")
@@ -282,6 +283,10 @@ def leave(client: Client, force: bool) -> None:
 @pass_client
 def update(client: Client, **given: Any) -> None:
     """Update the swarm."""
+    # Imported here, as the other commands start faster without the swarm's types.
+    from pyswarm.cli.commands.notify import heartbeat_url, set_heartbeat
+
+    heartbeat = given["heartbeat_url"] and heartbeat_url(given["heartbeat_url"])
     swarm = client.get("/swarm")
     spec = _settings(dict(swarm["Spec"]), given)
     _apply_external_cas(spec, given["external_ca"])
@@ -296,6 +301,8 @@ def update(client: Client, **given: Any) -> None:
     if given["encrypted"] is not None:
         spec["Pyswarm"] = {**spec.get("Pyswarm", {}), "Encrypted": given["encrypted"]}
     client.post("/swarm/update", spec, version=str(swarm["Version"]["Index"]))
+    if heartbeat is not None:
+        set_heartbeat(client, heartbeat)
     emit("Swarm updated.")
     if given["encrypted"]:
         for line in _remaining_in_clear(client.listed("networks", {}, whole="1")):

@@ -87,8 +87,8 @@ class StatusCollector:
         self._observer = NodeObserver(store, queries, clock)
         self._tails = LogTails(read_logs)
         self._lock = asyncio.Lock()
-        #: By the stacks to which callers are limited, and whether it is stale.
-        self._cached: dict[tuple[tuple[str, ...], bool], _Cached] = {}
+        #: By the stacks to which callers are limited, and why it is stale.
+        self._cached: dict[tuple[tuple[str, ...], str | None], _Cached] = {}
         self._first_seen: dict[tuple[str, Severity], datetime] = {}
         self._promotions: dict[str, datetime] = {}
         self._leaderless_since: datetime | None = None
@@ -127,13 +127,17 @@ class StatusCollector:
         status = await self._shared(caller, None)
         return replace(status, problems=await self._tails.add_to(status.problems))
 
+    async def without_logs(self) -> SwarmStatus:
+        """The status of the whole swarm as the leader knows it, for which no task's log is read."""
+        return await self._shared(None, None)
+
     async def stale(self, caller: User | None, cause: str) -> SwarmStatus:
         """The status from this manager's own state. ``cause`` says why the leader gave none."""
         is_elected = self.has_leader()
         return await self._shared(caller, NoLeader(cause, self._leaderless_since, is_elected))
 
     async def _shared(self, caller: User | None, no_leader: NoLeader | None) -> SwarmStatus:
-        key = (caller.stacks if caller is not None else (), no_leader is not None)
+        key = (caller.stacks if caller is not None else (), no_leader.cause if no_leader is not None else None)
         async with self._lock:
             index, start_s = self._store.view.index, self._clock.monotonic()
             cached = self._cached.get(key)
@@ -142,7 +146,7 @@ class StatusCollector:
             status = await self._collect(view_for(caller, self._store.view), no_leader)
             end_s = self._clock.monotonic()
             self._cached[key] = _Cached(status, index, end_s, end_s - start_s)
-            if key == ((), False):
+            if key == ((), None):
                 self._first_seen = {(each.id, each.severity): each.since for each in status.problems if each.since}
             return status
 

@@ -29,6 +29,7 @@ from pyswarm.manager.monitoring.status.damage import damage_problems, history_pr
 from pyswarm.manager.monitoring.status.host_networks import host_network_problems
 from pyswarm.manager.monitoring.status.missing_images import missing_images
 from pyswarm.manager.monitoring.status.missing_volumes import missing_volumes
+from pyswarm.manager.monitoring.status.notify_targets import delivery_problems
 from pyswarm.manager.monitoring.status.promotions import stalled_promotions
 from pyswarm.manager.monitoring.status.services import ServiceHealth, explain_trouble, service_problem
 from pyswarm.manager.monitoring.status.slots import SlotTrouble, Symptom
@@ -107,6 +108,7 @@ def swarm_status(view: View, facts: Facts) -> SwarmStatus:
     # Without a leader no copy is made, which is no problem of its own.
     if facts.no_leader is None or facts.no_leader.is_elected:
         found += volumes.copy_problems(view, facts.now)
+        found += delivery_problems(view)
         found += damage_problems(view)
         found += zone_problems(view)
         found += history_problems(view, facts.now)

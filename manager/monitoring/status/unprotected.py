@@ -31,7 +31,8 @@ def unprotected(view: View, problem_ids: Set[str]) -> tuple[Unprotected, ...]:
 def _volumes(view: View, problem_ids: Set[str]) -> Iterator[Unprotected]:
     backups = records.by_volume(records.existing(view, view.backups.values()))
     for volume in view.volumes.values():
-        is_reported = not problem_ids.isdisjoint((f"backup/{volume.id}", f"volume/{volume.id}/standby"))
+        own_ids = (f"backup/{volume.id}", f"backup/{volume.id}/schedule", f"volume/{volume.id}/standby")
+        is_reported = not problem_ids.isdisjoint(own_ids)
         if not volume.has_data or volume.settings.is_cache or is_reported or is_lost(view, volume):
             continue
         found = protection.protection_of(view, volume, backups.get(volume.uid, ()))

@@ -139,7 +139,7 @@ def _schedule_problem(
     node: Node, volume: Volume, what: str, cause: str, remedy: str, commands: tuple[str, ...]
 ) -> Problem:
     return Problem(
-        id=f"backup/{volume.id}",
+        id=f"backup/{volume.id}/schedule",
         severity=Severity.WARNING,
         kind="backup",
         name=on_host(node_name(node), volume.spec.name),

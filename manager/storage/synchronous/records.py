@@ -6,18 +6,22 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from pyswarm.common.replication_network import REPLICATION_PORTS
+from pyswarm.common.text import abridged
 from pyswarm.common.types import Task, TaskState, Volume
+from pyswarm.common.types.notify import Notification
 from pyswarm.common.types.replication import Replication
+from pyswarm.common.types.status import Severity
 from pyswarm.common.types.synchronous import Intent, Roles, Stage, Synchronous, SyncReport
 from pyswarm.common.types.volume import RemovedNode
 from pyswarm.common.volume_settings import MAX_SIZE_BYTES
 from pyswarm.manager.resources.volumes import volume_id
 from pyswarm.manager.resources.volumes.groups import group_of
 from pyswarm.manager.resources.volumes.stopped import tasks_using
-from pyswarm.manager.resources.volumes.stranded import is_gone
+from pyswarm.manager.resources.volumes.stranded import hostname_of, is_gone
 from pyswarm.manager.resources.volumes.successors import outdated_record
 from pyswarm.manager.storage.operations import steps
 from pyswarm.manager.storage.operations.handover import hand_over
+from pyswarm.manager.storage.operations.targets import name_of_node
 from pyswarm.manager.storage.roles import decisions
 from pyswarm.manager.storage.roles.nodes import why_incapable
 from pyswarm.manager.storage.synchronous.hosts import failover_obstacle
@@ -156,8 +160,29 @@ def advance(tx: Transaction, volumes: Sequence[Volume], reports: Reports, wanted
         states = [replace(state, move_target_id="") for state in failing_over]
         for volume in volumes:
             _interrupt_operations(tx, volume)
+    _announce_failover(tx, volumes, states[0].roles.primary_id)
     for volume, state in zip(volumes, states, strict=True):
         put(tx, volume, state)
+
+
+def _announce_failover(tx: Transaction, volumes: Sequence[Volume], primary_id: str) -> None:
+    """Queues a notification if the standby takes over, and no user has asked for that."""
+    first, cluster = volumes[0], tx.view.cluster
+    before = first.replication.synchronous or Synchronous()
+    is_taken_over = before.intent is Intent.TAKE_OVER and primary_id != before.roles.primary_id
+    if cluster is None or not is_taken_over or steps.running_on(tx.view, first.id) is not None:
+        return
+    names = abridged(sorted(each.spec.name for each in volumes))
+    way = f"from {hostname_of(tx.view, first)} to {name_of_node(tx.view, primary_id)}"
+    told = Notification(
+        event="failover",
+        id=f"volume/{first.uid}/failover",
+        severity=Severity.WARNING,
+        time=tx.now,
+        title=f"Volume{'s' * (len(volumes) > 1)} {names} failed over {way}",
+        text="The standby had every acknowledged write, and the tasks continue there.",
+    )
+    tx.update(replace(cluster, notifications=cluster.notifications.with_queued([told])))
 
 
 def _may_fail_over(view: View, volume: Volume) -> bool:

@@ -1,0 +1,144 @@
+"""Where a swarm sends notifications, what it has announced, and what it has yet to deliver."""
+
+import re
+from collections.abc import Iterable
+from datetime import datetime
+from typing import Literal, Self
+
+from msgspec.structs import replace
+
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.types.base import EPOCH, Object
+from pyswarm.common.types.status import Severity
+
+#: The target of this name gets no messages. Its URL is called each minute.
+HEARTBEAT = "heartbeat"
+#: Beyond this, the oldest undelivered notifications are dropped.
+MAX_QUEUED = 100
+MAX_URL_CHARS = 4096
+_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62}")
+_URL = re.compile(r"[a-zA-Z0-9]+://[^\x00-\x1f\x7f]*")
+
+
+class NotifyTarget(Object, frozen=True):
+    """A URL that gets notifications. It is a secret: clients get only its scheme."""
+
+    name: str
+    url: str = ""
+    #: Set while deliveries keep failing, with a reason that has no part of the URL.
+    failing_since: datetime | None = None
+    error: str = ""
+
+    @property
+    def scheme(self) -> str:
+        """The URL's scheme, in lower case."""
+        return self.url.partition("://")[0].lower()
+
+    def __repr__(self) -> str:
+        return f"NotifyTarget(name={self.name!r})"
+
+
+class Notification(Object, frozen=True, kw_only=True, omit_defaults=False):
+    """One thing that people are told. It quotes no application."""
+
+    event: Literal["problem", "resolved", "failover", "test"]
+    #: The same for a problem and its resolution.
+    id: str
+    severity: Severity
+    time: datetime
+    title: str
+    text: str = ""
+    remedy: str = ""
+    last_resort: str = ""
+    commands: tuple[str, ...] = ()
+    affected: tuple[str, ...] = ()
+
+
+class Queued(Object, frozen=True):
+    """A notification with the names of the targets that have yet to get it."""
+
+    notification: Notification
+    targets: tuple[str, ...]
+
+
+class Alert(Object, frozen=True):
+    """A problem that was announced. It is kept for a while after it is resolved, in case it comes back."""
+
+    id: str
+    severity: Severity = Severity.ERROR
+    title: str = ""
+    #: While this service fails for another cause, or one of these nodes is not ready, the problem may be hidden.
+    service: str = ""
+    node_ids: tuple[str, ...] = ()
+    is_flapping: bool = False
+    resolved_at: datetime | None = None
+
+
+class Notifications(Object, frozen=True):
+    """All that a swarm stores about notifications."""
+
+    targets: tuple[NotifyTarget, ...] = ()
+    alerts: tuple[Alert, ...] = ()
+    queue: tuple[Queued, ...] = ()
+    #: No problem is announced before then.
+    silent_until: datetime = EPOCH
+
+    @property
+    def receivers(self) -> tuple[NotifyTarget, ...]:
+        """The targets that get messages."""
+        return tuple(each for each in self.targets if each.name != HEARTBEAT)
+
+    def with_queued(self, notifications: Iterable[Notification]) -> Self:
+        """Queues notifications for all receivers. None is told of its own failure."""
+        added = (
+            Queued(new, tuple(each.name for each in self.receivers if new.id != failure_id(each.name)))
+            for new in notifications
+        )
+        return replace(self, queue=(*self.queue, *(each for each in added if each.targets))[-MAX_QUEUED:])
+
+    def queued_for(self, name: str) -> list[Notification]:
+        """What a target has yet to get, the oldest first."""
+        return [each.notification for each in self.queue if name in each.targets]
+
+    def without_queued(self, name: str, notifications: Iterable[Notification]) -> Self:
+        """Takes notifications out of a target's queue."""
+        done = set(notifications)
+        left = (
+            replace(each, targets=tuple(t for t in each.targets if t != name or each.notification not in done))
+            for each in self.queue
+        )
+        return replace(self, queue=tuple(each for each in left if each.targets))
+
+    def with_result(self, target: NotifyTarget, error: str, now: datetime) -> Self:
+        """Records that a target fails, or without ``error`` that it works, unless it has another URL by now."""
+        targets = (
+            replace(each, error=error, failing_since=(each.failing_since or now) if error else None)
+            if (each.name, each.url) == (target.name, target.url)
+            else each
+            for each in self.targets
+        )
+        return replace(self, targets=tuple(targets))
+
+
+def failure_id(name: str) -> str:
+    """The id of the problem of a target whose deliveries fail."""
+    return f"swarm/notify/{name}"
+
+
+def check_name(name: str) -> str:
+    """Returns a target's name. Raises InvalidArgument without quoting it, as it may be a URL by mistake."""
+    if not _NAME.fullmatch(name):
+        raise InvalidArgument(
+            'invalid name: use at most 63 letters, digits, "_", "." and "-", and begin with a letter or digit'
+        )
+    return name
+
+
+def check_url(name: str, url: str) -> None:
+    """Raises InvalidArgument for what cannot be the URL of this target."""
+    if name == HEARTBEAT and not url.lower().startswith(("http://", "https://")):
+        raise InvalidArgument("invalid heartbeat URL: it must begin with http:// or https://")
+    if len(url) > MAX_URL_CHARS or not _URL.fullmatch(url):
+        raise InvalidArgument(
+            f"invalid URL: give one line of at most {MAX_URL_CHARS} characters, such as ntfys://ntfy.example.org/ops"
+        )

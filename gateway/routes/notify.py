@@ -1,0 +1,76 @@
+"""``/pyswarm/notify``: the targets of notifications. For admins only."""
+
+from typing import Annotated
+
+import msgspec
+from aiohttp import web
+
+from pyswarm.common.types import EPOCH
+from pyswarm.common.types.notify import Notifications, check_name, check_url
+from pyswarm.gateway.backend import BACKEND, Route, json_response
+from pyswarm.gateway.docker_json.fields import convert, decode_json
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2 as pb
+
+
+class _Target(msgspec.Struct, rename={"name": "Name", "url": "URL"}):
+    name: str = ""
+    url: str = ""
+
+
+class _Silence(msgspec.Struct, rename="pascal"):
+    seconds: Annotated[int, msgspec.Meta(ge=0, lt=2**32)]
+
+
+async def listing(request: web.Request) -> web.Response:
+    """Lists the targets, without their URLs."""
+    control = await request.app[BACKEND].control()
+    reply = await control.call(calls.LIST_NOTIFIERS, pb.Empty())
+    found = msgspec.msgpack.decode(reply.object, type=Notifications)
+    targets = [
+        {"Name": each.name, "Scheme": each.scheme, "FailingSince": each.failing_since, "Error": each.error}
+        for each in found.targets
+    ]
+    silent_until = None if found.silent_until == EPOCH else found.silent_until
+    return json_response({"Targets": targets, "SilentUntil": silent_until})
+
+
+async def add(request: web.Request) -> web.Response:
+    """Adds a target, or gives one another URL."""
+    given = convert(decode_json(await request.read()), _Target, "target")
+    # Before the managers audit the name, which may be a URL by mistake.
+    check_url(check_name(given.name), given.url)
+    control = await request.app[BACKEND].control()
+    await control.call(calls.ADD_NOTIFIER, pb.NotifierRequest(name=given.name, url=given.url))
+    return web.Response(status=204)
+
+
+async def remove(request: web.Request) -> web.Response:
+    """Removes a target."""
+    control = await request.app[BACKEND].control()
+    await control.call(calls.REMOVE_NOTIFIER, pb.NotifierRequest(name=check_name(request.match_info["name"])))
+    return web.Response(status=204)
+
+
+async def test(request: web.Request) -> web.Response:
+    """Has the leader send a test message to a target."""
+    control = await request.app[BACKEND].control()
+    await control.call(calls.TEST_NOTIFIER, pb.NotifierRequest(name=check_name(request.match_info["name"])))
+    return web.Response(status=204)
+
+
+async def silence(request: web.Request) -> web.Response:
+    """Begins, changes or ends a silence."""
+    given = convert(decode_json(await request.read()), _Silence, "silence")
+    control = await request.app[BACKEND].control()
+    await control.call(calls.SILENCE_NOTIFIERS, pb.SilenceRequest(duration_s=given.seconds))
+    return web.Response(status=204)
+
+
+ROUTES = (
+    Route("GET", "/pyswarm/notify", listing),
+    Route("POST", "/pyswarm/notify/add", add),
+    Route("POST", "/pyswarm/notify/silence", silence),
+    Route("POST", "/pyswarm/notify/{name}/test", test),
+    Route("DELETE", "/pyswarm/notify/{name}", remove),
+)

@@ -1,0 +1,102 @@
+"""Adds, lists, tests and removes the targets of notifications."""
+
+from datetime import timedelta
+
+from msgspec.structs import replace
+
+from pyswarm.common import features
+from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.types import timestamp
+from pyswarm.common.types.notify import Notification, Notifications, NotifyTarget, check_name, check_url
+from pyswarm.common.types.status import Severity
+from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.replies import object_reply
+from pyswarm.manager.monitoring.notify.child import Order
+from pyswarm.manager.monitoring.notify.delivery import deliver, order_for
+from pyswarm.manager.monitoring.notify.loop import change, stored_in
+from pyswarm.manager.store.leading.leadership import RaftLeadership
+from pyswarm.manager.store.state import Store
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2 as pb
+
+MAX_TARGETS = 10
+MAX_SILENCE_S = 24 * 3600
+
+
+class NotifyControl:
+    """Runs on the leader only, whose id is ``node_id``."""
+
+    def __init__(self, store: Store, raft: RaftLeadership, clock: Clock, node_id: str) -> None:
+        self._store = store
+        self._raft = raft
+        self._clock = clock
+        self._node_id = node_id
+
+    @handles(calls.LIST_NOTIFIERS)
+    async def list(self, _request: pb.Empty, _context: Context) -> pb.ObjectReply:
+        """The targets with only the schemes of their URLs, and the end of a silence that lasts."""
+        await self._raft.read_barrier()
+        stored = stored_in(self._store.view)
+        shown = Notifications(targets=tuple(replace(each, url=f"{each.scheme}://") for each in stored.targets))
+        is_silent = stored.silent_until > timestamp(self._clock.now())
+        return object_reply(replace(shown, silent_until=stored.silent_until) if is_silent else shown)
+
+    @handles(calls.ADD_NOTIFIER)
+    async def add(self, request: pb.NotifierRequest, _context: Context) -> pb.Empty:
+        """Adds a target, or gives one another URL. Nothing is sent to check it."""
+        new = NotifyTarget(name=check_name(request.name), url=request.url)
+        check_url(new.name, new.url)
+        await self._store.require_readers(features.NOTIFICATIONS)
+        if error := await deliver(Order("check", new.url)):
+            raise InvalidArgument(f"cannot add {new.name}: {error}")
+
+        def added(stored: Notifications) -> Notifications:
+            others = [each for each in stored.targets if each.name != new.name]
+            if len(others) >= MAX_TARGETS:
+                raise FailedPrecondition(f"the swarm has {MAX_TARGETS} targets, which is the limit: remove one")
+            return replace(stored, targets=tuple(sorted([*others, new], key=lambda each: each.name)))
+
+        await change(self._store, added)
+        return pb.Empty()
+
+    @handles(calls.REMOVE_NOTIFIER)
+    async def remove(self, request: pb.NotifierRequest, _context: Context) -> pb.Empty:
+        """Removes a target with its queue. After the last one, the next is told of all problems again."""
+
+        def removed(stored: Notifications) -> Notifications:
+            target = _find(stored, request.name)
+            left = replace(stored, targets=tuple(each for each in stored.targets if each != target))
+            left = left.without_queued(target.name, stored.queued_for(target.name))
+            return left if left.receivers else replace(left, alerts=())
+
+        await change(self._store, removed)
+        return pb.Empty()
+
+    @handles(calls.TEST_NOTIFIER)
+    async def test(self, request: pb.NotifierRequest, _context: Context) -> pb.Empty:
+        """Sends a test message, or calls the heartbeat URL. Raises FailedPrecondition if that fails."""
+        await self._raft.read_barrier()
+        target, now = _find(stored_in(self._store.view), request.name), timestamp(self._clock.now())
+        title = f"Notifications to {target.name} work"
+        test = Notification(event="test", id="test", severity=Severity.WARNING, time=now, title=title)
+        if error := await deliver(order_for(target, [test], self._store.view, self._node_id)):
+            raise FailedPrecondition(f"cannot deliver to {target.name}: {error}")
+        await change(self._store, lambda stored: stored.with_result(target, "", now))
+        return pb.Empty()
+
+    @handles(calls.SILENCE_NOTIFIERS)
+    async def silence(self, request: pb.SilenceRequest, _context: Context) -> pb.Empty:
+        """Announces no problem for some time from now. A swarm without targets stores nothing."""
+        if request.duration_s > MAX_SILENCE_S:
+            raise InvalidArgument("a silence lasts at most 24h")
+        until = timestamp(self._clock.now()) + timedelta(seconds=request.duration_s)
+        await change(self._store, lambda stored: replace(stored, silent_until=until) if stored.targets else stored)
+        return pb.Empty()
+
+
+def _find(stored: Notifications, name: str) -> NotifyTarget:
+    for target in stored.targets:
+        if target.name == name:
+            return target
+    raise NotFound(f"notification target {check_name(name)} not found")

@@ -1,0 +1,155 @@
+"""Decides which problems are announced, and which are over. Pure."""
+
+from collections.abc import Iterator, Mapping, Set
+from dataclasses import dataclass, field
+from datetime import datetime, timedelta
+
+from msgspec.structs import replace
+
+from pyswarm.common.types import NodeState
+from pyswarm.common.types.notify import Alert, Notification, Notifications
+from pyswarm.common.types.status import Problem, Severity, SwarmStatus
+from pyswarm.manager.monitoring.status.wording import node_name
+from pyswarm.manager.storage.roles.nodes import standby_id
+from pyswarm.manager.store.state.view import View
+
+#: For how long a problem must last to be announced, and be gone to be resolved.
+ANNOUNCE_AFTER_S = RESOLVE_AFTER_S = 60.0
+#: A problem of this age goes along with one that is due, as they probably have one cause.
+GROUP_AFTER_S = 30.0
+#: A problem that returns within ``FLAP_WINDOW`` is flapping, and must be gone for longer.
+FLAP_WINDOW = timedelta(days=1)
+RESOLVE_FLAPPING_AFTER_S = 3600.0
+#: A new leader may take this long to learn of problems that only nodes know.
+TAKEOVER_S = 120.0
+MAX_ALERTS = 200
+_MAX_AFFECTED = 20
+#: A lost host has these problems before it is down.
+_EARLY_SIGNS = ("role", "heartbeats")
+_FLAPPING = "It has come back, so it counts as resolved only after it has been gone for an hour."
+
+
+@dataclass(frozen=True)
+class Timers:
+    """Since when one manager has seen what, by its monotonic clock and by the ids of alerts."""
+
+    began_s: float
+    present: Mapping[str, float] = field(default_factory=dict)
+    errors: Mapping[str, float] = field(default_factory=dict)
+    absent: Mapping[str, float] = field(default_factory=dict)
+
+
+def observe(timers: Timers, stored: Notifications, status: SwarmStatus, view: View, now_s: float) -> Timers:
+    """The timers after a look at the status."""
+    problems = _by_alert(status)
+    unready = {node.id for node in view.nodes.values() if node.status.state is not NodeState.READY}
+    lost = {node_id for node_id in unready if f"node/{node_id}" in problems}
+    own = {key: each for key, each in problems.items() if not _follows_from(lost, each, view)}
+    affected = {name for each in status.problems for name in each.affected}
+    gone = (
+        alert.id
+        for alert in stored.alerts
+        if alert.resolved_at is None
+        and alert.id not in problems
+        and not (status.omitted or alert.service in affected or unready.intersection(alert.node_ids))
+    )
+    return Timers(
+        timers.began_s,
+        {key: timers.present.get(key, now_s) for key in own},
+        {key: timers.errors.get(key, now_s) for key, each in own.items() if each.severity is Severity.ERROR},
+        {key: timers.absent.get(key, now_s) for key in gone},
+    )
+
+
+def decide(timers: Timers, stored: Notifications, status: SwarmStatus, view: View, now_s: float) -> Notifications:
+    """``stored`` with the alerts and notifications that are due. ``timers`` have observed this status."""
+    now, problems = status.time, _by_alert(status)
+    alerts = {each.id: each for each in stored.alerts if now - (each.resolved_at or now) < FLAP_WINDOW}
+    told = []
+    ages_s = dict(_unannounced(timers, alerts, now_s))
+    if now >= stored.silent_until and any(age_s >= ANNOUNCE_AFTER_S for age_s in ages_s.values()):
+        for key in (key for key, age_s in ages_s.items() if age_s >= GROUP_AFTER_S):
+            alerts[key] = _alert(key, problems[key], alerts.pop(key, None), view)
+            told.append(_announcement(alerts[key], problems[key], now))
+    for key, since_s in timers.absent.items():
+        if (alert := alerts.get(key)) is not None and now_s - timers.began_s >= TAKEOVER_S:
+            wait_s = RESOLVE_FLAPPING_AFTER_S if alert.is_flapping else RESOLVE_AFTER_S
+            if now_s - since_s >= wait_s:
+                alerts[key] = replace(alert, resolved_at=now)
+                told.append(_resolution(alert, view, now))
+    kept = sorted(alerts.values(), key=lambda each: each.resolved_at is None)[-MAX_ALERTS:]
+    return replace(stored, alerts=tuple(kept)).with_queued(told)
+
+
+def _by_alert(status: SwarmStatus) -> dict[str, Problem]:
+    """The worst problem for each alert."""
+    found: dict[str, Problem] = {}
+    for problem in status.problems:
+        subject, _, aspect = problem.id.rpartition("/")
+        found.setdefault(subject if problem.kind == "node" and aspect in _EARLY_SIGNS else problem.id, problem)
+    return found
+
+
+def _unannounced(timers: Timers, alerts: Mapping[str, Alert], now_s: float) -> Iterator[tuple[str, float]]:
+    """The ages of new problems, and of errors that were announced as warnings."""
+    for key, since_s in timers.present.items():
+        alert = alerts.get(key)
+        if alert is None or alert.resolved_at is not None:
+            yield key, now_s - since_s
+        elif alert.severity is Severity.WARNING and key in timers.errors:
+            yield key, now_s - timers.errors[key]
+
+
+def _follows_from(lost: Set[str], problem: Problem, view: View) -> bool:
+    """Whether it is a warning that the loss of these nodes explains."""
+    if not lost or problem.severity is Severity.ERROR or problem.kind == "node":
+        return False
+    is_about_copies = problem.kind == "backup" and problem.id.endswith("/copy")
+    return is_about_copies or not lost.isdisjoint(_nodes_of(problem, view))
+
+
+def _nodes_of(problem: Problem, view: View) -> tuple[str, ...]:
+    if problem.kind in ("swarm", "service", "domain"):
+        return ()
+    subject = problem.id.partition("/")[2]
+    if (node := view.nodes.get(subject.partition("/")[0])) is not None and problem.kind in ("node", "network"):
+        return (node.id,)
+    if problem.id.endswith("/standby") and (volume := view.volumes.get(subject.removesuffix("/standby"))):
+        return tuple(filter(None, (volume.node_id, volume.replication.standby_node_id or standby_id(volume))))
+    return tuple(node.id for node in view.nodes.named(problem.name.partition("/")[0]))
+
+
+def _alert(key: str, problem: Problem, earlier: Alert | None, view: View) -> Alert:
+    return Alert(
+        id=key,
+        severity=problem.severity,
+        title=problem.title,
+        service=problem.name if problem.kind == "service" else "",
+        node_ids=_nodes_of(problem, view),
+        is_flapping=earlier is not None and (earlier.is_flapping or earlier.resolved_at is not None),
+    )
+
+
+def _announcement(alert: Alert, problem: Problem, now: datetime) -> Notification:
+    return Notification(
+        event="problem",
+        id=alert.id,
+        severity=problem.severity,
+        time=problem.since or now,
+        title=problem.title,
+        text=_FLAPPING if alert.is_flapping else "",
+        remedy=problem.remedy,
+        last_resort=problem.last_resort,
+        commands=problem.commands,
+        affected=problem.affected[:_MAX_AFFECTED],
+    )
+
+
+def _resolution(alert: Alert, view: View, now: datetime) -> Notification:
+    text = ""
+    if alert.node_ids and alert.id == f"node/{alert.node_ids[0]}":
+        node = view.nodes.get(alert.node_ids[0])
+        text = f"Node {node_name(node)} is back." if node is not None else "The node was removed from the swarm."
+    return Notification(
+        event="resolved", id=alert.id, severity=alert.severity, time=now, title=alert.title, text=text
+    )

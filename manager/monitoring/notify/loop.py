@@ -1,0 +1,208 @@
+"""Watches the status, and delivers what ``alerts`` queues.
+
+The leader keeps its alerts and its queue in the store, so the next one continues. A manager without a leader can
+store nothing: it keeps the one alert about that in memory.
+"""
+
+import asyncio
+import math
+from collections.abc import Callable, Coroutine
+from dataclasses import dataclass, field
+from typing import Any
+
+from msgspec.structs import replace
+
+from pyswarm.common.errors import PyswarmError
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.backoff import Backoff
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.types import timestamp
+from pyswarm.common.types.notify import HEARTBEAT, Notifications, NotifyTarget
+from pyswarm.manager.monitoring.notify import alerts
+from pyswarm.manager.monitoring.notify.delivery import Deliver, deliver, order_for
+from pyswarm.manager.monitoring.status.collector import StatusCollector
+from pyswarm.manager.monitoring.status.nodes import LEADER_PROBLEM_ID
+from pyswarm.manager.store.leading.leadership import RaftLeadership
+from pyswarm.manager.store.state import Store, Transaction, View
+
+log = get_logger("notify")
+
+ROUND_S = 5.0
+HEARTBEAT_S = 60.0
+#: After so many failures in a row, a target shows in the status.
+FAILURES_SHOWN = 3
+_FIRST_RETRY_S, _LONGEST_RETRY_S = 10.0, 300.0
+
+
+@dataclass
+class _Attempts:
+    due_s: float = -math.inf
+    failures: int = 0
+    backoff: Backoff = field(default_factory=lambda: Backoff(_FIRST_RETRY_S, _LONGEST_RETRY_S))
+
+
+def stored_in(view: View) -> Notifications:
+    """The swarm's targets, alerts and queue."""
+    return view.cluster.notifications if view.cluster is not None else Notifications()
+
+
+async def change(store: Store, changed: Callable[[Notifications], Notifications]) -> None:
+    """Stores what ``changed`` returns. Raises as ``Store.update``."""
+
+    def build(tx: Transaction) -> None:
+        if (cluster := tx.view.cluster) is not None:
+            tx.update(replace(cluster, notifications=changed(cluster.notifications)))
+
+    await store.update(build, reason="notifications")
+
+
+class Notifier:
+    """``run`` it on every manager. It does nothing while the swarm has no target."""
+
+    def __init__(
+        self,
+        store: Store,
+        raft: RaftLeadership,
+        clock: Clock,
+        status: StatusCollector,
+        *,
+        node_id: str,
+        is_reachable: Callable[[str], bool],
+        deliver: Deliver = deliver,
+    ) -> None:
+        self._store = store
+        self._raft = raft
+        self._clock = clock
+        self._status = status
+        self._node_id = node_id
+        self._is_reachable = is_reachable
+        self._deliver = deliver
+        self._owner = TaskGroupOwner("notify")
+        self._running: dict[str, asyncio.Task[None]] = {}
+        #: By the name and URL of the target.
+        self._attempts: dict[tuple[str, str], _Attempts] = {}
+        self._timers: alerts.Timers | None = None
+        self._local, self._local_timers = Notifications(), alerts.Timers(-math.inf)
+
+    async def run(self) -> None:
+        """Works until cancelled."""
+        try:
+            while True:
+                await self._clock.sleep(ROUND_S)
+                # Each on its own, so that a target that hangs, or a commit that does, delays nothing else.
+                if stored_in(self._store.view).targets:
+                    self._start("status", self._watch_status)
+                    self._start("quorum", self._watch_quorum)
+                    self._start("heartbeat", self._call_heartbeat)
+                    self._start_sending()
+                else:
+                    self._timers = None
+        finally:
+            await self._owner.stop()
+
+    def _start(self, name: str, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        async def logged() -> None:
+            try:
+                await work()
+            except PyswarmError as exc:
+                log.info("a step of notifications is repeated later", step=name, reason=str(exc))
+
+        if name not in self._running or self._running[name].done():
+            self._running[name] = self._owner.spawn(logged(), name)
+
+    def _start_sending(self) -> None:
+        self._start("send", self._send_all)
+
+    async def _watch_status(self) -> None:
+        earlier, self._timers = self._timers, None
+        if not self._raft.is_leader or not stored_in(self._store.view).receivers:
+            return
+        await self._raft.read_barrier()
+        status, now_s = await self._status.without_logs(), self._clock.monotonic()
+        view = self._store.view
+        timers = self._timers = alerts.observe(
+            earlier or alerts.Timers(now_s), stored_in(view), status, view, now_s
+        )
+        await change(self._store, lambda stored: alerts.decide(timers, stored, status, self._store.view, now_s))
+        self._start_sending()
+
+    async def _watch_quorum(self) -> None:
+        """Of the managers that reach each other, the one with the lowest id speaks."""
+        managers = (node.id for node in self._store.view.nodes.managers() if self._is_reachable(node.id))
+        is_leaderless = not self._status.has_leader()
+        is_announced = any(alert.resolved_at is None for alert in self._local.alerts)
+        if not is_announced and not (is_leaderless and min(managers, default="") == self._node_id):
+            self._local_timers = alerts.Timers(-math.inf)
+            return
+        status = await self._status.stale(None, "")
+        # The others may have a quorum, which a forced new cluster would split.
+        problems = tuple(
+            replace(each, last_resort="", commands=())
+            for each in status.problems
+            if is_leaderless and each.id == LEADER_PROBLEM_ID
+        )
+        status, view, now_s = (
+            replace(status, problems=problems, omitted=0),
+            self._store.view,
+            self._clock.monotonic(),
+        )
+        local = replace(stored_in(view), alerts=self._local.alerts, queue=self._local.queue)
+        self._local_timers = alerts.observe(self._local_timers, local, status, view, now_s)
+        self._local = alerts.decide(self._local_timers, local, status, view, now_s)
+        self._start_sending()
+
+    async def _call_heartbeat(self) -> None:
+        for target in stored_in(self._store.view).targets:
+            if target.name == HEARTBEAT and self._raft.is_leader and self._is_due(target):
+                await self._raft.read_barrier()
+                # Rounds end a little after their time, which must not put off the call by another one.
+                self._attempts_of(target).due_s = self._clock.monotonic() + HEARTBEAT_S - ROUND_S / 2
+                error = await self._deliver(order_for(target, (), self._store.view, self._node_id))
+                await self._record(target, error, lambda stored: stored)
+
+    async def _send_all(self) -> None:
+        """One child at a time, for its memory. Targets that work come first."""
+        targets = stored_in(self._store.view).targets
+        known = {(each.name, each.url) for each in targets}
+        self._attempts = {key: each for key, each in self._attempts.items() if key in known}
+        for target in sorted(targets, key=lambda each: self._attempts_of(each).failures):
+            if self._is_due(target):
+                await self._send(target)
+
+    async def _send(self, target: NotifyTarget) -> None:
+        local = self._local.queued_for(target.name)
+        queued = stored_in(self._store.view).queued_for(target.name) if self._raft.is_leader else []
+        if not local and not queued:
+            return
+        if queued:
+            await self._raft.read_barrier()
+        error = await self._deliver(order_for(target, [*local, *queued], self._store.view, self._node_id))
+        attempts = self._attempts_of(target)
+        # Also after a success, so that a store that cannot record it does not cause a flood.
+        attempts.due_s = self._clock.monotonic() + attempts.backoff.next_s()
+        if not error:
+            self._local = self._local.without_queued(target.name, local)
+        await self._record(target, error, lambda stored: stored.without_queued(target.name, queued))
+        if not error:
+            self._attempts.pop((target.name, target.url), None)
+
+    async def _record(
+        self, target: NotifyTarget, error: str, on_success: Callable[[Notifications], Notifications]
+    ) -> None:
+        attempts, now = self._attempts_of(target), timestamp(self._clock.now())
+        attempts.failures = attempts.failures + 1 if error else 0
+        if error:
+            log.warning("cannot deliver a notification", target=target.name, reason=error)
+        if not self._raft.is_leader:
+            return
+        if not error:
+            await change(self._store, lambda stored: on_success(stored).with_result(target, "", now))
+        elif attempts.failures >= FAILURES_SHOWN:
+            await change(self._store, lambda stored: stored.with_result(target, error, now))
+
+    def _attempts_of(self, target: NotifyTarget) -> _Attempts:
+        return self._attempts.setdefault((target.name, target.url), _Attempts())
+
+    def _is_due(self, target: NotifyTarget) -> bool:
+        return self._clock.monotonic() >= self._attempts_of(target).due_s

@@ -1,0 +1,99 @@
+"""The child process delivers to a real SMTP server and to HTTP servers, and tells nothing of a URL."""
+
+import json
+import re
+from collections.abc import AsyncIterator
+from typing import Any
+
+import msgspec
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
+from support.etcd_lab import free_port
+from support.repository import ROOT
+from support.smtp_server import Mail, mail_url, smtp_server
+
+from pyswarm.common.types import EPOCH
+from pyswarm.common.types.notify import Notification
+from pyswarm.common.types.status import Severity
+from pyswarm.manager.monitoring.notify.child import Order
+from pyswarm.manager.monitoring.notify.delivery import deliver
+from pyswarm.manager.monitoring.notify.message import message_of
+
+DOWN = Notification(
+    event="problem",
+    id="node/n",
+    severity=Severity.ERROR,
+    time=EPOCH,
+    title="Node h1 is down",
+    commands=("pyswarm node failover h1",),
+)
+MESSAGE = msgspec.json.encode(message_of([DOWN], "swarm", "h2"))
+
+
+class Server:
+    """Answers with the status that the path names, or else with 200."""
+
+    addr: str
+
+    def __init__(self) -> None:
+        self.requests: list[tuple[str, Any, bytes]] = []
+
+    async def handle(self, request: web.BaseRequest) -> web.Response:
+        self.requests.append((f"{request.method} {request.path_qs}", request.headers, await request.read()))
+        status = int(request.path[1:4]) if request.path[1:4].isdigit() else 200
+        return web.Response(status=status, headers={"Location": "/"}, text=request.path)
+
+
+@pytest.fixture
+async def server() -> AsyncIterator[Server]:
+    made = Server()
+    async with RawTestServer(made.handle) as running:
+        made.addr = f"127.0.0.1:{running.port}"
+        yield made
+
+
+async def test_mail() -> None:
+    port, mails = free_port("127.0.0.1"), list[Mail]()
+    with smtp_server(port, mails.append):
+        assert await deliver(Order("send", mail_url(port), MESSAGE)) == ""
+        refused = await deliver(Order("send", mail_url(port, "unknown@example.org"), MESSAGE))
+
+    assert [mail["subject"] for mail in mails] == ["[pyswarm] ERROR: Node h1 is down"]
+    assert "$ pyswarm node failover h1" in mails[0]["text"].splitlines()
+    assert refused == "the mail server answered with code 550"
+    assert await deliver(Order("send", mail_url(port), MESSAGE)) == "the server refused the connection"
+
+
+async def test_ntfy(server: Server) -> None:
+    assert await deliver(Order("send", f"ntfy://{server.addr}/ops?mode=private", MESSAGE)) == ""
+
+    ((_, _, body),) = server.requests
+    assert (json.loads(body)["topic"], json.loads(body)["title"]) == ("ops", "[pyswarm] ERROR: Node h1 is down")
+
+
+async def test_a_plain_url_gets_the_documented_json(server: Server) -> None:
+    assert await deliver(Order("send", f"http://ann:p%40ss@{server.addr}/hook?key=1", MESSAGE)) == ""
+    assert await deliver(Order("ping", f"http://{server.addr}/abc")) == ""
+
+    (line, headers, body), ping = server.requests
+    assert (line, ping[0], headers["Authorization"]) == ("POST /hook?key=1", "GET /abc", "Basic YW5uOnBAc3M=")
+    page = (ROOT / "docs/reference/notifications.md").read_text()
+    sent, documented = json.loads(body), json.loads(re.findall(r"```json\n(.*?)```", page, re.DOTALL)[0])
+    assert list(sent) == list(documented)
+    assert list(sent["Notifications"][0]) == list(documented["Notifications"][0])
+
+
+@pytest.mark.parametrize(("scheme", "status"), [("http", 302), ("http", 500), ("json", 403)])
+async def test_a_failure_has_only_the_status(server: Server, scheme: str, status: int) -> None:
+    error = await deliver(Order("send", f"{scheme}://{server.addr}/{status}/s3cret", MESSAGE))
+
+    assert error == f"the server answered with HTTP status {status}"
+
+
+@pytest.mark.parametrize("url", ["nosuch://s3cret", "http://127.0.0.1:s3cret/", "https:///s3cret"])
+async def test_an_invalid_url_is_not_quoted(url: str) -> None:
+    error = await deliver(Order("check", url))
+
+    assert "URL" in error
+    assert "s3cret" not in error

@@ -1,0 +1,194 @@
+"""On a simulated swarm: which messages people get, and when."""
+
+import asyncio
+import json
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import pytest
+from msgspec.structs import replace
+from support.swarm import SoleLeader
+from support.synchronous_user import SIZED, User, synchronous_user
+
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.types import ManagerStatus, Node, NodeDescription, NodeRole, NodeSpec
+from pyswarm.manager.control import notify as control
+from pyswarm.manager.monitoring.notify.child import Order
+from pyswarm.manager.monitoring.notify.loop import Notifier
+from pyswarm.manager.monitoring.status.collector import StatusCollector
+
+OPS, MAIL, PING = "ntfy://ops.test/s3cret", "mailto://s3cret@mail.test", "https://ping.test/s3cret"
+
+
+class Admin:
+    """Has the target ``ops``. Deliveries to the URLs in ``broken`` fail."""
+
+    def __init__(self, user: User) -> None:
+        self.user, self.world = user, user.world
+        self.broken: set[str] = set()
+        self.orders: list[Order] = []
+        self.raft: Any = SoleLeader()
+        self.owner = TaskGroupOwner("test")
+
+    async def deliver(self, order: Order) -> str:
+        if order.url in self.broken:
+            return "the server refused the connection"
+        self.orders += [order] if order.action != "check" else []
+        return ""
+
+    async def start(self) -> None:
+        """Starts a manager's notifier, which knows only what is stored."""
+        await self.owner.stop()
+        world, own = self.world, self.world.manager.node_id
+        unused: Any = None
+        status = StatusCollector(
+            world.store,
+            self.raft,
+            world.loop,
+            queries=world._network,
+            node_usage=dict,
+            read_logs=unused,
+            is_reachable=own.__eq__,
+        )
+        notifier = Notifier(
+            world.store, self.raft, world.loop, status, node_id=own, is_reachable=own.__eq__, deliver=self.deliver
+        )
+        self.owner = TaskGroupOwner("test", lambda _name, error: world._failures.append(error))
+        self.owner.spawn(notifier.run(), "notify")
+
+    def received(self, after_s: float, url: str = OPS) -> list[Any]:
+        """Waits, and takes the messages that a URL has got."""
+        self.world.wait(after_s)
+        taken = [json.loads(each.message or "{}") for each in self.orders if each.url == url]
+        self.orders = [each for each in self.orders if each.url != url]
+        return taken
+
+    def titles(self, after_s: float, url: str = OPS) -> list[str]:
+        return [each["Title"].removeprefix("[pyswarm] ") for each in self.received(after_s, url)]
+
+
+@pytest.fixture
+def admin(tmp_path: Path) -> Iterator[Admin]:
+    with synchronous_user(tmp_path) as user:
+        made = Admin(user)
+        with mock.patch.object(control, "deliver", made.deliver):
+            made.world.run(made.start())
+            user.run(f"notify add ops {OPS}")
+            yield made
+            made.world.run(made.owner.stop())
+
+
+def test_a_lost_host_is_one_message_whose_command_helps_and_another_when_it_is_back(admin: Admin) -> None:
+    user = admin.user
+    user.up(data={**SIZED, "pyswarm.standby": "1"})
+    assert admin.titles(130) == []
+    host = user.primary
+
+    user.cut_off(host, 55)
+    assert admin.titles(0) == []
+    (message,) = admin.received(20)
+    (told,) = message["Notifications"]
+    assert (told["Title"], told["Affected"]) == (f"Node {host.name} is down", ["app_db"])
+    admin.world.run(admin.start())
+    assert admin.titles(600) == []
+
+    assert "app_db: 1/1 running" in user.run(" ".join([*shlex.split(told["Commands"][0])[1:], "--force"]))
+    user.bring_back(host)
+    (message,) = admin.received(300)
+    assert message["Title"] == f"[pyswarm] RESOLVED: Node {host.name} is down"
+
+
+def test_deployments_and_a_short_absence_send_nothing(admin: Admin) -> None:
+    for number in range(10):
+        admin.user.write_project({"environment": {"N": str(number)}}, data=SIZED)
+        admin.user.run("compose up -d")
+        admin.world.wait(10)
+    admin.user.cut_off(admin.user.primary, 40)
+    admin.user.bring_back(admin.user.primary)
+
+    assert admin.titles(200) == []
+
+
+def test_a_host_that_comes_and_goes_does_not_flood(admin: Admin) -> None:
+    host = admin.world.host("h1")
+    for _ in range(6):
+        admin.user.cut_off(host, 100)
+        admin.user.bring_back(host)
+        admin.world.wait(100)
+
+    down, resolved = "ERROR: Node h1 is down", "RESOLVED: Node h1 is down"
+    assert admin.titles(0) == [down, resolved, down]
+    assert admin.titles(3600) == [resolved]
+
+
+def test_only_an_automatic_failover_is_announced_and_the_next_leader_delivers_it(admin: Admin) -> None:
+    user = admin.user
+    user.up()
+    user.run(f"volume move app_data {user.standby.name}")
+    assert admin.titles(60) == []
+    first, second = user.primary, user.standby
+
+    admin.world.run(admin.owner.stop())
+    user.cut_off(first, 30)
+    admin.world.run(admin.start())
+
+    assert admin.titles(10) == [f"FAILOVER: Volume app_data failed over from {first.name} to {second.name}"]
+    assert admin.titles(600) == [f"ERROR: Node {first.name} is down"]
+
+
+def test_a_failing_target_shows_in_status_and_gets_its_messages_later(admin: Admin) -> None:
+    admin.user.run(f"notify add mail {MAIL}")
+    admin.broken.add(MAIL)
+    admin.user.cut_off(admin.world.host("h1"), 0)
+
+    assert admin.titles(200) == ["ERROR: Node h1 is down", "WARNING: Notifications to mail fail"]
+    shown = admin.user.refused("status") + admin.user.run("notify ls") + admin.user.refused("notify test mail")
+    assert shown.count("server refused the connection") == 3
+    assert "s3cret" not in shown + admin.user.run("info --format json") + admin.user.run("notify ls --format json")
+
+    admin.broken.clear()
+    assert admin.titles(400, MAIL) == ["ERROR: Node h1 is down"]
+    assert admin.titles(0) == ["RESOLVED: Notifications to mail fail"]
+
+
+def test_a_silence_holds_back_all_but_what_outlasts_it(admin: Admin) -> None:
+    admin.user.run("notify silence 10m")
+    assert "no problem is announced until" in admin.user.run("notify ls")
+    admin.user.cut_off(admin.world.host("h1"), 200)
+    admin.user.bring_back(admin.world.host("h1"))
+    admin.user.cut_off(admin.world.host("h2"), 300)
+
+    assert admin.titles(0) == []
+    assert admin.titles(100) == ["ERROR: Node h2 is down"]
+
+
+def test_without_a_quorum_the_heartbeat_stops_and_a_manager_says_what_it_sees(admin: Admin) -> None:
+    world = admin.world
+    admin.user.run(f"swarm update --heartbeat-url {PING}")
+    assert len(admin.received(298, PING)) == 5
+    other = Node(id="z", spec=NodeSpec(role=NodeRole.MANAGER), manager_status=ManagerStatus(addr="192.0.2.9:2377"))
+    others = [replace(other, id=name, description=NodeDescription(hostname=name)) for name in ("m2", "m3")]
+    world.run(world.store.update(lambda tx: [tx.create(each) for each in others]))
+    admin.raft = mock.Mock(is_leader=False, leader=None, read_barrier=lambda: asyncio.sleep(0))
+    world.run(admin.start())
+
+    (message,) = admin.received(300)
+    assert message["Title"] == "[pyswarm] ERROR: Manager m1 cannot reach the other managers"
+    assert "force-new-cluster" not in json.dumps(message)
+    assert admin.received(0, PING) == []
+
+    admin.raft.leader = mock.Mock(node_id=world.manager.node_id)
+    assert admin.titles(300) == ["RESOLVED: Manager m1 cannot reach the other managers"]
+
+
+def test_mistakes_are_refused_without_the_url(admin: Admin) -> None:
+    for command in (f"notify add {OPS} ops", "notify add ops s3cret", f"swarm update --heartbeat-url {OPS}"):
+        with pytest.raises(Exception, match="invalid") as raised:
+            admin.user.run(command)
+        assert "s3cret" not in str(raised.value)
+    assert "not found" in admin.user.refused("notify rm other")
+    admin.user.run("notify rm ops")
+    assert "nobody is told" in admin.user.refused("notify test")

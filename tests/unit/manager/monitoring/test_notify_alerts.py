@@ -1,0 +1,102 @@
+"""A problem that has vanished from the status is not always over."""
+
+from pathlib import Path
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from pyswarm.common import features
+from pyswarm.common.formats import format_of
+from pyswarm.common.types import EPOCH, Cluster, Node, NodeDescription, NodeState, NodeStatus, timestamp
+from pyswarm.common.types.notify import Alert, Notification, Notifications, NotifyTarget, Queued
+from pyswarm.common.types.status import Problem, Severity, SwarmStatus
+from pyswarm.manager.control.replies import encoded
+from pyswarm.manager.monitoring.notify import alerts
+from pyswarm.manager.store.state import entry
+from pyswarm.manager.store.state.view import LiveView
+
+FAILING = Problem(
+    id="service/s",
+    severity=Severity.ERROR,
+    kind="service",
+    name="web",
+    title="web fails",
+    cause="quoted",
+    detail="quoted",
+    log=("quoted",),
+    remedy="",
+)
+DOWN = replace(FAILING, id="node/n", kind="node", name="h1", title="h1 is down")
+DISK = replace(DOWN, id="node/n/disk", severity=Severity.WARNING, title="disk")
+
+
+class Leader:
+    def __init__(self) -> None:
+        self.stored, self.timers = Notifications(targets=(NotifyTarget(name="ops"),)), alerts.Timers(0)
+        self.now_s, self.view = 0, LiveView()
+
+    def sees(self, seconds: int, *problems: Problem, omitted: int = 0, state: str = "ready") -> list[str]:
+        node = Node(id="n", description=NodeDescription(hostname="h1"), status=NodeStatus(state=NodeState(state)))
+        self.view.tables["node"].put(node)
+        self.stored = replace(self.stored, queue=())
+        for _ in range(seconds // 5):
+            self.now_s += 5
+            status = SwarmStatus(False, False, timestamp(self.now_s), None, problems, omitted)
+            self.timers = alerts.observe(self.timers, self.stored, status, self.view, self.now_s)
+            self.stored = alerts.decide(self.timers, self.stored, status, self.view, self.now_s)
+        assert b"quoted" not in msgspec.json.encode(self.stored)
+        return [f"{each.event}: {each.title}" for each in self.stored.queued_for("ops")]
+
+
+@pytest.mark.parametrize("problem", [FAILING, DISK])
+def test_a_problem_that_a_lost_host_hides_is_not_resolved(problem: Problem) -> None:
+    leader = Leader()
+    assert leader.sees(300, problem) == [f"problem: {problem.title}"]
+    assert leader.sees(300, replace(DOWN, affected=("web",)), state="down") == ["problem: h1 is down"]
+    assert leader.sees(300, problem) == ["resolved: h1 is down"]
+
+
+def test_nothing_is_resolved_by_a_truncated_status_or_a_new_leader() -> None:
+    leader = Leader()
+    leader.sees(300, FAILING)
+    assert leader.sees(300, omitted=1) == []
+    leader.timers = alerts.Timers(leader.now_s)
+    assert leader.sees(100) == []
+    assert leader.sees(30) == ["resolved: web fails"]
+
+
+def test_the_minute_of_a_lost_manager_begins_when_it_is_unreachable() -> None:
+    leader = Leader()
+    assert leader.sees(30, replace(DISK, id="node/n/role")) == []
+    assert leader.sees(35, DOWN, state="down") == ["problem: h1 is down"]
+
+
+def test_a_warning_is_sent_again_as_an_error_but_not_the_other_way() -> None:
+    leader = Leader()
+    assert leader.sees(100, replace(FAILING, severity=Severity.WARNING, title="slow")) == ["problem: slow"]
+    assert leader.sees(100, FAILING) == ["problem: web fails"]
+    assert leader.sees(100, replace(FAILING, severity=Severity.WARNING)) + leader.sees(100, FAILING) == []
+
+
+TOLD = Notification(event="problem", id="node/n", severity=Severity.ERROR, time=EPOCH, title="t", commands=("c",))
+CLUSTER = Cluster(
+    id="c",
+    notifications=Notifications(
+        targets=(NotifyTarget(name="ops", url="ntfy://s3cret", failing_since=EPOCH, error="e"),),
+        alerts=(Alert(id="node/n", title="t", service="s", node_ids=("n",), is_flapping=True, resolved_at=EPOCH),),
+        queue=(Queued(TOLD, ("ops",)),),
+        silent_until=timestamp(1),
+    ),
+)
+
+
+def test_the_encoding_has_not_changed() -> None:
+    golden = Path(__file__).parents[3] / "golden" / "state" / "notifications_v5.hex"
+    assert entry.decode_object("cluster", msgspec.Raw(bytes.fromhex(golden.read_text()))) == CLUSTER
+    assert format_of(CLUSTER) == features.NOTIFICATIONS
+
+
+def test_no_url_is_in_a_reply_or_a_log() -> None:
+    assert b"s3cret" not in encoded(CLUSTER)
+    assert "s3cret" not in repr(CLUSTER.notifications)
