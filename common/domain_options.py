@@ -35,23 +35,23 @@ def parse_secret_name(option: str, text: str) -> str:
     return text
 
 
-def parse_allow(text: str) -> tuple[str, ...]:
-    """The networks in CIDR notation, each once."""
+def parse_allow(text: str, setting: str = "domain allow") -> tuple[str, ...]:
+    """The networks in CIDR notation, each once. Errors name the ``setting``."""
     parts = text.replace(",", " ").split()
     if not parts:
-        raise _invalid("allow", text, "give IP addresses or networks, with commas between them")
+        raise _invalid_setting(setting, text, "give IP addresses or networks, with commas between them")
     if len(parts) > MAX_ALLOWED_NETWORKS:
         raise InvalidArgument(f"{len(parts)} networks are given, at most {MAX_ALLOWED_NETWORKS} are allowed")
-    return tuple(dict.fromkeys(map(_network, parts)))
+    return tuple(dict.fromkeys(_network(part, setting) for part in parts))
 
 
-def _network(text: str) -> str:
+def _network(text: str, setting: str) -> str:
     try:
         network = parse_network(text)
     except ValueError as exc:
-        raise _invalid("allow", text, str(exc)) from exc
+        raise _invalid_setting(setting, text, str(exc)) from exc
     if isinstance(network, IPv6Network) and network.subnet_of(_MAPPED_IPV4):
-        raise _invalid("allow", text, "give an IPv4 address without ::ffff:")
+        raise _invalid_setting(setting, text, "give an IPv4 address without ::ffff:")
     return str(network)
 
 
@@ -86,4 +86,8 @@ def empty_protection(label: str) -> str:
 
 
 def _invalid(option: str, text: str, reason: str) -> InvalidArgument:
-    return InvalidArgument(f'invalid domain {option} "{excerpt(text)}": {reason}')
+    return _invalid_setting(f"domain {option}", text, reason)
+
+
+def _invalid_setting(setting: str, text: str, reason: str) -> InvalidArgument:
+    return InvalidArgument(f'invalid {setting} "{excerpt(text)}": {reason}')

@@ -19,6 +19,7 @@ from pyswarm.common.docker.labels import (
     DOMAIN_REDIRECT_LABEL,
     DOMAIN_STICKY_LABEL,
     DOMAIN_TIMEOUT_LABEL,
+    PORTS_ALLOW_LABEL,
     PROTECTION_LABELS,
 )
 from pyswarm.common.domain_options import (
@@ -85,12 +86,20 @@ def protection_of(spec: ServiceSpec) -> dict[str, str]:
 
 
 def lost_protection(present: ServiceSpec, previous: ServiceSpec) -> dict[str, str]:
-    """The labels that a rollback keeps, as it would otherwise serve the domains to everybody."""
+    """The labels without which ``previous`` would serve its domains to everybody."""
     if not labels_of(previous).get(DOMAIN_LABEL, "").strip():
         return {}
     return {
         label: value for label, value in protection_of(present).items() if label not in protection_of(previous)
     }
+
+
+def kept_by_rollback(present: ServiceSpec, previous: ServiceSpec) -> dict[str, str]:
+    """``lost_protection``, and the label without which the published ports would be open to everybody."""
+    kept, allow = lost_protection(present, previous), labels_of(present).get(PORTS_ALLOW_LABEL, "").strip()
+    has_ports = previous.endpoint_spec is not None and previous.endpoint_spec.ports
+    is_lost = allow and has_ports and not labels_of(previous).get(PORTS_ALLOW_LABEL, "").strip()
+    return {**kept, PORTS_ALLOW_LABEL: allow} if is_lost else kept
 
 
 def read_spec(spec: ServiceSpec) -> DomainLabels:

@@ -67,6 +67,8 @@ SYNCHRONOUS_STANDBYS: Final = 4
 
 #: The swarm has targets for notifications, and remembers what it has announced.
 NOTIFICATIONS: Final = 5
+#: Published ports are limited to some clients. An earlier host would let everybody in.
+RESTRICTED_PORTS: Final = 5
 #: Agents lower a CPU limit to what their host has. Earlier ones pass it on, and their engine refuses it.
 LOWERED_CPU_LIMITS: Final = 5
 #: Nodes copy the volumes that one task writes to their standbys at one moment.

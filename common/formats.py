@@ -11,8 +11,8 @@ from typing import Annotated, Any, TypeVar, get_args, get_origin, get_type_hints
 import msgspec
 
 from pyswarm.common import features
-from pyswarm.common.docker.labels import SCHEDULE_LABEL
-from pyswarm.common.domains import protection_of
+from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL, SCHEDULE_LABEL
+from pyswarm.common.domains import labels_of, protection_of
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Object, ServiceSpec, Since
 
@@ -81,10 +81,12 @@ def encode_spec(spec: Object) -> bytes:
     """Encodes a spec for a manager. One with new fields begins with a mark and its format, so that a manager that
     would drop those fields refuses the whole spec."""
     number = format_of(spec)
-    # Release 0.3 would store these labels, and serve the domains to everybody.
+    # Earlier releases would store these labels, and serve the domains and ports to everybody.
     if isinstance(spec, ServiceSpec) and protection_of(spec):
         number = max(number, features.DOMAIN_OPTIONS)
-    # It would run this job at once.
+    if isinstance(spec, ServiceSpec) and labels_of(spec).get(PORTS_ALLOW_LABEL):
+        number = max(number, features.RESTRICTED_PORTS)
+    # Release 0.3 would run this job at once.
     if isinstance(spec, ServiceSpec) and SCHEDULE_LABEL in spec.labels:
         number = max(number, features.SCHEDULED_JOBS)
     return (b"" if number == 1 else _MARK + bytes([number])) + msgspec.msgpack.encode(spec)

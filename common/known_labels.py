@@ -1,6 +1,6 @@
 """The labels ``pyswarm.*`` that have an effect, and how mistakes in their names are recognized. Pure.
 
-A mistake gets a warning, as the label may be the user's own. Only those that would leave data or a domain
+A mistake gets a warning, as the label may be the user's own. Only those that would leave data, a domain or a port
 unprotected are refused.
 """
 
@@ -18,6 +18,7 @@ from pyswarm.common.docker.labels import (
     DOMAIN_LABEL,
     DOMAIN_LABELS,
     IMAGE_VOLUMES_LABEL,
+    PORTS_ALLOW_LABEL,
     PROTECTION_LABELS,
     PUBLIC_ADDR_LABEL,
     SCHEDULE_LABELS,
@@ -29,7 +30,7 @@ from pyswarm.common.text import excerpt
 from pyswarm.common.types import PREFER_LOCAL_LABEL
 from pyswarm.common.volume_settings import SETTINGS
 
-_OF_CONTAINERS = (*DOMAIN_LABELS, IMAGE_VOLUMES_LABEL, KEEP_LABEL)
+_OF_CONTAINERS = (*DOMAIN_LABELS, PORTS_ALLOW_LABEL, IMAGE_VOLUMES_LABEL, KEEP_LABEL)
 #: By the kind of object.
 KNOWN_LABELS: Final[dict[str, tuple[str, ...]]] = {
     "service": (*_OF_CONTAINERS, *SCHEDULE_LABELS, PREFER_LOCAL_LABEL),
@@ -63,7 +64,8 @@ def label_warnings(keys: Iterable[str], kind: str) -> list[str]:
 def refuse_misspelt_protection(keys: Iterable[str]) -> None:
     """Raises InvalidArgument for a label that was meant to protect a service, and would leave it open."""
     for key in keys:
-        if key not in DOMAIN_LABELS and (meant := _domain_label_like(key)) in PROTECTION_LABELS:
+        meant = PORTS_ALLOW_LABEL if _is_like_ports_allow(key) else _domain_label_like(key)
+        if key not in _OF_CONTAINERS and meant in (*PROTECTION_LABELS, PORTS_ALLOW_LABEL):
             raise InvalidArgument(f"unknown label {excerpt(key)}, which protects nothing: did you mean {meant}?")
 
 
@@ -105,6 +107,16 @@ def _domain_label_like(key: str) -> str:
             return label
     nearest = get_close_matches("".join(words[1:]), _DOMAIN_OPTIONS, 1, 0.7)
     return _DOMAIN_OPTIONS[nearest[0]] if nearest else DOMAIN_LABEL
+
+
+def _is_like_ports_allow(key: str) -> bool:
+    project, *words = re.split(r"[._-]+", key[:_MAX_LABEL_CHARS].strip().lower())
+    if not words or not _is_near(project, "pyswarm") or "domain" in key.lower():
+        return False
+    option = "".join(words)
+    return _is_near(option, "portsallow") or bool(
+        "port" in option and _SYNONYMS[DOMAIN_ALLOW_LABEL].search(option)
+    )
 
 
 def _is_near(word: str, wanted: str) -> bool:

@@ -465,6 +465,10 @@ class Overlay:
         """Routes published ports to a container. Returns once that is in effect."""
         await self.forwarding.let_in(client_id, egress_addr)
 
+    async def restrict_ports(self, task_id: str) -> None:
+        """See `Forwarding.restrict_ports`."""
+        await self.forwarding.restrict_ports(task_id)
+
     async def forget_ended(self, addrs: Iterable[str]) -> None:
         """See `Forwarding.forget_ended`."""
         await self.forwarding.forget_ended(addrs)

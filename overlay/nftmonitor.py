@@ -20,7 +20,7 @@ from pyswarm.overlay.linux.notifications import KernelNotifications
 from pyswarm.overlay.mesh import enginetable
 from pyswarm.overlay.mesh.firewall.host import is_firewall_table
 from pyswarm.overlay.mesh.iptables import CHAIN, ENTRANCE
-from pyswarm.overlay.mesh.names import GUARD_TABLE, MASQUERADE_TABLE, NFT_TABLE, REPLICATION_TABLE
+from pyswarm.overlay.mesh.names import ALLOW_TABLE, GUARD_TABLE, MASQUERADE_TABLE, NFT_TABLE, REPLICATION_TABLE
 from pyswarm.overlay.reachability.plan import TABLE_PREFIX
 from pyswarm.overlay.vips.plan import TABLE
 
@@ -31,7 +31,7 @@ _NEWTABLE, _DELTABLE, _NEWCHAIN, _DELCHAIN, _NEWRULE, _DELRULE, _NEWGEN = 0, 2, 
 _TABLE, _CHAIN_OF_RULE, _CHAIN_NAME, _GEN_PID = 1, 2, 3, 2
 _NFGENMSG_BYTES = 4
 _CONTAINERS_TABLE = TABLE.encode() + b"\0"
-_OUR_TABLES = (NFT_TABLE, GUARD_TABLE, MASQUERADE_TABLE, ANTISPOOF_TABLE, REPLICATION_TABLE)
+_OUR_TABLES = (ALLOW_TABLE, NFT_TABLE, GUARD_TABLE, MASQUERADE_TABLE, ANTISPOOF_TABLE, REPLICATION_TABLE)
 _BIG_U32 = struct.Struct(">I")
 
 

@@ -36,6 +36,12 @@ def lists_task(state: OverlayState | None, task_id: str) -> bool:
     )
 
 
+def lists_restricted_ports(state: OverlayState | None, task_id: str) -> bool:
+    """Whether the state has the restricted ports of the task."""
+    nodes = state.nodes.values() if state is not None else ()
+    return any(port.task_id == task_id for node in nodes for port in node.restricted or ())
+
+
 def publishes(state: OverlayState | None) -> bool:
     """Whether any service publishes a port or has a domain."""
     return state is not None and any(service.uses_mesh for service in state.services.values())

@@ -73,6 +73,10 @@ class DataPlane(Protocol):
         """Forwards published ports to a container; returns once that is in effect."""
         ...
 
+    async def restrict_ports(self, task_id: str) -> None:
+        """Returns once a task's ports in mode ``host`` are limited to their clients. Raises OverlayError."""
+        ...
+
     async def forget_ended(self, addrs: Iterable[str]) -> None:
         """Forgets the ended connections to a container, which has these addresses and is about to be stopped."""
         ...

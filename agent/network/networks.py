@@ -8,6 +8,7 @@ from pyswarm.agent.engine import Attachment, ContainerInfo, Engine, EngineError,
 from pyswarm.agent.network.dataplane import DataPlane, local
 from pyswarm.agent.network.overlay_clients import ClientInfo, OverlayClients
 from pyswarm.common.errors import PyswarmError
+from pyswarm.common.published_ports import restricted_host_ports
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.clock import Clock
@@ -121,6 +122,11 @@ class JoinedNetworks:
                     self._check_routes(network)
                     await self._clear_way(network)
                     await self._put_in_place(network)
+
+    async def restrict_ports(self, task: Task) -> None:
+        """Returns once the engine may publish the task's ports. Raises OverlayError."""
+        if restricted_host_ports(task):
+            await self._overlay.restrict_ports(task.id)
 
     def _check_routes(self, network: LocalNetwork) -> None:
         """Subnets are chosen to avoid the routes that all hosts have then, but a host may join or change later."""

@@ -374,6 +374,7 @@ class TaskManager(TaskDriver):
             # The files are gone if the host was restarted after the container was created.
             await self._context.files.place(self.task, self._context.describe())
             await self._context.volumes.mount(self.task)
+            await self._context.networks.restrict_ports(self.task)
             self._starting = True
             try:
                 await self._context.engine.start(name)

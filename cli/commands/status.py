@@ -122,6 +122,7 @@ def status_lines(found: Any) -> list[str]:
         lines += ["", f"and {found['Omitted']} more problems"]
     # Managers of release 0.3 report none of these.
     lines += _notice_lines(found.get("Unprotected", ()))
+    lines += _open_port_lines(found.get("OpenPorts", ()))
     if found.get("CanRebalance"):
         lines += ["", *_wrapped("NOTICE", "Some hosts run more tasks than others"), "  $ pyswarm swarm rebalance"]
     return [*lines, "", escaped(found["HostLoss"])] if found.get("HostLoss") else lines
@@ -139,6 +140,15 @@ def _notice_lines(unprotected: Sequence[Any]) -> list[str]:
     if (more := len(unprotected) - _MAX_NOTICES) > 0:
         lines.append(f"and {more} more, which 'pyswarm volume ls' shows")
     return lines
+
+
+def _open_port_lines(ports: Sequence[Any]) -> list[str]:
+    if not ports:
+        return []
+    lines = ["", *_wrapped("NOTICE", "These ports are open to everybody, whatever the hosts' firewalls say")]
+    for each in ports:
+        lines += _wrapped("  Port:", f"{each['Port']} ({each['Database']}) of {each['Service']}")
+    return lines + _wrapped("  Remedy:", ports[0]["Remedy"])
 
 
 def _problem_lines(problem: Any, now: datetime) -> list[str]:

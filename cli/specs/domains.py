@@ -15,7 +15,13 @@ from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import warn
 from pyswarm.cli.specs.certificates import warn_if_untrusted
 from pyswarm.cli.specs.release import require_release
-from pyswarm.common.docker.labels import DOMAIN_AUTH_LABEL, DOMAIN_LABEL, DOMAIN_LABELS, PROTECTION_LABELS
+from pyswarm.common.docker.labels import (
+    DOMAIN_AUTH_LABEL,
+    DOMAIN_LABEL,
+    DOMAIN_LABELS,
+    PORTS_ALLOW_LABEL,
+    PROTECTION_LABELS,
+)
 from pyswarm.common.durations import go_duration
 from pyswarm.common.errors import InvalidArgument
 
@@ -28,6 +34,7 @@ Spec = dict[str, Any]
 _SETTINGS = {
     label.removeprefix("pyswarm.").replace(".", "_"): label for label in DOMAIN_LABELS if label != DOMAIN_LABEL
 }
+_FIRST_RESTRICTING_RELEASE = (0, 5)
 #: Managers of earlier releases store ``PROTECTION_LABELS``, and ignore them.
 _FIRST_PROTECTING_RELEASE = (0, 4)
 
@@ -114,6 +121,8 @@ def require_protection(client: Client, specs: Iterable[Spec]) -> None:
     used = [label for label in PROTECTION_LABELS if any(each.get(label) for each in labels)]
     if used:
         require_release(client, _FIRST_PROTECTING_RELEASE, f"ignore {' and '.join(used)}, and serve everybody")
+    if any(each.get(PORTS_ALLOW_LABEL) for each in labels):
+        require_release(client, _FIRST_RESTRICTING_RELEASE, f"ignore {PORTS_ALLOW_LABEL}, and let everybody in")
 
 
 def domains_in(spec: Spec) -> list[str]:

@@ -222,6 +222,8 @@ class Endpoint(Object, frozen=True):
     domain_options: Annotated[DomainOptions, Since(4)] = DomainOptions()
     #: That of new tasks.
     domain_target: Annotated[DomainTarget, Since(4)] = DomainTarget()
+    #: The networks of the clients that reach ``ports``; empty for all.
+    ports_allow: Annotated[tuple[str, ...], Since(5)] = ()
 
     @property
     def has_domain_options(self) -> bool:

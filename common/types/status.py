@@ -52,6 +52,15 @@ class Unprotected(Object, frozen=True, kw_only=True, omit_defaults=False):
     remedy: str
 
 
+class OpenPort(Object, frozen=True, kw_only=True):
+    """The published port of a database that everybody may reach. It counts as no problem."""
+
+    service: str
+    port: int
+    database: str
+    remedy: str
+
+
 class NodeCount(Object, frozen=True):
     """How many nodes are ready."""
 
@@ -104,3 +113,4 @@ class SwarmStatus(Object, frozen=True):
     host_loss: str = ""
     #: Whether ``swarm rebalance`` would move a task.
     can_rebalance: bool = False
+    open_ports: tuple[OpenPort, ...] = ()

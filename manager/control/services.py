@@ -9,7 +9,8 @@ from msgspec.structs import replace
 
 from pyswarm.common import features
 from pyswarm.common.docker.image import registry_of
-from pyswarm.common.domains import lost_protection
+from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL
+from pyswarm.common.domains import kept_by_rollback
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock
@@ -47,6 +48,7 @@ from pyswarm.manager.control.validate.domains import (
 )
 from pyswarm.manager.control.validate.labels import service_label_warnings
 from pyswarm.manager.control.validate.mode import check_same_mode, with_numbers
+from pyswarm.manager.control.validate.ports_allow import port_warnings
 from pyswarm.manager.control.validate.thread import run_check
 from pyswarm.manager.control.volumes.existing import record_existing
 from pyswarm.manager.control.volumes.mounted import MountedVolumes
@@ -216,8 +218,8 @@ class ServiceChanges:
             cluster_checks.require_dependencies(view, service.previous_spec)
             # This also checks that the networks of the previous spec still exist.
             spec = in_order_of(service.spec, _stored_spec(view, service.previous_spec))
-            if kept := lost_protection(service.spec, spec):
-                options = " ".join(f'--domain-{label.rpartition(".")[2]}=""' for label in kept)
+            if kept := kept_by_rollback(service.spec, spec):
+                options = " ".join(map(_removing_option, kept))
                 why = (
                     f"a rollback never removes {' and '.join(kept)}: "
                     f"'pyswarm service update {options} {service.spec.name}' does"
@@ -309,6 +311,7 @@ class ServiceChanges:
         view = callers_view(self._store.view, built)
         warnings = [*cluster_checks.warnings(view, built.spec), *service_label_warnings(built.spec)]
         warnings += domain_warnings(view, built, before)
+        warnings += port_warnings(built, before)
         if before is not None:
             warnings += loss_warnings(self._store.view, view, before)
         return StoredService(view.services.get(built.id) or built, warnings)
@@ -447,6 +450,12 @@ def _auth(text: str) -> str | None:
     if not text:
         return None
     return "" if is_blank(text) else text
+
+
+def _removing_option(label: str) -> str:
+    if label == PORTS_ALLOW_LABEL:
+        return f"--label-rm {label} --container-label-rm {label}"
+    return f'--domain-{label.rpartition(".")[2]}=""'
 
 
 def _require_allowed(view: View, spec: ServiceSpec) -> None:

@@ -20,6 +20,17 @@ class ReplicatedPort(msgspec.Struct, frozen=True):
     peer_id: str = ""
 
 
+class RestrictedPort(msgspec.Struct, frozen=True):
+    """A published port that only the networks in ``allow`` reach; all do if that is empty. The last two fields are
+    for mode ``host``."""
+
+    protocol: str
+    port: int
+    allow: tuple[str, ...]
+    task_id: str = ""
+    host_ip: str = ""
+
+
 class NodeEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     """A host of the cluster and its data-path address, ``underlay_addr``."""
 
@@ -40,6 +51,8 @@ class NodeEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     relay: bool = False
     #: For each synchronous volume of which it has a copy.
     replicates: tuple[ReplicatedPort, ...] = ()
+    #: The ports of its tasks in mode ``host`` that are restricted. Written only if there are any.
+    restricted: tuple[RestrictedPort, ...] | msgspec.UnsetType = msgspec.UNSET
 
 
 class NetworkEntry(msgspec.Struct, frozen=True):
@@ -150,6 +163,8 @@ class ServiceEntry(msgspec.Struct, frozen=True):
     domain_target: DomainTarget | msgspec.UnsetType = msgspec.UNSET
     #: It has domains and is to have no task. Written only then.
     scaled_to_zero: bool | msgspec.UnsetType = msgspec.UNSET
+    #: The networks of the clients that reach its published ports. Written only if not all do.
+    ports_allow: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
 
     @property
     def uses_mesh(self) -> bool:

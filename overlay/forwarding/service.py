@@ -9,6 +9,7 @@ Flows to tasks that are gone are searched for by a loop and a thread of their ow
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable
+from contextlib import suppress
 
 import msgspec
 
@@ -32,7 +33,7 @@ from pyswarm.overlay.mesh.stale import ended_searches
 from pyswarm.overlay.metrics import OverlayMetrics
 from pyswarm.overlay.order import Endpoints, UpdateOrder, with_away
 from pyswarm.overlay.passloop import PassLoop
-from pyswarm.overlay.readiness import lists_task, publishes, same_paths
+from pyswarm.overlay.readiness import lists_restricted_ports, lists_task, publishes, same_paths
 from pyswarm.overlay.repairs import Repairs
 from pyswarm.overlay.types.findings import FAILED
 from pyswarm.overlay.types.network import LocalNetwork
@@ -46,6 +47,8 @@ _PAUSE_CREDIT_S = 0.5  # one or two passes, as a starting task needs, cause no p
 _MAX_PAUSE_S = 1.0
 _RETRY_FIRST_S = 0.5
 _LET_IN_TIMEOUT_S = 2.0
+#: Outlasts an election of the managers.
+_RESTRICT_TIMEOUT_S = 20.0
 
 
 class PassFindings(msgspec.Struct):
@@ -242,6 +245,16 @@ class Forwarding:
             log.warning("etcd does not list a task that runs here", task=client_id)
         async with self._passes.turn:
             await self._mesh_pass(self._desired.state, compare=False)
+
+    async def restrict_ports(self, task_id: str) -> None:
+        """Returns once the task's ports in mode ``host`` are restricted. Raises OverlayError."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_RESTRICT_TIMEOUT_S):
+                await self._desired.until(lambda state: lists_restricted_ports(state, task_id))
+        async with self._passes.turn:
+            await self._mesh_pass(self._desired.state, compare=False)
+            if not self._mesh.restricts(task_id):
+                raise OverlayError("cannot restrict the task's published ports: run 'pyswarm doctor' on its host")
 
     async def forget_ended(self, addrs: Iterable[str]) -> None:
         """Has the kernel forget the connections to a container at ``addrs`` that have ended, before it is stopped.

@@ -29,6 +29,7 @@ EGRESS_BRIDGES: Final = (EGRESS_DEVICE, "docker_gwbridge")
 FORWARDING: Final = ("all", "forwarding")
 NFT_TABLE: Final = "pyswarm_mesh"
 GUARD_TABLE: Final = "pyswarm_guard"
+ALLOW_TABLE: Final = "pyswarm_allow"
 MASQUERADE_TABLE: Final = "pyswarm_way_out"
 #: Marks rules and routes as ours; the kernel stores it with each.
 ROUTE_PROTOCOL: Final = 112

@@ -10,11 +10,11 @@ import msgspec
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Finding
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.etcd.model import OverlayState
+from pyswarm.overlay.etcd.model import OverlayState, RestrictedPort
 from pyswarm.overlay.linux.linkchanges import netlink
 from pyswarm.overlay.linux.links import index_of
 from pyswarm.overlay.linux.nft import Nft
-from pyswarm.overlay.mesh import names
+from pyswarm.overlay.mesh import allow, names
 from pyswarm.overlay.mesh.enginetable import let_pass
 from pyswarm.overlay.mesh.flows import StaleFlows
 from pyswarm.overlay.mesh.iptables import CHAIN
@@ -63,6 +63,9 @@ class MeshReconciler:
         self._seen: SeenHost | None = None  # at the last look
         self._table = TableReconciler(names.NFT_TABLE)
         self._guard = TableReconciler(names.GUARD_TABLE)
+        self._allow = TableReconciler(names.ALLOW_TABLE, allow.FAMILY)
+        #: What is in place in that table; None if that is not known.
+        self.restricted: frozenset[RestrictedPort] | None = None
         self._masquerade = Masquerade()
         #: The caller runs its searches, and then another pass, which removes the routes that have waited.
         self.flows = StaleFlows()
@@ -88,6 +91,29 @@ class MeshReconciler:
         the egress bridge; empty for one that has ended. ``guarded`` has the VNIs of networks that are about to
         have a device here. Without ``compare`` it does not look at what is in place if only tasks have changed.
         Raises OverlayError; another pass continues then."""
+        wanted, known = allow.restricted_ports(state, self._node_id), self.restricted or frozenset()
+        # A port is restricted before it is published, and until it no longer is.
+        kept = {(port.protocol, port.port) for port in wanted}
+        ending = {port for port in known if (port.protocol, port.port) not in kept}
+        repaired = self._restrict(wanted | ending, compare=compare)
+        outcome = self._run(state, egress_addrs, guarded, compare=compare)
+        self._restrict(wanted, compare=False)
+        outcome.repairs += bool(repaired)
+        outcome.repaired += repaired
+        return outcome
+
+    def _restrict(self, ports: frozenset[RestrictedPort], *, compare: bool) -> list[Finding]:
+        """Returns the outside changes that it has undone."""
+        if ports == self.restricted and not (compare and ports):
+            return []
+        self.restricted = None
+        self._allow.keep(allow.allow_table(ports))
+        self.restricted = ports
+        return self._allow.damage
+
+    def _run(
+        self, state: OverlayState, egress_addrs: Mapping[str, str], guarded: frozenset[int], *, compare: bool
+    ) -> MeshOutcome:
         if self._adopted is None:
             self._adopted = _applied_egress_addrs()
         known = {e.endpoint_id: way for e in state.endpoints.values() if (way := self._adopted.get(e.addr))}
@@ -129,7 +155,8 @@ class MeshReconciler:
 
     def remove(self) -> bool:
         """Removes the whole mesh, also what an earlier process made. Returns whether there was anything."""
-        return self._bring(Mesh()).operations + self._masquerade.remove() > 0
+        self.restricted = None
+        return self._bring(Mesh()).operations + self._masquerade.remove() + self._allow.keep(None) > 0
 
     def _follow(self, want: Mesh) -> MeshOutcome | None:
         """Brings everything to ``want`` without comparing it with the kernel, which takes as long as there are

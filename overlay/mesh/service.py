@@ -81,6 +81,11 @@ class MeshService:
         """Notes that everything was removed."""
         self._reconciler = None
 
+    def restricts(self, task_id: str) -> bool:
+        """Whether the restrictions of a task's ports in mode ``host`` are in place."""
+        ports = self._reconciler.restricted if self._reconciler is not None else None
+        return any(port.task_id == task_id for port in ports or ())
+
     @property
     def publications(self) -> tuple[Publication, ...]:
         """The published ports that are in place."""

@@ -39,7 +39,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.paths import ProbedPaths
 from pyswarm.common.types.proxy import ProxySettings
-from pyswarm.overlay.api import BandwidthLimits, LocalNetwork, Sender
+from pyswarm.overlay.api import BandwidthLimits, LocalNetwork, OverlayError, Sender
 from support.deadline import Deadline
 
 #: A shell that ends at once when it is asked to.
@@ -210,6 +210,9 @@ class RememberingOverlay:
 
     def request_totals(self) -> Mapping[str, tuple[int, int]]:
         return {}
+
+    async def restrict_ports(self, task_id: str) -> None:
+        raise OverlayError("cannot restrict the task's published ports")
 
     async def let_in(self, client_id: str, egress_addr: str) -> None:
         self.on_let_in()

@@ -8,7 +8,7 @@ from pyswarm.cli.composefile.convert.schedule import without_schedule_labels
 from pyswarm.cli.composefile.convert.stack import MAX_SERVICE_NAME_CHARS
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.common.docker.escaped_braces import unescaped
-from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, ONE_OFF_LABEL
+from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, ONE_OFF_LABEL, PORTS_ALLOW_LABEL
 
 #: These would send the service's requests to the job, restart it, or end it for not being the usual server.
 _LEFT_OUT = ("container_name", "healthcheck", "ports", "scale")
@@ -38,6 +38,8 @@ def with_job(project: Project, job: Job) -> Project:
     given = services[job.service]
     deploy = {key: value for key, value in given.get("deploy", {}).items() if key in _KEPT_OF_DEPLOY}
     labels = {ONE_OFF_LABEL: job.service, IMAGE_VOLUMES_LABEL: "cache"}
+    if job.with_ports and (allow := given.get("deploy", {}).get("labels", {}).get(PORTS_ALLOW_LABEL)):
+        labels[PORTS_ALLOW_LABEL] = allow
     once = {
         **{key: value for key, value in given.items() if key not in _LEFT_OUT},
         **({"ports": given.get("ports", [])} if job.with_ports else {}),

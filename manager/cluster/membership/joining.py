@@ -56,6 +56,7 @@ from pyswarm.manager.ca.signing import certify, recertify
 from pyswarm.manager.cluster.membership.formats import require_reader
 from pyswarm.manager.cluster.membership.join_listener import HTTP_LIMITS, JoinListener
 from pyswarm.manager.resources.allocator.domains import refuse_host_without_proxy
+from pyswarm.manager.resources.allocator.endpoints import refuse_host_that_opens_ports
 from pyswarm.manager.resources.allocator.meshindex import free_mesh_index
 from pyswarm.manager.resources.allocator.ports import require_unpublished
 from pyswarm.manager.resources.allocator.transports import refuse_older_host
@@ -260,6 +261,7 @@ class JoinServer:
                 refuse_older_release(tx.view.nodes.values(), wanted.reads)
                 refuse_older_host(tx.view, wanted.reads)
                 refuse_host_without_proxy(tx.view, wanted.reads)
+                refuse_host_that_opens_ports(tx.view, wanted.reads)
                 if node.data_path_addr:
                     require_data_path_support(tx.view.nodes.values())
                     others = in_same_address_space(tx.view, public)

@@ -9,9 +9,11 @@ from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.name_templates import expand_names
 from pyswarm.common.docker.templates import has_template, template_values
 from pyswarm.common.nat import public_addr
+from pyswarm.common.published_ports import allowed_at_creation, restricted_host_ports
 from pyswarm.common.types import (
     PREFER_LOCAL_LABEL,
     DomainTarget,
+    Endpoint,
     Network,
     NetworkTransport,
     Node,
@@ -30,6 +32,7 @@ from pyswarm.overlay.etcd.model import (
     NodeEntry,
     PublishedPort,
     ReplicatedPort,
+    RestrictedPort,
     ServiceEntry,
     ServiceNetwork,
 )
@@ -45,7 +48,13 @@ def replicated_ports(volumes: Iterable[Volume]) -> dict[str, tuple[ReplicatedPor
     return {node_id: tuple(ports) for node_id, ports in found.items()}
 
 
-def node_entry(node: Node, *, encrypted: bool = False, replicates: tuple[ReplicatedPort, ...] = ()) -> NodeEntry:
+def node_entry(
+    node: Node,
+    *,
+    encrypted: bool = False,
+    replicates: tuple[ReplicatedPort, ...] = (),
+    restricted: tuple[RestrictedPort, ...] = (),
+) -> NodeEntry:
     """How other hosts reach a node; ``encrypted``: the swarm is."""
     return NodeEntry(
         node_id=node.id,
@@ -58,7 +67,28 @@ def node_entry(node: Node, *, encrypted: bool = False, replicates: tuple[Replica
         public_addr=public_addr(node.description),
         relay=node.manager_status is not None and bool(node.description.wireguard_key),
         replicates=replicates,
+        restricted=restricted or msgspec.UNSET,
     )
+
+
+def restricted_ports(
+    task: Task, service: Service | None, known: tuple[RestrictedPort, ...]
+) -> tuple[RestrictedPort, ...]:
+    """The restricted ports that a task has in mode ``host``, until it has ended. One that its service no longer
+    publishes keeps its list, from what was ``known`` or else from the task. If the task was created with a list,
+    its ports are named even without one, as its agent waits for them."""
+    if not task.ports or task.status.state.ended:
+        return ()
+    endpoint = service.endpoint if service is not None else Endpoint()
+    published = {(port.protocol, port.published_port) for port in endpoint.ports}
+    found = []
+    for port in (each for each in task.ports if each.publish_mode == "host"):
+        allow = endpoint.ports_allow
+        if not allow and (port.protocol, port.published_port) not in published:
+            allow = known[0].allow if known else allowed_at_creation(task)
+        if allow or restricted_host_ports(task):
+            found.append(RestrictedPort(port.protocol, port.published_port, allow, task.id, port.host_ip))
+    return tuple(found)
 
 
 def service_entry(
@@ -85,6 +115,7 @@ def service_entry(
         domain_options=service.endpoint.domain_options if has_options else msgspec.UNSET,
         domain_target=service.endpoint.domain_target if has_options else msgspec.UNSET,
         scaled_to_zero=True if has_no_replicas and service.endpoint.domains else msgspec.UNSET,
+        ports_allow=service.endpoint.ports_allow or msgspec.UNSET,
     )
 
 

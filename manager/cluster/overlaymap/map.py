@@ -17,13 +17,21 @@ from pyswarm.manager.cluster.overlaymap.entries import (
     node_entry,
     reached_by,
     replicated_ports,
+    restricted_ports,
     service_entry,
 )
 from pyswarm.manager.resources.allocator.transports import is_encrypted
 from pyswarm.manager.resources.domains.protection import has_name_among, names_with_protected_path
 from pyswarm.manager.store.state import Event, Store
 from pyswarm.manager.store.state.tables import Table
-from pyswarm.overlay.etcd.model import EndpointEntry, EntryKey, OverlayState, ReplicatedPort, ServiceEntry
+from pyswarm.overlay.etcd.model import (
+    EndpointEntry,
+    EntryKey,
+    OverlayState,
+    ReplicatedPort,
+    RestrictedPort,
+    ServiceEntry,
+)
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -49,6 +57,8 @@ class OverlayMap:
         self._protected_names: frozenset[str] = frozenset()
         self._encrypted = False
         self._replicated: dict[str, tuple[ReplicatedPort, ...]] = {}
+        #: By task id: its node and its restricted ports, if it has any.
+        self._restricted: dict[str, tuple[str, tuple[RestrictedPort, ...]]] = {}
         self._suspect_ids: set[str] = set()
         #: By service id: how its ready tasks on other than suspect nodes are reached. Lasts for one pass.
         self._served: dict[str, set[Hashable]] = {}
@@ -74,7 +84,7 @@ class OverlayMap:
                 self._take(kind, object_id, changed)
                 yield changed
         # Each task is looked at, so those that ``_take`` returned need no look of their own.
-        for task_id in _ids(view.tasks, self._network_ids):
+        for task_id in _ids(view.tasks, (*self._network_ids, *self._restricted)):
             changed = {}
             self._take_task(task_id, changed)
             yield changed
@@ -149,19 +159,40 @@ class OverlayMap:
             before_there = _put(state.networks, "networks", object_id, entry_there, changed)
             return view.tasks.by_network(object_id) if (entry_there is None) != (before_there is None) else []
         node = view.nodes.get(object_id)
-        reached = None
-        if node is not None and node.underlay_addr:
-            reached = node_entry(node, encrypted=self._encrypted, replicates=self._replicated.get(object_id, ()))
-        _put(state.nodes, "nodes", object_id, reached, changed)
+        self._put_node(object_id, changed)
         self._suspect_ids.discard(object_id)
         if node is not None and node.status.is_suspect:
             self._suspect_ids.add(object_id)
         # Endpoints also depend on the node's state, which its entry does not have.
         return view.tasks.by_node(object_id)
 
+    def _put_node(self, node_id: str, changed: dict[EntryKey, object]) -> None:
+        node, entry = self._store.view.nodes.get(node_id), None
+        if node is not None and node.underlay_addr:
+            own = sorted(task_id for task_id, (on, _) in self._restricted.items() if on == node_id)
+            entry = node_entry(
+                node,
+                encrypted=self._encrypted,
+                replicates=self._replicated.get(node_id, ()),
+                restricted=tuple(port for task_id in own for port in self._restricted[task_id][1]),
+            )
+        _put(self.state.nodes, "nodes", node_id, entry, changed)
+
+    def _take_restricted_ports(self, task_id: str, task: Task | None, changed: dict[EntryKey, object]) -> None:
+        node_id, known = self._restricted.pop(task_id, ("", ()))
+        ports: tuple[RestrictedPort, ...] = ()
+        if task is not None and task.node_id and task.ports:
+            node_id = task.node_id
+            ports = restricted_ports(task, self._store.view.services.get(task.service_id), known)
+        if ports:
+            self._restricted[task_id] = node_id, ports
+        if ports != known:
+            self._put_node(node_id, changed)
+
     def _take_task(self, task_id: str, changed: dict[EntryKey, object]) -> None:
         view, state = self._store.view, self.state
         task = view.tasks.get(task_id)
+        self._take_restricted_ports(task_id, task, changed)
         node = None if task is None else view.nodes.get(task.node_id)
         found: dict[tuple[str, str], EndpointEntry] = {}
         if task is not None and node is not None and node.id in state.nodes:
@@ -207,9 +238,9 @@ def _is_in(obj: Service | Task, stacks: frozenset[str]) -> bool:
     return (obj.spec.labels if isinstance(obj, Service) else obj.service_labels).get(STACK_LABEL) in stacks
 
 
-def _inherited(service: ServiceEntry | None) -> tuple[bool, str] | None:
-    """What the endpoints of a service's tasks take from its entry."""
-    return None if service is None else (bool(service.ports), service.isolated_stack or "")
+def _inherited(service: ServiceEntry | None) -> Hashable:
+    """What the endpoints and ports of a service's tasks take from its entry."""
+    return None if service is None else (bool(service.ports), service.isolated_stack or "", service.ports_allow)
 
 
 def _ids(table: Table[Any], known: Iterable[str]) -> Iterable[str]:

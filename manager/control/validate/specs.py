@@ -48,6 +48,7 @@ from pyswarm.manager.control.validate.placement import (
     check_resources,
 )
 from pyswarm.manager.control.validate.ports import check_ports
+from pyswarm.manager.control.validate.ports_allow import check_ports_allow
 from pyswarm.manager.control.validate.refusals import unsupported
 from pyswarm.manager.control.validate.size import check_amounts
 from pyswarm.manager.resources.allocator.subnets import MAX_MTU, MIN_MTU, MTU_OPTION, MTU_OPTIONS
@@ -71,6 +72,7 @@ def check_service(spec: ServiceSpec, present: ServiceSpec | None = None) -> None
     check_switch_label(spec.labels, PREFER_LOCAL_LABEL)
     check_mode(spec)
     check_domains(spec)
+    check_ports_allow(spec)
     check_new_values(spec, present)
     _check_task(spec, present)
     if spec.update_config is not None:

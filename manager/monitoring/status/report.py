@@ -30,6 +30,7 @@ from pyswarm.manager.monitoring.status.host_networks import host_network_problem
 from pyswarm.manager.monitoring.status.missing_images import missing_images
 from pyswarm.manager.monitoring.status.missing_volumes import missing_volumes
 from pyswarm.manager.monitoring.status.notify_targets import delivery_problems
+from pyswarm.manager.monitoring.status.open_ports import open_ports
 from pyswarm.manager.monitoring.status.promotions import stalled_promotions
 from pyswarm.manager.monitoring.status.services import ServiceHealth, explain_trouble, service_problem
 from pyswarm.manager.monitoring.status.slots import SlotTrouble, Symptom
@@ -124,6 +125,7 @@ def swarm_status(view: View, facts: Facts) -> SwarmStatus:
         problems=tuple(problems[:MAX_PROBLEMS]),
         omitted=max(len(problems) - MAX_PROBLEMS, 0),
         unprotected=unprotected(view, {each.id for each in problems}),
+        open_ports=open_ports(view),
         host_loss=swarm_summary(facts.loss_plans),
     )
 

@@ -2,6 +2,12 @@
 
 from msgspec.structs import replace
 
+from pyswarm.common import features
+from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL
+from pyswarm.common.domains import labels_of
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.node_formats import require_format
+from pyswarm.common.published_ports import allowed_networks
 from pyswarm.common.types import Endpoint, Service
 from pyswarm.manager.resources.allocator.domains import allocate_domains
 from pyswarm.manager.resources.allocator.ingress import mesh_network
@@ -18,5 +24,18 @@ def allocate_endpoint(view: View, service: Service, visible: View | None = None)
     ports = allocate_ports(view, service, visible)
     mesh_network_id = mesh_network(view, service.spec)
     vips = virtual_ips(view, service, mesh_network_id)
-    endpoint = Endpoint(ports=ports, virtual_ips=vips, mesh_network_id=mesh_network_id)
+    allow, stored = allowed_networks(labels_of(service.spec)), view.services.get(service.id)
+    if allow and (stored is None or not stored.endpoint.ports_allow):
+        require_format(view.nodes.values(), features.RESTRICTED_PORTS, f"the label {PORTS_ALLOW_LABEL}")
+    endpoint = Endpoint(ports=ports, virtual_ips=vips, mesh_network_id=mesh_network_id, ports_allow=allow)
     return allocate_domains(view, replace(service, endpoint=endpoint), visible)
+
+
+def refuse_host_that_opens_ports(view: View, reads: int) -> None:
+    """Raises FailedPrecondition if a joining host, which reads formats up to ``reads``, would let everybody reach
+    a restricted port."""
+    if reads < features.RESTRICTED_PORTS and any(each.endpoint.ports_allow for each in view.services.values()):
+        raise FailedPrecondition(
+            f"this swarm has services with the label {PORTS_ALLOW_LABEL}, which the release of pyswarm on this "
+            "host ignores: upgrade it, then join"
+        )

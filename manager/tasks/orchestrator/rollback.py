@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from pyswarm.common.domains import lost_protection
+from pyswarm.common.domains import kept_by_rollback
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.types import ENGINE_NETWORKS, GivenAuth, Service, ServiceSpec, TaskState
@@ -33,7 +33,7 @@ def roll_back(tx: Transaction, service: Service, action: RollBack) -> Service:
     spec = service.previous_spec
     if spec is None:
         return replace(service, update_status=cannot_roll_back(service, "there is no previous spec"))
-    spec = replace(spec, labels=spec.labels | lost_protection(service.spec, spec))
+    spec = replace(spec, labels=spec.labels | kept_by_rollback(service.spec, spec))
     gone = _gone(tx.view, spec)
     if gone:
         return replace(service, update_status=cannot_roll_back(service, f"{gone} is gone"))

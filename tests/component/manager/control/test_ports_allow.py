@@ -1,0 +1,111 @@
+"""``pyswarm.ports.allow`` fails closed, and open ports of databases are named."""
+
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+from support.stack_world import StackWorld, stack_world
+
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.formats import NEWEST_FORMAT
+from pyswarm.common.node_formats import with_format
+from pyswarm.common.types import NodeState, NodeStatus, Task, TaskState, TaskStatus
+from pyswarm.manager.cluster.overlaymap.entries import restricted_ports
+from pyswarm.manager.resources.allocator.endpoints import refuse_host_that_opens_ports
+
+LABEL = "pyswarm.ports.allow"
+
+
+@pytest.fixture
+async def world(tmp_path: Path) -> AsyncIterator[StackWorld]:
+    async with stack_world(tmp_path) as running:
+        await set_format(running, NEWEST_FORMAT)
+        yield running
+
+
+async def set_format(world: StackWorld, number: int) -> None:
+    (node,) = world.store.view.nodes.values()
+    description = with_format(replace(node.description, engine=type(node.description.engine)()), number)
+    changed = replace(node, description=description, status=NodeStatus(state=NodeState.DOWN))
+    await world.store.update(lambda tx: tx.update(changed))
+
+
+async def put(world: StackWorld, labels: dict[str, str], query: str = "", **port: Any) -> str:
+    """Creates or updates the service, and returns the error or the warnings."""
+    ports = [{"TargetPort": 5432, "PublishedPort": 15432, **port}]
+    template = {"ContainerSpec": {"Image": "busybox"}}
+    spec = {"Name": "db", "Labels": labels, "TaskTemplate": template, "EndpointSpec": {"Ports": ports}}
+    stored = world.store.view.services.by_name("db")
+    path = f"{stored.id}/update?version={stored.version.index}{query}" if stored is not None else "create"
+    response = await world.admin("POST", f"/services/{path}", spec)
+    return response.json["message"] if response.status >= 300 else "".join(response.json.get("Warnings") or ())
+
+
+async def open_ports(world: StackWorld) -> list[int]:
+    return [each["Port"] for each in (await world.admin("GET", "/pyswarm/status")).json.get("OpenPorts", ())]
+
+
+async def test_an_open_database_is_named(world: StackWorld) -> None:
+    assert "port 15432 (PostgreSQL) of service db is open to everybody on every host" in await put(world, {})
+    assert await open_ports(world) == [15432]
+    assert await put(world, {"other": "label"}) == ""
+
+
+@pytest.mark.parametrize(
+    ("labels", "port"),
+    [({LABEL: "0.0.0.0/0"}, {}), ({}, {"TargetPort": 80}), ({}, {"PublishMode": "host", "HostIP": "127.0.0.1"})],
+)
+async def test_other_ports_get_no_notice(world: StackWorld, labels: dict[str, str], port: Any) -> None:
+    assert await put(world, labels, **port) == ""
+    assert await open_ports(world) == []
+
+
+@pytest.mark.parametrize(
+    ("labels", "port", "error"),
+    [
+        ({LABEL: " "}, {}, "is empty"),
+        ({LABEL: "10.0.0.0/33"}, {}, f'invalid label {LABEL} "10.0.0.0/33"'),
+        ({"pyswarm.port.allow": "10.0.0.1"}, {}, f"did you mean {LABEL}?"),
+        ({"pyswarm.ports.whitelist": "10.0.0.1"}, {}, f"did you mean {LABEL}?"),
+        ({"pyswarm.ports.alow": "10.0.0.1"}, {}, f"did you mean {LABEL}?"),
+        ({LABEL: "10.0.0.1"}, {"PublishMode": "host", "PublishedPort": 0}, "give it a published port"),
+    ],
+)
+async def test_what_would_leave_the_port_open_is_refused(
+    world: StackWorld, labels: dict[str, str], port: Any, error: str
+) -> None:
+    assert error in await put(world, labels, **port)
+    assert not world.store.view.services
+
+
+async def test_no_host_of_an_earlier_release_takes_part(world: StackWorld) -> None:
+    await set_format(world, 4)
+    assert "needs a newer release of pyswarm on every node" in await put(world, {LABEL: "10.0.0.1"})
+    await set_format(world, NEWEST_FORMAT)
+    await put(world, {LABEL: "10.0.0.1"})
+    with pytest.raises(FailedPrecondition, match="upgrade it, then join"):
+        refuse_host_that_opens_ports(world.store.view, 4)
+
+
+async def test_a_rollback_keeps_the_label_and_an_update_warns_of_its_loss(world: StackWorld) -> None:
+    await put(world, {"version": "1"})
+    await put(world, {"version": "2", LABEL: "10.0.0.1"})
+
+    assert f"a rollback never removes {LABEL}" in await put(world, {}, "&rollback=previous")
+    service = world.store.view.services.find("db")
+    assert (service.spec.labels["version"], service.endpoint.ports_allow) == ("1", ("10.0.0.1/32",))
+    assert f"the update removes {LABEL}" in await put(world, {})
+
+
+async def test_a_host_port_is_restricted_until_its_task_has_ended(world: StackWorld) -> None:
+    await put(world, {LABEL: "10.0.0.1"}, PublishMode="host")
+    service = world.store.view.services.find("db")
+    task = Task(id="t", ports=service.endpoint.ports)
+
+    known = restricted_ports(task, service, ())
+    assert [(each.port, each.allow) for each in known] == [(15432, ("10.0.0.1/32",))]
+    assert restricted_ports(task, None, known) == known
+    assert restricted_ports(replace(task, service_labels=service.spec.labels), None, ()) == known
+    assert restricted_ports(replace(task, status=TaskStatus(state=TaskState.SHUTDOWN)), service, known) == ()
