@@ -12,10 +12,12 @@ from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_input
 from pyswarm.cli.shared.output import each, emit, emit_lines, list_rows, warn
 from pyswarm.cli.shared.units import ago, parse_duration, parse_time
+from pyswarm.cli.specs.release import is_before
 from pyswarm.common.text_files import text_of
 from pyswarm.common.types.notify import HEARTBEAT, check_name, check_url
 
 _PATH = "/pyswarm/notify"
+_FIRST_RELEASE = (0, 5)
 _COLUMNS = {"Name": "NAME", "Scheme": "SCHEME", "Status": "STATUS"}
 _NOBODY = "nobody is told when something breaks: add a target with 'pyswarm notify add NAME URL'"
 
@@ -67,7 +69,9 @@ def set_heartbeat(client: Client, url: str) -> None:
 
 
 def print_receivers(client: Client) -> None:
-    """Says who is told of problems, or warns that nobody is."""
+    """Says who is told of problems, or that nobody is. Says nothing of a swarm that has no notifications yet."""
+    if is_before(client, _FIRST_RELEASE):
+        return
     if names := [name for name in _names(client) if name != HEARTBEAT]:
         emit(f"Problems are sent to: {', '.join(names)}. 'pyswarm notify test' tries that.")
     else:
