@@ -24,7 +24,7 @@ _NOBODY = "nobody is told when something breaks: add a target with 'pyswarm noti
 
 @command(
     "add",
-    "pyswarm notify add ops ntfys://ntfy.example.org/ops\npyswarm notify add mail - < url.txt",
+    "pyswarm notify add ops ntfys://ntfy.example.org/ops\ncat url.txt | pyswarm notify add mail -",
 )
 @click.argument("name")
 @click.argument("url", metavar="URL|-")

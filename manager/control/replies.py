@@ -27,7 +27,8 @@ def encoded(obj: Object) -> bytes:
         rotation = replace(obj.root_rotation, new_key=b"") if obj.root_rotation is not None else None
         obj = replace(obj, root_ca_key=b"", root_rotation=rotation, access=Access(), registries=())
         obj = replace(obj, backup_stores=BackupStores(), removed_volumes=(), restored_at=None)
-        obj = replace(obj, https_keys=HttpsKeys(), notifications=Notifications())
+        obj = replace(obj, https_keys=HttpsKeys())
+        obj = replace(obj, notifications=Notifications())
     elif isinstance(obj, Service) and (obj.pull_auth.value or obj.previous_pull_auth.value):
         obj = replace(obj, pull_auth=GivenAuth(), previous_pull_auth=GivenAuth())
     elif isinstance(obj, Task) and obj.pull_auth.value:

@@ -21,6 +21,7 @@ class FakeSwarm:
     def __init__(self) -> None:
         self.spec: dict[str, Any] = {}
         self.nodes: dict[str, dict[str, Any]] = {}
+        self.notify_urls: dict[str, str] = {}
         #: What the hosts have beside the swarm, as the API shows it.
         self.foreign: list[dict[str, Any]] = []
 
@@ -104,6 +105,7 @@ class FakeHost:
             },
             "/swarm/unlockkey": {"UnlockKey": "key"},
             "/pyswarm/networks/check": {"Nodes": []},
+            "/pyswarm/notify": {"Targets": [{"Name": name} for name in self._swarm.notify_urls]},
             "/pyswarm/recovery-key": {"RecoveryKey": "PYSWARM-RECOVERY-1-KEY"},
         }[path]
 
@@ -118,6 +120,8 @@ class FakeHost:
             return self._swarm.foreign
         if path == "/swarm/unlock":
             self.is_locked = body["UnlockKey"] != "key"
+        elif path == "/pyswarm/notify/add":
+            self._swarm.notify_urls[body["Name"]] = body["URL"]
         elif path == "/swarm/init":
             self._swarm.spec = {**body["Spec"], "EncryptionConfig": {"AutoLockManagers": False}}
             self._set_node(self._number, {"Role": "manager"})

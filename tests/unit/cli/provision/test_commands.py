@@ -11,6 +11,7 @@ from support.provision import node
 from pyswarm.cli.provision import add, create, ports, upgrade
 from pyswarm.cli.provision.release import Release
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.errors import InvalidArgument
 
 Capture = pytest.CaptureFixture[str]
 
@@ -127,6 +128,18 @@ def test_the_recovery_key_is_shown_on_a_terminal_only(
     run(create.create, hosts[:1])
     printed = "".join(capsys.readouterr())
     assert ("PYSWARM-RECOVERY-" in printed, "pyswarm backup key" in printed) == (is_terminal, not is_terminal)
+
+
+def test_create_says_who_is_told_of_problems(swarm: FakeSwarm, hosts: list[FakeHost], capsys: Capture) -> None:
+    with pytest.raises(InvalidArgument, match="invalid URL"):
+        run(create.create, hosts[:1], "--notify", "ops@example.org")
+    assert not swarm.nodes
+    run(create.create, hosts[:1])
+    assert "Nobody is told" in capsys.readouterr().out
+    run(create.create, hosts[:1], "--notify", "ntfy://ops.test/s3cret")
+    printed = "".join(capsys.readouterr())
+    assert ("Problems are sent to: default" in printed, "s3cret" in printed) == (True, False)
+    assert swarm.notify_urls == {"default": "ntfy://ops.test/s3cret"}
 
 
 def test_a_worker_whose_manager_is_unreachable_is_not_told_to_leave(
