@@ -24,7 +24,7 @@ _NOBODY = "nobody is told when something breaks: add a target with 'pyswarm noti
 
 @command(
     "add",
-    "pyswarm notify add ops ntfys://ntfy.example.org/ops\ncat url.txt | pyswarm notify add mail -",
+    "pyswarm notify add ops ntfys://ntfy.example.org/ops    # or - for STDIN",
 )
 @click.argument("name")
 @click.argument("url", metavar="URL|-")
