@@ -1,8 +1,9 @@
 """``pyswarm notify``."""
 
 import math
+from collections.abc import Callable
 from datetime import UTC, datetime
-from typing import Any
+from typing import Any, TypeVar
 
 import click
 
@@ -13,8 +14,11 @@ from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_input
 from pyswarm.cli.shared.output import each, emit, emit_lines, list_rows, warn
 from pyswarm.cli.shared.units import ago, parse_duration, parse_time
 from pyswarm.cli.specs.release import is_before
+from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text_files import text_of
 from pyswarm.common.types.notify import HEARTBEAT, check_name, check_url
+
+T = TypeVar("T")
 
 _PATH = "/pyswarm/notify"
 _FIRST_RELEASE = (0, 5)
@@ -41,13 +45,20 @@ def add(client: Client, name: str, url: str) -> None:
 
 def given_url(name: str, argument: str) -> str:
     """The URL for a target, from an argument or for ``-`` from STDIN. Raises if it cannot be one."""
-    check_name(name)
+    _checked(check_name, name)
     try:
         url = text_of(read_input("-", MAX_CREDENTIAL_BYTES)).strip() if argument == "-" else argument
     except (OSError, UnicodeDecodeError) as exc:
         raise CliError(f"cannot read the URL from STDIN: {getattr(exc, 'strerror', 'it is not UTF-8')}") from None
-    check_url(name, url)
+    _checked(check_url, name, url)
     return url
+
+
+def _checked(check: Callable[..., T], *given: str) -> T:
+    try:
+        return check(*given)
+    except InvalidArgument as exc:
+        raise CliError(str(exc)) from None
 
 
 def add_target(client: Client, name: str, url: str) -> None:
@@ -108,7 +119,7 @@ def _row(target: dict[str, Any]) -> dict[str, str]:
 @pass_client
 def rm(client: Client, names: tuple[str, ...]) -> None:
     """Remove one or more targets."""
-    each([*map(check_name, names)], lambda name: client.delete(f"{_PATH}/{name}"))
+    each([_checked(check_name, name) for name in names], lambda name: client.delete(f"{_PATH}/{name}"))
 
 
 @command("test", "pyswarm notify test\npyswarm notify test ops")
@@ -119,7 +130,7 @@ def test(client: Client, names: tuple[str, ...]) -> None:
 
     Without NAME, all targets get one, and the heartbeat URL is called.
     """
-    if not (chosen := [*map(check_name, names)] or _names(client)):
+    if not (chosen := [_checked(check_name, name) for name in names] or _names(client)):
         raise CliError(_NOBODY)
     each(chosen, lambda name: client.post(f"{_PATH}/{name}/test"))
 

@@ -11,7 +11,6 @@ from support.provision import node
 from pyswarm.cli.provision import add, create, ports, upgrade
 from pyswarm.cli.provision.release import Release
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.common.errors import InvalidArgument
 
 Capture = pytest.CaptureFixture[str]
 
@@ -131,7 +130,7 @@ def test_the_recovery_key_is_shown_on_a_terminal_only(
 
 
 def test_create_says_who_is_told_of_problems(swarm: FakeSwarm, hosts: list[FakeHost], capsys: Capture) -> None:
-    with pytest.raises(InvalidArgument, match="invalid URL"):
+    with pytest.raises(CliError, match="invalid URL"):
         run(create.create, hosts[:1], "--notify", "ops@example.org")
     assert not swarm.nodes
     run(create.create, hosts[:1])

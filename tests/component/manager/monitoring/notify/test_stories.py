@@ -186,9 +186,8 @@ def test_without_a_quorum_the_heartbeat_stops_and_a_manager_says_what_it_sees(ad
 
 def test_mistakes_are_refused_without_the_url(admin: Admin) -> None:
     for command in (f"notify add {OPS} ops", "notify add ops s3cret", f"swarm update --heartbeat-url {OPS}"):
-        with pytest.raises(Exception, match="invalid") as raised:
-            admin.user.run(command)
-        assert "s3cret" not in str(raised.value)
+        error = admin.user.refused(command)
+        assert ("invalid" in error, "s3cret" in error) == (True, False)
     assert "not found" in admin.user.refused("notify rm other")
     admin.user.run("notify rm ops")
     assert "nobody is told" in admin.user.refused("notify test")
