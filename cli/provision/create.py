@@ -40,6 +40,7 @@ from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.shared.units import parse_uint
 from pyswarm.cli.specs.backups import CREATED_WITH_S, backup_option, interval_text, swarm_interval_s
 from pyswarm.cli.specs.https import ACME_ADVICE, given_https, https_of, https_options
+from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.https_settings import check_https
 from pyswarm.common.types import HttpsSettings
 
@@ -95,7 +96,10 @@ def create(destinations: tuple[str, ...], **given: Any) -> None:
     )
     if not 1 <= options.managers <= len(destinations):
         raise UsageError(f"--managers must be from 1 to the number of hosts, {len(destinations)}")
-    check_https(msgspec.convert(options.https, HttpsSettings))
+    try:
+        check_https(msgspec.convert(options.https, HttpsSettings))
+    except InvalidArgument as exc:
+        raise CliError(str(exc)) from None
     if given["name"]:
         check_context_name(given["name"])
     notify_url = "" if given["notify"] is None else given_url(_NOTIFY_TARGET, given["notify"])

@@ -141,6 +141,11 @@ def test_create_says_who_is_told_of_problems(swarm: FakeSwarm, hosts: list[FakeH
     assert swarm.notify_urls == {"default": "ntfy://ops.test/s3cret"}
 
 
+def test_an_invalid_mail_address_is_the_users_error(hosts: list[FakeHost]) -> None:
+    with pytest.raises(CliError, match="invalid --acme-email"):
+        run(create.create, hosts[:1], "--acme-email", "nonsense")
+
+
 def test_a_worker_whose_manager_is_unreachable_is_not_told_to_leave(
     hosts: list[FakeHost], capsys: Capture
 ) -> None:
