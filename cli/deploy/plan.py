@@ -292,7 +292,7 @@ class Planner:
             reasons.append("registry credentials")
         why = "--force-recreate" if name in self._choices.forced else halted(service, before) or rerun
         # A forced update would run a scheduled job now.
-        if why and not (is_scheduled(service) or has_schedule(request.spec)):
+        if why and not ((is_scheduled(service) and has_schedule(service["Spec"])) or has_schedule(request.spec)):
             reasons.append(f"restart: {why}")
             template = request.spec["TaskTemplate"]
             forced = {**template, "ForceUpdate": template.get("ForceUpdate", 0) + 1}

@@ -1,5 +1,6 @@
 """Brings a project up: the steps of ``up``, in their order."""
 
+from contextlib import nullcontext
 from typing import Literal
 from urllib.parse import urlsplit
 
@@ -11,6 +12,8 @@ from pyswarm.cli.deploy.addresses import addresses_of, swarm_address
 from pyswarm.cli.deploy.builds.images import build_images
 from pyswarm.cli.deploy.dependencies import with_dependencies
 from pyswarm.cli.deploy.generated_secrets import deploying_secrets, generate_secrets
+from pyswarm.cli.deploy.history.notes import describe
+from pyswarm.cli.deploy.history.record import Recorder
 from pyswarm.cli.deploy.move_in.guard import require_no_other
 from pyswarm.cli.deploy.plan import Choices, Plan, Planner
 from pyswarm.cli.deploy.project_data.capture import back_up_before
@@ -32,8 +35,10 @@ def deploy_project(
     build: Literal["changed", "always", "never"] = "changed",
     *,
     quiet_build: bool = False,
+    recorder: Recorder | None = None,
 ) -> Plan:
-    """Builds and deploys what has changed, without waiting for tasks. Returns the plan that was carried out."""
+    """Builds and deploys what has changed, without waiting for tasks. Returns the plan that was carried out.
+    Without a ``recorder``, it is no deployment of the history."""
     takeover = choices.takeover or require_no_other(client, project, translation, choices.command)
     choices = choices._replace(takeover=takeover)
     generate_secrets(client, project)
@@ -56,14 +61,15 @@ def deploy_project(
     stopped = to_start(plan, translation, choices)
     if plan.is_empty and not stopped:
         emit(unchanged_line(project, translation, choices, plan, builds=build != "never"))
-    if choices.backs_up:
-        back_up_before(client, project.name, plan)
+    backup_ids = back_up_before(client, project.name, plan) if choices.backs_up else ()
+    if recorder is not None and not plan.is_empty:
+        recorder.begin(describe(project.name, project.directory, plan, renames), backup_ids)
     takeover.vacate()
     # A service waits only for dependencies that are no longer stopped, and an update starts its service.
     services = plan.before.services
     later = [name for name in stopped if not plan.services.keys().isdisjoint(with_dependencies([name], services))]
     start_services(client, plan.before, set(stopped) - set(later))
-    with deploying_secrets(client, project):
+    with nullcontext() if recorder is None else recorder.applying(), deploying_secrets(client, project):
         planner.apply(plan)
     start_services(client, plan.before, later)
     return plan

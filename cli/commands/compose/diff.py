@@ -47,6 +47,8 @@ def diff(client: Client, exit_code: bool, **options: Any) -> None:
 
 
 def _lines(plan: "Plan") -> Iterator[str]:
+    from pyswarm.cli.deploy.spec_diff import difference_line
+
     steps = plan.steps
     yield from (f"+ volume {one.volume} on {host.name}, from {one.portable}" for one, host in plan.seeds)
     yield from (f"+ volume {ref}, with its present files" for one in plan.recordings for ref in one.new_refs)
@@ -61,9 +63,5 @@ def _lines(plan: "Plan") -> Iterator[str]:
     for name, change in sorted(plan.services.items()):
         note = ": remove and create, as a mode cannot be changed" if change.action == "replace" else ""
         yield f"{'+' if change.action == 'create' else '~'} service {name}{note}"
-        for path, present, wanted in change.differences:
-            if present is None or wanted is None:
-                yield f"    + {path}: {wanted}" if present is None else f"    - {path}: {present}"
-            else:
-                yield f"    ~ {path}: {present} -> {wanted}"
+        yield from map(difference_line, change.differences)
         yield from (f"    ~ {reason}" for reason in change.reasons)

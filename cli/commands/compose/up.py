@@ -59,6 +59,8 @@ def up(
     **options: Any,
 ) -> None:
     """Create or update a project's services, and wait until they are healthy."""
+    from pyswarm.cli.deploy.history.lock import project_lock
+    from pyswarm.cli.deploy.history.record import Recorder
     from pyswarm.cli.deploy.image_copies import wait_for_copies
     from pyswarm.cli.deploy.lost_hosts import lost_host_warnings
     from pyswarm.cli.deploy.rollout import deploy_project, print_addresses
@@ -76,11 +78,15 @@ def up(
     if build and move_in:
         raise UsageError("--move-in keeps the images that run: use --build afterwards")
     waits, bare_command = wait or move_in or not detach, _typed_command(with_own_options=False)
-    with _selection(client, options, bare_command, move_in=move_in, asks=not yes) as (
-        project,
-        translation,
-        choices,
+    with (
+        _selection(client, options, bare_command, move_in=move_in, asks=not yes) as (
+            project,
+            translation,
+            choices,
+        ),
+        project_lock(client, project.name, "compose up", may_change_nothing=True) as lock,
     ):
+        recorder = Recorder(client, lock)
         answer = DataChoice("keep" if keep_data else "empty" if start_empty else "", _typed_command())
         choices = choices._replace(data=answer, backs_up=not (no_backup or move_in), command=bare_command)
         plan = deploy_project(
@@ -90,13 +96,15 @@ def up(
             choices,
             "always" if build else "never" if options["no_build"] else "changed",
             quiet_build=quiet_build,
+            recorder=recorder,
         )
         names = sorted({spec["Name"] for spec in translation.stack.services} - choices.left_out)
         snapshot = plan.before
         if waits:
-            snapshot = wait_until_up(
-                client, project.name, names, plan.before, is_changed=not plan.is_empty, timeout_s=wait_timeout
-            )
+            with recorder.waiting():
+                snapshot = wait_until_up(
+                    client, project.name, names, plan.before, is_changed=not plan.is_empty, timeout_s=wait_timeout
+                )
         else:
             warn(None, lost_host_warnings(client, snapshot, names))
     wait_for_copies(client, names)
