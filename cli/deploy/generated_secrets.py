@@ -15,7 +15,6 @@ from contextlib import contextmanager, suppress
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import filters_of, listed
-from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.convert.stack import FileObject
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.syntax.merge import Config
@@ -23,6 +22,7 @@ from pyswarm.cli.deploy.contents import compare_contents
 from pyswarm.cli.deploy.stack.deployment import StackFile
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_file
+from pyswarm.common.docker.recorded_paths import is_within, normalized
 from pyswarm.common.text import escaped
 from pyswarm.common.volume_names import is_path, on_host
 
@@ -150,11 +150,13 @@ def _path_left(client: Client, project: Project) -> str:
     """Likewise a host's path. It has no label of the project, as several may write to it."""
     if listed(client, "services", project.name):
         return ""
-    names = [service_name(project.name, key) for key in project.all_services]
-    volumes = client.get("/pyswarm/volumes", filters=json.dumps({"service": names}))["Volumes"]
-    return next(
-        (on_host(each["Pyswarm"]["Hostname"], each["Name"]) for each in volumes if is_path(each["Name"])), ""
-    )
+    mounts = (mount for service in project.all_services.values() for mount in service.get("volumes", ()))
+    sources = [normalized(m.get("source", "")) for m in mounts if m["type"] == "bind" and not m.get("read_only")]
+    for volume in client.get("/pyswarm/volumes")["Volumes"] if sources else ():
+        name, about = volume["Name"], volume["Pyswarm"]
+        if is_path(name) and not about["Claims"] and any(is_within(source, name) for source in sources):
+            return on_host(about["Hostname"], name)
+    return ""
 
 
 def _write(path: str, text: str) -> None:

@@ -4,7 +4,7 @@ A record holds a service to its data, and lets both move. Any other path can onl
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
 from pyswarm.cli.composefile.cluster.mounts.host_paths import HostPath
 from pyswarm.cli.composefile.cluster.mounts.paths import is_below, is_within
@@ -220,6 +220,11 @@ class PathsOnHost:
             elif self._is_covered(mount):
                 uses.setdefault(mount.path, PathUse(is_written=False))
         return uses if uses or (self._host.keeps_paths and any(m.is_excluded for m in mounts)) else None
+
+    def waiting(self, services: Collection[str]) -> list[str]:
+        """Those of the services that have a path which should have a record, and gets none."""
+        mounts = (mount for mount in self._mounts if mount.is_wanted and mount.path not in self.recorded)
+        return [mount.service for mount in mounts if mount.service in services]
 
     def left_out(self) -> Iterator[tuple[str, str]]:
         """Notices with their services, for the paths that get no record for a reason that only the host knows."""

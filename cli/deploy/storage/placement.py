@@ -200,7 +200,7 @@ class _Placement:
                     self._about_paths.add(left_out_notice(path, why), service)
 
     def _settle(self, group: Group, of_hosts: HostPaths) -> None:
-        self._require_present_hosts(group)
+        self._require_present_hosts(group, is_held=bool(of_hosts.holders(group) or self._kept(group)))
         fitting = of_hosts.with_shares(group, self._fitting(group))
         holder = self._home(group, of_hosts, fitting) or of_hosts.holder(group, fitting)
         require_kept_host(group, self._kept(group), self._hosts, fitting)
@@ -244,13 +244,14 @@ class _Placement:
                 )
         return home
 
-    def _require_present_hosts(self, group: Group) -> None:
-        """A removed node is in no answer, but its records remain."""
+    def _require_present_hosts(self, group: Group, *, is_held: bool) -> None:
+        """A removed node is in no answer, but its records remain. After ``down`` they name no service."""
         names, present = set(self._names(group)), {host.id for host in self._hosts}
         for record, copies in self._copies.items():
             if is_path(record) and any(is_within(path, record) for path in group.paths):
                 for copy in copies:
-                    if copy.node_id not in present and names.intersection(copy.services):
+                    is_own = not names.isdisjoint(copy.services) if copy.services else not is_held
+                    if copy.node_id not in present and is_own:
                         raise CliError(
                             f"{', '.join(group.services)}: {record} is on {copy.hostname}, which has left the "
                             f"swarm: run 'pyswarm node failover {copy.hostname}', or give the data up with "
@@ -336,10 +337,10 @@ class _Placement:
             self.recordings.append(Recording(host, sent, new))
         for text, service in paths.left_out():
             self._about_paths.add(text, service)
-        for one in self._storage.host_paths if not host.keeps_paths else ():
-            if one.is_wanted and one.path in paths.unrecorded and one.service in self._started(group):
-                text = f"{one.path} gets backups at the first 'up' after the managers and {host.name} are upgraded"
-                self._about_paths.add(text, one.service)
+        if not host.keeps_paths and (waiting := paths.waiting(self._started(group))):
+            text = f"paths get backups at the first 'up' after the managers and {host.name} are upgraded"
+            for service in waiting:
+                self._about_paths.add(text, service)
 
     def _constrain(self, whole: Group, host: Host, paths: PathsOnHost, hosts: list[Host]) -> None:
         group, kept = whole._replace(paths=paths.unrecorded), self._kept(whole)
@@ -359,8 +360,11 @@ class _Placement:
             labels = paths.labels_that_free(lambda path: lacks_elsewhere([path], hosts))
             advice = f"; to let it fail over, add the label {' and '.join(labels)}" if labels else ""
             self.notices.append(f"{who}: kept on {host.name}, with {', '.join([*data, *group.paths])}{advice}")
+            for path in (path for path in group.paths if host.about(path).is_outdated):
+                self.notices.append(f"{who}: a path in {path} has moved, and {host.name} has its outdated copy")
             return
-        if kept and paths.recorded and len(hosts) > 1 and not self._skipped.issuperset(self._names(group)):
+        is_freed = bool(kept) and group.paths != whole.paths and len(hosts) > 1
+        if is_freed and not self._skipped.issuperset(self._names(group)):
             self.notices.append(f"{who}: no longer pinned to {host.name}, as its paths can now move and fail over")
         if self._keeps_groups:
             self._name_partners(group)

@@ -13,7 +13,7 @@ from pyswarm.cli.deploy.generated_secrets import deploying_secrets, generate_sec
 from pyswarm.cli.shared.errors import CliError
 
 PROJECT = """
-services: {db: {image: db, secrets: [root, login, own]}}
+services: {db: {image: db, secrets: [root, login, own], volumes: ['/srv/db:/db']}}
 secrets:
   root: {file: root.txt, x-pyswarm-generate: "{password}"}
   login: {file: keys/login.txt, x-pyswarm-generate: "app:{password}"}
@@ -37,9 +37,9 @@ def generate(
         def listed(self, _kind: str, _filters: object = None) -> list[Any]:
             return [{"Spec": {"Name": name, "Labels": {}}} for name in deployed]
 
-        def get(self, _path: str, filters: str) -> Any:
-            if has_path and "shop_db" in filters:
-                return {"Volumes": [{"Name": "/srv/db", "Pyswarm": {"Hostname": "h2"}}]}
+        def get(self, _path: str, filters: str = "") -> Any:
+            if has_path and not filters:
+                return {"Volumes": [{"Name": "/srv/db", "Pyswarm": {"Hostname": "h2", "Claims": []}}]}
             return {"Volumes": [{"Name": "shop_data"}] if has_volume and "=shop" in filters else []}
 
         def post(self, _path: str, _body: object) -> Any:

@@ -30,6 +30,7 @@ class Swarm:
 
     def get(self, _path: str) -> Any:
         def listed(host: str, path: str, users: set[str]) -> Any:
+            users = users & self.deployed.keys()
             about = {"NodeID": host, "Hostname": host, "Claims": [{"ServiceName": user} for user in users]}
             return {"Name": path, "Labels": None, "Pyswarm": about}
 
@@ -140,7 +141,7 @@ def test_a_project_of_the_earlier_release_only_loses_its_constraint(swarm: Swarm
     swarm.is_upgraded, swarm.data["h2"] = False, {"/srv/a"}
     before = swarm.up(a=["/srv/a:/d"])
     assert (pin(before), uses(before), before.recordings) == ("h2", {}, [])
-    assert "a: /srv/a gets backups at the first 'up' after the managers and h2 are upgraded" in before.notices
+    assert "a: paths get backups at the first 'up' after the managers and h2 are upgraded" in before.notices
     swarm.is_upgraded, swarm.data["h1"], swarm.down = True, {"/srv/a"}, {"h2"}
     assert swarm.plan(a=["/srv/a:/d"]).stack == before.stack, "nothing is recorded on a host that is down"
     swarm.down = set()
@@ -184,8 +185,10 @@ def test_a_record_counts_while_its_disk_is_not_mounted_or_its_host_is_down(swarm
     swarm.down = {"h1"}
     assert swarm.plan(a=["/srv/a:/d"]).stack == first.stack
     del swarm.data["h1"]
-    with pytest.raises(CliError, match="/srv/a is on h1, which has left the swarm"):
-        swarm.plan(a=["/srv/a:/d"])
+    for deployed in (swarm.deployed, {}):
+        swarm.deployed = deployed
+        with pytest.raises(CliError, match="/srv/a is on h1, which has left the swarm"):
+            swarm.plan(a=["/srv/a:/d"])
 
 
 def test_the_same_path_on_another_host_is_other_data(swarm: Swarm) -> None:
@@ -206,7 +209,9 @@ def test_a_parent_that_is_only_read_stays_behind_and_never_starts_empty(swarm: S
     placed = swarm.up(**services)
     assert (new(placed), pin(placed), pin(placed, "b")) == (["h2:/srv/media/db"], "", "h2")
     swarm.fail_over("/srv/media/db", "h2", "h1")
-    assert swarm.plan(**services).stack == placed.stack
+    later = swarm.plan(**services)
+    assert later.stack == placed.stack
+    assert "b: a path in /srv/media has moved, and h2 has its outdated copy" in later.notices
     swarm.deployed = {}
     with pytest.raises(CliError, match="/srv/media differs on h1, h2, as a path in it has moved"):
         swarm.plan(**services)
