@@ -28,7 +28,7 @@ CHECK_INTERVAL_S, CONFLICT_INTERVAL_S = 600.0, 120.0
 #: Resolvers remember for long that a name does not exist, so it outlasts a ``down`` that is followed by an ``up``.
 KEEP_UNUSED_S = 300.0
 _FIRST_RETRY_S, _LONGEST_RETRY_S = 5.0, 60.0
-#: Each has a child process of some 40 MB.
+#: Each has a child process of some 50 MB.
 _MAX_JOBS = 4
 
 
