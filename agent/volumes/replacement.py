@@ -54,6 +54,8 @@ class Replacements:
     async def _check(self, job: Job[Swap]) -> int:
         swap = job.request
         await self._require_swappable(swap, tasks_may_run=False)
+        if is_path(swap.name) and not swap.is_staged:
+            return await self._paths.inode(swap.incoming)
         if is_path(swap.name):
             with self._paths.staged(swap.name) as data:
                 return data.stat().st_ino
@@ -88,12 +90,23 @@ class Replacements:
         return former
 
     async def _swap_path(self, swap: Swap, operation_id: str) -> FormerData:
+        if not swap.is_staged:
+            return await self._bring_back(swap)
         if not self._paths.is_filled_by(swap.name, operation_id):
             await self._require_swappable(swap, tasks_may_run=False)
             seen = await self._paths.require_writable(swap.name, replaces=True)
             if seen.info.state is PathState.DATA:
                 await self._paths.rename(swap.name, swap.kept)
         await self._paths.install(swap.name, swap.labels, operation_id)
+        return FormerData.INTACT if await self._paths.exists(swap.kept) else FormerData.MISSING
+
+    async def _bring_back(self, swap: Swap) -> FormerData:
+        if not await self._paths.exists(swap.name):
+            await self._require_swappable(swap, tasks_may_run=False)
+            await self._paths.rename(swap.kept, swap.name)
+        elif await self._paths.inode(swap.name) != swap.inode:
+            await self._require_swappable(swap, tasks_may_run=False)
+            await self._paths.exchange(swap.kept, swap.name)
         return FormerData.INTACT if await self._paths.exists(swap.kept) else FormerData.MISSING
 
     async def _exchange(self, swap: Swap, operation_id: str) -> None:
@@ -129,7 +142,7 @@ class Replacements:
         swap = job.request
         await self._remove_staging(swap)
         if is_path(swap.name):
-            if not await self._paths.exists(swap.name) and await self._paths.exists(swap.kept):
+            if swap.is_staged and not await self._paths.exists(swap.name) and await self._paths.exists(swap.kept):
                 await self._paths.rename(swap.kept, swap.name)
             return
         if swap.is_staged and swap.inode and await self._inode(swap, swap.kept) == swap.inode:
@@ -172,8 +185,9 @@ class Replacements:
     async def _require_swappable(self, swap: Swap, *, tasks_may_run: bool) -> None:
         """A container that runs would go on with the old data. One that is stopped gets the new."""
         if is_path(swap.name):
-            await self._paths.require_writable(swap.name, replaces=True)
-            await self._paths.require_unused(swap.name, tasks_may_run=tasks_may_run)
+            for path in (swap.name,) if swap.is_staged else (swap.name, swap.kept):
+                await self._paths.require_writable(path, replaces=True)
+                await self._paths.require_unused(path, tasks_may_run=tasks_may_run)
             return
         for volume in [each for name in (swap.name, swap.incoming) for each in await self._volumes.all(name)]:
             is_elsewhere = volume.driver != "local" or "device" in volume.options

@@ -17,7 +17,7 @@ from pyswarm.agent.volumes.paths.staging import Staging, key_of, opened
 from pyswarm.common.docker.recorded_paths import FILE_LABEL, is_within
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, VolumeInUse
 from pyswarm.common.runtime.threads import run_in_own_thread
-from pyswarm.common.system.durable import rename_durably, write_durably
+from pyswarm.common.system.durable import exchange_durably, rename_durably, write_durably
 from pyswarm.common.system.programs import output_of
 from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.volume import TaskVolume
@@ -158,6 +158,23 @@ class HostPaths:
                 rename_durably(parent / Path(path).name, target)
 
         await _uninterrupted(work)
+
+    async def exchange(self, path: str, other: str) -> None:
+        """Swaps two paths of one directory. The caller has checked ``require_writable`` for both."""
+
+        def work() -> None:
+            with opened(Path(path).parent) as parent:
+                exchange_durably(parent / Path(path).name, parent / Path(other).name)
+
+        try:
+            await _uninterrupted(work)
+        except OSError as exc:
+            raise FailedPrecondition(f"{_ref(path)} cannot be swapped with {other}: {exc.strerror}") from exc
+
+    async def inode(self, path: str) -> int:
+        """Tells the path's data from that of another after a rename. Raises FailedPrecondition."""
+        files = await self.files(path)
+        return (await run_in_own_thread(files.path.lstat, "paths")).st_ino
 
     async def exists(self, path: str) -> bool:
         """Whether anything is at the path."""

@@ -106,7 +106,7 @@ def restore(client: Client, source: str, name: str, node: str, replace: bool, de
         notice = (
             f"The replaced data is kept as volume {result}.",
             f"  Bring it back: pyswarm volume restore --replace {result} {finished['Name']}",
-            f"  Remove it:     pyswarm volume rm {result}" + (", and delete it there" if is_path(name) else ""),
+            f"  Remove it:     {'delete it on that host' if is_path(name) else f'pyswarm volume rm {result}'}",
         )
         print(*map(escaped, notice), sep="\n", file=sys.stderr)
     emit(result)

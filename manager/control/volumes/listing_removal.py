@@ -142,11 +142,13 @@ class VolumeControl:
         found, nodes, answers = await self._ask(node_ref, name)
         if not found:
             raise _not_found(ref, _left_out(self._store.view, nodes, answers))
+        # Each host that has had a bound path keeps the engine's volume for it.
+        bound = [ref for each in found if (ref := _bound_record(self._store.view, each))]
+        if len(bound) == 1:
+            return await self.resolve(bound[0])
         if len(found := _meant(found)) > 1:
             raise InvalidArgument(_ambiguous(found))
         (info,) = found
-        if path := innermost(paths_on(self._store.view, info.node_id), bound_path(info.options)):
-            return await self.resolve(on_host(info.node_id, path))
         if info.driver != "local" or "device" in info.options:
             raise InvalidArgument(f"the files of volume {name} are kept by its driver, not by {info.hostname}")
         if info.stored is not None and info.stored.restore.is_incomplete:
@@ -297,6 +299,12 @@ def _keep_last_backups(tx: Transaction, lost: VolumeInfo) -> None:
     for kept in (*backups[:1], *(backup for backup in backups if backup.id in in_sets)):
         for each in records.all_copies(view, kept) if kept.expires_with_volume else ():
             tx.update(replace(each, is_default=False, is_for_deployment=False, expires_at=None))
+
+
+def _bound_record(view: View, volume: VolumeInfo) -> str:
+    """``NODE:/PATH`` of the record that has the files of a volume with ``o: bind``; else empty."""
+    path = innermost(paths_on(view, volume.node_id), bound_path(volume.options))
+    return path and on_host(volume.node_id, path)
 
 
 def _meant(found: list[VolumeInfo]) -> list[VolumeInfo]:

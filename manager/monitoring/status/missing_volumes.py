@@ -28,7 +28,7 @@ def _of_path(view: View, volume: Volume, problem: Problem) -> Problem:
         cause, first = "It was deleted or renamed, or another file system hides it.", "Put it back"
     else:
         cause = f"It was on the file system at {volume.mount_point}, which is not mounted or no longer has it."
-        first = f"Mount {volume.mount_point} on {hostname}"
+        first = f"Mount {volume.mount_point} on {hostname} or put the data back"
     ways = [*recoveries(view, volume), ("start empty", removal_command(view, volume))]
     return replace(
         problem,

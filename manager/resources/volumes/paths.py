@@ -187,9 +187,11 @@ def _merge_or_release(tx: Transaction, volume: Volume, services: Iterable[Servic
     else:
         leaving = {service.spec.name for service in services if _leaves(view, service, path, others)}
         kept = tuple(claim for claim in volume.claims if claim.service_name not in leaving)
-    if kept == volume.claims:
+    # Such as replaced data, once its user has deleted it.
+    is_deleted = volume.is_missing and not volume.claims and not copies_of(view, volume)
+    if kept == volume.claims and not is_deleted:
         return
-    if kept or is_lost(view, volume):
+    if kept or (is_lost(view, volume) and not is_deleted):
         tx.update(replace(volume, claims=kept))
     else:
         remember_removed(tx, replace(volume, claims=()), is_given_up=False)

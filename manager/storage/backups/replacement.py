@@ -6,6 +6,7 @@ If the volume's node is gone, another node gets the data and the record. As a pa
 before the stop, before the swap and after it, so that all volumes take these steps together.
 """
 
+import posixpath
 from collections import Counter
 from collections.abc import Sequence
 from datetime import datetime
@@ -201,8 +202,10 @@ def _require_swappable(view: View, volume: Volume, other: Volume, node: Node) ->
     ref, own, its = on_host(hostname_of(view, other), other.spec.name), volume.settings, other.settings
     if other.spec.name == volume.spec.name:
         raise FailedPrecondition(f"{ref} cannot replace a volume of its own name: use a backup of it")
-    if is_path(other.spec.name) != is_path(volume.spec.name):
-        raise FailedPrecondition(f"a path and a named volume cannot be swapped: use a backup of {ref}")
+    if posixpath.dirname(other.spec.name) != posixpath.dirname(volume.spec.name):
+        raise FailedPrecondition(
+            f"a path is swapped only with another one of its directory: use a backup of {ref}"
+        )
     if other.node_id != node.id:
         command = f"pyswarm volume move {ref} {node.description.hostname}"
         raise FailedPrecondition(f"{ref} is on another node: run '{command}' first")

@@ -144,6 +144,20 @@ async def test_replaced_data_is_renamed_once_its_users_have_stopped(host: PathHo
     assert tree(host.srv) == {"app": "", "app/rows": "new", "app-replaced": "", "app-replaced/rows": "old"}
 
 
+@pytest.mark.parametrize("is_missing", [False, True])
+async def test_replaced_data_is_brought_back(host: PathHost, is_missing: bool) -> None:
+    name, kept = host.srv / "app", str(filled(host.srv / "app-replaced", "old"))
+    if not is_missing:
+        filled(name, "new")
+    swap = Swap(name=str(name), incoming=kept, kept=kept)
+    await host.do(actions.PREPARE_REPLACEMENT, swap)
+    swap = Swap(name=str(name), incoming=kept, kept=kept, inode=await host.do(actions.CHECK_REPLACEMENT, swap))
+    former = "missing" if is_missing else "intact"
+    assert [await host.do(actions.SWAP_REPLACEMENT, swap) for _ in range(2)] == [former] * 2
+    replaced = {} if is_missing else {"app-replaced": "", "app-replaced/rows": "new"}
+    assert tree(host.srv) == {"app": "", "app/rows": "old", **replaced}
+
+
 async def test_a_swap_that_is_given_up_halfway_puts_the_data_back(host: PathHost) -> None:
     swap = await staged_swap(host)
     os.rename(swap.name, swap.kept)

@@ -187,6 +187,9 @@ def test_replaced_data_is_kept_beside_the_path_and_can_be_brought_back(user: Use
     assert kept.startswith(f"{host.name}:{DATA}-replaced-")
     user.run(f"volume restore --replace {kept} {host.name}:{DATA}")
     assert user.started_on[-2:] == [(1,), (1, 2)]
+    del host.volumes[kept.partition(":")[2]]
+    user.world.wait(70)
+    assert user.records.keys() == {DATA}
 
 
 @pytest.mark.parametrize(
