@@ -111,7 +111,8 @@ class HostPaths:
         copy = on_host(host.name, hosts[0].about(first).record or first) if (host := next(copied, None)) else ""
         raise CliError(
             f"{who}: {first} is on {hosts[0].name}, but constraints allow only {names_of(fitting)}: "
-            f"{_move(hosts[0], first, fitting[0])} while the deployed service allows both"
+            f"{_move(hosts[0], first, fitting[0])}"
+            + (" while the deployed service allows both" if first in self._earlier else "")
             + (f", or use your own copy with 'pyswarm volume adopt {copy}'" if copy else "")
         )
 
