@@ -204,6 +204,14 @@ MUTANTS: tuple[Mutant, ...] = (
         _ROLLBACK,
     ),
     safeguard(
+        "host-port-opens-before-its-rule",
+        "a task with a restricted port in mode host starts only once the rule is in place",
+        "TaskManager._start",
+        "            await self._context.networks.restrict_ports(self.task)\n",
+        "",
+        "component/agent/tasks/test_worker.py::test_a_task_does_not_start_unless_its_host_port_is_restricted",
+    ),
+    safeguard(
         "old-host-serves-a-protected-path",
         "a host of release 0.3 serves no name that has a protected path",
         "service_entry",

@@ -283,6 +283,16 @@ async def test_ports_published_in_mode_host_are_reported_and_do_not_count_as_the
         assert b.worker.statuses[task.id].port_status == ()
 
 
+async def test_a_task_does_not_start_unless_its_host_port_is_restricted(tmp_path: Path) -> None:
+    ports = (PortConfig(target_port=80, published_port=8080, publish_mode="host"),)
+    task = msgspec.structs.replace(a_task(NODE), ports=ports, service_labels={"pyswarm.ports.allow": "10.0.0.1"})
+    async with bench(tmp_path, assigned=[task]) as b:
+        await b.reaches(task, S.STARTING)
+        for _ in range(10):
+            await b.clock.advance(5)
+        assert (b.engine.count("start"), b.state(task)) == (0, S.STARTING)
+
+
 async def test_the_error_of_a_task_names_an_unknown_network(tmp_path: Path) -> None:
     task = a_task(NODE, networks=[(network := a_network(), 5)])
     async with bench(tmp_path, assigned=[task]) as b:
