@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Iterator, Mapping
 
-from pyswarm.common.docker.engine_socket import ENGINE_SOCKETS
+from pyswarm.common.docker.engine_socket import ENGINE_SOCKETS, KEEP_LABEL
 from pyswarm.common.docker.traefik import TRAEFIK_LABEL, is_routed
 from pyswarm.common.types import Service
 from pyswarm.manager.resources.volumes.locations import follows_by_name
@@ -28,11 +28,16 @@ def _behind(proxy: Service, services: Collection[Service]) -> Iterator[Service]:
     named = {service.spec.name: service for service in services}
     networks = _networks(proxy, named)
     near = [s for s in services if s is not proxy and _stays_together(s) and networks & _networks(s, named)]
-    routed = [service for service in near if is_routed(service.spec.task_template.container_spec.labels)]
-    yield from routed
-    if routed and not _has_socket(proxy):
-        # It asks the engine through another container, such as docker-socket-proxy.
-        yield from filter(_has_socket, near)
+    yield from filter(_is_routed, near)
+    if not _has_socket(proxy):
+        # It asks through another container, such as docker-socket-proxy. With the swarm's API and without routes,
+        # it may use the swarm provider, for which any manager will do.
+        has_routes = any(map(_is_routed, (proxy, *near)))
+        yield from (s for s in near if _has_socket(s) and (has_routes or s.spec.labels.get(KEEP_LABEL) == "true"))
+
+
+def _is_routed(service: Service) -> bool:
+    return is_routed(service.spec.task_template.container_spec.labels)
 
 
 def _stays_together(service: Service) -> bool:

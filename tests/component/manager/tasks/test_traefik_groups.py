@@ -96,6 +96,15 @@ def test_a_running_group_follows_data_that_joins_it(swarm: Projects) -> None:
     assert swarm.hosts("edge_traefik", "edge_socket", "shop_web", "blog_web") == {"h2"}
 
 
+@pytest.mark.parametrize("is_moved_in", [True, False])
+def test_a_socket_proxy_is_on_the_host_of_traefik_before_any_other_service(
+    swarm: Projects, is_moved_in: bool
+) -> None:
+    socket = {"volumes": [SOCKET], "deploy": {"labels": {"pyswarm.engine-socket": str(is_moved_in).lower()}}}
+    swarm.up("edge", traefik={"image": "traefik"} | ({} if is_moved_in else WEB), socket=socket)
+    assert len(swarm.hosts("edge_traefik", "edge_socket")) == 1
+
+
 def test_the_projects_move_and_fail_over_together_but_are_not_paused_together(swarm: Projects) -> None:
     swarm.up("edge", traefik=TRAEFIK | {"volumes": [SOCKET, "data:/acme"]})
     swarm.up("shop", web=WEB | {"volumes": ["data:/data"]}, api=WEB)
