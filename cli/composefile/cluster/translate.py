@@ -22,6 +22,7 @@ from pyswarm.cli.composefile.convert.stack import Stack, stack_of
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import InvalidValue
+from pyswarm.common.docker.engine_socket import KEEP_LABEL
 from pyswarm.common.docker.image import with_tag
 from pyswarm.common.docker.labels import PROJECT_LABEL
 
@@ -95,6 +96,10 @@ def _service(project: Project, name: str, jobs: set[str], linked: networks.Links
     deploy = scheduling.deploy(name, service, jobs, notices)
     deploy["labels"] = {**deploy.get("labels", {}), PROJECT_LABEL: project.name}
     deploy["labels"] |= update_labels(project, name, deploy)
+    had_socket = project.moved_in is not None and name in project.moved_in.socket_users
+    if had_socket and KEEP_LABEL not in service.get("labels", {}):
+        # The swarm's API would give it all hosts and secrets, which its owner has never allowed.
+        deploy["labels"].setdefault(KEEP_LABEL, "true")
     translated = {
         **picked(service, ("restart",)),
         **process(name, service, notices),
