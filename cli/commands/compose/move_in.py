@@ -11,6 +11,7 @@ from pyswarm.cli.api.stack_objects import listed
 from pyswarm.cli.commands.compose.down import remove_project
 from pyswarm.cli.commands.compose.selection import Selection, checked_project, selection_of
 from pyswarm.cli.composefile.project.model import Project
+from pyswarm.cli.deploy.move_in.bridges import SharedBridges
 from pyswarm.cli.deploy.move_in.guard import left_bridges, remove_bridges, silent_hosts
 from pyswarm.cli.deploy.move_in.hosts import NodeEngine
 from pyswarm.cli.deploy.move_in.mounts import with_moved_data
@@ -58,7 +59,7 @@ def moving_in(client: Client, options: dict[str, Any], command: str, *, asks: bo
         # So that a refusal comes before the question.
         Planner(client, plan.project, plan.translation, choices).plan()
     warn(None, list(silent_hosts(found.hosts, project.name)))
-    emit_lines(plan_lines(plan))
+    emit_lines((*plan_lines(plan), *mover.bridges.plan_lines()))
     if asks and not is_confirmed(client):
         raise CliError("nothing was changed")
     again = f"'{command} --move-in' continues it"
@@ -70,6 +71,7 @@ def moving_in(client: Client, options: dict[str, Any], command: str, *, asks: bo
             if isinstance(exc, NoDaemon) or not mover.has_begun:
                 raise
             mover.go_back(exc, again)
+        mover.bridges.attach_standalone()
         _back_up(client, project.name)
         _finish(client, project, found.move)
     except (NoDaemon, Detached, KeyboardInterrupt):
@@ -85,13 +87,16 @@ class _Mover:
         self._client, self._survey, self._name = client, plan.survey, plan.project.name
         self._old = OldProject(client, plan.project, plan.survey.move)
         self.has_begun = plan.survey.is_resumed
-        self.takeover = Takeover(self._vacate, plan.ports, frozenset(b["Name"] for b in plan.survey.move.bridges))
+        self.bridges = SharedBridges(client, plan.project, plan.survey.move, plan.survey.hosts)
+        names = frozenset(bridge["Name"] for bridge in plan.survey.move.bridges)
+        self.takeover = Takeover(self._vacate, plan.ports, names, self.bridges.external)
 
     def _vacate(self) -> None:
         save_move(self._client, self._name, self._survey.move)
         self.has_begun = True
         self._old.stop()
         remove_bridges(self._client, left_bridges([self._survey.host], self._name))
+        self.bridges.convert()
 
     def go_back(self, failure: CliError, again: str) -> None:
         """Raises CliError in any case."""
@@ -105,13 +110,20 @@ class _Mover:
             ):
                 remove_project(self._client, self._name)
             self._require_exited()
+            self.bridges.revert()
             self._old.restore()
+            self.bridges.reconnect_others()
         except CliError as exc:
             why = f" ({exc})" if str(exc) else ""
             raise CliError(
                 f"the move has failed, and so has the way back{why}: {again}, and tries both again"
             ) from exc
         forget_move(self._client, self._name)
+        if not any(container.was_running for container in self._survey.move.containers):
+            raise CliError(
+                f"{self._name} has not moved in, and is stopped as before: "
+                f"'docker compose -p {self._name} start' on {hostname} starts it"
+            )
         raise CliError(f"{self._name} has not moved in, and runs with Docker Compose on {hostname} as before")
 
     def _require_exited(self) -> None:

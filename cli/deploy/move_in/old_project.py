@@ -31,8 +31,13 @@ def old_container(inspected: Mapping[str, Any], service: str) -> OldContainer:
         service=service,
         was_running=inspected["State"]["Running"],
         restart_policy=inspected["HostConfig"]["RestartPolicy"],
-        networks={name: _picked(settings, _ENDPOINT_FIELDS) for name, settings in networks.items()},
+        networks={name: endpoint_of(settings) for name, settings in networks.items()},
     )
+
+
+def endpoint_of(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """What connects a container to a network again, from its inspected settings there."""
+    return _picked(settings, _ENDPOINT_FIELDS)
 
 
 def old_bridge(inspected: Mapping[str, Any]) -> dict[str, Any]:
@@ -82,7 +87,7 @@ class OldProject:
     def _restore_bridge(self, bridge: Mapping[str, Any]) -> None:
         for present in self._engine.get("/networks"):
             if present["Name"] == bridge["Name"]:
-                if present["Labels"] == bridge["Labels"]:
+                if (present["Labels"] or {}) == bridge.get("Labels", {}):
                     return
                 # The agent removes its own only after a while.
                 with _unless_gone():

@@ -8,6 +8,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.composefile.cluster.translate import Translation
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.project.model import Project
+from pyswarm.cli.deploy.move_in.bridges import require_replaceable
 from pyswarm.cli.deploy.move_in.guard import MAX_NAMED, query_of, require_no_writers
 from pyswarm.cli.deploy.move_in.hosts import NodeEngine
 from pyswarm.cli.deploy.move_in.images import Pin, choose_pin, name_images, spread_image, with_pins
@@ -50,7 +51,7 @@ class MovePlan(NamedTuple):
 def plan_move(client: Client, survey: Survey, project: Project, translation: Translation) -> MovePlan:
     """``project`` has its data where the survey has found it. Changes nothing, and raises CliError."""
     require_no_writers(survey.hosts, query_of(translation))
-    _require_own_bridges(survey, project.name)
+    require_replaceable(survey.host, project.name, survey.move.bridges)
     images, registries = client.get("/pyswarm/images")["Images"], ImageResolver(client)
     # Of a service's containers, one that runs counts.
     olds = {old.container.service: old for old in sorted(survey.olds, key=lambda old: old.container.is_running)}
@@ -76,16 +77,6 @@ def plan_move(client: Client, survey: Survey, project: Project, translation: Tra
     )
     _require_free_ports(plan)
     return plan
-
-
-def _require_own_bridges(survey: Survey, project: str) -> None:
-    for bridge in survey.move.bridges:
-        others = (each for each in survey.host.containers if each.is_running and each.project != project)
-        if names := sorted(each.name for each in others if bridge["Name"] in each.networks):
-            raise CliError(
-                f"the network {bridge['Name']} has to be replaced, and other containers run on it: "
-                f"run 'docker stop {' '.join(names)}' on {survey.host.hostname} first"
-            )
 
 
 def _require_free_ports(plan: MovePlan) -> None:

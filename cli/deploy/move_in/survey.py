@@ -10,6 +10,7 @@ from pyswarm.cli.api.stack_objects import listed, swarm_if_admin
 from pyswarm.cli.composefile.cluster.mounts.paths import is_below, is_within
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.move_in import variables
+from pyswarm.cli.deploy.move_in.bridges import external_bridges
 from pyswarm.cli.deploy.move_in.files import container_files, local_files
 from pyswarm.cli.deploy.move_in.guard import MAX_NAMED, silent_hosts
 from pyswarm.cli.deploy.move_in.hosts import NodeEngine, foreign_hosts
@@ -78,7 +79,7 @@ def survey(client: Client, project: Project) -> Survey | Move:
     known = {each.id: each for each in earlier.containers} if earlier else {}
     present = (each for each in host.networks if each.labels.get(COMPOSE_PROJECT_LABEL) == project.name)
     bridges = [
-        *(old_bridge(engine.get(f"/networks/{each.id}")) for each in present),
+        *(old_bridge(engine.get(f"/networks/{each.id}")) for each in (*present, *external_bridges(host, project))),
         *(earlier.bridges if earlier else ()),
     ]
     move = Move(

@@ -137,7 +137,8 @@ class Deployment:
         """Raises CliError for missing external objects; ``files`` has kinds and names of secrets and configs."""
         from pyswarm.cli.composefile.convert.stack import PREDEFINED_NETWORKS
 
-        for name in networks:
+        replaced = self._takeover.external if self._takeover is not None else frozenset()
+        for name in (each for each in networks if each not in replaced):
             if name in PREDEFINED_NETWORKS:
                 # Every host has one of its own.
                 continue
