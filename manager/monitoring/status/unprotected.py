@@ -8,9 +8,10 @@ from pyswarm.common.types import Volume
 from pyswarm.common.types.status import Unprotected
 from pyswarm.common.volume_names import on_host
 from pyswarm.common.volume_settings import has_snapshots
-from pyswarm.manager.monitoring.status.wording import command, node_name, node_ref
+from pyswarm.manager.monitoring.status.wording import command, node_name, node_ref, sentence
 from pyswarm.manager.resources.volumes.copies import is_lost
 from pyswarm.manager.resources.volumes.mounts import unrecorded_binds
+from pyswarm.manager.resources.volumes.paths import inclusion
 from pyswarm.manager.storage.backups import defaults, protection, records
 from pyswarm.manager.store.state import View
 
@@ -56,8 +57,11 @@ def _schedule_command(view: View, volume: Volume) -> str:
 
 def _paths(view: View) -> Iterator[Unprotected]:
     users: dict[str, tuple[set[str], set[str]]] = {}
+    remedies: dict[str, str] = {}
     for service in view.services.values():
         for path in (m.source for m in unrecorded_binds(service) if not m.read_only and may_hold_data(m.source)):
+            if advice := inclusion(service, path):
+                remedies[path] = sentence(advice)
             tasks = (task for task in view.tasks.by_service(service.id) if task.is_wanted)
             for node in filter(None, (view.nodes.get(task.node_id) for task in tasks)):
                 hostnames, services = users.setdefault(path, (set(), set()))
@@ -69,5 +73,5 @@ def _paths(view: View) -> Iterator[Unprotected]:
             hostname=abridged(sorted(hostnames), _MAX_HOSTNAMES),
             name=path,
             services=tuple(sorted(services)),
-            remedy="Host paths are not backed up: keep data in a named volume.",
+            remedy=remedies.get(path, "Host paths are not backed up: keep data in a named volume."),
         )

@@ -286,6 +286,7 @@ def test_a_label_gives_settings_or_leaves_a_path_out(user: User) -> None:
     assert user.records[DATA].settings.backup_every_s == 6 * 3600
     user.up(labels={"pyswarm.path./data": "exclude"})
     assert not user.records
+    assert "pyswarm.path./data:" in user.world.pyswarm("status").output
 
 
 def test_a_cache_starts_empty_also_where_it_was_before(user: User) -> None:
