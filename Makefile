@@ -6,7 +6,7 @@ export PATH := $(CURDIR)/.lab/bin:$(PATH)
 # modules again: half of what a start takes.
 unexport PYTHONDONTWRITEBYTECODE
 COMPONENTS := cli gateway manager agent overlay daemon proto common
-.PHONY: demo demo-down test test-long test-long-status test-quick test-explore test-systemd test-ssh test-vm test-failover test-names test-upgrade fuzz sim mutants chaos soak check bench bench-compose bench-growth bench-https bench-monitoring bench-network bench-scheduler bench-services bench-store bench-volumes proto docs setup venv constraints format
+.PHONY: demo demo-down test test-long test-long-status test-quick test-explore test-systemd test-ssh test-vm test-failover test-names test-upgrade fuzz sim mutants chaos soak check bench bench-compose bench-growth bench-https bench-monitoring bench-move-in bench-network bench-scheduler bench-services bench-store bench-volumes proto docs setup venv constraints format
 
 setup:
 	@deploy/setup.sh
@@ -116,6 +116,9 @@ bench-monitoring: setup
 bench-compose: setup
 	@$(PY) benchmarks/compose_config.py
 	@$(PY) benchmarks/compose_up.py
+
+bench-move-in: setup
+	@$(PY) benchmarks/move_in.py
 
 bench-scheduler: venv
 	@$(PY) benchmarks/scheduler.py

@@ -44,7 +44,7 @@ class ImageResolver:
         return []
 
     def has(self, image: str) -> bool:
-        """Whether the image's registry gives it without credentials."""
+        """Whether the image's registry gives it without the client's credentials."""
         return self._asked(image, "") is not None
 
     def _asked(self, image: str, auth: str) -> Any:

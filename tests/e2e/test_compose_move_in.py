@@ -1,5 +1,6 @@
 """A project moves in from real Docker Compose, under writes, with every kind of mount."""
 
+import json
 import signal
 import sys
 from pathlib import Path
@@ -10,10 +11,12 @@ from support import killed_client
 from support.cluster import Cluster
 from support.compose_server import SERVER, ComposeServer, compose_server, project
 from support.env import wait_until
+from support.image_registry import ADDRESS, PASSWORD, USER, client_folder, image_registries
+from support.volume_commands import pyswarm
 
 pytestmark = pytest.mark.e2e
 
-MOVE_IN = ("up", "--move-in", "--yes", "--pull", "never")
+MOVE_IN = ("up", "--move-in", "--yes", "--no-build", "--pull", "never")
 
 
 def serves(server: ComposeServer, host: str, port: int) -> None:
@@ -88,6 +91,7 @@ def test_a_move_that_is_killed_after_each_step_goes_on(cluster: Cluster, tmp_pat
         steps = (tmp_path / "journal").read_text()
         for step in ("/adopt", "/configs/create", "/stop", "/services/create killed_web", "/configs/update"):
             assert step in steps
+        assert "DELETE /services" not in steps
         assert_moved(server, old, rows)
         serves(server, "h1", 18473)
 
@@ -125,3 +129,66 @@ def test_the_old_project_runs_again_if_ours_is_not_healthy(
         server.docker_compose("exec", "-T", "web", "sh", "-c", "ping -c1 db && ping -c1 store")
         server.docker_compose("up", "-d", "--pull", "never")
         assert server.old_containers()["db"]["Id"] == old["db"]["Id"]
+
+
+@pytest.mark.long
+def test_services_keep_images_whose_tags_have_moved(cluster: Cluster, tmp_path: Path) -> None:
+    lab, pulled, loaded = cluster.lab, f"{ADDRESS}/team/moved:latest", "loaded:latest"
+    configuration = f"--config={client_folder(tmp_path / 'client', PASSWORD)}"
+
+    def release(version: str) -> None:
+        lab.docker(SERVER, "create", "--name=release", "busybox", "true")
+        for name in (pulled, loaded):
+            lab.docker(SERVER, "commit", f"--change=LABEL version={version} name={name}", "release", name)
+        lab.docker(SERVER, "rm", "release")
+        lab.docker(SERVER, configuration, "push", pulled)
+
+    model = project("tags", 18476)
+    idle = {"init": True, "command": "sleep 9999", "deploy": {"placement": {"constraints": ["node.hostname==h3"]}}}
+    model["services"] |= {"pulled": {**idle, "image": pulled}, "loaded": {**idle, "image": loaded}}
+    with image_registries(lab, cluster.hosts, tmp_path):
+        release("1")
+        lab.sh("h1", "pyswarm", "login", "-u", USER, "-p", PASSWORD, ADDRESS)
+        try:
+            with compose_server(cluster, model, tmp_path / "copy") as server:
+                release("2")
+                server.succeeds("up", "--move-in", "--yes")
+                for service in ("tags_pulled", "tags_loaded"):
+                    (task,) = cluster.wait_running(service, 1)
+                    assert cluster.containers("h3")[task.container]["Config"]["Labels"]["version"] == "1"
+                assert "tags_pulled" not in server.succeeds("diff")
+        finally:
+            pyswarm(cluster, "logout", ADDRESS)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "deploy", ["pyswarm compose -p left -f {} up --pull never", "docker stack deploy -c {} left"]
+)
+def test_the_volumes_and_bridges_that_are_left_are_no_obstacle(
+    cluster: Cluster, tmp_path: Path, deploy: str
+) -> None:
+    lab, label = cluster.lab, "--label=com.docker.compose.project=left"
+    service = {"image": "busybox", "init": True, "command": "sleep 9999", "volumes": ["data:/data"]}
+    model = {"version": "3.8", "services": {"db": service, "dump": service}, "volumes": {"data": {}}}
+    (tmp_path / "left.yaml").write_text(json.dumps(model))
+    lab.docker("h3", "run", "--rm", "--network=none", "--volume=left_data:/data", "busybox", "touch", "/data/row")
+    for host in ("h1", "h3"):
+        lab.docker(host, "network", "create", label, "left_default")
+    try:
+        argv = deploy.format(tmp_path / "left.yaml").split()
+        lab.sh("h1", *argv, *(["--resolve-image=never"] if argv[0] == "docker" else []))
+        for name in ("left_db", "left_dump"):
+            (task,) = cluster.wait_running(name, 1)
+            assert cluster.inside(task.node, task.container, "ls", "/data").stdout == "row\n"
+            assert (
+                not cluster.get(f"/services/{name}")["Spec"]["TaskTemplate"]
+                .get("Placement", {})
+                .get("Constraints")
+            )
+    finally:
+        pyswarm(cluster, "stack", "rm", "--detach=false", "left")
+        remove = ("pyswarm", "volume", "rm", "h3/left_data")
+        wait_until(lambda: lab.sh("h1", *remove, check=False).returncode == 0, 30, "the volume is removed")
+        for host in ("h1", "h3"):
+            lab.docker(host, "network", "rm", "left_default", check=False)

@@ -70,6 +70,8 @@ async def compose_swarm(parent: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncI
     monkeypatch.setattr("pyswarm.cli.deploy.waiting.watch._POLL_S", 0.02)
     async with serving_users(parent) as api:
         store, clock = api.cluster.store, SystemClock()
+        # These agents answer no queries.
+        monkeypatch.setattr(api.cluster.managers[0].queries, "_timeout_s", 0.01)
         (manager,) = store.view.nodes.values()
         await store.update(lambda tx: tx.update(replace(manager, status=NodeStatus(state=NodeState.DOWN))))
         agents = FakeAgents(store, clock)

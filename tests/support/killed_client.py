@@ -16,12 +16,15 @@ from pyswarm.cli.start import main
 def kill_after_new_changes(journal: Path) -> None:
     """Changes count by their path and name, as ids differ when an object is made again."""
     request = Client.request
+    locks: dict[str, str] = {}
 
     def journalled(
         client: Client, method: str, path: str, query: Any = None, body: Any = None, *rest: Any, **named: Any
     ) -> Any:
         answer = request(client, method, path, query, body, *rest, **named)
-        if method != "GET" and not path.startswith(("/pyswarm/stacks/", "/pyswarm/images/")):
+        if path.endswith("/lock"):
+            locks[path] = query["token"]
+        elif method != "GET" and not path.startswith(("/pyswarm/stacks/", "/pyswarm/images/")):
             words = [
                 word
                 for word in path.split("/")
@@ -30,6 +33,9 @@ def kill_after_new_changes(journal: Path) -> None:
             change = f"{method} {'/'.join(words)} {body.get('Name', '') if isinstance(body, dict) else ''}"
             if change not in journal.read_text().splitlines():
                 journal.write_text(f"{journal.read_text()}{change}\n")
+                for lock, token in locks.items():
+                    # Or the next run would wait until it has expired.
+                    request(Client(client.host), "DELETE", lock, {"token": token})
                 os.kill(os.getpid(), signal.SIGKILL)
         return answer
 

@@ -1,17 +1,22 @@
 """``pyswarm compose up``."""
 
 import shlex
-from contextlib import AbstractContextManager, nullcontext
-from typing import Any
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any
 
 import click
 from click.core import ParameterSource
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.commands.compose.project import project_name
 from pyswarm.cli.commands.compose.selection import Selection, plan_options, selected
 from pyswarm.cli.parsing.base import command, pass_client, refused, together
 from pyswarm.cli.shared.errors import UsageError
 from pyswarm.cli.shared.output import warn
+
+if TYPE_CHECKING:
+    from pyswarm.cli.deploy.history.lock import Lock
 
 #: Scripts for Compose have these. They change output or questions that ``up`` does not have here.
 _without_effect = together(
@@ -59,7 +64,6 @@ def up(
     **options: Any,
 ) -> None:
     """Create or update a project's services, and wait until they are healthy."""
-    from pyswarm.cli.deploy.history.lock import project_lock
     from pyswarm.cli.deploy.history.record import Recorder
     from pyswarm.cli.deploy.image_copies import wait_for_copies
     from pyswarm.cli.deploy.lost_hosts import lost_host_warnings
@@ -78,14 +82,8 @@ def up(
     if build and move_in:
         raise UsageError("--move-in keeps the images that run: use --build afterwards")
     waits, bare_command = wait or move_in or not detach, _typed_command(with_own_options=False)
-    with (
-        _selection(client, options, bare_command, move_in=move_in, asks=not yes) as (
-            project,
-            translation,
-            choices,
-        ),
-        project_lock(client, project.name, "compose up", may_change_nothing=True) as lock,
-    ):
+    with _locked_selection(client, options, bare_command, move_in=move_in, asks=not yes) as (selection, lock):
+        project, translation, choices = selection
         recorder = Recorder(client, lock)
         answer = DataChoice("keep" if keep_data else "empty" if start_empty else "", _typed_command())
         choices = choices._replace(data=answer, backs_up=not (no_backup or move_in), command=bare_command)
@@ -117,14 +115,25 @@ def up(
     warn_if_untrusted(client, deployed)
 
 
-def _selection(
+@contextmanager
+def _locked_selection(
     client: Client, options: dict[str, Any], command: str, *, move_in: bool, asks: bool
-) -> AbstractContextManager[Selection]:
+) -> Iterator[tuple[Selection, "Lock"]]:
+    """A move holds the project's lock from its first look at the hosts to the end of its way back."""
+    from pyswarm.cli.deploy.history.lock import project_lock
+
     if not move_in:
-        return nullcontext(selected(client, options))
+        selection = selected(client, options)
+        with project_lock(client, selection.project.name, "compose up", may_change_nothing=True) as lock:
+            yield selection, lock
+        return
     from pyswarm.cli.commands.compose.move_in import moving_in
 
-    return moving_in(client, options, command, asks=asks)
+    with (
+        project_lock(client, project_name(), "compose up --move-in") as lock,
+        moving_in(client, options, command, asks=asks) as selection,
+    ):
+        yield selection, lock
 
 
 def _typed_command(*, with_own_options: bool = True) -> str:

@@ -232,8 +232,9 @@ def adopt(client: Client, ref: str, slot: str) -> None:
 
     The slot's task restarts on that node. No data is copied or deleted.
 
-    Without a service, the volume takes the place of the missing one of its name. One that was made for an image's
-    VOLUME returns to its service, or goes to the SERVICE that is about to replace it.
+    Without a service, the volume takes the place of the missing one of its name, or is chosen among several that
+    no service has used. One that was made for an image's VOLUME returns to its service, or goes to the SERVICE
+    that is about to replace it.
     """
     node, name = split_ref(ref)
     if not name:

@@ -41,7 +41,7 @@ def located(data: Any, where: Value) -> Value:
         data = {key: located(item, where) for key, item in data.items()}
     elif isinstance(data, list):
         data = [located(item, where) for item in data]
-    return Value(data, where.file, where.line)
+    return Value(data, where.file, where.line, where.substituted)
 
 
 def _from_text(convert: Callable[[str], Any]) -> Rewrite:

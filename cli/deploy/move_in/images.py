@@ -32,7 +32,7 @@ class Pin(NamedTuple):
 def choose_pin(
     registries: ImageResolver, name: str, image: Mapping[str, Any], node_id: str, everywhere: list[Any]
 ) -> Pin:
-    """A digest that its registry gives to anybody; else the name in the files, if it means this image on every
+    """A digest that its registry gives the swarm; else the name in the files, if it means this image on every
     host; else a tag of its own. ``image`` is as its engine inspects it. ``everywhere`` are all hosts' images."""
     name, digests = with_tag(name), image.get("RepoDigests") or ()
     if "@" in name and any(each.endswith(name[name.index("@") :]) for each in digests):

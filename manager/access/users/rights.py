@@ -83,6 +83,14 @@ def check_change(user: User, tx: Transaction, kind: str) -> None:
     for old, new in tx.changed(kind):
         if new is not None:
             check_object(user, old, new, tx.view)
+        elif user.role != "admin":
+            _require_no_move_record(old)
+
+
+def _require_no_move_record(obj: Stored | None) -> None:
+    """It says which paths of a host the next ``compose up`` mounts."""
+    if isinstance(obj, Config) and MOVED_IN_LABEL in obj.spec.labels:
+        raise PermissionDenied(f"a config with the label {MOVED_IN_LABEL} needs the role admin")
 
 
 def check_object(user: User | None, old: Stored | None, new: Stored, view: View) -> None:
@@ -90,9 +98,8 @@ def check_object(user: User | None, old: Stored | None, new: Stored, view: View)
     if user is None or user.role == "admin":
         return
     require_owner(user, new, view)
-    if any(isinstance(each, Config) and MOVED_IN_LABEL in each.spec.labels for each in (old, new)):
-        # It says which paths of a host the next ``compose up`` mounts.
-        raise PermissionDenied(f"a config with the label {MOVED_IN_LABEL} needs the role admin")
+    _require_no_move_record(old)
+    _require_no_move_record(new)
     if isinstance(new, Service):
         before = old if isinstance(old, Service) else None
         _check_service(user, before, new.spec, view)

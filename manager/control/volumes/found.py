@@ -56,15 +56,15 @@ def adopt_anonymous(tx: Transaction, node_id: str, name: str, place: str) -> Non
     if found is None or found[4] != clean_path(found[4]):
         raise InvalidArgument(f'"{excerpt(place)}" is not of the form PROJECT/SERVICE.SLOT:PATH')
     stack, service_name, slot, target = found.groups()
-    require_idle(tx.view, volume_id(node_id, name))
-    here = tx.view.volumes.get(volume_id(node_id, name))
-    if here is not None and any(claim.service_id for claim in here.claims):
-        raise FailedPrecondition(f"volume {name} has the data of {here.claims[0].service_name}")
-    spec = VolumeSpec(name=name, labels={STACK_LABEL: stack, IMAGE_VOLUME_LABEL: escaped(target)})
-    volume = here or Volume(id=volume_id(node_id, name), node_id=node_id)
     mount = ImageMount(service_name=service_name, slot=int(slot), target=target)
-    if volume.spec.image_mount != mount:
-        _give_to_slot(tx, replace(volume, spec=spec), mount)
+    volume = tx.view.volumes.get(volume_id(node_id, name)) or Volume(id=volume_id(node_id, name), node_id=node_id)
+    if volume.spec.image_mount == mount:
+        return
+    require_idle(tx.view, volume.id)
+    if any(claim.service_id for claim in volume.claims):
+        raise FailedPrecondition(f"volume {name} has the data of {volume.claims[0].service_name}")
+    spec = VolumeSpec(name=name, labels={STACK_LABEL: stack, IMAGE_VOLUME_LABEL: escaped(target)})
+    _give_to_slot(tx, replace(volume, spec=spec), mount)
 
 
 def adopt_renamed(tx: Transaction, volume: Volume, mount: ImageMount, service_name: str) -> None:

@@ -278,3 +278,12 @@ def test_a_path_that_must_exist_fails_up_and_not_config(swarm: Swarm, read_only:
     translated(swarm.directory, a=service)
     with pytest.raises(CliError, match=r"services\.a\.volumes\.0: bind source path does not exist"):
         swarm.plan(a=service)
+
+
+def test_a_new_service_needs_a_choice_among_volumes_that_the_swarm_does_not_know(swarm: Swarm) -> None:
+    swarm.has("h1", "p_vv")
+    swarm.has("h2", "p_vv")
+    with pytest.raises(CliError, match=r"p_vv on each of h1, h2: .* 'pyswarm volume adopt HOST/p_vv'"):
+        swarm.plan(a={"volumes": ["vv:/data"]})
+    swarm.volumes[1]["Pyswarm"]["Settings"] = {}
+    assert constraints(swarm.plan(a={"volumes": ["vv:/data"]})) == []

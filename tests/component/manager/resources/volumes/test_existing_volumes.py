@@ -1,13 +1,18 @@
 """A new service of a stack finds the volumes that were there before the swarm."""
 
+from functools import partial
+
 import pytest
+from msgspec.structs import replace
 from support.managers import TestCluster
-from support.volume_hosts import running
+from support.volume_hosts import SERVICE, running
 
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
+from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import ContainerSpec, ServiceSpec, Task, TaskSpec
 from pyswarm.common.types.container import Mount
 from pyswarm.common.types.service import Placement
+from pyswarm.common.types.volume import ImageMount
 from pyswarm.manager.control.volumes.existing import record_existing
 from pyswarm.manager.resources.volumes import VolumeIndex
 
@@ -68,3 +73,20 @@ async def test_a_stack_is_warned_of_several_volumes_and_of_silent_hosts() -> Non
         (warning,) = await record_existing(*arguments)
         assert warning.startswith("there is a volume shop_data on each of h1, h2")
         assert not cluster.store.view.volumes.values()
+
+
+async def test_an_anonymous_volume_goes_to_a_slot_also_when_that_is_repeated() -> None:
+    async with running(1) as (cluster, (host,)):
+        host.has("a" * 64)
+        adopt = partial(cluster.client(0).adopt_volume, "a" * 64, "h1")
+        await adopt("shop/shop_db.1:/data")
+        (volume,) = cluster.store.view.volumes.values()
+        assert (volume.spec.image_mount, volume.has_data) == (
+            ImageMount(service_name="shop_db", slot=1, target="/data"),
+            True,
+        )
+        claims = (replace(volume.claims[0], service_id=SERVICE),)
+        await cluster.store.update(lambda tx: tx.update(replace(tx.view.volumes.find(volume.id), claims=claims)))
+        await adopt("shop/shop_db.1:/data")
+        with pytest.raises(FailedPrecondition, match="has the data of shop_db"):
+            await adopt("shop/shop_other.1:/data")

@@ -1,0 +1,24 @@
+"""Who may read and write the record of a project that has moved in, and ask for other containers."""
+
+import json
+from pathlib import Path
+
+from support.stack_world import MINE, file_spec, stack_world
+
+from pyswarm.common.docker.labels import MOVED_IN_LABEL
+
+
+async def test_an_operator_reads_the_record_of_their_project_and_changes_none(tmp_path: Path) -> None:
+    async with stack_world(tmp_path) as world:
+        await world.reset()
+        for project in (MINE, "blog"):
+            record = {**file_spec(f"{project}_record", project, "{}"), "Labels": {MOVED_IN_LABEL: project}}
+            assert (await world.admin("POST", "/configs/create", record)).status == 201
+        found = await world.operator("GET", f"/configs?filters={json.dumps({'label': [MOVED_IN_LABEL]})}")
+        assert [config["Spec"]["Name"] for config in found.json] == [f"{MINE}_record"]
+        assert (await world.operator("DELETE", f"/configs/{MINE}_record")).status == 403
+        forged = file_spec(f"{MINE}_forged", MINE, "{}")
+        forged["Labels"][MOVED_IN_LABEL] = MINE
+        assert (await world.operator("POST", "/configs/create", forged)).status == 403
+        for query, status in (({}, 403), ({"Project": "blog"}, 403), ({"Project": MINE}, 200)):
+            assert (await world.operator("POST", "/pyswarm/stacks/foreign", query)).status == status

@@ -1,0 +1,115 @@
+"""How the files of a project are compared with its containers of Docker Compose, and pointed at their data."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support.project_files import in_shop, loaded, web  # noqa: F401 - a fixture
+
+from pyswarm.cli.composefile.cluster.translate import translate
+from pyswarm.cli.composefile.project.model import MovedIn, Project
+from pyswarm.cli.deploy.move_in.guard import require_no_writers
+from pyswarm.cli.deploy.move_in.mounts import match_mounts, with_moved_data
+from pyswarm.cli.deploy.move_in.variables import differing
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.docker.foreign import (
+    COMPOSE_SERVICE_LABEL,
+    ForeignContainer,
+    ForeignHost,
+    ForeignMount,
+    ForeignQuery,
+)
+
+ANONYMOUS = "a" * 64
+
+
+def with_volumes(shop: Path, *volumes: str) -> Project:
+    text = web(f"volumes: {list(volumes)}") + "volumes: {data: {}}\n"
+    return loaded({"compose.yaml": text}, {"PWD": str(shop)})
+
+
+def container(*mounts: ForeignMount) -> ForeignContainer:
+    return ForeignContainer("c", "old", "running", labels={COMPOSE_SERVICE_LABEL: "web"}, mounts=mounts)
+
+
+def test_mounts_correspond_by_their_target(shop: Path) -> None:
+    project = with_volumes(shop, "data:/named", "/anonymous", "./db:/db", "./site:/site:ro", "${PWD}/up:/up:ro")
+    old = container(
+        ForeignMount("volume", "shop_data", "/named"),
+        ForeignMount("volume", ANONYMOUS, "/anonymous"),
+        ForeignMount("volume", "b" * 64, "/image"),
+        *(ForeignMount("bind", f"/srv/shop/{name}", f"/{name}", name == "db") for name in ("db", "site", "up")),
+    )
+    matched = match_mounts(project, old, ["/image"])
+    assert (matched.named, matched.anonymous) == ({"/named": "shop_data"}, {"/anonymous": ANONYMOUS})
+    assert (matched.of_image, matched.differing) == ({"/image": "b" * 64}, [])
+    assert [(each.portable, each.source, each.is_sent) for each in matched.paths] == [
+        ("./db", "/srv/shop/db", False), ("./site", "/srv/shop/site", True), ("./up", "/srv/shop/up", False),
+    ]  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("volumes", "old"),
+    [
+        (["data:/data"], ForeignMount("volume", "other_data", "/data")),
+        (["data:/data"], ForeignMount("bind", "/srv/data", "/data")),
+        (["/mnt/data:/data"], ForeignMount("bind", "/srv/data", "/data")),
+        ([], ForeignMount("volume", "shop_data", "/data")),
+    ],
+)
+def test_other_data_than_the_files_name_is_noticed(shop: Path, volumes: list[str], old: ForeignMount) -> None:
+    assert match_mounts(with_volumes(shop, *volumes), container(old), ["/data"]).differing == ["/data"]
+
+
+@pytest.mark.parametrize("is_on_server", [False, True])
+def test_every_copy_mounts_the_servers_data(shop: Path, is_on_server: bool) -> None:
+    server = str(shop) if is_on_server else "/srv/shop"
+    project = with_volumes(shop, "./db:/db", "${PWD}/db/wal:/wal:ro", "./dbx:/new", "/anonymous", "/srv/x:/x")
+    moved = MovedIn({"./db": f"{server}/db"}, {"web": {"/anonymous": ANONYMOUS}}, (), is_finished=True)
+    translation = translate(with_moved_data(project, moved))
+    mounts = translation.stack.services[0]["TaskTemplate"]["ContainerSpec"]["Mounts"]
+    sources = {mount["Target"]: mount["Source"] for mount in mounts}
+    assert sources.pop("/new").startswith("shop_dbx-")
+    assert sources == {"/db": f"{server}/db", "/wal": f"{server}/db/wal", "/anonymous": ANONYMOUS, "/x": "/srv/x"}
+    assert not any("write ./" in notice for notice in translation.notices)
+
+
+@pytest.mark.parametrize(
+    ("setting", "config", "names"),
+    [
+        ("environment: {A: '${A:-}', TZ: UTC}", {"Env": ["A=secret", "TZ=UTC", "PATH=/bin"]}, ["A"]),
+        ("environment: [A]", {"Env": ["A=secret", "PATH=/bin"]}, ["A"]),
+        ("environment: [A, PATH]", {"Env": ["A", "PATH"]}, []),
+        ("environment: {PATH: /opt}", {"Env": ["PATH=/opt"]}, []),
+        ("command: serve --password ${A:-none}", {"Cmd": ["serve", "--password", "x"]}, ["those in its command"]),
+        ("command: serve --password ${A:-none}", {"Cmd": ["serve", "--password", "none"]}, []),
+        ("command: serve --edited", {"Cmd": ["serve"]}, []),
+        ("labels: ['rule=Host(${A:-})']", {"Labels": {"rule": "Host(shop)"}}, ["those in its labels"]),
+        ("ports: ['${A:-80}:80']", {}, ["those in its ports"]),
+        ("ports: ['${A:-8080}:80']", {}, []),
+    ],
+)
+def test_what_variables_change_is_named(setting: str, config: dict[str, Any], names: list[str]) -> None:
+    bindings = {"PortBindings": {"80/tcp": [{"HostPort": "8080"}]}}
+    old = {"Config": {"Image": "web:latest", "Env": ["PATH=/bin"], **config}, "HostConfig": bindings}
+    project = loaded({"compose.yaml": web(setting)})
+    assert list(differing(project, "web", old, {"Config": {"Env": ["PATH=/bin"]}})) == names
+
+
+@pytest.mark.parametrize(
+    ("mount", "is_refused"),
+    [
+        (ForeignMount("volume", "shop_data", "/x"), True),
+        (ForeignMount("volume", "shop_data", "/x", is_writable=False), False),
+        (ForeignMount("bind", "/srv/data", "/var/lib/postgresql/data"), True),
+        (ForeignMount("bind", "/srv/data", "/media"), False),
+    ],
+)
+def test_another_writer_of_a_volume_or_a_database_is_refused(mount: ForeignMount, is_refused: bool) -> None:
+    hosts = [ForeignHost("id", "h2", containers=(container(mount),))]
+    query = ForeignQuery("shop", ("shop_data",), ("/srv/data",))
+    if not is_refused:
+        require_no_writers(hosts, query)
+        return
+    with pytest.raises(CliError, match=r"old on h2 writes to .* run 'docker stop old' there first"):
+        require_no_writers(hosts, query)
