@@ -23,7 +23,7 @@ def test_operators_change_only_services_networks_secrets_and_configs() -> None:
     backups = {"BackupVolume", "RestoreVolume", "VerifyBackup", "DownloadBackup", "RemoveBackup"}
     backups |= {"BackupProject", "PlanRestore", "RestoreProject"}
     volumes = {"UpdateVolume", "PlanFailover", "FailoverVolume", "CancelOperation"}
-    directories = {"RecordVolume", "SyncVolume"}
+    directories = {"RecordVolume", "SyncVolume", "RecordPaths"}
     domains = {"RenewDomain", "ReleaseDomain"}
     others = backups | volumes | directories | domains | {"StopService", "StartService", "PullService"}
     assert free - others == {verb + kind for kind in kinds for verb in verbs} - {"UpdateNetwork"}
