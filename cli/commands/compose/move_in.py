@@ -11,6 +11,7 @@ from pyswarm.cli.api.stack_objects import listed
 from pyswarm.cli.commands.compose.down import remove_project
 from pyswarm.cli.commands.compose.selection import Selection, checked_project, selection_of
 from pyswarm.cli.composefile.project.model import Project
+from pyswarm.cli.deploy.move_in.backup import back_up
 from pyswarm.cli.deploy.move_in.bridges import SharedBridges
 from pyswarm.cli.deploy.move_in.guard import left_bridges, remove_bridges, silent_hosts
 from pyswarm.cli.deploy.move_in.hosts import NodeEngine
@@ -20,12 +21,10 @@ from pyswarm.cli.deploy.move_in.plan import MovePlan, plan_lines, plan_move, pre
 from pyswarm.cli.deploy.move_in.record import Move, forget_move, save_move
 from pyswarm.cli.deploy.move_in.survey import survey
 from pyswarm.cli.deploy.plan import Planner
-from pyswarm.cli.deploy.project_data.requests import ask, operation
 from pyswarm.cli.deploy.stack.takeover import Takeover
 from pyswarm.cli.parsing.base import is_confirmed
 from pyswarm.cli.shared.errors import CliError, Detached, NoDaemon, ReportedError, UsageError
 from pyswarm.cli.shared.output import emit, emit_lines, note, warn
-from pyswarm.cli.tasks.progress.operation import wait_ended
 from pyswarm.cli.tasks.states import has_ended
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.text import escaped
@@ -72,7 +71,7 @@ def moving_in(client: Client, options: dict[str, Any], command: str, *, asks: bo
                 raise
             mover.go_back(exc, again)
         mover.bridges.attach_standalone()
-        _back_up(client, project.name)
+        back_up(client, project.name)
         _finish(client, project, found.move)
     except (NoDaemon, Detached, KeyboardInterrupt):
         if mover.has_begun:
@@ -137,23 +136,6 @@ class _Mover:
         for container in NodeEngine(self._client, self._survey.host.id).get("/containers/json"):
             if (container["Labels"] or {}).get(STACK_LABEL) == self._name:
                 raise CliError(f"the container {container['Id'][:12]} still runs on {self._survey.host.hostname}")
-
-
-def _back_up(client: Client, project: str) -> None:
-    """Within the limits of the default schedule. The project runs, so a failure is no reason to go back."""
-    try:
-        answer = ask(client, project, "backup", {"IsForDeployment": True})
-        problems = [part["Reason"] for part in answer.get("LeftOut", ())]
-        if begun := answer.get("Operations", ()):
-            emit("Backing up the data")
-        for ended in (wait_ended(client, operation(client, each)) for each in begun):
-            if ended["State"] != "completed":
-                problems.append(ended["Error"] or f"the backup of {ended['Name']} was cancelled")
-    except NoDaemon:
-        raise
-    except CliError as exc:
-        problems = [str(exc)]
-    warn(None, [escaped(f"not all data is backed up yet: {problem}") for problem in problems])
 
 
 def _finish(client: Client, project: Project, move: Move) -> None:

@@ -19,6 +19,7 @@ from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.specs.digests import ImageResolver
 from pyswarm.common.docker.foreign import COMPOSE_NUMBER_LABEL
 from pyswarm.common.text import abridged, is_number
+from pyswarm.common.types.volume import is_anonymous
 from pyswarm.common.volume_names import on_host
 
 
@@ -147,7 +148,7 @@ def plan_lines(plan: MovePlan) -> Iterator[str]:
     data = [
         *(f"{on_host(hostname, source)}, as {portable}" for portable, source in sorted(survey.move.paths.items())),
         *(on_host(hostname, path) for path in _absolute_paths(plan)),
-        *(f"volume {name}" for name in sorted(_volume_names(survey))),
+        *(f"volume {name[:12] if is_anonymous(name, {}) else name}" for name in sorted(_volume_names(survey))),
         *(f"volume {each.name[:12]}, as {each.target} of {each.slot}" for each in plan.image_volumes),
     ]
     if data:
