@@ -24,10 +24,11 @@ def test_paths_move_with_their_project_and_are_restored_from_a_backup(cluster: C
         assert (project.hosts(), project.contents()) == ({"h2"}, first)
 
         (cluster.lab.srv("h2") / "notes/data/rows").write_text("mistake\n")
-        pyswarm(cluster, "volume", "restore", "--replace", "--force", backup, DIRECTORY)
+        replaced = pyswarm(cluster, "volume", "restore", "--replace", backup, DIRECTORY).split()[-1]
         assert project.contents() == first
     finally:
         project.compose("down", "-v")
-    pyswarm(cluster, "volume", "rm", *(f"h2:{path}" for path in PATHS))
+    pyswarm(cluster, "volume", "rm", replaced, *PATHS)
+    pyswarm(cluster, "backup", "rm", backup)
     kept = [path.read_text() for host in ("h4", "h2") for path in cluster.lab.srv(host).glob("notes/data*/rows")]
     assert sorted(kept) == ["first\n", "first\n", "mistake\n"]

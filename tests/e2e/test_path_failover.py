@@ -28,7 +28,7 @@ def test_three_failovers_in_a_row(swarm: Cluster, tmp_path: Path) -> None:
         project.write(f"saved-{number}")
         saved = project.contents()
         for path in PATHS:
-            pyswarm(swarm, "volume", "backup", "--to", "h1", path)
+            pyswarm(swarm, "volume", "backup", path)
         project.write(f"unsent-{number}")
         swarm.lab.off(lost)
         pyswarm(swarm, "node", "failover", "--force", lost)
@@ -39,7 +39,10 @@ def test_three_failovers_in_a_row(swarm: Cluster, tmp_path: Path) -> None:
     project.compose("up", "--wait")
     assert (project.hosts(), project.contents()) == ({"h3"}, saved)
     copies = [path for host in ("h2", "h3") for path in swarm.lab.srv(host).glob("notes/data*/rows")]
-    assert sorted(path.read_text().split()[-1] for path in copies) == ["saved-2", *(f"unsent-{n}" for n in range(3))]
+    assert sorted(path.read_text().split()[-1] for path in copies) == [
+        "saved-2",
+        *(f"unsent-{n}" for n in range(3)),
+    ]
 
 
 def test_a_task_waits_until_its_disk_is_mounted_again(swarm: Cluster, tmp_path: Path) -> None:

@@ -34,6 +34,7 @@ import of_mounts
 import of_nat
 import of_operations
 import of_orchestrator
+import of_path_files
 import of_projects
 import of_provision
 import of_proxy_path
@@ -102,6 +103,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_mounts.MUTANTS,
     *of_image_volumes.MUTANTS,
     *of_data_walks.MUTANTS,
+    *of_path_files.MUTANTS,
     *of_projects.MUTANTS,
     *of_compose_keys.MUTANTS,
     *of_compose_up.MUTANTS,

@@ -156,9 +156,8 @@ class Sources:
             begun = {}
             for name in sorted(names):
                 with noting(errors, name):
-                    path = await self._volumes.path_of(name)
                     files = await self._volumes.files(name, mount_points.get(name, ""))
-                    aliases[name] = {name, path, str(files.path)} if path else {name}
+                    aliases[name] = {name, str(files.path)} if files.is_host_path else {name}
                     begun[name] = await self._copy_of(name, files, cleanup)
             made = await copy_together(begun, pause, errors)
             for name in made:

@@ -151,7 +151,9 @@ class HostVolumes:
     async def directory(self, name: str) -> Path:
         """The directory with the files of a volume of either kind. Raises NotFound, and FailedPrecondition for one
         whose files are elsewhere."""
-        found = await self.all(name)
+        return await self._directory(name, await self.all(name))
+
+    async def _directory(self, name: str, found: Sequence[VolumeInfo]) -> Path:
         if not found:
             raise NotFound(f"get {excerpt(name)}: no such volume")
         if found[0].usage is not None:
@@ -162,17 +164,15 @@ class HostVolumes:
             raise FailedPrecondition(f"the files of volume {name} are kept by its driver, not by the engine")
         return Path(found[0].mountpoint)
 
-    async def path_of(self, name: str) -> str:
-        """The user's path that a name stands for, also that of a volume with ``o: bind``; otherwise empty."""
-        if is_path(name):
-            return name
-        found = (v for v in await self._engine.volumes(name) if v.driver == "local" and not self.is_bind(v))
-        return next((bound_path(volume.options) for volume in found), "")
-
     async def files(self, name: str, mount_point: str = "") -> Files:
-        """Like ``directory``, but also for a path, which has to be on ``mount_point`` unless that is empty."""
-        path = await self.path_of(name)
-        return await self.paths.files(path, mount_point) if path else Files(await self.directory(name))
+        """Like ``directory``, but also for a volume with ``o: bind``, and for a path, which has to be on
+        ``mount_point`` unless that is empty."""
+        if is_path(name):
+            return await self.paths.files(name, mount_point)
+        found = await self.all(name)
+        if found and found[0].driver == "local" and (path := bound_path(found[0].options)):
+            return await self.paths.files(path)
+        return Files(await self._directory(name, found))
 
     async def create(self, name: str, settings: VolumeSettings, labels: Mapping[str, str]) -> Path:
         """Makes an empty volume of either kind and returns its directory. One with a size is incomplete until

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from pyswarm.agent.engine import Engine
 from pyswarm.agent.volumes.paths.inspection import Files, Inspector, Seen
-from pyswarm.agent.volumes.paths.staging import Staging, key_of, opened
+from pyswarm.agent.volumes.paths.staging import Staging, entry_of, key_of
 from pyswarm.common.docker.recorded_paths import FILE_LABEL, is_within
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, VolumeInUse
 from pyswarm.common.runtime.threads import run_in_own_thread
@@ -21,7 +21,6 @@ from pyswarm.common.system.durable import exchange_durably, rename_durably, writ
 from pyswarm.common.system.programs import output_of
 from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.volume import TaskVolume
-from pyswarm.common.volume_names import on_host
 
 T = TypeVar("T")
 
@@ -74,7 +73,7 @@ class HostPaths:
         """The files to copy. Raises FailedPrecondition if they are left out, missing or off ``mount_point``."""
         seen = await self._seen(path)
         if reason := seen.info.left_out or seen.why_missing(mount_point):
-            raise FailedPrecondition(f"{_ref(path)} cannot be copied, as it {reason}")
+            raise FailedPrecondition(f"{path} cannot be copied, as it {reason}")
         return seen.files
 
     async def require_for_task(self, volume: TaskVolume) -> None:
@@ -82,7 +81,7 @@ class HostPaths:
         seen = await self._seen(volume.name)
         if reason := seen.why_missing(volume.mount_point) if volume.has_data else seen.gap:
             raise FailedPrecondition(
-                f"{_ref(volume.name)} {reason}: mount its disk or put it back, or see 'pyswarm status'"
+                f"{volume.name} {reason}: mount its disk or put it back, or see 'pyswarm status'"
             )
 
     async def require_unused(self, path: str, *, tasks_may_run: bool, readers_may_run: bool = False) -> None:
@@ -90,7 +89,7 @@ class HostPaths:
         for user in await self._engine.path_users():
             may_run = (user.is_task and tasks_may_run) or (readers_may_run and not user.is_writable)
             if is_within(user.path, path) and not may_run:
-                raise VolumeInUse(f"container {user.container_name} uses {_ref(user.path)}: stop it first")
+                raise VolumeInUse(f"container {user.container_name} uses {user.path}: stop it first")
 
     # --- writing ---
 
@@ -99,9 +98,9 @@ class HostPaths:
         unless the new data ``replaces`` that."""
         seen = await self._seen(path)
         if seen.info.refusal:
-            raise FailedPrecondition(f"{_ref(path)} cannot be written, as it {seen.info.refusal}")
+            raise FailedPrecondition(f"{path} cannot be written, as it {seen.info.refusal}")
         if seen.info.state is PathState.DATA and not replaces:
-            raise AlreadyExists(f"{_ref(path)} is not empty: move it away, or choose another node")
+            raise AlreadyExists(f"{path} is not empty: move it away, or choose another node")
         return seen
 
     async def begin(self, path: str, labels: Mapping[str, str], *, replaces: bool = False) -> None:
@@ -109,7 +108,7 @@ class HostPaths:
         seen, is_file = await self.require_writable(path, replaces=replaces), FILE_LABEL in labels
         is_empty = seen.info.state is PathState.EMPTY
         if is_empty and seen.info.is_file and not is_file and not replaces:
-            raise FailedPrecondition(f"{_ref(path)} is a file, but the data is a directory: remove the file")
+            raise FailedPrecondition(f"{path} is a file, but the data is a directory: remove the file")
         await self.discard(path)
         # An empty directory may be another file system than its parent. Tasks may still fill one that is replaced.
         is_inside = is_empty and not is_file and (seen.is_mount_point or not replaces)
@@ -149,27 +148,27 @@ class HostPaths:
                 await output_of(["rm", "-rf", "--one-file-system", "--", holder / staging.name])
 
     async def rename(self, path: str, new_path: str) -> None:
-        """Gives the path another name in its directory. The caller has checked ``require_writable``."""
+        """Gives the path another name on its file system. The caller has checked ``require_writable``."""
 
         def work() -> None:
-            with opened(Path(path).parent) as parent:
-                if os.path.lexists(target := parent / Path(new_path).name):
-                    raise AlreadyExists(f"{_ref(new_path)} exists already: move it away")
-                rename_durably(parent / Path(path).name, target)
+            with entry_of(path) as source, entry_of(new_path) as target:
+                if os.path.lexists(target):
+                    raise AlreadyExists(f"{new_path} exists already: move it away")
+                rename_durably(source, target)
 
         await _uninterrupted(work)
 
     async def exchange(self, path: str, other: str) -> None:
-        """Swaps two paths of one directory. The caller has checked ``require_writable`` for both."""
+        """Swaps two paths of one file system. The caller has checked ``require_writable`` for both."""
 
         def work() -> None:
-            with opened(Path(path).parent) as parent:
-                exchange_durably(parent / Path(path).name, parent / Path(other).name)
+            with entry_of(path) as first, entry_of(other) as second:
+                exchange_durably(first, second)
 
         try:
             await _uninterrupted(work)
         except OSError as exc:
-            raise FailedPrecondition(f"{_ref(path)} cannot be swapped with {other}: {exc.strerror}") from exc
+            raise FailedPrecondition(f"{path} cannot be swapped with {other}: {exc.strerror}") from exc
 
     async def inode(self, path: str) -> int:
         """Tells the path's data from that of another after a rename. Raises FailedPrecondition."""
@@ -190,10 +189,6 @@ class HostPaths:
         free = await run_in_own_thread(lambda: next(name for name in names if not os.path.lexists(name)), "paths")
         await self.rename(path, free)
         return free
-
-
-def _ref(path: str) -> str:
-    return on_host(os.uname().nodename, path)
 
 
 async def _uninterrupted(work: Callable[[], T]) -> T:

@@ -28,6 +28,8 @@ class Files(NamedTuple):
     path: Path
     is_file: bool = False
     excluded: tuple[Path, ...] = ()
+    #: Containers may have them by a bind mount, too.
+    is_host_path: bool = False
 
 
 class Seen(NamedTuple):
@@ -83,9 +85,9 @@ class Inspector:
             left_out=escaped(left_out),
             refusal=escaped(refusal),
         )
-        files = Files(Path(real), info.is_file, tuple(Path(mount.point) for mount in inside if mount.is_network))
+        shares = tuple(Path(mount.point) for mount in inside if mount.is_network)
         gap = next((_not_mounted(real, entry) for entry in absent if _hides_data(entry, real, state)), "")
-        return Seen(info, files, escaped(gap))
+        return Seen(info, Files(Path(real), info.is_file, shares, is_host_path=True), escaped(gap))
 
     def guess(self, path: str) -> Seen:
         """What can be said of a path whose file system does not answer."""

@@ -41,6 +41,13 @@ def opened(directory: Path, *, creates: bool = False) -> Iterator[Path]:
         yield Path(f"/proc/{os.getpid()}/fd/{descriptor}")
 
 
+@contextmanager
+def entry_of(path: str | Path) -> Iterator[Path]:
+    """The path, in its ``opened`` directory."""
+    with opened(Path(path).parent) as parent:
+        yield parent / Path(path).name
+
+
 class Staging:
     """The hidden directory of one path, which is inside or beside it."""
 
@@ -100,8 +107,7 @@ class Staging:
 
     def install(self, *, is_file: bool) -> None:
         """Gives the path the new data, or what an interrupted call has left of it. Overwrites no data."""
-        with suppress(NotFound), self.data() as data, opened(self._path.parent) as parent:
-            target = parent / self._path.name
+        with suppress(NotFound), self.data() as data, entry_of(self._path) as target:
             if not data.exists():
                 return
             if is_file:

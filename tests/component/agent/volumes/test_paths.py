@@ -165,6 +165,16 @@ async def test_a_swap_that_is_given_up_halfway_puts_the_data_back(host: PathHost
     assert tree(host.srv) == {"app": "", "app/rows": "old"}
 
 
+async def test_a_swap_with_a_path_in_another_directory_touches_no_third_one(host: PathHost) -> None:
+    name, other = str(filled(host.srv / "a" / "data")), str(filled(host.srv / "b" / "copy", "new"))
+    for namesake in ("a/copy", "b/data"):
+        filled(host.srv / namesake, "other")
+    swap = Swap(name=name, incoming=other, kept=other, inode=os.stat(other).st_ino)
+    await host.do(actions.SWAP_REPLACEMENT, swap)
+    rows = {path: text for path, text in tree(host.srv).items() if text}
+    assert rows == {"a/data/rows": "new", "b/copy/rows": "old", "a/copy/rows": "other", "b/data/rows": "other"}
+
+
 async def test_outdated_copies_are_renamed_and_never_overwritten(host: PathHost) -> None:
     order = ReplicaOrder(name=str(host.srv / "app"))
     for text, kept in (("first", "app-unsent"), ("second", "app-unsent-2")):
