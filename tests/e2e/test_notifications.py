@@ -1,6 +1,8 @@
-"""Three managers with the settings of ``swarm create`` mail their problems to a real SMTP server."""
+"""Three managers with the settings of ``swarm create`` mail their problems to a real SMTP server, and keep
+their records at a real BIND."""
 
 import json
+import os
 import queue
 import shlex
 import sys
@@ -12,11 +14,25 @@ from pathlib import Path
 
 import pytest
 from support import smtp_server
+from support.bind import SECRET, ZONE
 from support.created_swarm import CreatedSwarm, installed_hosts
 from support.smtp_server import Mail, mail_url
 from support.volume_commands import pyswarm
+from support.zones import wait_named, zone_at_bind
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
+
+SHOP = f"shop.{ZONE}"
+_RELEASE = """
+services:
+  db: {{environment: {{RELEASE: "{number}"}}}}
+  site:
+    image: busybox:latest
+    command: [httpd, -f]
+    init: true
+    environment: {{RELEASE: "{number}"}}
+    labels: {{pyswarm.domain: {name}}}
+"""
 
 
 @contextmanager
@@ -34,33 +50,57 @@ def inbox_on(swarm: CreatedSwarm, host: str) -> Iterator[queue.Queue[Mail]]:
             server.kill()
 
 
-@pytest.mark.timeout(1200)
+def deploy_release(swarm: CreatedSwarm, number: int) -> None:
+    """Replaces the tasks of the database, and of a site with a domain."""
+    project, release = swarm.directory / "compose.yaml", swarm.directory / "release.yaml"
+    release.write_text(_RELEASE.format(number=number, name=SHOP))
+    pyswarm(swarm, "compose", "--file", str(project), "--file", str(release), "up")
+
+
+def report(event: str, cut_s: float) -> None:
+    print(
+        f"from the power cut to {event}: {time.monotonic() - cut_s:.0f} s, at a load of {os.getloadavg()[0]:.1f}"
+    )
+
+
+@pytest.mark.timeout(1500)
 def test_the_leader_with_the_database_is_lost_and_then_the_quorum(tmp_path: Path) -> None:
     with installed_hosts("notify", tmp_path) as swarm, inbox_on(swarm, "h1") as inbox:
         swarm.create()
         pyswarm(swarm, "notify", "add", "ops", mail_url(2525, "s3cret@example.org", swarm.lab.ip("h1")))
         pyswarm(swarm, "notify", "test")
         assert inbox.get(timeout=10)["subject"] == "[pyswarm] TEST: Notifications to ops work"
-        swarm.deploy()
-        swarm.write("order")
-        swarm.back_up()
-        swarm.wait_for_standby()
-        swarm.have_lead("h3")
+        with zone_at_bind(swarm, tmp_path) as dns:
+            foreign = dns.records()
+            swarm.deploy()
+            swarm.write("order")
+            swarm.back_up()
+            for number in range(10):
+                deploy_release(swarm, number)
+            swarm.wait_for_standby()
+            wait_named(swarm, dns, SHOP, swarm.hosts, 90)
+            swarm.have_lead("h3")
+            assert not list(inbox.queue)
 
-        cut_s = time.monotonic()
-        swarm.lab.off("h3")
-        mail = inbox.get(timeout=180)
-        print(f"from the power cut to the mail: {time.monotonic() - cut_s:.0f} s\n{mail['text']}")
-        assert mail["subject"] == "[pyswarm] ERROR: Manager h3 is down"
-        (command,) = (line for line in mail["text"].splitlines() if line.startswith("$ "))
-        pyswarm(swarm, *shlex.split(command)[2:], "--force")
-        assert [each.strip() for each in swarm.orders()] == ["order", "order"]
+            cut_s = time.monotonic()
+            swarm.lab.off("h3")
+            wait_named(swarm, dns, SHOP, ["h1", "h2"], 90)
+            report("BIND without the address", cut_s)
+            mail = inbox.get(timeout=180)
+            report("the mail", cut_s)
+            print(mail["text"])
+            assert mail["subject"] == "[pyswarm] ERROR: Manager h3 is down"
+            (command,) = (line for line in mail["text"].splitlines() if line.startswith("$ "))
+            pyswarm(swarm, *shlex.split(command)[2:], "--force")
+            assert [each.strip() for each in swarm.orders()] == ["order", "order"]
 
-        swarm.lab.up(3)
-        mail = inbox.get(timeout=300)
-        print(mail["text"])
-        assert "RESOLVED: Manager h3 is down\n" in mail["text"].replace("\r", "")
-        assert "Node h3 is back." in mail["text"]
+            swarm.lab.up(3)
+            mail = inbox.get(timeout=300)
+            print(mail["text"])
+            assert "RESOLVED: Manager h3 is down\n" in mail["text"].replace("\r", "")
+            assert "Node h3 is back." in mail["text"]
+            wait_named(swarm, dns, SHOP, swarm.hosts, 120)
+            assert dns.records() == foreign | {f"{SHOP}. 60 A {swarm.lab.ip(host)}" for host in swarm.hosts}
 
         swarm.lab.off("h2", "h3")
         mail = inbox.get(timeout=180)
@@ -68,4 +108,4 @@ def test_the_leader_with_the_database_is_lost_and_then_the_quorum(tmp_path: Path
         assert "force-new-cluster" not in mail["text"]
         logs = list(swarm.lab.datadir.glob("h?/*.log"))
         assert logs
-        assert not [log for log in logs if b"s3cret" in log.read_bytes()]
+        assert not [log for log in logs for secret in ("s3cret", SECRET) if secret.encode() in log.read_bytes()]

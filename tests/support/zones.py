@@ -6,6 +6,7 @@ from pathlib import Path
 
 from support.bind import KEY, ZONE, Bind, bind
 from support.cluster import Cluster
+from support.env import wait_until
 from support.outside import Outside
 
 
@@ -34,3 +35,8 @@ def zone_at_bind(cluster: Cluster, directory: Path) -> Iterator[Bind]:
             labels = ("--label-rm=pyswarm.public-addr", "--availability=active")
             for argv in (*undo, *(("node", "update", *labels, host) for host in cluster.hosts)):
                 lab.sh(cluster.ask, "pyswarm", *argv, check=False)
+
+
+def wait_named(cluster: Cluster, server: Bind, name: str, hosts: list[str], timeout_s: float = 30) -> None:
+    addrs = set(map(cluster.lab.ip, hosts))
+    wait_until(lambda: server.lookup(name) == addrs, timeout_s, f"{name} has the addresses of {hosts}")
