@@ -37,6 +37,8 @@ class Zone(Object, frozen=True):
     #: before it is published, and forgotten after it was removed.
     addrs: dict[str, tuple[str, ...]] = {}
     challenges: dict[str, tuple[str, ...]] = {}
+    #: The addresses that names had before the swarm took them over, and get back when it no longer uses them.
+    originals: dict[str, tuple[str, ...]] = {}
     #: The records of others that each name of the swarm has, such as ``CNAME example.net``.
     conflicts: dict[str, str] = {}
     withdrawals: tuple[Withdrawal, ...] = ()
@@ -47,6 +49,8 @@ class Zone(Object, frozen=True):
     #: The end of the last attempt to bring the records up to date, and why it failed. None after a new spec.
     checked_at: datetime | None = None
     error: str = ""
+    #: From a restore of the swarm until the zone is added again: the original swarm may still keep its records.
+    is_paused: bool = False
 
 
 class ZoneHost(Object, frozen=True, kw_only=True, omit_defaults=False):

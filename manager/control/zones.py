@@ -57,7 +57,7 @@ class ZoneControl:
         def build(tx: Transaction) -> None:
             _secret(tx.view, request.secret)
             if stored := tx.view.zones.get(name):
-                tx.update(replace(stored, spec=spec, checked_at=None, error=""))
+                tx.update(replace(stored, spec=spec, checked_at=None, error="", is_paused=False))
             elif len(tx.view.zones) >= MAX_ZONES:
                 raise FailedPrecondition(f"the swarm has {MAX_ZONES} zones already, and no more are possible")
             else:

@@ -107,6 +107,9 @@ async def carry_out(store: Store, path: Path, node_id: str, manager_addr: str) -
                 tx.update(changed)
         if order.restored:
             _end_operations(tx)
+            # A rehearsal would point the names of the original swarm at its own hosts.
+            for zone in list(tx.view.zones.values()):
+                tx.update(replace(zone, is_paused=True, error="paused, as the swarm was restored from a backup"))
             if tx.view.cluster is not None and tx.can_store(features.OUTDATED_COPIES):
                 tx.update(replace(tx.view.cluster, restored_at=tx.now))
         mark_restored(tx)

@@ -11,7 +11,20 @@ from pyswarm.manager.store.state import View
 def zone_problems(view: View) -> Iterator[Problem]:
     """A user who is limited to stacks has no zones in ``view``."""
     for zone in view.zones.values():
-        if zone.error:
+        if zone.is_paused:
+            options = ["--provider", zone.spec.provider, "--secret", secret_name(view, zone)]
+            options += ["--server", zone.spec.server] if zone.spec.server else []
+            yield Problem(
+                id=f"domain/{zone.name}/zone",
+                severity=Severity.WARNING,
+                kind="domain",
+                name=zone.name,
+                title=f"The DNS records of {zone.name} are not updated after a restore",
+                cause="They still name the hosts of the original swarm, which may be running.",
+                remedy="If this swarm replaces the original one, add the zone again.",
+                commands=(command("domain", "zone", "add", zone.name, *options),),
+            )
+        elif zone.error:
             replace_secret = command("secret", "update", secret_name(view, zone), "FILE")
             yield Problem(
                 id=f"domain/{zone.name}/zone",

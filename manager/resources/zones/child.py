@@ -8,12 +8,22 @@ from copy import deepcopy
 from functools import cache, partial
 from typing import Any
 
+from octodns import idna
 from octodns.provider.plan import Plan
 from octodns.record import Create, Delete, Record, Update
 from octodns.zone import Zone
 
 from pyswarm.common.runtime.python_child import serve
-from pyswarm.manager.resources.zones.protocol import CLOUDFLARE, HETZNER, TTL_S, Change, RecordSet, Reply, Request
+from pyswarm.manager.resources.zones.protocol import (
+    CHALLENGE_LABEL,
+    CLOUDFLARE,
+    HETZNER,
+    TTL_S,
+    Change,
+    RecordSet,
+    Reply,
+    Request,
+)
 
 _TYPES = frozenset({"A", "AAAA", "ALIAS", "CNAME", "NS", "TXT"})
 _TIMEOUT_S = 10
@@ -23,9 +33,10 @@ def handle(request: Request) -> Reply:
     """Does what the leader asks."""
     try:
         provider, zone = _provider(request), Zone(f"{request.zone}.", [])
+        _skip_other_records(provider)
         provider.populate(zone, lenient=True)
         found = {(record.fqdn[:-1].lower(), record._type): record for record in zone.records}
-        records = {key: _record_set(*key, record) for key, record in found.items() if key[1] in _TYPES}
+        records = {key: _record_set(*key, record) for key, record in found.items()}
         if request.provider == CLOUDFLARE:
             nameservers = provider.zones.get(zone.name, {}).get("name_servers", ())
         else:
@@ -42,6 +53,19 @@ def handle(request: Request) -> Reply:
         return Reply(tuple(records.values()), tuple(nameservers))
     except Exception as exc:  # noqa: BLE001 - the providers' errors have no common base
         return Reply(error=(str(exc) or type(exc).__name__).replace(request.credentials.secret, "***"))
+
+
+def _skip_other_records(provider: Any) -> None:
+    """One record that octoDNS cannot parse, such as a TXT record that is not UTF-8, would fail the whole zone."""
+
+    def matters(record: Any) -> bool:
+        name, kind = (record["name"], record["type"]) if isinstance(record, dict) else (record.name, record._type)
+        return kind in _TYPES and (kind != "TXT" or name.lower().startswith(CHALLENGE_LABEL))
+
+    read = provider.zone_records
+    provider.zone_records = lambda *args, **kwargs: list(filter(matters, read(*args, **kwargs)))
+    # So would a name in Punycode that IDNA 2008 forbids, such as an emoji. Nothing here needs it decoded.
+    idna.decode = str
 
 
 def _record_set(name: str, kind: str, record: Any) -> RecordSet:

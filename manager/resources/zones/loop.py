@@ -84,7 +84,8 @@ class ZoneLoop(StoreLoop):
         self.wake_in(self._check_at_s - now_s)
 
     def _check(self, view: View, now_s: float) -> None:
-        self._progress = {zone.id: self._progress.get(zone.id) or _Progress() for zone in view.zones.values()}
+        zones = [zone for zone in view.zones.values() if not zone.is_paused]
+        self._progress = {zone.id: self._progress.get(zone.id) or _Progress() for zone in zones}
         for name in self._jobs.keys() - self._progress.keys():
             self._jobs[name].cancel()
         nodes = tuple(view.nodes.values()) if self._progress else ()
@@ -94,7 +95,7 @@ class ZoneLoop(StoreLoop):
         healthy_for_s = self._ages(self._healthy_since_s, healthy, hosts.ADD_AFTER_S, now_s)
         broken_for_s = self._ages(self._broken_since_s, broken, hosts.DROP_AFTER_S, now_s)
         used = plan.names_by_zone(view)
-        for zone in view.zones.values():
+        for zone in zones:
             progress, names = self._progress[zone.id], used.get(zone.id, set())
             unused_for_s = self._ages(progress.unused_since_s, zone.addrs.keys() - names, KEEP_UNUSED_S, now_s)
             names |= {name for name, age_s in unused_for_s.items() if age_s < KEEP_UNUSED_S}

@@ -11,10 +11,18 @@ from msgspec.structs import replace
 
 from pyswarm.common.domains import names_of, wildcard_of
 from pyswarm.common.public_addrs import known_addrs
-from pyswarm.common.text import abridged
+from pyswarm.common.text import MAX_HOSTNAME_CHARS, abridged
 from pyswarm.common.types.zone import Withdrawal, Zone
 from pyswarm.manager.resources.zones.hosts import address_of, published_addrs
-from pyswarm.manager.resources.zones.protocol import DNS_PORT, TTL_S, Change, RecordSet, Reply, Request
+from pyswarm.manager.resources.zones.protocol import (
+    CHALLENGE_LABEL,
+    DNS_PORT,
+    TTL_S,
+    Change,
+    RecordSet,
+    Reply,
+    Request,
+)
 from pyswarm.manager.store.state.view import View
 
 Values = dict[str, tuple[str, ...]]
@@ -41,6 +49,7 @@ class Plan(NamedTuple):
     changes: tuple[Change, ...]
     addrs: Values
     challenges: Values
+    originals: Values
     conflicts: dict[str, str]
     replaced_ttl_s: int
 
@@ -64,7 +73,7 @@ def names_by_zone(view: View) -> dict[str, set[str]]:
 
 def challenge_name(name: str) -> str:
     """Where the CA looks for the answer to a DNS-01 challenge. A wildcard shares it with the rest of its name."""
-    return f"_acme-challenge.{name.removeprefix('*.')}"
+    return f"{CHALLENGE_LABEL}.{name.removeprefix('*.')}"
 
 
 def wanted_records(view: View, zone: Zone, names: Collection[str], addrs: tuple[str, ...]) -> Wanted:
@@ -75,6 +84,8 @@ def wanted_records(view: View, zone: Zone, names: Collection[str], addrs: tuple[
         {challenge_name(record.name): (record.order.txt_value,)}
         for record in view.domain_certificates.values()
         if record.is_used and record.order and record.order.txt_value and zone_of(view, record.name) is zone
+        # A record that cannot exist would fail the changes of all names.
+        if len(challenge_name(record.name)) <= MAX_HOSTNAME_CHARS
     ]
     return Wanted(
         frozenset(names), addrs, _merged(*answers), host_addrs, frozenset().union(*map(known_addrs, nodes))
@@ -106,7 +117,7 @@ def plan_changes(zone: Zone, wanted: Wanted, records: Sequence[RecordSet]) -> Pl
         present, owned = set(found.get((name, "A"), ())), set(zone.addrs.get(name, ()))
         foreign = present - owned - wanted.host_addrs
         if name not in wanted.names:
-            keep(name, "A", (), present - owned)
+            keep(name, "A", (), (present - owned) | wanted.host_addrs.intersection(zone.originals.get(name, ())))
         elif detour := _detour(zone.name, name, found):
             if detour.removeprefix("CNAME ") not in wanted.names:
                 conflicts[name] = detour
@@ -125,7 +136,12 @@ def plan_changes(zone: Zone, wanted: Wanted, records: Sequence[RecordSet]) -> Pl
             conflicts[name] = detour
     changed = {(change.name, change.type) for change in changes}
     ttls_s = [record.ttl_s for record in records if record.type == "A" and (record.name, "A") in changed]
-    return Plan(tuple(changes), addrs, challenges, conflicts, max(ttls_s, default=0))
+    originals = {
+        name: values
+        for name in addrs
+        if (values := zone.originals.get(name) if name in zone.addrs else found.get((name, "A")))
+    }
+    return Plan(tuple(changes), addrs, challenges, originals, conflicts, max(ttls_s, default=0))
 
 
 def before_changes(zone: Zone, plan: Plan, now: datetime) -> Zone:
@@ -139,6 +155,7 @@ def before_changes(zone: Zone, plan: Plan, now: datetime) -> Zone:
         zone,
         addrs=_merged(zone.addrs, plan.addrs, adopted),
         challenges=_merged(zone.challenges, plan.challenges),
+        originals=zone.originals | plan.originals,
         cached_until=max(zone.cached_until, now + timedelta(seconds=plan.replaced_ttl_s)),
     )
 
@@ -146,7 +163,9 @@ def before_changes(zone: Zone, plan: Plan, now: datetime) -> Zone:
 def after_changes(zone: Zone, wanted: Wanted, plan: Plan, now: datetime) -> Zone:
     """The zone as it is stored once its records are up to date."""
     cached_until = max(zone.cached_until, now + timedelta(seconds=plan.replaced_ttl_s))
-    after = replace(zone, addrs=plan.addrs, challenges=plan.challenges, conflicts=plan.conflicts)
+    after = replace(
+        zone, addrs=plan.addrs, challenges=plan.challenges, originals=plan.originals, conflicts=plan.conflicts
+    )
     absent = wanted.host_addrs - published_addrs(after)
     withdrawals = {each.addr: each for each in zone.withdrawals}
     withdrawals |= {addr: Withdrawal(addr, now, cached_until) for addr in published_addrs(zone)}

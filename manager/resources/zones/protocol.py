@@ -4,6 +4,7 @@ import msgspec
 
 CLOUDFLARE, HETZNER, RFC2136 = PROVIDERS = ("cloudflare", "hetzner", "rfc2136")
 DNS_PORT = 53
+CHALLENGE_LABEL = "_acme-challenge"
 #: The lowest that Cloudflare and Hetzner accept.
 TTL_S = 60
 

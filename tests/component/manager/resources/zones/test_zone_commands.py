@@ -1,10 +1,12 @@
 """``domain zone``, through the real client, gateway, manager and child process, against BIND."""
 
 import asyncio
+import shlex
 from collections.abc import AsyncIterator, Iterator
 from contextlib import suppress
 from pathlib import Path
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 from support.bind import KEY, READ_ONLY_KEY, SECRET, ZONE, Bind, bind
@@ -15,6 +17,7 @@ from pyswarm.common.formats import NEWEST_FORMAT
 from pyswarm.common.node_formats import with_format
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import NodeState, NodeStatus
+from pyswarm.manager.cluster.membership.rescue import RescueOrder, carry_out
 from pyswarm.manager.monitoring.status.zones import zone_problems
 from pyswarm.manager.resources.zones.loop import ZoneLoop
 
@@ -117,3 +120,27 @@ async def test_the_secret_of_a_zone_is_kept_to_admins(world: StackWorld, server:
     assert "has no TSIG key" in (await world.admin("POST", update, file_spec(name, "shop", "nonsense"))).text
     assert "in use by the DNS zone" in (await world.admin("DELETE", f"/secrets/{secret.id}")).text
     assert (await world.operator("DELETE", f"/pyswarm/zones/{ZONE}")).status == 403
+
+
+async def test_records_that_octodns_cannot_parse_stop_nothing(world: StackWorld, server: Bind) -> None:
+    server.update(rf'add old.{ZONE} 60 TXT "gr\252n"', f"add xn--ls8h.{ZONE} 60 A 203.0.113.5")
+    foreign = server.records()
+    assert await deploy(world, "web", f"xn--a.{ZONE}") == ""
+    assert await add_zone(world, server.server, KEY) == (0, f"{ZONE}\n", "")
+    assert server.records() == foreign | {f"xn--a.{ZONE}. 60 A {H1}"}
+
+
+async def test_a_restored_swarm_changes_nothing_until_it_is_told(
+    world: StackWorld, server: Bind, tmp_path: Path
+) -> None:
+    await add_zone(world, server.server, KEY)
+    (node,) = world.store.view.nodes.values()
+    order = tmp_path / "order"
+    order.write_bytes(msgspec.msgpack.encode(RescueOrder("id", H1, restored=True)))
+    await carry_out(world.store, order, node.id, f"{H1}:2377")
+    await deploy(world, "web", ZONE)
+    assert "paused" in (await world.api.pyswarm("domain", "zone", "ls"))[1]
+
+    (problem,) = zone_problems(world.store.view)
+    assert (await world.api.pyswarm(*shlex.split(problem.commands[0])[1:]))[0] == 0
+    assert (server.lookup(ZONE), list(zone_problems(world.store.view))) == ({H1}, [])

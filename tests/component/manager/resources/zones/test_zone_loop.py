@@ -6,9 +6,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 from support.bind import ZONE
+from support.state_objects import add
 from support.zone_swarm import ZoneSwarm, host, zone_swarm
 
 from pyswarm.common.types import NodeAvailability, NodeDescription, NodeSpec, NodeState
+from pyswarm.common.types.domain_certificate import AcmeOrder, CertifiedKey, DomainCertificate
 from pyswarm.manager.monitoring.status.zones import zone_problems
 from pyswarm.manager.resources.zones.hosts import ADD_AFTER_S, DROP_AFTER_S
 from pyswarm.manager.resources.zones.loop import CHECK_INTERVAL_S, CONFLICT_INTERVAL_S, KEEP_UNUSED_S
@@ -184,3 +186,32 @@ async def test_a_wildcard_keeps_answering_for_a_name_that_has_records_below_it(s
         "*.us",
         "us",
     }
+
+
+async def test_an_adopted_name_is_given_back_as_it_was(swarm: ZoneSwarm) -> None:
+    swarm.put(WWW, "A", "192.0.2.1", "192.0.2.2")
+    await swarm.deploy(WWW)
+    await swarm.change_leader()
+    await swarm.remove("node", "h2")
+    assert swarm.hosts(WWW) == [1, 3]
+    await swarm.remove("service", WWW)
+    await swarm.wait(KEEP_UNUSED_S)
+    assert (swarm.hosts(WWW), list(swarm.zone.addrs), swarm.zone.originals) == ([1], [SHOP], {})
+
+
+async def test_a_challenge_whose_name_is_too_long_is_left_out(swarm: ZoneSwarm) -> None:
+    name, order = f"{'a.' * 115}{ZONE}", AcmeOrder(txt_value="abc")
+    await add(
+        swarm.store,
+        *(DomainCertificate(id=each, name=each, order=order, issued=CertifiedKey()) for each in (name, SHOP)),
+    )
+    await swarm.wait(0)
+    assert [name for name, kind in swarm.records if kind == "TXT"] == [f"_acme-challenge.{SHOP}"]
+
+
+async def test_a_paused_zone_is_not_even_read(swarm: ZoneSwarm) -> None:
+    await swarm.store.update(lambda tx: tx.update(replace(swarm.zone, is_paused=True)))
+    swarm.requests.clear()
+    await swarm.remove("node", "h2")
+    await swarm.wait(CHECK_INTERVAL_S)
+    assert swarm.requests == []
