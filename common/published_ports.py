@@ -5,8 +5,9 @@ from ipaddress import ip_address
 
 from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL
 from pyswarm.common.domain_options import parse_allow
+from pyswarm.common.domains import kept_by_rollback, labels_of
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.types import Endpoint, PortConfig, Task
+from pyswarm.common.types import Endpoint, PortConfig, ServiceSpec, Task
 
 #: By the TCP port on which they listen by default.
 _DATABASES = {
@@ -35,6 +36,24 @@ def allowed_networks(labels: Mapping[str, str]) -> tuple[str, ...]:
     """The networks of the clients that may reach the published ports; empty for all. Raises InvalidArgument."""
     text = labels.get(PORTS_ALLOW_LABEL, "").strip()
     return parse_allow(text, f"label {PORTS_ALLOW_LABEL}") if text else ()
+
+
+def allowed_by(spec: ServiceSpec) -> tuple[str, ...]:
+    """``allowed_networks`` of a service. Raises InvalidArgument also if the list would not hold for some port."""
+    allow = allowed_networks(labels_of(spec))
+    for port in spec.endpoint_spec.ports if allow and spec.endpoint_spec is not None else ():
+        if port.publish_mode == "host" and not port.published_port:
+            raise InvalidArgument(
+                f"{PORTS_ALLOW_LABEL} cannot protect port {port.target_port} in mode host while the engine "
+                "chooses its number: give it a published port"
+            )
+    return allow
+
+
+def opened_ports(before: ServiceSpec, after: ServiceSpec) -> Iterator[str]:
+    """The warning for an update that keeps publishing ports, but to everybody."""
+    if PORTS_ALLOW_LABEL in kept_by_rollback(before, after):
+        yield f"the update removes {PORTS_ALLOW_LABEL} from service {after.name}: everybody reaches its ports"
 
 
 def restricted_host_ports(task: Task) -> list[PortConfig]:

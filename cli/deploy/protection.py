@@ -17,6 +17,7 @@ from pyswarm.cli.specs.release import is_before
 from pyswarm.common.domain_protection import Site, closed_warnings, dropped_labels, exposed_paths, paths_to_close
 from pyswarm.common.domains import read_labels
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.published_ports import opened_ports
 from pyswarm.common.types import Domain, DomainOptions, ServiceSpec
 
 if TYPE_CHECKING:
@@ -47,7 +48,8 @@ def removed_protection(client: Client, present: Mapping[str, Service], steps: St
     sites = _sites(_specs_after(present, steps).values())
     for spec in steps.services:
         if service := present.get(spec["Name"]):
-            yield from dropped_labels(*(msgspec.convert(each, ServiceSpec) for each in (service["Spec"], spec)))
+            before, after = (msgspec.convert(each, ServiceSpec) for each in (service["Spec"], spec))
+            yield from (*dropped_labels(before, after), *opened_ports(before, after))
     changed = {spec["Name"] for spec in steps.services} | _gone(steps)
     for site in _sites(service["Spec"] for name, service in present.items() if name in changed):
         closing = paths_to_close(site, sites)

@@ -19,6 +19,8 @@ Release 0.3 would likewise serve a domain without its options, such as a passwor
 service that has an invalid name, while the host still takes other proxies' requests for its tasks. So a service
 with options has the further domain ``!``. So has one that shares a name with a protected path, as it would get
 that path's requests.
+
+Release 0.4 would publish a restricted port to everybody, so such ports are in a field that it does not know.
 """
 
 from collections.abc import Iterable, Mapping
@@ -91,6 +93,8 @@ class Keys:
 def _encode(entry: object, state: OverlayState) -> bytes:
     if isinstance(entry, ServiceEntry) and entry.domain_options is not msgspec.UNSET:
         entry = replace(entry, domains=(*(entry.domains or ()), _NOT_FOR_0_3))
+    if isinstance(entry, ServiceEntry) and entry.ports_allow:
+        entry = replace(entry, ports=(), restricted_ports=entry.ports)
     if isinstance(entry, NetworkEntry | EndpointEntry):
         network = state.networks.get(entry.network_id)
         encrypted = network is not None and network.transport is NetworkTransport.ENCRYPTED
@@ -182,6 +186,8 @@ class Mirror:
                 self.invalid_total += 1
         if isinstance(entry, ServiceEntry) and entry.domains and entry.domains[-1] == _NOT_FOR_0_3:
             entry = replace(entry, domains=entry.domains[:-1])
+        if isinstance(entry, ServiceEntry) and entry.restricted_ports is not msgspec.UNSET:
+            entry = replace(entry, ports=entry.restricted_ports, restricted_ports=msgspec.UNSET)
         if entry is None:
             return entries.pop(name, None) is not None
         if entries.get(name) == entry:

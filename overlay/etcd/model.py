@@ -165,6 +165,8 @@ class ServiceEntry(msgspec.Struct, frozen=True):
     scaled_to_zero: bool | msgspec.UnsetType = msgspec.UNSET
     #: The networks of the clients that reach its published ports. Written only if not all do.
     ports_allow: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    #: Only in etcd, where it takes the place of ``ports`` if there is ``ports_allow``.
+    restricted_ports: tuple[PublishedPort, ...] | msgspec.UnsetType = msgspec.UNSET
 
     @property
     def uses_mesh(self) -> bool:

@@ -16,13 +16,14 @@ from pyswarm.overlay.types.nftables import NftChain, NftSet, NftTable
 
 FAMILY = "inet"
 
+_NAMES = f"meta l4proto {{ tcp, udp }} th dport {RESOLVER_PORT}"
 _ARRIVE = NftChain(
     (
         "ct direction reply accept",
         'iifname "lo" accept',
         # A service may publish the resolver's port.
-        f"ip daddr {RESOLVER_ADDR} accept",
-        f'iifname "pswb*" meta l4proto {{ tcp, udp }} th dport {RESOLVER_PORT} accept',
+        f"ip daddr {RESOLVER_ADDR} {_NAMES} accept",
+        f'iifname "pswb*" {_NAMES} accept',
         "meta l4proto . th dport vmap @ports",
     ),
     "filter hook prerouting priority -140",

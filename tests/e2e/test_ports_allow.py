@@ -9,6 +9,8 @@ from support.env import wait_until
 from support.outside import PYTHON, Outside
 from support.volume_commands import pyswarm
 
+from pyswarm.overlay.types.network import RESOLVER_ADDR
+
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 LABEL = "pyswarm.ports.allow"
@@ -69,6 +71,9 @@ def test_only_listed_clients_reach_the_ports(swarm: Cluster) -> None:
         started = swarm.starts_of("db")
         assert answers() == ["dropped"] * 5
         assert outside.run(*PYTHON, _PROBE, h1, "8081", "tcp") == "refused\n"
+        # Every container reaches the resolver's address, which is one of the host's.
+        outside.run("ip", "route", "add", RESOLVER_ADDR, "via", h2)
+        assert outside.run(*PYTHON, _PROBE, RESOLVER_ADDR, "8081", "tcp") == "dropped\n"
         for port in ("8080", "8081"):
             assert lab.sh("h2", *PYTHON, _PROBE, "127.0.0.1", port, "tcp").stdout == "served\n"
 

@@ -8,6 +8,7 @@ from pyswarm.common.docker.labels import (
     DOMAIN_LABELS,
     DOMAIN_REDIRECT_LABEL,
     DOMAIN_SECRET_LABELS,
+    PORTS_ALLOW_LABEL,
     PROTECTION_LABELS,
 )
 from pyswarm.common.errors import InvalidArgument
@@ -54,14 +55,16 @@ def _checked_domains(key: str, service: Config) -> dict[str, str]:
     from pyswarm.common.domain_options import empty_protection
     from pyswarm.common.domains import DomainLabels, read_labels
     from pyswarm.common.known_labels import refuse_misspelt_protection
+    from pyswarm.common.published_ports import allowed_networks
 
     read, so_far = DomainLabels(), {}
     for label, text in _labels(service).items():
         so_far[label] = text
         try:
             refuse_misspelt_protection([label])
-            if label in PROTECTION_LABELS and not text.strip():
+            if label in (*PROTECTION_LABELS, PORTS_ALLOW_LABEL) and not text.strip():
                 raise InvalidArgument(empty_protection(label))
+            allowed_networks({label: text})
             read = read_labels(so_far) if label in DOMAIN_LABELS else read
         except InvalidArgument as exc:
             raise InvalidValue(str(exc), *_keys(key, service, label)) from exc

@@ -6,25 +6,15 @@ from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL
 from pyswarm.common.domain_options import empty_protection
 from pyswarm.common.domains import labels_of
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.published_ports import OPEN_PORT_REMEDY, allowed_networks, open_databases
+from pyswarm.common.published_ports import OPEN_PORT_REMEDY, allowed_by, open_databases, opened_ports
 from pyswarm.common.types import Service, ServiceSpec
 
 
 def check_ports_allow(spec: ServiceSpec) -> None:
     """Raises InvalidArgument for a label that would leave a port open."""
-    labels = labels_of(spec)
-    if allowed_networks(labels):
-        for port in spec.endpoint_spec.ports if spec.endpoint_spec is not None else ():
-            if port.publish_mode == "host" and not port.published_port:
-                raise InvalidArgument(
-                    f"{PORTS_ALLOW_LABEL} cannot protect port {port.target_port} in mode host while the engine "
-                    "chooses its number: give it a published port"
-                )
     # An empty label of the service is the way to override its containers'.
-    elif (
-        PORTS_ALLOW_LABEL in labels
-        and not spec.task_template.container_spec.labels.get(PORTS_ALLOW_LABEL, "").strip()
-    ):
+    overridden = spec.task_template.container_spec.labels.get(PORTS_ALLOW_LABEL, "").strip()
+    if not allowed_by(spec) and PORTS_ALLOW_LABEL in labels_of(spec) and not overridden:
         raise InvalidArgument(empty_protection(PORTS_ALLOW_LABEL))
 
 
@@ -33,8 +23,8 @@ def port_warnings(service: Service, before: Service | None) -> Iterator[str]:
     name, endpoint = service.spec.name, service.endpoint
     if endpoint.ports_allow and not endpoint.ports:
         yield f"service {name} publishes no port, so nothing is protected by {PORTS_ALLOW_LABEL}"
-    if before is not None and before.endpoint.ports_allow and endpoint.ports and not endpoint.ports_allow:
-        yield f"the update removes {PORTS_ALLOW_LABEL} from service {name}: everybody reaches its published ports"
+    if before is not None:
+        yield from opened_ports(before.spec, service.spec)
     known = set(open_databases(before.endpoint)) if before is not None else set()
     for port, database in open_databases(endpoint):
         if (port, database) not in known:

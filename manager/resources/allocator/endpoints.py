@@ -4,10 +4,9 @@ from msgspec.structs import replace
 
 from pyswarm.common import features
 from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL
-from pyswarm.common.domains import labels_of
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.node_formats import require_format
-from pyswarm.common.published_ports import allowed_networks
+from pyswarm.common.published_ports import allowed_by
 from pyswarm.common.types import Endpoint, Service
 from pyswarm.manager.resources.allocator.domains import allocate_domains
 from pyswarm.manager.resources.allocator.ingress import mesh_network
@@ -24,7 +23,7 @@ def allocate_endpoint(view: View, service: Service, visible: View | None = None)
     ports = allocate_ports(view, service, visible)
     mesh_network_id = mesh_network(view, service.spec)
     vips = virtual_ips(view, service, mesh_network_id)
-    allow, stored = allowed_networks(labels_of(service.spec)), view.services.get(service.id)
+    allow, stored = allowed_by(service.spec), view.services.get(service.id)
     if allow and (stored is None or not stored.endpoint.ports_allow):
         require_format(view.nodes.values(), features.RESTRICTED_PORTS, f"the label {PORTS_ALLOW_LABEL}")
     endpoint = Endpoint(ports=ports, virtual_ips=vips, mesh_network_id=mesh_network_id, ports_allow=allow)

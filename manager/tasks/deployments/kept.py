@@ -6,10 +6,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from pyswarm.common.docker.host_paths import why_left_out
-from pyswarm.common.docker.labels import HOST_LABEL, IMAGE_VOLUMES_LABEL
+from pyswarm.common.docker.labels import HOST_LABEL, IMAGE_VOLUMES_LABEL, PORTS_ALLOW_LABEL, PROTECTION_LABELS
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, normalized
 from pyswarm.common.docker.secrets_configs import file_uses
-from pyswarm.common.domains import protection_of
+from pyswarm.common.domains import labels_of
 from pyswarm.common.types import Mount, ServiceSpec
 from pyswarm.manager.tasks.deployments.snapshot import is_credential
 
@@ -18,7 +18,9 @@ def with_protection(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
     """With the passwords and allowed networks of ``present``. Those that only ``spec`` has stay too: a rollback
     never lets in more clients."""
     kept = {
-        label: value for label, value in protection_of(present).items() if protection_of(spec).get(label) != value
+        label: value
+        for label in (*PROTECTION_LABELS, PORTS_ALLOW_LABEL)
+        if (value := labels_of(present).get(label, "")).strip() and labels_of(spec).get(label) != value
     }
     own, others = spec.task_template.container_spec.labels, present.task_template.container_spec.labels
     # Where the present spec has them, as a change of a container's labels replaces its task.

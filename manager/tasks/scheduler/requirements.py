@@ -14,6 +14,7 @@ from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.engine_support import EngineNeeds, needs_of
 from pyswarm.common.node_formats import format_for
 from pyswarm.common.policy import permissions_of
+from pyswarm.common.published_ports import restricted_host_ports
 from pyswarm.common.types import NetworkTransport, Platform, Task
 from pyswarm.common.types.container import Driver, HostOptions, Privileges
 from pyswarm.common.types.service import TaskSpec
@@ -88,7 +89,11 @@ def requirements_of(
         _volume_drivers(spec) if spec.container_spec.mounts else (),
         _log_driver(spec.log_driver or task.log_driver),
         _permissions(spec),
-        max(format_for(spec, templated), features.HOST_PATHS if task.paths else 1),
+        max(
+            format_for(spec, templated),
+            features.HOST_PATHS if task.paths else 1,
+            features.RESTRICTED_PORTS if restricted_host_ports(task) else 1,
+        ),
         data_nodes,
         engine=needs_of(spec),
         shares=shares_in(task.service_labels.get(PATHS_LABEL, "")),

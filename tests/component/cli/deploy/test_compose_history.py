@@ -205,12 +205,13 @@ async def test_mounts_of_data_and_protection_stay(swarm: ComposeSwarm) -> None:
     domain = {"pyswarm.domain": "app.test", "pyswarm.domain.port": "80"}
     labels = {**domain, "pyswarm.domain.allow": "10.0.0.0/8"}
     await up(swarm, {"web": service(volumes=["old:/data"], labels=labels)}, **VOLUMES)
-    labels = {**domain, "pyswarm.domain.allow": "10.1.0.0/16"}
+    labels = {**domain, "pyswarm.domain.allow": "10.1.0.0/16", "pyswarm.ports.allow": "10.2.0.0/16"}
     await up(swarm, {"web": service("web:2", volumes=["new:/data"], labels=labels)}, **VOLUMES)
     assert "app_web keeps app_new at /data, where it had app_old" in await roll_back(swarm)
     spec = swarm.service("web").spec
     assert [mount.source for mount in spec.task_template.container_spec.mounts] == ["app_new"]
     assert (spec.image[:5], protection_of(spec)) == ("web:1", {"pyswarm.domain.allow": "10.1.0.0/16"})
+    assert swarm.service("web").endpoint.ports_allow == ("10.2.0.0/16",)
 
 
 async def test_a_project_that_is_older_than_its_history_can_be_rolled_back(swarm: ComposeSwarm) -> None:

@@ -365,6 +365,20 @@ async def test_an_update_that_drops_the_password_is_reported(swarm: ComposeSwarm
     assert said not in await swarm.compose("up", "-d", "--force-recreate")
 
 
+async def test_compose_checks_the_clients_of_ports_before_it_changes_anything(swarm: ComposeSwarm) -> None:
+    def write(**labels: str) -> None:
+        swarm.write({"web": {**web(**labels)["web"], "ports": ["8080:80"]}})
+
+    for value, error in (("${UNSET_VARIABLE:-}", "is empty"), ("office", "invalid label")):
+        write(**{"pyswarm.ports.allow": value})
+        assert re.search(rf"compose.yaml:\d+.*{error}", await swarm.compose("up", code=1))
+    write(**{"pyswarm.ports.allow": "192.0.2.7"})
+    await swarm.compose("up", "-d")
+    write()
+    for command in (("diff",), ("up", "-d")):
+        assert (await swarm.compose(*command)).count("the update removes pyswarm.ports.allow") == 1
+
+
 async def test_new_passwords_name_the_hosts_that_keep_the_old_ones(swarm: ComposeSwarm) -> None:
     async def update(user: str) -> str:
         (swarm.directory / "users").write_text(f"{user}:{BCRYPT}\n")

@@ -1,5 +1,6 @@
 """``pyswarm.ports.allow`` fails closed, and open ports of databases are named."""
 
+import json
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -12,8 +13,11 @@ from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.formats import NEWEST_FORMAT
 from pyswarm.common.node_formats import with_format
 from pyswarm.common.types import NodeState, NodeStatus, Task, TaskState, TaskStatus
-from pyswarm.manager.cluster.overlaymap.entries import restricted_ports
+from pyswarm.manager.cluster.overlaymap.entries import restricted_ports, service_entry
 from pyswarm.manager.resources.allocator.endpoints import refuse_host_that_opens_ports
+from pyswarm.manager.tasks.scheduler.requirements import requirements_of
+from pyswarm.overlay.etcd.codec import Keys, Mirror
+from pyswarm.overlay.etcd.model import OverlayState
 
 LABEL = "pyswarm.ports.allow"
 
@@ -109,3 +113,22 @@ async def test_a_host_port_is_restricted_until_its_task_has_ended(world: StackWo
     assert restricted_ports(task, None, known) == known
     assert restricted_ports(replace(task, service_labels=service.spec.labels), None, ()) == known
     assert restricted_ports(replace(task, status=TaskStatus(state=TaskState.SHUTDOWN)), service, known) == ()
+
+
+async def test_a_rollback_to_a_port_that_the_label_cannot_protect_is_refused(world: StackWorld) -> None:
+    await put(world, {}, PublishMode="host", PublishedPort=0)
+    await put(world, {LABEL: "10.0.0.1"}, PublishMode="host")
+    assert "cannot protect port 5432" in await put(world, {}, "&rollback=previous")
+
+
+async def test_a_downgraded_host_learns_of_no_restricted_port_and_gets_no_task_with_one(world: StackWorld) -> None:
+    await put(world, {LABEL: "10.0.0.1"})
+    service = world.store.view.services.find("db")
+    state = OverlayState(services={service.id: service_entry(service)})
+    written, mirror = Keys().flatten(state), Mirror(Keys())
+    mirror.load(written.items())
+    assert mirror.snapshot() == state
+    assert [json.loads(value)["ports"] for value in written.values()] == [[]]
+
+    ports = tuple(replace(port, publish_mode="host") for port in service.endpoint.ports)
+    assert requirements_of(Task(id="t", ports=ports, service_labels=service.spec.labels)).format == 5
